@@ -349,3 +349,12 @@ all tcp 10.78.1.3:22 <- 10.78.0.2:3       ESTABLISHED:ESTABLISHED
 		t.Errorf("ended the flows\n%s", got)
 	}
 }
+
+func TestCheckParameters_refusesARulesetThatHidesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.CheckParameters(t.Context(), map[string]string{"devfs_ruleset": "4"}))
+
+	if f.CheckParameters(t.Context(), map[string]string{"devfs_ruleset": "77"}) == nil {
+		t.Error("a ruleset without rules was accepted")
+	}
+}
