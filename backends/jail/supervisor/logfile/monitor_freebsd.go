@@ -1,9 +1,6 @@
 package logfile
 
-import (
-	"errors"
-	"io"
-)
+import "errors"
 
 // monitor fails. The command of a FreeBSD jail needs no runtime that could detach from it.
-func monitor(io.Writer, string, []string) (int, error) { return 0, errors.ErrUnsupported }
+func monitor(*Writer, string, []string) (int, error) { return 0, errors.ErrUnsupported }

@@ -21,18 +21,31 @@ const (
 
 // monitor runs a command that may leave a process behind, and returns the exit status of that. It does what conmon
 // does for Podman.
-func monitor(log io.Writer, pidFile string, argv []string) (status int, err error) {
+func monitor(log *Writer, pidFile string, argv []string) (status int, err error) {
+	var out [2]int
+	if err := syscall.Pipe2(out[:], syscall.O_CLOEXEC); err != nil {
+		return 0, os.NewSyscallError("pipe2", err)
+	}
+
+	// This comes first, because a subreaper would adopt the standby, and then always have a child to wait for.
+	dismiss, err := startStandby(log.path, out[0])
+	if err != nil {
+		return 0, fmt.Errorf("start the standby of the log: %w", err)
+	}
+	defer dismiss()
+
 	if _, _, errno := syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0); errno != 0 {
 		return 0, os.NewSyscallError("prctl", errno)
 	}
 
-	pid, output, err := start(argv)
+	pid, err := start(argv, out[1])
 	if err != nil {
 		return 0, err
 	}
 
 	outliveTheAgent()
 
+	output := os.NewFile(uintptr(out[0]), "output")
 	copied := make(chan struct{})
 
 	go func() {
@@ -54,33 +67,67 @@ func monitor(log io.Writer, pidFile string, argv []string) (status int, err erro
 	return status, err
 }
 
+// standby holds the output as descriptor 3, and goes on with the log if its input ends without a line.
+const standby = `trap '' HUP INT QUIT TERM
+exec 4<&0 >/dev/null 2>&1
+(
+	read -r _ <&4 && exit
+	until "$@" <&3; do
+		[ $? -gt 128 ] || exec cat <&3
+	done
+) &`
+
+// startStandby leaves a shell that takes over the output if this process is killed, as by kill -9 $(pidof keel).
+// Without a reader, the command would die of SIGPIPE or lose all further output.
+func startStandby(logPath string, output int) (dismiss func(), err error) {
+	var lifeline [2]int
+	if err := syscall.Pipe2(lifeline[:], syscall.O_CLOEXEC); err != nil {
+		return nil, err
+	}
+
+	argv := []string{"sh", "-c", standby, "jail-standby", os.Args[0], Argument, logPath}
+	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(lifeline[0]), 1, 2, uintptr(output)}}
+
+	pid, err := syscall.ForkExec("/bin/sh", argv, attr)
+	if err != nil {
+		return nil, err
+	}
+
+	status, err := await(pid, pid)
+	if status != 0 {
+		return nil, fmt.Errorf("exit status %d", status)
+	}
+
+	// Both ends stay open here, so the write cannot fail.
+	return func() { _, _ = syscall.Write(lifeline[1], []byte("\n")) }, err
+}
+
 // start gives a command pipes that any user may open again as /dev/stdout. Its input is an empty one, because runc
 // would give the host's /dev/null to the root of a user namespace.
-func start(argv []string) (pid int, output *os.File, err error) {
-	var in, out [2]int
-
-	if err := errors.Join(syscall.Pipe2(in[:], syscall.O_CLOEXEC), syscall.Pipe2(out[:], syscall.O_CLOEXEC)); err != nil {
-		return 0, nil, err
+func start(argv []string, out int) (pid int, err error) {
+	var in [2]int
+	if err := syscall.Pipe2(in[:], syscall.O_CLOEXEC); err != nil {
+		return 0, err
 	}
 
-	if err := errors.Join(syscall.Fchmod(in[0], 0o666), syscall.Fchmod(out[1], 0o666)); err != nil {
-		return 0, nil, err
+	if err := errors.Join(syscall.Fchmod(in[0], 0o666), syscall.Fchmod(out, 0o666)); err != nil {
+		return 0, err
 	}
 
-	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(in[0]), uintptr(out[1]), uintptr(out[1])}}
+	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(in[0]), uintptr(out), uintptr(out)}}
 
 	// env searches the PATH.
 	pid, err = syscall.ForkExec("/usr/bin/env", append([]string{"env", "-u", "GOMAXPROCS"}, argv...), attr)
 
-	for _, fd := range []int{in[0], in[1], out[1]} {
+	for _, fd := range []int{in[0], in[1], out} {
 		_ = syscall.Close(fd) // nothing was written
 	}
 
-	return pid, os.NewFile(uintptr(out[0]), "output"), err
+	return pid, err
 }
 
 // outliveTheAgent keeps this process from signals that are meant for all processes, or for all that are named keel.
-// Without it, the command would die of SIGPIPE. Children would inherit this.
+// Without it, the exit status would be lost. Children would inherit this.
 func outliveTheAgent() {
 	const maskSize = 8
 

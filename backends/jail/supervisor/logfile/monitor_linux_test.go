@@ -5,6 +5,9 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 func TestMonitor(t *testing.T) {
@@ -42,5 +45,28 @@ func TestMonitor(t *testing.T) {
 		if cmd.ProcessState.ExitCode() != tt.status || !strings.Contains(string(log), tt.output) {
 			t.Errorf("%s: got %v, and %.200s", tt.script, err, log)
 		}
+	}
+}
+
+func TestMonitor_outputSurvivesItsDeath(t *testing.T) {
+	const script = `kill -KILL $PPID; while kill -0 $PPID 2>/dev/null; do :; done; seq 100000`
+
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	path := t.TempDir() + "/log"
+
+	if exec.CommandContext(t.Context(), self, MonitorArgument, path, "pid", "sh", "-c", script).Run() == nil {
+		t.Fatal("the monitor was not killed")
+	}
+
+	err = wait.Poll{Interval: 10 * time.Millisecond, Timeout: 30 * time.Second}.Until(t.Context(), func() (bool, error) {
+		log, _ := os.ReadFile(path)
+		return strings.HasSuffix(string(log), " 100000\n"), nil
+	})
+	if err != nil {
+		t.Errorf("the log lacks the last line: %v", err)
 	}
 }
