@@ -107,7 +107,11 @@ func TestProblems(t *testing.T) {
 	}{
 		{"healthy", func(*clusterState) {}, ""},
 		{"a good condition", withCondition("EtcdIsVoter"), ""},
-		{"a progressing rollout", pendingWith(withRollout(v1alpha1.RolloutProgressing)), ""},
+		{
+			"a progressing rollout is one wait",
+			pendingWith(withRollout(v1alpha1.RolloutProgressing)),
+			"Rollout progressing [{NodeConfig motd}]: keel rollout status nodeconfig/motd",
+		},
 		{
 			"a ready agent that reports nothing",
 			withResult("Pending", ""),

@@ -31,12 +31,10 @@ func (f *fleet) problems(members []*member, configs []*config) []ui.Problem {
 			ps.Add(p)
 		}
 
-		explainsWaits := hasProblem || c.progress.Is(v1alpha1.RolloutProgressing)
-
 		for _, m := range members {
 			f.addResultProblem(&ps, c, m)
 
-			if !explainsWaits {
+			if !hasProblem {
 				f.addPendingProblem(&ps, c, m)
 			}
 		}
@@ -163,6 +161,8 @@ func (f *fleet) configProblem(c *config) (ui.Problem, bool) {
 		p.Title = c.Ready.Reason
 		p.Cause = c.Ready.Message
 		p.Remedies = []ui.Remedy{f.remedy("Inspect it", "kubectl", "describe", c.argument())}
+	case c.progress.Is(v1alpha1.RolloutProgressing):
+		return f.waitProblem(c), true
 	default:
 		return p, false
 	}
@@ -203,7 +203,7 @@ func (f *fleet) haltProblem(c *config) ui.Problem {
 	return p
 }
 
-// waitProblem describes a rollout that is stalled, paused or blocked.
+// waitProblem describes a rollout that is progressing, stalled, paused or blocked.
 func (f *fleet) waitProblem(c *config) ui.Problem {
 	p := ui.Problem{
 		State:   ui.Pending,
@@ -213,6 +213,8 @@ func (f *fleet) waitProblem(c *config) ui.Problem {
 	}
 
 	switch c.progress.State {
+	case v1alpha1.RolloutProgressing:
+		p.Remedies = []ui.Remedy{f.remedy("Follow it", "keel", "rollout", "status", c.argument())}
 	case v1alpha1.RolloutStalled:
 		p.State = ui.Failed
 		p.Remedies = []ui.Remedy{f.remedy("Find what blocks the drain", "kubectl", "get", "poddisruptionbudgets", "-A")}
