@@ -1,6 +1,9 @@
 package clusterapi
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // DiscardVolumes is a query parameter of DeleteNode. Unless it is "true", a node with volumes stays.
 const DiscardVolumes = "discardVolumes"
@@ -65,3 +68,14 @@ const (
 	StoreBackupFailed  = "StoreBackupFailed"
 	StoreBackupResumed = "StoreBackupResumed"
 )
+
+// StoreBackupFailure returns the event since which the backups of the store fail. It takes events oldest first.
+func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
+	for _, e := range slices.Backward(events) {
+		if e.Reason == StoreBackupFailed || e.Reason == StoreBackupResumed {
+			return e, e.Reason == StoreBackupFailed
+		}
+	}
+
+	return Event{}, false
+}

@@ -118,25 +118,36 @@ func (s *server) newSchedule(t *term) *backup.Schedule {
 
 // backUpRegularly ends the term if the cluster has been restored elsewhere.
 func (t *term) backUpRegularly(interval time.Duration) {
-	record := func(reason, message string) {
-		t.peek(func(c *cluster.Cluster) { c.Events().Record("cluster", reason, "%s", message) })
+	if t.backups == nil {
+		t.recordBackupState(clusterapi.StoreBackupResumed, "no repository is configured any more")
+		return
 	}
 
-	for t.backups != nil && t.ctx.Err() == nil {
-		wasFailing := t.backups.Status().Err != nil
-
+	for t.ctx.Err() == nil {
 		switch err := t.backups.Check(t.ctx); {
 		case t.ctx.Err() != nil:
 		case errors.Is(err, backup.ErrSuperseded):
 			t.cancel(err)
-		case err != nil && !wasFailing:
-			record(clusterapi.StoreBackupFailed, report.OneLine(err))
-		case err == nil && wasFailing:
-			record(clusterapi.StoreBackupResumed, "the repository works again")
+		case err != nil:
+			t.recordBackupState(clusterapi.StoreBackupFailed, report.OneLine(err))
+		case !t.backups.Status().Saved.IsZero(): // a new leader tries nothing until its nodes report
+			t.recordBackupState(clusterapi.StoreBackupResumed, "the repository works again")
 		}
 
 		_ = wait.Sleep(t.ctx, interval) // the loop checks ctx
 	}
+}
+
+// recordBackupState records an event unless the log says so already. keel status reads the log, so that must be right
+// also after another leader's failure, and after newer events have displaced one.
+func (t *term) recordBackupState(reason, message string) {
+	isFailing := reason == clusterapi.StoreBackupFailed
+
+	t.peek(func(c *cluster.Cluster) {
+		if _, wasFailing := clusterapi.StoreBackupFailure(c.Events().List()); wasFailing != isFailing {
+			c.Events().Record("cluster", reason, "%s", message)
+		}
+	})
 }
 
 // collectBackupMetrics has none unless this is a leader with a repository.

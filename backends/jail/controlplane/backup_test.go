@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 )
 
 func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
@@ -36,5 +37,20 @@ func TestSupportOf_aRestoredControlPlane(t *testing.T) {
 		if got := supportOf(nodes, 1); got != want {
 			t.Errorf("%v: got %d, want %d", nodes, got, want)
 		}
+	}
+}
+
+func TestBackup_aFailureEndsWithItsRepository(t *testing.T) {
+	leader := start(t).term.Load()
+
+	leader.recordBackupState(clusterapi.StoreBackupFailed, "under an earlier leader")
+	leader.backUpRegularly(0)
+	leader.backUpRegularly(0)
+
+	var events []clusterapi.Event
+	leader.peek(func(c *cluster.Cluster) { events = c.Events().List() })
+
+	if len(events) != 2 || events[1].Reason != clusterapi.StoreBackupResumed {
+		t.Errorf("got %+v, want the failure and its end", events)
 	}
 }

@@ -49,3 +49,17 @@ func (pg *pages) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
 
 	return append(tables, pg.eventTable(func(object ui.Ref) bool { return slices.Contains(objects, object) }))
 }
+
+func (d diagnosis) addStoreBackupProblem(ps *ui.Problems) {
+	failure, isFailing := clusterapi.StoreBackupFailure(d.fleet.events)
+	if !isFailing {
+		return
+	}
+
+	ps.Add(ui.Problem{
+		State:    ui.Failed,
+		Title:    "Cluster backup failing",
+		Cause:    "At " + ui.Time(failure.Time) + ": " + failure.Message,
+		Remedies: []ui.Remedy{d.fleet.keel("Repair that, and look for "+clusterapi.StoreBackupResumed, "get", "events")},
+	})
+}

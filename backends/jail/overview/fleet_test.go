@@ -105,6 +105,16 @@ func TestProblems(t *testing.T) {
 	}{
 		{"healthy", nil, nil},
 		{
+			"the control plane cannot back itself up",
+			responses{jailapi.GetEvents: `[{"reason": "StoreBackupResumed"}, {"reason": "StoreBackupFailed"}, {}]`},
+			[]string{"Cluster backup failing: keel get events"},
+		},
+		{
+			"it can again",
+			responses{jailapi.GetEvents: `[{"reason": "StoreBackupFailed"}, {"reason": "StoreBackupResumed"}]`},
+			nil,
+		},
+		{
 			"the replica of a silent node may still serve",
 			responses{
 				jailapi.GetNodes:    `[{"name": "a", "status": "Dead", "platform": "freebsd/amd64"}]`,

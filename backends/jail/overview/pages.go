@@ -30,6 +30,7 @@ func (pg *pages) newOverview() ui.Page {
 	var ps ui.Problems
 
 	pg.diagnosis.addOutage(&ps)
+	pg.diagnosis.addStoreBackupProblem(&ps)
 	addEach(&ps, pg.fleet.nodes, pg.diagnosis.addNodeProblems)
 	addEach(&ps, pg.fleet.services, pg.diagnosis.addServiceProblems)
 	addEach(&ps, pg.fleet.ingresses, pg.diagnosis.addIngressProblems)
