@@ -223,6 +223,9 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 }
 
 func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
+	// Copies of it stand in for storage that both hosts reach.
+	const repository = "/var/backups/keel/rows"
+
 	first, second := cluster(t)
 
 	for _, node := range []host{first, second} {
@@ -242,13 +245,14 @@ func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
 
 	t.Log("a move")
 	first.eventually(operator + "keel get volumes | grep 'store-0-rows .*Z '")
+	first.eventually("! pgrep -x restic")
+	first.copyTo(second, repository)
+
 	first.run(operator + "keel volume move store-0-rows node-1 --timeout 10m")
 	observer.check()
 
 	first.run("cp acknowledged captured\n" + operator + "keel volume backup store-0-rows")
-
-	// This stands in for storage that both hosts reach.
-	second.copyTo(first, "/var/backups/keel/rows")
+	second.copyTo(first, repository)
 
 	t.Log("the node is lost, while its jail runs on")
 	second.run("service keel_jail_agent stop")
