@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"unicode"
@@ -282,7 +283,7 @@ func impliedBackend(candidates []candidate, args []string) string {
 		return ""
 	}
 
-	for _, arg := range args {
+	for _, arg := range slices.Concat(args, flagsInEnvironment(candidates[0].command.Name)) {
 		owners := slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return !c.hasFlag(arg) })
 		if len(owners) == 1 {
 			return owners[0].backend
@@ -296,6 +297,20 @@ func impliedBackend(candidates []candidate, args []string) string {
 	}
 
 	return ""
+}
+
+// flagsInEnvironment returns --socket if KEEL_COMMAND_SOCKET is set, and so on.
+func flagsInEnvironment(command string) (flags []string) {
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+
+		flag, isOfCommand := strings.CutPrefix(name, "KEEL_"+strings.ToUpper(command)+"_")
+		if isOfCommand && value != "" {
+			flags = append(flags, "--"+strings.ToLower(strings.ReplaceAll(flag, "_", "-")))
+		}
+	}
+
+	return flags
 }
 
 // hasFlag takes an argument such as --socket=PATH.

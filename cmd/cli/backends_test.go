@@ -166,3 +166,14 @@ func TestStatus_findsItsBackend(t *testing.T) {
 		}
 	}
 }
+
+func TestStatus_findsItsBackendFromTheVariableOfAFlag(t *testing.T) {
+	t.Setenv("KUBECONFIG", "config")
+	t.Setenv("KEEL_STATUS_CONTEXT_FILE", "operator.json")
+
+	a := &app{set: all.Set(), args: []string{"status"}, out: output.NewStream(io.Discard), err: io.Discard}
+
+	if child(a.command(), "status").Flag("socket") == nil {
+		t.Error("it shows Kubernetes")
+	}
+}

@@ -3,8 +3,9 @@
 # $KEEL_BIN. It runs as any user and without a network. A test compares its output with the docs.
 set -eu
 umask 022
+unset CDPATH # cd would print its destination
 top=$(cd "$(dirname "$0")/../.." && pwd)
-PATH=${KEEL_BIN:-$top/bin}:$PATH
+PATH=$(cd "${KEEL_BIN:-$top/bin}" && pwd):$PATH
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT

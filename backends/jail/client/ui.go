@@ -25,7 +25,7 @@ func OverviewCommands() []plugin.Command {
 
 // managesJails also looks for the state of an agent, so that one that is down is reported as such.
 func managesJails() bool {
-	if os.Getenv("KEEL_CONTEXT") != "" || os.Getenv("KEEL_SOCKET") != "" {
+	if environmentNamesAServer() {
 		return true
 	}
 
@@ -39,19 +39,29 @@ func managesJails() bool {
 
 func openOverview(ctx context.Context, env plugin.Env, settings any, show ui.Show) error {
 	s := settings.(*uiSettings)
-	server := overview.Server{Get: s.get, IsCluster: s.Context != ""}
-
-	if server.IsCluster {
-		server.Flags = []string{"--context-file", s.Context}
-	} else if s.Socket != jailapi.Socket {
-		server.Flags = []string{"--socket", s.Socket}
-	}
+	server := overview.Server{Get: s.get, IsCluster: s.Context != "", Flags: s.remedyFlags()}
 
 	return show(ctx, env, s.Options, ui.Site{
 		Title:  cmp.Or(s.Context, s.Socket),
 		Kinds:  overview.Kinds(),
 		Source: func(ctx context.Context) (ui.Fleet, error) { return overview.Read(ctx, server, env.Now()) },
 	})
+}
+
+// remedyFlags returns what another command needs to reach the same server from this environment.
+func (s *uiSettings) remedyFlags() []string {
+	switch {
+	case s.Context != "":
+		return []string{"--context-file", s.Context}
+	case s.Socket != jailapi.Socket, environmentNamesAServer():
+		return []string{"--socket", s.Socket}
+	default:
+		return nil
+	}
+}
+
+func environmentNamesAServer() bool {
+	return os.Getenv("KEEL_CONTEXT") != "" || os.Getenv("KEEL_SOCKET") != ""
 }
 
 func (s *uiSettings) get(ctx context.Context, pattern, name string, into any) error {

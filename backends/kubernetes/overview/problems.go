@@ -339,7 +339,7 @@ func (f *fleet) permissionProblems() (problems []ui.Problem) {
 		problems = append(problems, ui.Problem{
 			State:    ui.Warning,
 			Title:    title,
-			Cause:    cause + " Ask for the permission, and start keel ui again.",
+			Cause:    cause + " Ask for the permission, and run this command again.",
 			Remedies: []ui.Remedy{f.remedy("Check it", check...)},
 		})
 	}
