@@ -150,6 +150,16 @@ func TestCluster_statusOfADeletedNodeConfig(t *testing.T) {
 	w.start(t)
 	w.until(t, "the first status", func() bool { s, _ := w.status(t, "unsent"); return s.Changed })
 	w.pass(t)
+
+	// Otherwise that would stay unsent too.
+	w.until(t, "the status of the sentinel", func() bool {
+		var stored struct{ Metadata struct{ Generation int64 } }
+
+		err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, nodeConfigs+"/"+sentinel, nil, &stored)
+		status, isSent := w.status(t, sentinel)
+
+		return err == nil && isSent && status.ObservedGeneration == stored.Metadata.Generation
+	})
 	w.until(t, "ready", func() bool { return w.agent.health.Ready() == nil })
 
 	w.do(t, http.MethodPatch, "/apis/rbac.authorization.k8s.io/v1/clusterroles/"+w.node, body{"rules": []body{
