@@ -50,7 +50,8 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 		"AuthenticationMethods publickey,publickey": "a key may not be enough",
 		"Match User *,!admin\nAllowUsers admin":     "a Match block",
 	} {
-		h.expect("echo '"+setting+"' >"+site+"; "+applyRecipe, 16, cause)
+		h.expect("echo '"+setting+"' >"+site+"; "+applyRecipe, 16)
+		h.expect(applyRecipe+" --allow-lockout", 16, cause) // the recipe's own checks, without the guard's
 		h.expect("! grep hardening /etc/ssh/sshd_config; rm "+site, 0)
 		expectRoot("admin")
 	}
