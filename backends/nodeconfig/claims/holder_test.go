@@ -57,6 +57,28 @@ func TestHolder_findsWhoStillDeclaresAnObject(t *testing.T) {
 	}
 }
 
+func TestUninvolved_namesOnlyThoseThatCannotHoldAnObject(t *testing.T) {
+	archive := handler.Part("/srv", handler.KindArchive, "/manifest")
+
+	r := NewRegistry(linked(t))
+	r.Set("file", holding("file", handler.Path("/etc/a")))
+	r.Set("archive", holding("archive", archive))
+	r.Set("template", &Claimant{Name: "template", Partial: true})
+
+	for id, want := range map[handler.Claim][]string{
+		handler.Path("/etc/c"):  {"archive", "file"},
+		handler.Path("/link/a"): {"archive"},
+		archive:                 nil,
+	} {
+		got := r.Uninvolved([]handler.Claim{id})
+		slices.Sort(got)
+
+		if !slices.Equal(got, want) {
+			t.Errorf("%v: got %q, want %q", id, got, want)
+		}
+	}
+}
+
 func TestUnclaimed_sparesWhatAnArchiveMayHold(t *testing.T) {
 	const intact = `{"formatVersion": 1, "files": {"a": {}}}`
 
