@@ -43,10 +43,14 @@ type Refused struct{}
 // Decode fills the struct that into points to, as far as v is valid.
 func (d Decoder) Decode(v *Value, into any) Problems {
 	r := reader{Decoder: d}
-	r.value(v, reflect.ValueOf(into).Elem(), nil)
+	r.value(v, reflect.ValueOf(into).Elem(), make(Path, 0, usualDepth))
 	return r.problems
 }
 
+// usualDepth is the room for keys in a new path.
+const usualDepth = 4
+
+// A reader extends its path in place, so a problem gets a copy.
 type reader struct {
 	Decoder
 	problems Problems
@@ -65,7 +69,7 @@ func (r *reader) fail(v *Value, code Code, path Path, reason string) {
 
 	r.problems = append(r.problems, Problem{
 		Code:   code,
-		Path:   path,
+		Path:   append(Path(nil), path...),
 		Line:   v.Line,
 		Column: v.Column,
 		Reason: reason,
@@ -148,7 +152,7 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
-		at := path.Key(k.Text)
+		at := append(path, k.Text) //nolint:gocritic // see reader
 
 		if lenient {
 			value = r.asText(value, at)
@@ -255,7 +259,7 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 	isMapping := r.keys(v, path, func(k, value *Value) {
 		for _, f := range fields {
 			if f.name == k.Text {
-				r.field(k, value, to, f, path.Key(f.name))
+				r.field(k, value, to, f, append(path, f.name))
 				given[f.name] = given[f.name] || !value.IsNull()
 				return
 			}

@@ -21,7 +21,8 @@ const (
 
 // A Value is one value of a document. Do not change it: aliases share Values.
 type Value struct {
-	Kind Kind
+	Kind  Kind
+	plain bool // a scalar without quotes, block or tag
 	// Tag is the short form of the YAML tag: !!str, !!int, !!map.
 	Tag     string
 	Text    string   // a scalar as written, without quotes and escapes
@@ -31,7 +32,6 @@ type Value struct {
 	// enough: outside of {}, [] and JSON.
 	Line   int
 	Column int
-	plain  bool // a scalar without quotes, block or tag
 }
 
 // An Entry is a key of a Mapping with its value.

@@ -5,29 +5,26 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/restart"
 )
 
 // checkBarriers allows one restart in the list of a NodeConfig that has something to restart.
-func checkBarriers(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+func checkBarriers(problems *document.Problems, spec describedSpec) {
 	seen := false
 
-	for at, r := range spec.AllResources() {
-		if h, _ := handlers.Lookup(r.Type); !handler.Describe(h, r.Params).Barrier {
+	for _, r := range spec.all {
+		if !r.described.Barrier {
 			continue
 		}
 
 		switch {
 		case len(spec.Services)+len(spec.Reload) == 0:
-			problems.Add(at.Key("type"), "has nothing to restart: list the units in spec.services or spec.reload")
+			problems.Add(r.at.Key("type"), "has nothing to restart: list the units in spec.services or spec.reload")
 		case len(spec.Resources) == 0 || seen:
-			problems.Add(at.Key("type"), "can stand only once, and only in spec.resources")
+			problems.Add(r.at.Key("type"), "can stand only once, and only in spec.resources")
 		case r.When != "" || len(r.Items) > 0:
-			problems.Add(at.Key("type"), "has neither when nor items: it restarts only after a change")
+			problems.Add(r.at.Key("type"), "has neither when nor items: it restarts only after a change")
 		}
 
 		seen = true

@@ -115,9 +115,11 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		c.inputs = checksum(nc.Spec, c.marked)
 	}
 
+	spec := describeSpec(&nc.Spec, handlers)
+
 	c.partial = true
 	if nc.Name != "" {
-		c.setClaims(nc.Spec, handlers) // even if invalid, so that no other NodeConfig takes over
+		c.setClaims(spec) // even if invalid, so that no other NodeConfig takes over
 	}
 
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
@@ -143,7 +145,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
 
-		validateSpec(&problems, nc.Spec, handlers)
+		validateSpec(&problems, spec)
 
 		if doc.Value != nil {
 			problems = doc.Value.Locate(nil, problems)
@@ -182,10 +184,7 @@ func (c *Config) Pack() {
 func depends(spec v1alpha1.NodeConfigSpec) bool {
 	templates := slices.ContainsFunc(slices.Concat(spec.Services, spec.Reload), v1alpha1.IsTemplate)
 	for _, r := range spec.AllResources() {
-		templates = templates || v1alpha1.IsTemplate(r.When) || len(r.Items) > 0
-		for _, value := range r.Params {
-			templates = templates || v1alpha1.IsTemplate(value)
-		}
+		templates = templates || v1alpha1.IsTemplate(r.When) || len(r.Items) > 0 || hasTemplates(r.Params)
 	}
 
 	return templates || spec.NodeSelector != nil || len(spec.ConfigMaps)+len(spec.Secrets) > 0
@@ -205,36 +204,28 @@ func dataKeys(spec v1alpha1.NodeConfigSpec) (keys []string) {
 }
 
 // validateSpec runs the checks that require the handler.
-func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+func validateSpec(problems *document.Problems, spec describedSpec) {
 	listed := template.Data{ConfigMaps: names(spec.ConfigMaps), Secrets: names(spec.Secrets)}
-	for at, r := range spec.AllResources() {
-		h, err := handlers.Lookup(r.Type)
-		if err != nil {
-			problems.Check(at.Key("type"), err)
+
+	for _, r := range spec.all {
+		if r.typeErr != nil {
+			problems.Check(r.at.Key("type"), r.typeErr)
 			continue
 		}
 
-		if len(spec.Resources) > 0 || !handler.Describe(h, r.Params).Lenient {
-			rejectUnknown(problems, at, h, r.Params)
+		if len(spec.Resources) > 0 || !r.described.Lenient {
+			rejectUnknown(problems, r.at, r.handler, r.Params)
 		}
 
-		listed.Item = nil
-		if len(r.Items) > 0 {
-			listed.Item = &r.Items[0]
-		}
+		checkParams(problems, r.at, r.handler.Validate(r.Params))
 
-		checkParams(problems, at, h.Validate(r.Params))
-		problems.Check(at.Key("when"), template.Check(r.When, listed))
-
-		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
-			problems.Check(at.Key("params").Key(key), template.Check(r.Params[key], listed))
+		if v1alpha1.IsTemplate(r.When) || hasTemplates(r.Params) {
+			checkTemplates(problems, r, listed)
 		}
 	}
 
-	listed.Item = nil
-
-	checkRelations(problems, spec, handlers)
-	checkRollout(problems, spec, handlers)
+	checkRelations(problems, spec)
+	checkRollout(problems, spec)
 
 	for field, units := range spec.Units() {
 		for i, unit := range *units {
@@ -242,6 +233,19 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 				problems.Check(document.Path{"spec", field}.Item(i), template.Check(unit, listed))
 			}
 		}
+	}
+}
+
+// checkTemplates compiles the templates of a resource, which may use the listed data.
+func checkTemplates(problems *document.Problems, r describedResource, listed template.Data) {
+	if len(r.Items) > 0 {
+		listed.Item = &r.Items[0]
+	}
+
+	problems.Check(r.at.Key("when"), template.Check(r.When, listed))
+
+	for _, key := range slices.Sorted(maps.Keys(r.Params)) {
+		problems.Check(r.at.Key("params").Key(key), template.Check(r.Params[key], listed))
 	}
 }
 
@@ -318,11 +322,12 @@ func (c *Config) SourceErr() error {
 }
 
 // Unpack returns the spec, which the caller must not modify.
-func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
+func (c *Config) Unpack() (v1alpha1.NodeConfigSpec, error) {
 	if c.packed == nil {
 		return c.Spec, nil
 	}
 
+	var spec v1alpha1.NodeConfigSpec
 	if err := json.Unmarshal(c.packed, &spec); err != nil {
 		return spec, fmt.Errorf("unpack %s: %w", c.Name, err)
 	}

@@ -144,6 +144,11 @@ func (s documents) claim(registry *claims.Registry) {
 	registry.SetAll(entries)
 }
 
+// dependOnHost reports whether resolve has anything to do.
+func (s documents) dependOnHost() bool {
+	return slices.ContainsFunc(s.configs, func(c *Config) bool { return c != nil && c.depends })
+}
+
 // resolve replaces the NodeConfigs with their content for this node.
 func (s documents) resolve(in Inputs, env plugin.Env) {
 	for i, c := range s.configs {
@@ -165,16 +170,18 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		h.Tree.RememberRoutes()
 	}
 
-	file := settings(env).Facts
-	f, overridden, err := CollectFacts(ctx, &h.Tree.View, file)
-	if err != nil {
-		return nil, err
+	set := read(env, docs)
+
+	if file := settings(env).Facts; file != "" || set.dependOnHost() {
+		f, overridden, err := CollectFacts(ctx, &h.Tree.View, file)
+		if err != nil {
+			return nil, err
+		}
+
+		WarnOverridden(env.Log, overridden, file)
+		set.resolve(Inputs{Facts: f, Find: set.find, Host: h}, env)
 	}
 
-	WarnOverridden(env.Log, overridden, file)
-
-	set := read(env, docs)
-	set.resolve(Inputs{Facts: f, Find: set.find, Host: h}, env)
 	set.claim(h.Claims)
 
 	h.cli = true

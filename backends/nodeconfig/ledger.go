@@ -96,7 +96,7 @@ func (l *ledger) declared() []object {
 
 // objects returns what a resource manages.
 func (l *ledger) objects(r v1alpha1.Resource) []object {
-	return l.config.objects(r, l.host.env.Handlers)
+	return l.config.objects(describeResource(r, l.host.env.Handlers))
 }
 
 func (l *ledger) declares(id string) bool {

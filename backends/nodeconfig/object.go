@@ -7,11 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/plugin"
 )
 
 // An object is an entry of the inventory that the spec declares.
@@ -22,12 +20,9 @@ type object struct {
 }
 
 // objects returns what a resource of c leaves on a host.
-func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.Handler]) (objects []object) {
-	h, _ := handlers.Lookup(r.Type) // an unknown type manages nothing
-	resource := handler.Describe(h, r.Params)
-
-	for _, described := range resource.Objects {
-		o := object{handler: h, described: described}
+func (c *Config) objects(r describedResource) (objects []object) {
+	for _, described := range r.described.Objects {
+		o := object{handler: r.handler, described: described}
 
 		o.Entry = inventory.Entry{
 			Handler:       r.Type,
@@ -36,7 +31,7 @@ func (c *Config) objects(r v1alpha1.Resource, handlers *plugin.Registry[handler.
 			Files:         claims.Files(described.Claims()),
 			Digest:        digestOf(r.Type, described.Params),
 			Absent:        described.Absent,
-			Watches:       resource.Watches,
+			Watches:       r.described.Watches,
 			Sensitive:     c.sensitive,
 			Secret:        c.secretResources[r.Name] && !described.Absent,
 			PruneEarly:    described.PruneEarly,
@@ -137,16 +132,15 @@ func identifyArchives(declared []object, list *inventory.List) {
 }
 
 // commandsOf returns claims.Claimant.Commands.
-func (c *Config) commandsOf(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) map[string]string {
+func (c *Config) commandsOf(spec describedSpec) map[string]string {
 	commands := map[string]string{}
 
-	for _, r := range spec.AllResources() {
-		h, _ := handlers.Lookup(r.Type)
-		if _, mayHaveScripts := h.(handler.Undoer); !mayHaveScripts || skipped(r) {
+	for _, r := range spec.all {
+		if _, mayHaveScripts := r.handler.(handler.Undoer); !mayHaveScripts || skipped(r.Resource) {
 			continue
 		}
 
-		for _, o := range c.objects(r, handlers) {
+		for _, o := range c.objects(r) {
 			for _, trait := range o.Traits {
 				commands[trait] = o.ID
 			}

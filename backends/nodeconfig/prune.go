@@ -39,7 +39,7 @@ func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 		return false
 	}
 
-	_, partial := claims.Of(h, r.Params)
+	_, partial := claims.Of(h, handler.Describe(h, r.Params))
 	hasVersions := e.IsScript() || e.IsArchive()
 
 	isUnknown := partial || (hasVersions && hasTemplates(r.Params))

@@ -150,11 +150,12 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 
 	unitsErr := renderUnits(spec, run)
 	shown := withResources(*spec, public)
-	c.setClaims(shown, handlers)
+	described := describeSpec(&shown, handlers)
+	c.setClaims(described)
 
 	var problems document.Problems
-	checkRelations(&problems, shown, handlers)
-	checkRollout(&problems, shown, handlers)
+	checkRelations(&problems, described)
+	checkRollout(&problems, described)
 
 	*spec = withResources(*spec, rendered)
 	errs = append(errs, problems.Err(), unitsErr)

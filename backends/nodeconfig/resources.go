@@ -1,8 +1,6 @@
 package nodeconfig
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -10,7 +8,6 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/restart"
 )
 
@@ -18,7 +15,13 @@ import (
 func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
 
 func hasTemplates(params map[string]string) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(params)), v1alpha1.IsTemplate)
+	for _, value := range params {
+		if v1alpha1.IsTemplate(value) {
+			return true
+		}
+	}
+
+	return false
 }
 
 // withResources returns spec with the rendered resources of list.
@@ -65,96 +68,41 @@ func baseName(name string) string {
 	return base
 }
 
-// resourceClaims returns the claims of each resource. partial is true if some are unknown.
-func resourceClaims(
-	spec v1alpha1.NodeConfigSpec,
-	handlers *plugin.Registry[handler.Handler],
-) (lists [][]handler.Claim, partial bool) {
-	for _, r := range spec.AllResources() {
-		var list []handler.Claim
-		unknown := !skipped(r)
-
-		h, err := handlers.Lookup(r.Type)
-		if err == nil && !skipped(r) && !v1alpha1.IsTemplate(r.When) {
-			list, unknown = claims.Of(h, r.Params)
-		}
-
-		lists = append(lists, list)
-		partial = partial || unknown
-	}
-
-	return lists, partial
-}
-
-func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
-	lists, partial := resourceClaims(spec, handlers)
+func (c *Config) setClaims(spec describedSpec) {
+	lists, partial := spec.claims()
 	c.claims = slices.Concat(lists...)
 	c.partial = partial
-	c.commands = c.commandsOf(spec, handlers)
-	c.declarations = declarationsOf(spec, handlers, c.marked)
-}
-
-// declarationsOf returns what a spec declares. Resources with templates are left out, and so are those
-// whose parameters come from Secrets, which spec must have unrendered.
-func declarationsOf(
-	spec v1alpha1.NodeConfigSpec,
-	handlers *plugin.Registry[handler.Handler],
-	secret bool,
-) claims.Declarations {
-	if secret {
-		return nil
-	}
-
-	declarations := claims.Declarations{}
-	followers := map[string][]string{}
-
-	for _, r := range spec.AllResources() {
-		h, _ := handlers.Lookup(r.Type)
-		for _, name := range handler.Describe(h, r.Params).Watches {
-			followers[name] = append(followers[name], fmt.Sprint(r.Params))
-		}
-	}
-
-	for _, r := range spec.AllResources() {
-		h, err := handlers.Lookup(r.Type)
-		if err == nil && !hasTemplates(r.Params) && !skipped(r) {
-			declarations.Add(h, r.Params, slices.Concat(spec.Services, spec.Reload, followers[baseName(r.Name)]))
-		}
-	}
-
-	return declarations
+	c.commands = c.commandsOf(spec)
+	c.declarations = spec.declarations(c.marked)
 }
 
 func hasUndo(o handler.Object) bool { return o.Script != nil && o.Script.Undo != "" }
 
 // checkRelations rejects resources that contradict each other or watch a resource that does
 // not precede them.
-func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+func checkRelations(problems *document.Problems, spec describedSpec) {
 	var names []string
 	earlier := map[string]bool{}
-	for at, r := range spec.AllResources() {
+	for _, r := range spec.all {
 		if r.Name == restart.Field || r.Name == restart.HealthField {
-			problems.Add(at.Key("name"), "%q is reserved for the state of spec.services: choose another name", r.Name)
+			problems.Add(r.at.Key("name"), "%q is reserved for the state of spec.services: choose another name", r.Name)
 		}
 
 		named := r.Name != "" && spec.Resources[len(names)].Name != ""
-		h, _ := handlers.Lookup(r.Type)
-
-		described := handler.Describe(h, r.Params)
-		watched := described.Watches
+		watched := r.described.Watches
 
 		switch {
 		case named, r.Name == "": // the short form has the name of its NodeConfig
 		case len(watched) > 0:
-			problems.Add(at.Key("name"),
+			problems.Add(r.at.Key("name"),
 				"is required for a resource that runs on changes: a pending run is recorded under it")
-		case slices.ContainsFunc(described.Objects, hasUndo):
-			problems.Add(at.Key("name"), "is required for a command with undo: it tells an edit from a removal")
+		case slices.ContainsFunc(r.described.Objects, hasUndo):
+			problems.Add(r.at.Key("name"), "is required for a command with undo: it tells an edit from a removal")
 		}
 
 		for _, name := range watched {
 			if !earlier[name] && !v1alpha1.IsTemplate(name) {
-				problems.Add(at.Key("params"), "%s is not the name of an earlier entry of spec.resources",
+				problems.Add(r.at.Key("params"), "%s is not the name of an earlier entry of spec.resources",
 					document.Quote(name))
 			}
 		}
@@ -163,13 +111,13 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 		earlier[baseName(r.Name)] = named || earlier[baseName(r.Name)]
 	}
 
-	checkBarriers(problems, spec, handlers)
+	checkBarriers(problems, spec)
 
 	if len(names) == 1 {
 		return
 	}
 
-	lists, _ := resourceClaims(spec, handlers)
+	lists, _ := spec.claims()
 	if claim, first, second := claims.Overlap(lists); claim != "" {
 		problems.Add(document.Path{"spec", "resources"}.Item(second),
 			"%s and %s both manage %s: merge them, or select one with when",

@@ -225,9 +225,11 @@ func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handle
 		return r.Content.SecretResources[one.Name]
 	})
 
+	older := describeSpec(&stored, handlers).declarations(r.Content.SecretResources[""])
+
 	with := *c
 	with.retained = r.Claims
-	with.declarations = c.declarations.Over(c.claims, declarationsOf(stored, handlers, r.Content.SecretResources[""]))
+	with.declarations = c.declarations.Over(c.claims, older)
 
 	return &with
 }
@@ -241,16 +243,14 @@ func Journals(name string) []string {
 }
 
 // checkRollout rejects resources that change a host without a new revision.
-func checkRollout(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+func checkRollout(problems *document.Problems, spec describedSpec) {
 	if spec.Rollout == nil {
 		return
 	}
 
-	for at, r := range spec.AllResources() {
-		h, _ := handlers.Lookup(r.Type) // validateSpec reports an unknown type
-
-		if key := handler.Describe(h, r.Params).Floating; key != "" {
-			problems.Add(at.Key("params").Key(key),
+	for _, r := range spec.all {
+		if key := r.described.Floating; key != "" {
+			problems.Add(r.at.Key("params").Key(key),
 				"%s would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout", r.Params[key])
 		}
 	}

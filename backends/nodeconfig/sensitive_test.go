@@ -70,7 +70,7 @@ func TestDeclarationsOf_aSecretEqualsNoOther(t *testing.T) {
 	spec := v1alpha1.NodeConfigSpec{Type: "file", Params: map[string]string{"path": "/a", "content": "swordfish"}}
 
 	for _, secret := range []bool{false, true} {
-		if got := declarationsOf(spec, newRecipeHost(t).Env.Handlers, secret); (len(got) == 0) != secret {
+		if got := describeSpec(&spec, newRecipeHost(t).Env.Handlers).declarations(secret); (len(got) == 0) != secret {
 			t.Errorf("secret: %t; got %v", secret, got)
 		}
 	}

@@ -3,6 +3,7 @@ package handler
 // A Describer is a Handler that lists its parameters and says what they manage. Conflicts, purges and
 // pruning rely on that. Every handler in plugins/all implements it.
 type Describer interface {
+	// Params lists the parameters. The caller must not change the result.
 	Params() []Param
 	// Describe needs no machine. It also gets parameters that are invalid or have templates, and must not
 	// change them.

@@ -77,7 +77,10 @@ func (f *file) content(max int64) ([]byte, error) {
 		}
 
 		data = data[:len(data)+n]
-		if n == 0 || int64(len(data)) > max {
+
+		// There was room for one more byte than the size.
+		atEnd := n == 0 || int64(len(data)) == f.info.size
+		if atEnd || int64(len(data)) > max {
 			return data, nil
 		}
 

@@ -19,7 +19,8 @@ var errOwn = errors.New("is reserved for Keel's own files: choose another path")
 // cannot see symlinks and mounts that lead there; Put and Remove refuse those too.
 func OwnPath(path string) bool {
 	return slices.ContainsFunc(ownDirs(), func(dir string) bool {
-		return path == dir || strings.HasPrefix(path, dir+"/")
+		rest, isBelow := strings.CutPrefix(path, dir)
+		return isBelow && (rest == "" || rest[0] == '/')
 	})
 }
 

@@ -48,14 +48,14 @@ func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// Of returns the claims of a handler's parameters, even invalid ones. partial is true if a
+// Of returns the claims of a resource as h has described it, even an invalid one. partial is true if a
 // claim is missing because it is templated or malformed.
-func Of(h handler.Handler, params map[string]string) (claims []handler.Claim, partial bool) {
+func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial bool) {
 	if _, ok := h.(handler.Describer); !ok {
 		return nil, true
 	}
 
-	all := handler.Describe(h, params).Claims()
+	all := r.Claims()
 	claims = Known(all)
 
 	return claims, len(claims) < len(all)

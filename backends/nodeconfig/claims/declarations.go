@@ -17,13 +17,13 @@ type declaration [16]byte
 // Add records the declarations of a resource. Its parameters must be final, and hold no secret.
 //
 // Only the NodeConfig that writes a file reacts to the change. So for a file, reactions must be equal too.
-func (d Declarations) Add(h handler.Handler, params map[string]string, reactions []string) {
+func (d Declarations) Add(h handler.Handler, r handler.Resource, reactions []string) {
 	described, ok := h.(handler.Describer)
 	if !ok {
 		return
 	}
 
-	for _, o := range handler.Describe(h, params).Objects {
+	for _, o := range r.Objects {
 		parts := append([]string{h.Name()}, statedParams(described, o.Params)...)
 
 		if o.ID.Location() != "" && !o.Container {
@@ -39,14 +39,14 @@ func (d Declarations) Add(h handler.Handler, params map[string]string, reactions
 	}
 }
 
-// statedParams returns the parameters that describe a state, and differ from their defaults.
+// statedParams returns the names and values of the parameters that describe a state, and differ from their defaults.
 func statedParams(d handler.Describer, params map[string]string) (stated []string) {
 	for _, p := range d.Params() {
 		value, isSet := params[p.Name]
 		isDefault := p.Default != "" && value == p.Default
 
 		if isSet && !isDefault && !p.Policy {
-			stated = append(stated, p.Name+"="+value)
+			stated = append(stated, p.Name, value)
 		}
 	}
 

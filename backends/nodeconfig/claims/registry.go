@@ -109,6 +109,8 @@ func (r *Registry) SetAll(entries []Entry) {
 		}
 	})
 
+	r.dirty = slices.Grow(r.dirty, 2*len(entries)) // a file claims its path and what that leads to
+
 	for i, e := range entries {
 		r.setResolved(e.ID, e.Claimant, resolved[i])
 	}
@@ -265,7 +267,7 @@ func (r *Registry) affectedMembers() (affected []*member) {
 		on := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
 
-		if seen[on] {
+		if seen[on] || r.isUncontested(on) {
 			continue
 		}
 		seen[on] = true
@@ -284,6 +286,19 @@ func (r *Registry) affectedMembers() (affected []*member) {
 	}
 
 	return affected
+}
+
+// isUncontested reports whether a resource has at most one claimant, which has no conflict. Most are like that.
+func (r *Registry) isUncontested(on resource) bool {
+	claimants := r.byResource[on]
+
+	for m := range claimants {
+		if len(claimants) > 1 || m.conflict != nil {
+			return false
+		}
+	}
+
+	return true
 }
 
 // compare orders claimants; the first one is the owner.

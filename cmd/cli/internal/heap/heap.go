@@ -20,6 +20,8 @@ func init() { //nolint:gochecknoinits // main is too late
 
 	switch os.Args[1] {
 	case "apply", "compose", "diff", "validate":
+		runtime.MemProfileRate = 0 // they serve no profile
+
 		previous := debug.SetGCPercent(1000) // the first collection is at 40 MiB, and restores the default
 		runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
 	case "node-agent":

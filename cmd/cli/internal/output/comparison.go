@@ -1,6 +1,7 @@
 package output
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +19,7 @@ type Comparison struct {
 	// Quiet suppresses all output, including JSON, if nothing was compared. Callers of diff
 	// --spec rely on this.
 	Quiet    bool
-	fields   []field
+	fields   []*field
 	texts    []sectionText
 	codes    []int // exit codes of failed documents
 	errors   []string
@@ -61,7 +62,7 @@ type counts struct {
 type comparisonDocument struct {
 	Spec       string        `json:"spec"`
 	Root       string        `json:"root"`
-	Fields     []field       `json:"fields"`
+	Fields     []*field      `json:"fields"`
 	Texts      []sectionText `json:"texts,omitempty"`
 	Counts     counts        `json:"counts"`
 	Drift      bool          `json:"drift"`
@@ -111,7 +112,7 @@ func (c *Comparison) Add(r drift.Result) {
 			section = f.Path[0]
 		}
 
-		c.fields = append(c.fields, field{
+		c.fields = append(c.fields, &field{
 			Field:    fieldName(r.Target, f.Path),
 			Section:  section,
 			Status:   f.Verdict,
@@ -194,7 +195,7 @@ func (c *Comparison) Print(w io.Writer, form string) error {
 	case form == FormatJSON:
 		err = report.WriteJSON(w, c.document())
 	default:
-		_, err = io.WriteString(w, c.text(report.PainterFor(w)))
+		err = c.text(w)
 	}
 
 	if err != nil || code == 0 {
@@ -221,33 +222,30 @@ func (c *Comparison) document() comparisonDocument {
 	}
 
 	if d.Fields == nil {
-		d.Fields = []field{}
+		d.Fields = []*field{}
 	}
 
 	return d
 }
 
-// text formats a line for each finding and a summary.
-func (c *Comparison) text(p report.Painter) string {
+// text writes a line for each finding and a summary.
+func (c *Comparison) text(w io.Writer) error {
 	colors := map[drift.Verdict]report.Color{
 		drift.Same:       report.Green,
 		drift.Drift:      report.Red,
 		drift.Unreadable: report.Yellow,
 	}
 
-	var b strings.Builder
+	p := report.PainterFor(w)
+	b := bufio.NewWriterSize(w, 32<<10) // Flush reports any error
 	texts := c.texts
+
 	for i, f := range c.fields {
-		fmt.Fprintf(
-			&b,
-			"%s: %s (%s)\n",
-			apidoc.Printable(f.Field),
-			p.Paint(colors[f.Status], string(f.Status)),
-			apidoc.Printable(f.detail()),
-		)
+		status := p.Paint(colors[f.Status], string(f.Status))
+		_, _ = b.WriteString(apidoc.Printable(f.Field) + ": " + status + " (" + apidoc.Printable(f.detail()) + ")\n")
 
 		if len(texts) > 0 && texts[0].fields == i+1 {
-			b.WriteString(p.Diff(texts[0].Text))
+			_, _ = b.WriteString(p.Diff(texts[0].Text))
 			texts = texts[1:]
 		}
 	}
@@ -263,9 +261,10 @@ func (c *Comparison) text(p report.Painter) string {
 		state = "no drift, but not every document could be compared"
 	}
 
-	fmt.Fprintf(&b, "diff: %d same, %d drift, %d unknown, %d not declared, %d not compared; %s\n",
+	_, _ = fmt.Fprintf(b, "diff: %d same, %d drift, %d unknown, %d not declared, %d not compared; %s\n",
 		n.Same, n.Drift, n.Unknown, n.NotDeclared, n.NotCompared, state)
-	return b.String()
+
+	return b.Flush()
 }
 
 // detail returns the values or the reason.

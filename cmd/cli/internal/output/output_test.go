@@ -63,9 +63,11 @@ func TestComparison_escapesWhatTheHostSaysAndFailsInDoubt(t *testing.T) {
 	const hostile = "evil\x1b"
 
 	for verdict, want := range map[drift.Verdict]int{drift.Same: 0, drift.Drift: report.ExitDrift, drift.Unreadable: report.ExitIncomplete} {
-		c := Comparison{fields: []field{{Field: hostile, Status: verdict, Reason: hostile, Note: hostile}}}
-		if text := c.text(false); strings.Contains(text, hostile) || c.code() != want {
-			t.Errorf("%v: got %q and code %d", verdict, text, c.code())
+		c := Comparison{fields: []*field{{Field: hostile, Status: verdict, Reason: hostile, Note: hostile}}}
+
+		var text strings.Builder
+		if err := c.text(&text); err != nil || strings.Contains(text.String(), hostile) || c.code() != want {
+			t.Errorf("%v: got %q, %v and code %d", verdict, &text, err, c.code())
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (s Selection) Validate(c *Comparison) error {
 	}
 
 	for _, prefix := range s.Only {
-		if !slices.ContainsFunc(c.fields, func(f field) bool { return within(f.Field, []string{prefix}) }) {
+		if !slices.ContainsFunc(c.fields, func(f *field) bool { return within(f.Field, []string{prefix}) }) {
 			return fmt.Errorf("--only: no field matches %s: use a name from the diff output", prefix)
 		}
 	}
