@@ -364,3 +364,12 @@ func TestParams_listsAndBooleans(t *testing.T) {
 		}
 	}
 }
+
+func TestRead_returnsNoNameThatIsUnsafeInAPath(t *testing.T) {
+	for _, name := range []string{"../motd", "a/b", ".."} {
+		nc, err := parseOne([]byte(strings.Replace(head, "motd", name, 1) + "spec: {type: file}"))
+		if err == nil || nc.Name != "" {
+			t.Errorf("%s: got the name %q, %v", name, nc.Name, err)
+		}
+	}
+}

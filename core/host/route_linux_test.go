@@ -196,9 +196,25 @@ func TestRememberRoutes_aWalkThatLeavesARouteDoesNotChangeIt(t *testing.T) {
 		{"/a/b/file", "/a/b/file"},
 		{"/a/b/to-file", "/a/other/file"},
 		{"/a/b/file", "/a/b/file"},
+		{"/a/b/", "/a/b"},
 	} {
 		if got, err := view.Resolve(step.file); got != step.want {
 			t.Errorf("%s: got %q, %v", step.file, got, err)
 		}
+	}
+}
+
+func TestRememberRoutes_aDirectoryTakesThePlaceOfItsSymlink(t *testing.T) {
+	const file = "/a/b/to-dir/file"
+
+	view := viewWithLinks(t)
+
+	_, err := view.Resolve(file)
+	if err := errors.Join(err, os.Remove("a/b/to-dir"), os.Rename("a/other", "a/b/to-dir")); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := view.Resolve(file); got != file {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
