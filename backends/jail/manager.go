@@ -79,7 +79,7 @@ type Options struct {
 // A Manager manages the jails that have a record: it creates them, restarts them with
 // backoff when they end, and deletes them. It is safe for concurrent use.
 //
-// Methods that change something wait until Run is running, and return drift.ErrStopped after it.
+// Methods that change something wait until Run is running, and return task.ErrStopped after it.
 type Manager struct {
 	Secrets *Secrets
 	Volumes *volume.Host

@@ -179,7 +179,7 @@ func (p *workerPool) submit(ctx context.Context, name string, change edit) (pend
 		defer p.release(w)
 
 		if running.Err() != nil {
-			edited <- drift.ErrStopped
+			edited <- task.ErrStopped
 			return
 		}
 

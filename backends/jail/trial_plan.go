@@ -320,7 +320,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 	})
 
 	if !started {
-		return drift.ErrStopped
+		return task.ErrStopped
 	}
 
 	t.copying = copying

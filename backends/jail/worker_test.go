@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
 	jailimage "github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -378,7 +379,7 @@ func TestManager_runWaitsForItsWorkers(t *testing.T) {
 		b.equal("starts", b.machine.Starts("keel-web"), 1)
 
 		_, err := b.manager.Stop(b.Context(), "web")
-		b.equal("refused afterwards", errors.Is(err, drift.ErrStopped), true)
+		b.equal("refused afterwards", errors.Is(err, task.ErrStopped), true)
 	})
 }
 

@@ -2,8 +2,6 @@ package drift
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -18,7 +16,7 @@ import (
 // A pass runs each target that is due when the pass begins once, ordered by rank and
 // ID. Late steps follow after all of them, in the same order.
 type Loop struct {
-	// Schedule may be changed only on the loop's goroutine: by Refresh and Call.
+	// Schedule may be changed only on the loop's goroutine, as by Refresh and Exclusive.
 	Schedule Schedule
 	// Refresh, if set, updates the Schedule from the source of the targets. The loop
 	// calls it before each pass, and after Wake and every Poll, also between two runs
@@ -29,7 +27,7 @@ type Loop struct {
 	// progress then. It may block, and may change the Schedule.
 	Exclusive func(ctx context.Context)
 	// Begin, if set, is called before the first run of a pass with the number of due
-	// targets, and before a run by Do.
+	// targets.
 	Begin func(ctx context.Context, due int)
 	// End, if set, is called after the last run of a pass.
 	End  func(ctx context.Context)
@@ -47,9 +45,7 @@ type Loop struct {
 	Now  func() time.Time
 
 	once      sync.Once
-	calls     chan func(context.Context)
 	woken     wait.Signal
-	exited    chan struct{}
 	passed    time.Time // end of the last pass of Run
 	refreshed time.Time
 
@@ -61,14 +57,9 @@ type Loop struct {
 // the loop.
 const pause = 100 * time.Millisecond
 
-// ErrStopped is returned by Do and Call after Run has returned.
-var ErrStopped = errors.New("the reconcile loop has stopped")
-
 func (l *Loop) init() {
 	l.once.Do(func() {
-		l.calls = make(chan func(context.Context))
 		l.woken = wait.NewSignal()
-		l.exited = make(chan struct{})
 		l.named = map[string]bool{}
 	})
 }
@@ -92,7 +83,6 @@ func (l *Loop) Wake(ids ...string) {
 // its target. Run may be called once.
 func (l *Loop) Run(ctx context.Context) error {
 	l.init()
-	defer close(l.exited)
 
 	for {
 		l.pass(ctx)
@@ -104,7 +94,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// awaitNextPass serves calls until it is time for a pass, or until ctx is done.
+// awaitNextPass waits until it is time for a pass, or until ctx is done.
 func (l *Loop) awaitNextPass(ctx context.Context) error {
 	timer := time.NewTimer(l.untilNextPass())
 	defer timer.Stop()
@@ -113,9 +103,6 @@ func (l *Loop) awaitNextPass(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case call := <-l.calls:
-			call(ctx)
-			timer.Reset(l.untilNextPass())
 		case <-l.woken:
 			timer.Reset(l.gap())
 		case <-l.Wakeups:
@@ -209,8 +196,6 @@ func (l *Loop) pass(ctx context.Context) {
 
 	var deferred []*run
 	for i, e := range due {
-		l.serve(ctx)
-
 		if i > 0 && l.stale() {
 			l.refresh(ctx)
 		}
@@ -229,12 +214,10 @@ func (l *Loop) pass(ctx context.Context) {
 	}
 
 	for _, r := range deferred {
-		l.serve(ctx)
 		l.timed(ctx, r, r.reconciliation.RunDeferred)
 	}
 
 	for _, r := range deferred {
-		l.serve(ctx)
 		l.end(ctx, r)
 	}
 
@@ -242,18 +225,6 @@ func (l *Loop) pass(ctx context.Context) {
 
 	if len(due) > 0 && l.End != nil {
 		l.End(ctx)
-	}
-}
-
-// serve runs pending calls.
-func (l *Loop) serve(ctx context.Context) {
-	for {
-		select {
-		case f := <-l.calls:
-			f(ctx)
-		default:
-			return
-		}
 	}
 }
 
@@ -300,7 +271,7 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 }
 
 // end runs the deferred steps and reports the Result.
-func (l *Loop) end(ctx context.Context, r *run) Result {
+func (l *Loop) end(ctx context.Context, r *run) {
 	if r.reconciliation != nil {
 		l.timed(ctx, r, func(ctx context.Context) { r.res = r.reconciliation.Finish(ctx) })
 	}
@@ -309,60 +280,4 @@ func (l *Loop) end(ctx context.Context, r *run) Result {
 	r.res.Took = r.took
 	r.res.Err = l.Schedule.complete(r.entry, r.res.Err, l.Final, l.Now())
 	l.Done(r.res)
-
-	return r.res
-}
-
-// Do calls first, unless it is nil, and then runs one target. No pass comes between the
-// two. If first fails, or the Schedule has no such target, Do returns an error and runs
-// nothing.
-func (l *Loop) Do(ctx context.Context, id string, first func(context.Context) error) (res Result, err error) {
-	callErr := l.Call(ctx, func(ctx context.Context) { res, err = l.do(ctx, id, first) })
-	if callErr != nil {
-		return res, callErr
-	}
-
-	return res, err
-}
-
-func (l *Loop) do(ctx context.Context, id string, first func(context.Context) error) (Result, error) {
-	if first != nil {
-		if err := first(ctx); err != nil {
-			return Result{}, err
-		}
-	}
-
-	e := l.Schedule.pick(id)
-	if e == nil {
-		return Result{}, fmt.Errorf("%s: no such target", id)
-	}
-	if l.Begin != nil {
-		l.Begin(ctx, 1)
-	}
-
-	return l.end(ctx, l.begin(ctx, e)), nil
-}
-
-// Call calls f on the loop's goroutine between two runs, with the loop's context. It is
-// the way to access what the loop owns. It returns after f, or with an error if ctx or
-// the loop ended before f was called.
-func (l *Loop) Call(ctx context.Context, f func(context.Context)) error {
-	l.init()
-	done := make(chan error, 1)
-
-	call := func(ctx context.Context) {
-		done <- recoverPanic(func() error {
-			f(ctx)
-			return nil
-		})
-	}
-
-	select {
-	case l.calls <- call:
-		return <-done
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-l.exited:
-		return ErrStopped
-	}
 }

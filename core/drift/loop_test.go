@@ -124,69 +124,6 @@ func TestLoop_failedRefreshIsAResult(t *testing.T) {
 	}
 }
 
-func TestLoop_doAndCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		runs, waiting := 0, true
-		l := loop(time.Hour, funcTarget{"a", func() error {
-			runs++
-			if waiting {
-				return &Wait{Until: time.Now().Add(time.Hour), Reason: "cooling"}
-			}
-			return nil
-		}})
-		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error)
-		go func() { ended <- l.Run(ctx) }()
-		synctest.Wait()
-		enough := func(context.Context) error { waiting = false; return nil }
-		if res, err := l.Do(ctx, "a", enough); err != nil || res.Target != "a" || res.Err != nil || runs != 2 {
-			t.Errorf("Do: %+v, %v after %d runs", res, err, runs)
-		}
-		no := errors.New("not allowed")
-		if _, err := l.Do(ctx, "a", func(context.Context) error { return no }); !errors.Is(err, no) || runs != 2 {
-			t.Errorf("Do whose first step failed: %v after %d runs", err, runs)
-		}
-		if _, err := l.Do(ctx, "b", nil); fmt.Sprint(err) != "b: no such target" {
-			t.Errorf("Do of a stranger: %v", err)
-		}
-		if err := l.Call(ctx, func(context.Context) { panic("boom") }); err == nil {
-			t.Error("a panic in a call was lost")
-		}
-		gone, stop := context.WithCancel(t.Context())
-		stop()
-		if err := l.Call(gone, func(context.Context) {}); err != nil && !errors.Is(err, context.Canceled) {
-			t.Errorf("call with an ended context: %v", err)
-		}
-		cancel()
-		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("exited with %v", err)
-		}
-		if err := l.Call(t.Context(), func(context.Context) { t.Error("ran") }); !errors.Is(err, ErrStopped) {
-			t.Errorf("call after the end: %v", err)
-		}
-	})
-}
-
-func TestLoop_callsAreServedBetweenRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log []string
-		called := make(chan error, 1)
-		var l *Loop
-		l = loop(time.Hour, funcTarget{"a", func() error {
-			go func() {
-				called <- l.Call(t.Context(), func(context.Context) { log = append(log, "call") })
-			}()
-			synctest.Wait()
-			return nil
-		}}, funcTarget{"b", nil})
-		l.Done = func(r Result) { log = append(log, r.Target) }
-		l.Pass(t.Context())
-		if err := <-called; err != nil || strings.Join(log, " ") != "a call b" {
-			t.Errorf("order %q, %v", log, err)
-		}
-	})
-}
-
 func TestLoop_deadlineOfARun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got error

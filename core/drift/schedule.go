@@ -20,7 +20,7 @@ const (
 	Interval  Trigger = "interval"  // its interval has passed since its last run
 	Retry     Trigger = "retry"     // its last run failed, and its backoff has passed
 	Waited    Trigger = "wait over" // its last run ended with a Wait, whose time has come
-	Requested Trigger = "requested" // requested by Request, Wake or Do
+	Requested Trigger = "requested" // requested by Request or Wake
 )
 
 // An Item is a target in a Schedule.
@@ -47,14 +47,10 @@ type Item struct {
 // use.
 type Schedule struct {
 	Backoff Backoff // after failures; Reset is not used; zero: the target's interval
-	// Coalesce shortens a target's interval so that it joins the next regular pass. Set it
-	// if the cost of a pass is mostly an observation that its targets share.
-	Coalesce bool
 
 	entries map[string]*entry
 	queue   queue
 	last    time.Time // latest time passed in
-	batch   time.Time // the next regular pass, for Coalesce
 }
 
 // An entry is the state of one target.
@@ -201,24 +197,8 @@ func (s *Schedule) take(now time.Time) (due []*entry) {
 	return due
 }
 
-// pick dequeues one target, due or not, or returns nil. The caller must pass it to
-// complete.
-func (s *Schedule) pick(id string) *entry {
-	e := s.entries[id]
-	if e == nil {
-		return nil
-	}
-	if e.index >= 0 {
-		heap.Remove(&s.queue, e.index)
-	}
-
-	e.trigger = Requested
-	e.waited = time.Time{}
-	return e
-}
-
 // holds reports whether a taken entry must still run: since then it was not removed,
-// replaced or run by name.
+// replaced or requested.
 func (s *Schedule) holds(e *entry) bool {
 	return s.entries[e.item.ID] == e && e.index < 0
 }
@@ -268,10 +248,6 @@ func (s *Schedule) complete(e *entry, err error, final func(error) bool, now tim
 		retry = s.Backoff.Started(e.retry, now)
 		trigger = Retry
 		due = retry.Until
-	case s.Coalesce && s.batch.After(now) && s.batch.Before(due):
-		due = s.batch
-	default:
-		s.batch = due
 	}
 
 	if e.index < 0 {

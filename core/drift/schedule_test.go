@@ -208,17 +208,3 @@ func BenchmarkSchedule_oneChange(b *testing.B) {
 		})
 	}
 }
-
-func TestSchedule_coalescesTargetsAddedAtDifferentTimes(t *testing.T) {
-	for coalesce, want := range map[bool]int{false: 1, true: 3} {
-		s, start := Schedule{Coalesce: coalesce}, time.Unix(0, 0)
-		for i, id := range []string{"a", "b", "c"} {
-			now := start.Add(time.Duration(i) * time.Second)
-			s.Put(Item{ID: id, Interval: time.Minute}, now, 0)
-			_ = s.complete(s.pick(id), nil, nil, now)
-		}
-		if got := len(s.take(start.Add(time.Minute))); got != want {
-			t.Errorf("with Coalesce=%v, %d targets are due together, want %d", coalesce, got, want)
-		}
-	}
-}

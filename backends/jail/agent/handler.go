@@ -10,9 +10,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/restic"
 	"github.com/tlspu/keel/backends/jail/volumefs"
-	"github.com/tlspu/keel/core/drift"
 )
 
 // A handler returns an error only if it has not begun its response.
@@ -117,7 +117,7 @@ func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 func unlessBusy(ctx context.Context, err error) error {
 	why := ""
 	switch {
-	case errors.Is(err, drift.ErrStopped):
+	case errors.Is(err, task.ErrStopped):
 		why = "shutting down"
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 		why = "busy with this jail"

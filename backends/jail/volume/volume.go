@@ -47,7 +47,7 @@ type Options struct {
 	// CacheDir is for the caches of restic. Without it, there are none.
 	CacheDir string
 
-	// Tasks runs the requests. They wait until it is running, and return drift.ErrStopped after that.
+	// Tasks runs the requests. They wait until it is running, and return task.ErrStopped after that.
 	Tasks *task.Group
 
 	// KeepSnapshots is how many snapshots from before updates, and after failed ones, a volume keeps. Zero means DefaultKeepSnapshots.

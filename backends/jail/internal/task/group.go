@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/tlspu/keel/core/drift"
 )
+
+// ErrStopped is the error for work that is refused or abandoned because the agent is stopping.
+var ErrStopped = errors.New("the reconcile loop has stopped")
 
 // A Group has the goroutines of an agent. They get the context of Run rather than that of a
 // request, so that a client that gives up interrupts no change. Run waits for all of them.
@@ -63,7 +64,7 @@ func (g *Group) TryStart(task func(context.Context)) bool {
 	return true
 }
 
-// Start is like TryStart, but waits for Run. It returns ctx.Err() or drift.ErrStopped if it has
+// Start is like TryStart, but waits for Run. It returns ctx.Err() or ErrStopped if it has
 // not started the task.
 func (g *Group) Start(ctx context.Context, task func(context.Context)) error {
 	select {
@@ -76,7 +77,7 @@ func (g *Group) Start(ctx context.Context, task func(context.Context)) error {
 	}
 
 	if !g.TryStart(task) {
-		return drift.ErrStopped
+		return ErrStopped
 	}
 
 	return nil
