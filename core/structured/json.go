@@ -35,7 +35,6 @@ func (jsonSyntax) parse(text []byte) (Table, error) {
 // A jsonObject has the offsets of an object and its members in a text.
 type jsonObject struct {
 	open    int // of "{"
-	close   int // of "}"
 	members []jsonMember
 }
 
@@ -75,7 +74,6 @@ func readObject(text []byte, open int) (jsonObject, error) {
 	}
 
 	_, err := decoder.Token()
-	object.close = offset() - 1
 
 	return object, err
 }

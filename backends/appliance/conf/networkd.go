@@ -22,7 +22,6 @@ type Network struct {
 	unmanaged   bool
 	addresses   []string
 	gateways    []string
-	inRoute     bool
 	destination bool
 }
 
@@ -32,7 +31,6 @@ func ParseNetwork(text string) Network {
 	n := Network{dhcp: "no"}
 	for s := range sections(unfolded(text)) {
 		if s.key == "" && !s.assigned {
-			n.inRoute = s.section == "Route"
 			n.destination = false
 			continue
 		}

@@ -42,7 +42,6 @@ type objects struct {
 	Failing string            // the requests that fail: patch, node, source or all
 	Stops   int               // responses until an outage starts; 0 means never
 	Log     []string          // requests that changed something
-	Reads   int
 }
 
 func newFixture(t testing.TB, dir string) fixture {
@@ -150,11 +149,11 @@ func (m *fakeAPI) node(_ context.Context, fresh bool) (n node, err error) {
 	if !fresh && m.known != nil {
 		return *m.known, nil
 	}
-	return n, m.request("node", func(o *objects) { o.Reads++; n = o.node() })
+	return n, m.request("node", func(o *objects) { n = o.node() })
 }
 
 func (m *fakeAPI) source(_ context.Context, ref kata.Ref, _ bool) (content []byte, err error) {
-	return content, m.request("source", func(o *objects) { o.Reads++; content = o.Sources[sourceKey(ref)] })
+	return content, m.request("source", func(o *objects) { content = o.Sources[sourceKey(ref)] })
 }
 
 func (m *fakeAPI) patch(_ context.Context, n node, changes map[string]any) (now node, err error) {

@@ -9,10 +9,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-const (
-	specs      = "../../../../docs/reference/"
-	alertsFile = "../../../../deploy/kubernetes/monitoring/alerts.yaml"
-)
+const alertsFile = "../../../../deploy/kubernetes/monitoring/alerts.yaml"
 
 // An alert in the file of rules.
 type alert struct {

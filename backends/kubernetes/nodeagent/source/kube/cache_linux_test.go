@@ -117,7 +117,7 @@ func TestCluster_nodeConfigs(t *testing.T) {
 		return len(changes)+len(deleted) > 0
 	}
 	kubetest.Await(t, "the first list", take)
-	if len(changes) != 1 || changes[0].Name != "watched" || changes[0].Document.Err != nil || changes[0].Document.NodeConfig.Spec.Params["content"] != "one\n" || changes[0].Created.IsZero() {
+	if len(changes) != 1 || changes[0].Name != "watched" || changes[0].Document.Err != nil || changes[0].Document.NodeConfig.Spec.Params["content"] != "one\n" || changes[0].Document.NodeConfig.CreationTimestamp.IsZero() {
 		t.Fatalf("changes %+v", changes)
 	}
 	// Entries of this node and of others are known, and are not a change.

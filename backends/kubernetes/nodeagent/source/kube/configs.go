@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -24,7 +23,6 @@ import (
 type NodeConfig struct {
 	Metadata
 	Name     string
-	Created  time.Time
 	Document v1alpha1.Document // validated like a document in a file
 }
 
@@ -203,7 +201,6 @@ func (s *configStore) put(o *object) (changes bool) {
 	s.changes[o.Name] = NodeConfig{
 		Metadata: r.Metadata,
 		Name:     o.Name,
-		Created:  o.CreationTimestamp.Time,
 		Document: o.document(),
 	}
 
