@@ -135,14 +135,14 @@ func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 
 	switch {
 	case s.System && s.SystemOnly:
-		return exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
+		return report.Exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
 	case hasSystemFlags && !changesSystem:
-		return exitf(report.ExitUsage,
+		return report.Exitf(report.ExitUsage,
 			"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
 	case hasTimer && !changesSystem:
-		return exitf(report.ExitUsage, "--confirm-within requires --system or --system-only")
+		return report.Exitf(report.ExitUsage, "--confirm-within requires --system or --system-only")
 	case len(s.Only) > 0 && !s.SystemOnly:
-		return exitf(report.ExitUsage, "--only requires --system-only")
+		return report.Exitf(report.ExitUsage, "--only requires --system-only")
 	}
 
 	needsSecrets := !s.DryRun && !s.SystemOnly
@@ -214,7 +214,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 
 	if system && !a.DryRun {
 		if _, err := files.Stat("/etc"); err != nil {
-			return exitf(report.ExitUnreadable, "%s is not the root of a host: %w", a.env.Root, err)
+			return report.Exitf(report.ExitUnreadable, "%s is not the root of a host: %w", a.env.Root, err)
 		}
 
 		unlock, err := converge.Lock(ctx, a.env)
@@ -224,7 +224,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 		defer unlock()
 
 		if err := a.change.CheckIdle(); err != nil {
-			return exitf(report.ExitFailed, "%w", err)
+			return report.Exitf(report.ExitFailed, "%w", err)
 		}
 
 		if a.ConfirmWithin == autoConfirm && isRemoteTerminal(a.env, files) && converge.ChangesAccess(ctx, planners) {
@@ -331,7 +331,7 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 
 	current, err := files.Read(name, 1<<20)
 	if err != nil && !host.IsMissing(err) {
-		return exitf(report.ExitOutput, "%w", err)
+		return report.Exitf(report.ExitOutput, "%w", err)
 	}
 
 	if len(bytes.TrimSpace(current)) > 0 {
@@ -347,7 +347,7 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 	}
 
 	if err := converge.WriteConf(ctx, a.env.Root, name, text); err != nil {
-		return exitf(report.ExitOutput, "%w", err)
+		return report.Exitf(report.ExitOutput, "%w", err)
 	}
 
 	a.report.ConfWritten = true

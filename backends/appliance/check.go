@@ -109,7 +109,7 @@ func (s *checkSettings) compare(ctx context.Context, env plugin.Env) (findings d
 		return nil, err
 	}
 	if spec == nil {
-		return nil, exitf(report.ExitUnreadable, "%s not found", s.Spec)
+		return nil, report.Exitf(report.ExitUnreadable, "%s not found", s.Spec)
 	}
 
 	all, err := allDiffTargets(env, spec)
@@ -159,7 +159,7 @@ func (s *checkSettings) writeMetrics(ctx context.Context, env plugin.Env, files 
 	}
 
 	if err := converge.WriteMetrics(ctx, env.Root, s.MetricsFile, text); err != nil {
-		return exitf(report.ExitOutput, "%w", err)
+		return report.Exitf(report.ExitOutput, "%w", err)
 	}
 
 	return nil

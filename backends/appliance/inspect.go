@@ -82,7 +82,7 @@ func (s *inspectSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	if missing := found.missing(); len(missing) > 0 {
-		return exitf(report.ExitIncomplete,
+		return report.Exitf(report.ExitIncomplete,
 			"inspect: required fields not inferred: %s; the spec was written without them", strings.Join(missing, ", "))
 	}
 
@@ -145,7 +145,7 @@ func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) err
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w; create the directory %s first", err, filepath.Dir(file))
 		}
-		return &report.ExitError{Code: report.ExitOutput, Err: fmt.Errorf("inspect: %w", err)}
+		return report.Exitf(report.ExitOutput, "inspect: %w", err)
 	}
 
 	return nil

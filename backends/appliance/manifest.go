@@ -39,7 +39,7 @@ type manifestAction func(*manifestSettings, context.Context, plugin.Env, manifes
 func withCatalog(action manifestAction) func(context.Context, plugin.Env, any) error {
 	return func(ctx context.Context, env plugin.Env, settings any) error {
 		if len(env.Args) > 1 {
-			return exitf(report.ExitUsage, "specify at most one manifest")
+			return report.Exitf(report.ExitUsage, "specify at most one manifest")
 		}
 
 		h, release, err := observe.NewHost(env).Open()
@@ -95,7 +95,7 @@ func (s *manifestSettings) load(
 	if strings.Contains(arg, "/") || strings.HasSuffix(arg, ".yaml") {
 		data, err := localfile.ReadFile(ctx, arg)
 		if err != nil {
-			return nil, []error{exitf(report.ExitUnreadable, "%s: %w", arg, err)}
+			return nil, []error{report.Exitf(report.ExitUnreadable, "%s: %w", arg, err)}
 		}
 
 		add(c.Parse(s.Kind, arg, string(data)))
@@ -120,9 +120,9 @@ func (s *manifestSettings) load(
 	matches := len(found) + len(errs)
 	switch {
 	case arg != "" && matches == 0:
-		return nil, []error{exitf(report.ExitUnreadable, "no manifest named %s is installed", arg)}
+		return nil, []error{report.Exitf(report.ExitUnreadable, "no manifest named %s is installed", arg)}
 	case arg != "" && matches > 1:
-		return nil, []error{exitf(report.ExitUsage, "%s is both an overlay and an appliance: specify --kind", arg)}
+		return nil, []error{report.Exitf(report.ExitUsage, "%s is both an overlay and an appliance: specify --kind", arg)}
 	}
 
 	return found, errs
@@ -157,7 +157,7 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 	if name == "" {
 		name, err = c.Top()
 		if name == "" {
-			return cmp.Or(err, exitf(report.ExitUnreadable, "no appliance manifest is installed"))
+			return cmp.Or(err, report.Exitf(report.ExitUnreadable, "no appliance manifest is installed"))
 		}
 
 		s.Kind = manifest.Appliance
@@ -168,12 +168,12 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 	case errs != nil:
 		return errors.Join(errs...)
 	case s.Resolved && s.Derived, s.Mode != "" && !s.Derived:
-		return exitf(report.ExitUsage, "use either --resolved, or --derived with an optional --mode")
+		return report.Exitf(report.ExitUsage, "use either --resolved, or --derived with an optional --mode")
 	case !s.Resolved && !s.Derived:
 		_, err := io.WriteString(env.Out, found[0].Text)
 		return err
 	case found[0].Kind != manifest.Appliance:
-		return exitf(report.ExitUsage, "--resolved and --derived require an appliance, but %s is an overlay", name)
+		return report.Exitf(report.ExitUsage, "--resolved and --derived require an appliance, but %s is an overlay", name)
 	}
 
 	chain, err := c.Resolve(found[0])
@@ -213,7 +213,7 @@ func (s *manifestSettings) printDerived(
 	settings, monitProblem := monit.ReadSettings(h)
 	ruleset, closed, bridgeProblem := firewall.Desired(h, selection)
 	if problem := cmp.Or(monitProblem, bridgeProblem); problem != nil {
-		return exitf(report.ExitUnreadable, "%s", problem.Reason)
+		return report.Exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
 
 	checks, omitted := settings.RenderManifest(h.Spec, selection, monit.ReadServices(ctx, h))

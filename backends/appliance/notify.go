@@ -52,18 +52,18 @@ fails is reported as a warning. The exit code is 22 if all of them fail.`,
 
 func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	if s.Level == "" || s.Check == "" {
-		return exitf(report.ExitUsage, "--level and --check are required")
+		return report.Exitf(report.ExitUsage, "--level and --check are required")
 	}
 
 	data, err := localfile.ReadFile(ctx, s.File)
 	if err != nil {
-		return exitf(report.ExitNotify, "%s: %w: enable monitor in the spec and run keel spec apply --system-only",
+		return report.Exitf(report.ExitNotify, "%s: %w: enable monitor in the spec and run keel spec apply --system-only",
 			s.File, err)
 	}
 
 	var to notify.Settings
 	if json.Unmarshal(data, &to) != nil {
-		return exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only", s.File)
+		return report.Exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only", s.File)
 	}
 
 	files, err := host.OpenView(env.Root)
@@ -92,7 +92,7 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	if !accepted {
-		return exitf(report.ExitNotify, "no channel accepted the message")
+		return report.Exitf(report.ExitNotify, "no channel accepted the message")
 	}
 
 	return nil

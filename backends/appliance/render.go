@@ -57,7 +57,7 @@ func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *hos
 	h := observe.Host{Root: env.Root, Files: files}
 	container, problem := h.Exists(network.ContainerMarker)
 	if problem != nil {
-		return "", exitf(report.ExitUnreadable, "%s", problem.Reason)
+		return "", report.Exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
 
 	boot := firstBoot(spec, container, resolve)
@@ -147,7 +147,7 @@ func (b *bootSettings) copy(variable string, path ...string) {
 		var err error
 		text, err = b.resolve(v)
 		if err != nil {
-			b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
+			b.err = report.Exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
 		}
 	}
 

@@ -50,7 +50,7 @@ func (s *specSettings) withSpec(
 
 	files, err := host.OpenView(env.Root)
 	if err != nil {
-		return exitf(report.ExitUnreadable, "%w", err)
+		return report.Exitf(report.ExitUnreadable, "%w", err)
 	}
 	defer func() { _ = files.Close() }()
 
@@ -67,7 +67,7 @@ func (s *specSettings) withSpec(
 func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, error) {
 	value, err := readDocument(ctx, file, env.In)
 	if err != nil {
-		return nil, inFile(file, exitf(report.ExitUnreadable, "%w", err))
+		return nil, inFile(file, report.Exitf(report.ExitUnreadable, "%w", err))
 	}
 	if value == nil {
 		return nil, nil
@@ -107,10 +107,6 @@ func warn(env plugin.Env, subject, text string) {
 	_, _ = fmt.Fprintf(env.Err, "Warning: %s\n", document.Printable(subject+": "+text))
 }
 
-func exitf(code int, format string, args ...any) error {
-	return &report.ExitError{Code: code, Err: fmt.Errorf(format, args...)}
-}
-
 func exitCode(err error) int {
 	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		return exit.Code
@@ -121,5 +117,5 @@ func exitCode(err error) int {
 // inFile prefixes each line of err with a file name and keeps its exit code.
 func inFile(file string, err error) error {
 	name := document.Printable(localfile.InputName(file))
-	return exitf(exitCode(err), "%w", report.Named(name, err))
+	return report.Exitf(exitCode(err), "%w", report.Named(name, err))
 }

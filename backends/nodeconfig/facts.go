@@ -3,7 +3,6 @@ package nodeconfig
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -32,7 +31,7 @@ func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.F
 
 	data, err := localfile.ReadEntry(ctx, file)
 	if err != nil {
-		return f, nil, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("facts %s: %w", file, err)}
+		return f, nil, report.Exitf(report.ExitUnreadable, "facts %s: %w", file, err)
 	}
 
 	given, err := facts.Parse(data)

@@ -25,7 +25,7 @@ func (e Env) RequireRoot(setting string) error {
 	that, err := os.Stat(e.Root)
 	switch {
 	case err != nil:
-		return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("%s: %w", setting, err)}
+		return report.Exitf(report.ExitUnreadable, "%s: %w", setting, err)
 	case !os.SameFile(this, that):
 		return nil
 	}

@@ -27,7 +27,7 @@ const (
 )
 
 // ExitError is an error with an exit code of the program. It may be wrapped. Errors without
-// an Exit mean ExitFailed. If Err is nil, the program prints no message.
+// one mean ExitFailed. If Err is nil, the program prints no message.
 type ExitError struct {
 	Code int
 	Err  error
@@ -41,6 +41,11 @@ func (e *ExitError) Error() string {
 }
 
 func (e *ExitError) Unwrap() error { return e.Err }
+
+// Exitf is like fmt.Errorf, with an exit code.
+func Exitf(code int, format string, args ...any) error {
+	return &ExitError{Code: code, Err: fmt.Errorf(format, args...)}
+}
 
 // Invalid returns err with the exit code for an invalid document, or for an unreadable one
 // if a key is repeated. Nil stays nil.

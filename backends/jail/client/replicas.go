@@ -48,7 +48,7 @@ func (s *Settings) replicas(ctx context.Context, service string) ([]jailapi.Jail
 }
 
 func conflict(format string, args ...any) error {
-	return &report.ExitError{Code: report.ExitConflict, Err: fmt.Errorf(format, args...)}
+	return report.Exitf(report.ExitConflict, format, args...)
 }
 
 // execTarget returns the jail that an argument names. For a service, it prefers a ready replica.

@@ -272,7 +272,7 @@ func suggestBackup(err error, snapshot string) error {
 		return err
 	}
 
-	return &report.ExitError{Code: exit.Code, Err: fmt.Errorf("%w; to restore a backup, add --from-backup", err)}
+	return report.Exitf(exit.Code, "%w; to restore a backup, add --from-backup", err)
 }
 
 func printRestored(out io.Writer, verb string, restored jailapi.Restored) error {

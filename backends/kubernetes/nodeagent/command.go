@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -112,7 +111,7 @@ func setFlags(settings map[string]bool) (names []string) {
 }
 
 func invalid(format string, args ...any) error {
-	return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf(format, args...)}
+	return report.Exitf(report.ExitInvalid, format, args...)
 }
 
 // Host returns the root to manage.

@@ -43,28 +43,24 @@ func Commands(b Backends) []plugin.Command {
 func withHost(env plugin.Env, f func(*host.Tree) error) error {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
-		return exitf(report.ExitUnreadable, "%w", err)
+		return report.Exitf(report.ExitUnreadable, "%w", err)
 	}
 	defer tree.Close() //nolint:errcheck // all writes are synced
 
 	if _, err := tree.List(history.Dir); errors.Is(err, fs.ErrPermission) {
-		return exitf(report.ExitNeedsRoot, "only root can read the history in %s: run keel as root", history.Dir)
+		return report.Exitf(report.ExitNeedsRoot, "only root can read the history in %s: run keel as root", history.Dir)
 	}
 
 	return f(tree)
 }
 
-func exitf(code int, format string, args ...any) error {
-	return &report.ExitError{Code: code, Err: fmt.Errorf(format, args...)}
-}
-
 // unreadable gives an error of the history its exit code.
 func unreadable(err error) error {
 	if host.IsMissing(err) {
-		return exitf(report.ExitNotFound, "%w; keel history lists the changes", err)
+		return report.Exitf(report.ExitNotFound, "%w; keel history lists the changes", err)
 	}
 
-	return exitf(report.ExitUnreadable, "%w", err)
+	return report.Exitf(report.ExitUnreadable, "%w", err)
 }
 
 func printf(env plugin.Env, format string, args ...any) {
@@ -102,7 +98,7 @@ change. The exit code is 16 if it is refused, or if it comes too late.`,
 
 func confirm(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 	if env.RequireRoot("root") != nil {
-		return exitf(report.ExitNeedsRoot, "only root can confirm a change: run keel as root")
+		return report.Exitf(report.ExitNeedsRoot, "only root can confirm a change: run keel as root")
 	}
 
 	unlock, err := env.Lock(ctx, tree, "keel confirm")
@@ -113,7 +109,7 @@ func confirm(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 
 	switch confirmed, err := transaction.Confirm(ctx, env, tree); {
 	case err != nil:
-		return exitf(report.ExitFailed, "not confirmed: %w", err)
+		return report.Exitf(report.ExitFailed, "not confirmed: %w", err)
 	case confirmed:
 		printf(env, "confirmed: the changes stay")
 	default:

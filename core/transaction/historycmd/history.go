@@ -92,7 +92,7 @@ func parseQuery(env plugin.Env, tree *host.Tree) (q query, err error) {
 
 	switch {
 	case len(env.Args) > 1, err == nil && number < 1:
-		return q, exitf(report.ExitUsage, "specify the number of one change, or one path")
+		return q, report.Exitf(report.ExitUsage, "specify the number of one change, or one path")
 	case err == nil:
 		return query{number: number}, nil
 	}
@@ -146,7 +146,7 @@ func (s *historySettings) run(ctx context.Context, env plugin.Env, b Backends, t
 	}
 
 	if err != nil {
-		return exitf(report.ExitUnreadable, "%w", err)
+		return report.Exitf(report.ExitUnreadable, "%w", err)
 	}
 
 	return nil

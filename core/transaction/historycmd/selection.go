@@ -19,7 +19,7 @@ func lastChange(store *history.Store, only []string) (newest int, _ error) {
 
 	for e, err := range store.All() {
 		if err != nil {
-			return 0, exitf(report.ExitUnreadable, "%w; to take back an earlier change, name its number", err)
+			return 0, report.Exitf(report.ExitUnreadable, "%w; to take back an earlier change, name its number", err)
 		}
 
 		documents := inEffect(e, only)
@@ -73,7 +73,7 @@ func selectChange(store *history.Store, number int, only []string, again bool) (
 
 	for _, name := range only {
 		if entry.Document(name) == nil {
-			return nil, exitf(report.ExitUsage, "--document: change %d has no document %s; see keel history %[1]d", number, name)
+			return nil, report.Exitf(report.ExitUsage, "--document: change %d has no document %s; see keel history %[1]d", number, name)
 		}
 	}
 

@@ -103,7 +103,7 @@ func parseNumber(args []string) (int, error) {
 
 	number, err := strconv.Atoi(args[0])
 	if err != nil || number < 1 || len(args) > 1 {
-		return 0, exitf(report.ExitUsage, "specify the number of one change, as keel history shows it")
+		return 0, report.Exitf(report.ExitUsage, "specify the number of one change, as keel history shows it")
 	}
 
 	return number, nil
@@ -129,9 +129,9 @@ func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 
 	switch {
 	case err != nil:
-		return exitf(report.ExitFailed, "%w", err)
+		return report.Exitf(report.ExitFailed, "%w", err)
 	case len(result.Problems) > 0:
-		return exitf(report.ExitFailed, "%s", result)
+		return report.Exitf(report.ExitFailed, "%s", result)
 	}
 
 	printf(env, "the unconfirmed change is %s", result)
@@ -172,7 +172,7 @@ func (u *undo) run(ctx context.Context) error {
 	_, _ = io.WriteString(u.env.Out, summary.Notice())
 
 	if err := errors.Join(res.Err, err); err != nil {
-		return exitf(report.ExitFailed, "%s is not undone: %w", u.ID(), err)
+		return report.Exitf(report.ExitFailed, "%s is not undone: %w", u.ID(), err)
 	}
 
 	return u.summarize()
@@ -188,7 +188,7 @@ func (u *undo) checkDecided() error {
 		}
 
 		if (isWatched || v.Result == history.Running) && !u.DryRun {
-			return exitf(report.ExitFailed, "change %d is still in progress: wait until keel history shows its result", v.Number)
+			return report.Exitf(report.ExitFailed, "change %d is still in progress: wait until keel history shows its result", v.Number)
 		}
 	}
 
@@ -211,11 +211,11 @@ func (u *undo) summarize() error {
 
 	switch {
 	case problems != nil && u.DryRun:
-		return exitf(report.ExitFailed, "%s would not be undone completely", u.ID())
+		return report.Exitf(report.ExitFailed, "%s would not be undone completely", u.ID())
 	case problems != nil && u.mayForce():
-		return exitf(report.ExitFailed, "%w\n%s is not undone completely; --force overwrites what has changed since", problems, u.ID())
+		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely; --force overwrites what has changed since", problems, u.ID())
 	case problems != nil:
-		return exitf(report.ExitFailed, "%w\n%s is not undone completely", problems, u.ID())
+		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely", problems, u.ID())
 	case u.DryRun:
 		printf(u.env, "dry run: nothing was changed")
 	default:

@@ -120,7 +120,7 @@ func resolve(v *viper.Viper, key string, s Setting, flag *pflag.Flag, file map[s
 }
 
 func usageError(format string, args ...any) error {
-	return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf(format, args...)}
+	return report.Exitf(report.ExitUsage, format, args...)
 }
 
 // outputVariable returns the output format set in the environment, or "". It is needed
