@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/rootfs"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/core/host"
 )
 
 // maxSymlinks is how many filepath.EvalSymlinks follows.
@@ -123,7 +123,7 @@ func (r *reading) checkEntry(entry string) error {
 }
 
 func (r *reading) hasChanged(info fs.FileInfo) bool {
-	changed := time.Unix(0, volumefs.ChangeTime(info))
+	changed := host.ChangeTime(info)
 
 	since := r.began.Add(-clockTick)
 	if changed.Nanosecond() == 0 { // the file system may count whole seconds

@@ -10,6 +10,8 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"github.com/tlspu/keel/core/host"
 )
 
 const (
@@ -158,6 +160,6 @@ func walkFiles(ctx context.Context, dir string, visit func(visible, hidden) erro
 		id, _ := identify(info)
 		seen := visible{path: path, size: info.Size(), modified: info.ModTime().UnixNano()}
 
-		return visit(seen, hidden{inode: id.inode, changed: ChangeTime(info)})
+		return visit(seen, hidden{inode: id.inode, changed: host.ChangeTime(info).UnixNano()})
 	})
 }

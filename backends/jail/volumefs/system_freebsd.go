@@ -1,10 +1,8 @@
 package volumefs
 
 import (
-	"io/fs"
 	"os"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -45,11 +43,6 @@ func setXattr(path, name string, value []byte) error {
 	}
 
 	return unix.Lsetxattr(path, name, value, 0)
-}
-
-// ChangeTime returns the ctime of a file, in nanoseconds.
-func ChangeTime(info fs.FileInfo) int64 {
-	return info.Sys().(*syscall.Stat_t).Ctimespec.Nano()
 }
 
 // tracksChanges is true because volumes are on ZFS, where data only reaches a snapshot together with its times.

@@ -29,11 +29,6 @@ func setXattr(path, name string, value []byte) error {
 	return unix.Lsetxattr(path, name, value, 0)
 }
 
-// ChangeTime returns the ctime of a file, in nanoseconds.
-func ChangeTime(info fs.FileInfo) int64 {
-	return info.Sys().(*syscall.Stat_t).Ctim.Nano()
-}
-
 // stampsNeedFlush is true if the change time of a file may lack writes that have not been flushed.
 const stampsNeedFlush = false
 
