@@ -17,7 +17,7 @@ func TestSet_handlersAreUnderTheirNamesAndDescribed(t *testing.T) {
 			t.Errorf("handler %s calls itself %s", name, h.Name())
 		}
 		if _, ok := h.(handler.Describer); !ok {
-			t.Errorf("handler %s is not Described: explain and the conflict of two owners know nothing of it", name)
+			t.Errorf("handler %s is not a Describer: explain and the conflict of two owners know nothing of it", name)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (s Setting) Observe(_ context.Context, l handler.Request) (declared, observ
 	return declared, drift.State{{Path: path, Value: string(data)}}, nil
 }
 
-// Params implements handler.Described.
+// Params implements handler.Describer.
 func (Setting) Params() []handler.Param {
 	return []handler.Param{{Name: "path"}, {Name: "value", Kind: "text"}}
 }

@@ -1,5 +1,5 @@
-// Package overview has the pages of keel ui for a jail cluster or a single host. They show only
-// statuses, because documents may hold secrets in their files, environment or command.
+// Package overview has what keel ui and keel status show of a jail cluster or a single host. That is only statuses,
+// because documents may hold secrets in their files, environment or command.
 package overview
 
 import (

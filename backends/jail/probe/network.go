@@ -1,5 +1,5 @@
-// Package probe checks the health of a jail over the network. No error quotes what the jail has sent, because
-// that may be a Secret.
+// Package probe checks the health of a jail over the network, and schedules probes of all kinds. No error quotes what
+// the jail has sent, because that may be a Secret.
 package probe
 
 import (

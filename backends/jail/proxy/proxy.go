@@ -1,4 +1,5 @@
-// Package proxy serves the virtual IPs and DNS names of services on a node.
+// Package proxy serves the virtual IPs and DNS names of services on a node. On Linux, it also serves each jail's
+// resolver, and its published ports on loopback and IPv6.
 package proxy
 
 import (

@@ -3,8 +3,8 @@
 //
 // A [Cluster] only connects its parts: package state holds the records, identity the tokens and
 // certificates, heartbeat talks to the nodes, and scheduler decides. The requests of operators are
-// methods of [Nodes], [Jails], [Services], [Ingresses], [Secrets] and [Volumes]. Their errors
-// come from package reject.
+// methods of [Nodes], [Jails], [Services], [Ingresses], [Secrets] and [Volumes]. Their refusals
+// are errors of package jailapi.
 //
 // Methods change the state in memory and queue writes. The caller serialises calls, commits the
 // writes of [Cluster.Journal] before it reveals any result, and discards the Cluster if that fails.

@@ -1,4 +1,5 @@
 // Package logfile stores the output of a jail's command, with timestamps and within a size limit.
+// On Linux, the process that does so also waits for the container; see [MonitorArgument].
 //
 // A log is the files NAME and NAME.1, which has the older part. Each line of a file is a record, much as
 // in the logs of Kubernetes' container runtimes:
