@@ -81,6 +81,7 @@ func (c *cluster) deploy() {
 	c.kubectl("", "apply", "-f", "../../deploy/kubernetes/namespace.yaml")
 	c.kubectl("", "apply", "-k", "../../deploy/kubernetes")
 	c.kubectl("", "wait", "--for=condition=Established", "--timeout=60s", "crd/nodeconfigs.keel.tlspu.io", "crd/nodestates.keel.tlspu.io")
+	c.AwaitStorage(c)
 	c.apply("policy-works", "  type: file\n")
 	mine := c.WithToken(c.NodeToken(c, system, account, "policy-works-1"))
 	theirs := object{"status": object{"nodes": object{"policy-works-2": object{"lastRunTime": "2026-10-15T12:00:00Z", "lastResult": "error"}}}}

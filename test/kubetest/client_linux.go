@@ -117,8 +117,14 @@ func (s *Server) InstallCRDs(t testing.TB, dir string) {
 	t.Helper()
 	s.Kubectl(t, "", "apply", "--server-side", "-f", dir)
 	s.Kubectl(t, "", "wait", "--for=condition=Established", "--timeout=60s", "-f", dir)
+	s.AwaitStorage(t)
+}
 
-	// For a moment, lists still fail with "storage is (re)initializing".
+// AwaitStorage waits until Keel's kinds can be listed. The first lists of an established CRD fail with
+// "storage is (re)initializing".
+func (s *Server) AwaitStorage(t testing.TB) {
+	t.Helper()
+
 	for _, resource := range []string{"kataconfigs", "nodeconfigs", "nodestates"} {
 		Await(t, resource+" can be listed", func() bool {
 			err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/"+resource, nil, nil)
