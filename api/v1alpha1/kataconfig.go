@@ -199,7 +199,7 @@ func ReadKataConfig(v *document.Value) (*KataConfig, error) {
 		RestartService: kata.DefaultService,
 	}}
 
-	problems := document.Decoder{Scalars: scalars}.Decode(v, f)
+	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	c := &KataConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
 	return c, v.Locate(problems, f.validate(KataConfigKind, c.Validate())).Err()
 }

@@ -58,7 +58,7 @@ func Read(v *document.Value) Document {
 	}
 
 	f := new(file[NodeConfigSpec])
-	problems := document.Decoder{Scalars: scalars}.Decode(v, f)
+	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	nc := &NodeConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
 	problems = v.Locate(problems, f.validate(Kind, nc.Validate()))
 
@@ -130,22 +130,22 @@ func (m *metadataFile) objectMeta() metav1.ObjectMeta {
 	}
 }
 
-// scalars are the decoders for Kubernetes types that are encoded as strings.
-//
-//nolint:gochecknoglobals // a constant, which is read for every document
-var scalars = map[reflect.Type]document.ScalarType{
-	reflect.TypeFor[metav1.Time](): {
-		Must: "must be a time like 2026-10-15T12:00:00Z",
-		Parse: func(text string) (any, error) {
-			t, err := time.Parse(time.RFC3339, text)
-			return metav1.Time{Time: t}, err
+// scalars returns decoders for Kubernetes types that are encoded as strings.
+func scalars() map[reflect.Type]document.ScalarType {
+	return map[reflect.Type]document.ScalarType{
+		reflect.TypeFor[metav1.Time](): {
+			Must: "must be a time like 2026-10-15T12:00:00Z",
+			Parse: func(text string) (any, error) {
+				t, err := time.Parse(time.RFC3339, text)
+				return metav1.Time{Time: t}, err
+			},
 		},
-	},
-	reflect.TypeFor[metav1.Duration](): {
-		Must: "must be a duration from 10s to 8760h, like 30s, 10m or 1h30m",
-		Parse: func(text string) (any, error) {
-			d, err := time.ParseDuration(text)
-			return metav1.Duration{Duration: d}, err
+		reflect.TypeFor[metav1.Duration](): {
+			Must: "must be a duration from 10s to 8760h, like 30s, 10m or 1h30m",
+			Parse: func(text string) (any, error) {
+				d, err := time.ParseDuration(text)
+				return metav1.Duration{Duration: d}, err
+			},
 		},
-	},
+	}
 }

@@ -20,63 +20,68 @@ const (
 
 // Handler manages one file. It runs only the command in validate, and keeps no state
 // between calls.
-type Handler struct{ handler.AlwaysReversible }
+type Handler struct {
+	handler.AlwaysReversible
+
+	params []handler.Param // built once, because they are read for every file
+}
 
 // New returns the handler.
-func New() Handler { return Handler{} }
+func New() Handler { return Handler{params: fileParams()} }
 
 // Name returns "file".
 func (Handler) Name() string { return "file" }
 
 // Params lists the parameters.
-func (Handler) Params() []handler.Param { return fileParams }
+func (h Handler) Params() []handler.Param { return h.params }
 
-//nolint:gochecknoglobals // a constant, which is read for every file
-var fileParams = []handler.Param{
-	{
-		Name:     "path",
-		Kind:     "path",
-		Required: true,
-		Help:     `A clean absolute path, shorter than 4096 bytes.`,
-	},
-	{
-		Name: "content",
-		Kind: "text",
-		Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. Without content and contentBase64, only the mode, owner and group of an existing file are managed.`,
-	},
-	{
-		Name: "contentBase64",
-		Kind: "text",
-		Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`,
-	},
-	{
-		Name: "mode",
-		Kind: "mode",
-		Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`,
-	},
-	{
-		Name: "owner",
-		Kind: "user",
-		Help: `The owner by name, from the machine's own etc/passwd, or by number. If omitted, a replaced file keeps its owner.`,
-	},
-	{
-		Name: "group",
-		Kind: "string",
-		Help: `The group by name, from the machine's own etc/group, or by number. If omitted, a replaced file keeps its group.`,
-	},
-	{
-		Name:    "ensure",
-		Kind:    "enum:present|absent",
-		Default: "present",
-		Help:    `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`,
-	},
-	{
-		Name:    "link",
-		Kind:    "enum:follow|replace|refuse",
-		Default: "follow",
-		Help:    `What to do if path is a symlink: manage its target, replace it with a file, or fail.`,
-	},
-	validateParam(),
+func fileParams() []handler.Param {
+	return []handler.Param{
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `A clean absolute path, shorter than 4096 bytes.`,
+		},
+		{
+			Name: "content",
+			Kind: "text",
+			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. Without content and contentBase64, only the mode, owner and group of an existing file are managed.`,
+		},
+		{
+			Name: "contentBase64",
+			Kind: "text",
+			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`,
+		},
+		{
+			Name: "mode",
+			Kind: "mode",
+			Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`,
+		},
+		{
+			Name: "owner",
+			Kind: "user",
+			Help: `The owner by name, from the machine's own etc/passwd, or by number. If omitted, a replaced file keeps its owner.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `The group by name, from the machine's own etc/group, or by number. If omitted, a replaced file keeps its group.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`,
+		},
+		{
+			Name:    "link",
+			Kind:    "enum:follow|replace|refuse",
+			Default: "follow",
+			Help:    `What to do if path is a symlink: manage its target, replace it with a file, or fail.`,
+		},
+		validateParam(),
+	}
 }
 
 // Describe returns the path. If symlinks are followed, it also claims the file that the
