@@ -37,7 +37,7 @@ func TestFile(t *testing.T) {
 		t.Errorf("clear without a record: %v", err)
 	}
 	recs := []restart.Record{
-		{Phase: restart.Ensuring, Units: map[string]string{"a.service": "", `b\x2dc.service`: ""}, Why: "sha256:<1>", Reload: true},
+		{Phase: restart.Ensuring, Units: map[string]string{"a.service": "", `b\x2dc.service`: ""}, Reload: true},
 		{Phase: restart.Restarting, Units: map[string]string{"a.service": "29dc3ca56e134583ab1a99c76adc3542"}},
 	}
 	for _, want := range recs {

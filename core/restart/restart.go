@@ -30,7 +30,6 @@ type Record struct {
 	Phase  string            `json:"phase"`
 	Units  map[string]string `json:"units"`
 	Order  []string          `json:"order,omitempty"`  // names in Units in restart order; others follow by name
-	Why    string            `json:"why,omitempty"`    // for kata, the digest of the content
 	Reload bool              `json:"reload,omitempty"` // run daemon-reload before the first restart
 	Loaded string            `json:"loaded,omitempty"` // with Reload: when systemd last read its unit files, as printed after the change
 

@@ -14,7 +14,6 @@ func TestFile_storedFormat(t *testing.T) {
 		Phase:       restart.Restarting,
 		Units:       map[string]string{"a.service": "0123456789abcdef0123456789abcdef", "b.service": ""},
 		Order:       []string{"b.service", "a.service"},
-		Why:         "sha256:0f",
 		Reload:      true,
 		Loaded:      "1000",
 		ReloadUnits: map[string]string{"b.service": "2000"},
