@@ -29,3 +29,16 @@ func (o Owners) Choose(subnet netip.Prefix, application string, isFree func(neti
 
 	return secondHand, secondHand.IsValid()
 }
+
+// Vacated returns the addresses that have lost their jail or their application. Whoever has one next must not inherit
+// its flows.
+func Vacated(before, after Policy) (vacated []netip.Addr) {
+	for name, jail := range before.Jails {
+		next := after.Jails[name]
+		if next.Address != jail.Address || next.Access.Application != jail.Access.Application {
+			vacated = append(vacated, jail.Address.Addr())
+		}
+	}
+
+	return vacated
+}

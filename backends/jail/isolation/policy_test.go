@@ -206,3 +206,17 @@ func TestInternal_honoursEveryNetwork(t *testing.T) {
 		t.Errorf("got %v, want both", got)
 	}
 }
+
+func TestVacated(t *testing.T) {
+	after := node()
+	after.SetJail("web", jailOf("0.2", app("shop", "front")))
+	after.SetJail("blog", jailOf("0.4", app("shop")))
+	after.SetJail("successor", jailOf("0.5", app("")))
+
+	got := Vacated(*node(), *after)
+	slices.SortFunc(got, netip.Addr.Compare)
+
+	if want := []netip.Addr{address("0.4"), address("0.5")}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

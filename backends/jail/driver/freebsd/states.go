@@ -68,18 +68,19 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 	}
 
 	rules := after.Filter.Compile()
-	vacated := vacatedAddresses(before.Filter.Policy, after.Filter.Policy)
+	vacated := isolation.Vacated(before.Filter.Policy, after.Filter.Policy)
 	ended := driver.EndedFlows(before.Filter.Cluster.Frontends, after.Filter.Cluster.Frontends)
 
 	var forbidden, outdated []flow
 
 	for _, it := range parseFlows(out) {
 		toReplica := driver.Flow{VIP: it.asked.Addr(), Replica: it.target.Addr(), UDP: it.protocol == "udp"}
+		isInherited := slices.Contains(vacated, it.client.Addr()) || slices.Contains(vacated, it.target.Addr())
 
 		switch {
 		case rules.Forbids(it.protocol, it.client.Addr(), it.asked):
 			forbidden = append(forbidden, it)
-		case vacated[it.client.Addr()], vacated[it.target.Addr()], isMisdirected(it), slices.Contains(ended, toReplica):
+		case isInherited, isMisdirected(it), slices.Contains(ended, toReplica):
 			outdated = append(outdated, it)
 		}
 	}
@@ -95,16 +96,6 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 	}
 
 	return len(forbidden) <= maxEndedFlows, nil
-}
-
-// vacatedAddresses returns those whose next jail must not inherit their flows.
-func vacatedAddresses(before, after isolation.Policy) map[netip.Addr]bool {
-	vacated := map[netip.Addr]bool{}
-	for name, jail := range before.Jails {
-		vacated[jail.Address.Addr()] = after.Jails[name].Address != jail.Address
-	}
-
-	return vacated
 }
 
 // misdirected selects the UDP flows to ports that are or were published, unless they lead where

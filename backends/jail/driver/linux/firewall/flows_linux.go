@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // forgetFlows makes the next packet of some flows use the new rules, because the kernel translates only the first.
@@ -20,8 +21,8 @@ func forgetFlows(before, after Config, wasLoaded bool) {
 		filters = append(filters, toReplicas(ended))
 	}
 
-	if vacated := vacatedAddresses(before, after); len(vacated) > 0 {
-		filters = append(filters, vacated)
+	if vacated := isolation.Vacated(before.Policy, after.Policy); len(vacated) > 0 {
+		filters = append(filters, ofJails(vacated))
 	}
 
 	ports := slices.Concat(changedPorts(before, after, !wasLoaded), changedPorts(after, before, !wasLoaded))
@@ -57,17 +58,6 @@ func (flows toReplicas) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool 
 
 // ofJails matches all flows of some addresses, which their next jails must not inherit.
 type ofJails []netip.Addr
-
-func vacatedAddresses(before, after Config) (vacated ofJails) {
-	for name, jail := range before.Policy.Jails {
-		next := after.Policy.Jails[name]
-		if next.Address != jail.Address || next.Access.Application != jail.Access.Application {
-			vacated = append(vacated, jail.Address.Addr())
-		}
-	}
-
-	return vacated
-}
 
 func (jails ofJails) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 	return slices.Contains(jails, addressOf(tracked.Forward.SrcIP)) || slices.Contains(jails, addressOf(tracked.Reverse.SrcIP))
