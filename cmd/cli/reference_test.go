@@ -118,6 +118,10 @@ func commandsPage(root *cobra.Command) string {
 	b.WriteString(generated + "# Commands\n\n| command | |\n|---|---|\n")
 	for _, cmd := range pages(root) {
 		fmt.Fprintf(&b, "| [%s](%s) | %s |\n", cmd.CommandPath(), pageName(cmd), cmd.Short)
+
+		if backend := otherBackends[cmd.Name()]; backend != "" && cmd.Parent() == root {
+			fmt.Fprintf(&b, "| [keel %s --backend %s](%[1]s-%[2]s.md) | %s |\n", cmd.Name(), backend, commandOf(backend, cmd.Name()).Short)
+		}
 	}
 	b.WriteString("\n`keel completion SHELL` prints a completion script for bash, zsh, fish or powershell. `keel COMMAND --help` prints a description, examples and flags. Each command's page has the environment variables of its flags; see also [settings](settings.md).\n")
 	return b.String()
