@@ -276,6 +276,17 @@ func TestVerifier(t *testing.T) {
 			f.equal("sweeps", f.copies.sweeps, 1)
 		},
 
+		"asking before the first backup is no failure": func(f *fixture) {
+			f.create("data", "rows")
+			f.declare("data")
+
+			if _, err := f.Verifier.Verify(f.ctx, "data", time.Minute); err == nil {
+				f.Error("verified a backup that does not exist")
+			}
+
+			f.equal("the recorded error", f.Backups.Statuses()["data"].VerifyError, "")
+		},
+
 		"the backup of a namesake proves nothing": func(f *fixture) {
 			f.backUpAndLeave()
 			f.lose("data")

@@ -76,6 +76,10 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 		return v.turns.With(ctx, plan.jail.Name, func() (err error) {
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
+			if cameTooEarly := err != nil && plan.label.History.Last.IsZero(); cameTooEarly {
+				return err // no backup has failed
+			}
+
 			for _, other := range v.options.plans() {
 				if other.Jail == plan.Jail && ctx.Err() == nil {
 					v.backups.verifications.record(other, err, v.options.Now())
