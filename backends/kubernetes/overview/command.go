@@ -39,7 +39,7 @@ func open(ctx context.Context, env plugin.Env, flags any, show ui.Show) error {
 	if err != nil {
 		return &report.ExitError{
 			Code: report.ExitUnreadable,
-			Err:  fmt.Errorf("%w; for jails, start the agent or set KEEL_CONTEXT", err),
+			Err:  fmt.Errorf("%w; for jails, start the agent or set KEEL_CONTEXT; for one server, use keel diff -f FILE", err),
 		}
 	}
 
