@@ -71,6 +71,10 @@ func TestOneHost(t *testing.T) {
 	internet.sh(readNote)
 	node.prints("cd notes; "+node.commands(oneHostTutorial, "Take it back"), "(?s)unchanged ingress.*no problems")
 
+	node.fails("cd notes; sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10", "ingress/")
+	node.eventually("keel status | grep 'refuses connections on port 8080'")
+	node.prints("cd notes; mv compose.override.yaml.good compose.override.yaml; keel compose up --wait; keel status", "no problems")
+
 	node.must(node.Reboot(t.Context()))
 	internet.eventually(readNote)
 	internet.prints(countOrders, "^1$")

@@ -121,6 +121,7 @@ func (a *agent) openIngress(
 		Jails:        a.drv.Jails,
 		Isolate:      a.drv.Isolate,
 		Certificates: acme.NewManager(certificates),
+		Dial:         a.drv.Dial,
 		CheckPort:    a.drv.CheckPort,
 		Unsupported:  a.drv.NoIngress,
 		Log:          a.log,

@@ -42,6 +42,7 @@ type Options struct {
 	// Subnet is that of the node. It is the zero value on a single host.
 	Subnet netip.Prefix
 
+	Dial        driver.DialFunc          // that of the driver
 	CheckPort   func(apijail.Port) error // that of the driver
 	Unsupported string                   // why the host cannot run nginx, if so
 	Log         *slog.Logger
@@ -52,6 +53,7 @@ type Options struct {
 type Controller struct {
 	options Options
 	nginx   nginx
+	ports   portCheck
 	wake    wait.Signal
 	desired atomic.Pointer[desired]
 	report  atomic.Pointer[clusterapi.IngressReport]
@@ -80,6 +82,7 @@ func New(o Options) *Controller {
 	c := &Controller{
 		options: o,
 		wake:    wait.NewSignal(),
+		ports:   portCheck{dial: o.Dial},
 		nginx: nginx{
 			server:   &jailServer{Options: o},
 			files:    files{o.Files},
@@ -328,6 +331,7 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		}
 	}
 
+	c.ports.run(ctx, want, states)
 	c.addJailWarning(states)
 
 	return states, nil

@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +46,7 @@ type fixture struct {
 	reloads  int
 	deaf     bool // to reloads
 	applyErr error
+	dialErr  map[string]error // by address
 	step     func()
 }
 
@@ -96,10 +99,15 @@ func (f *fixture) version(context.Context) (string, error) {
 	return regexp.MustCompile(`return 200 "(.*)"`).FindStringSubmatch(f.running)[1], nil
 }
 
+func (f *fixture) dial(_ context.Context, _, address string) (net.Conn, error) {
+	conn, _ := net.Pipe()
+	return conn, f.dialErr[address]
+}
+
 func (f *fixture) restart() {
 	log, files, other := slog.New(slog.DiscardHandler), must(host.OpenTree(f.dir)), must(host.OpenTree(f.TempDir()))
 	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
-	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Log: log, Now: time.Now})
+	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Dial: f.dial, Log: log, Now: time.Now})
 	f.options.Isolate = func(context.Context, func(*isolation.Policy)) error { return nil }
 	f.nginx.server, f.step = f, func() {}
 	f.Cleanup(func() { certificates.Wait(); _, _ = files.Close(), other.Close() })
@@ -136,6 +144,32 @@ func (f *fixture) expect(name, want, running string) {
 func TestController(t *testing.T) {
 	// Each case starts with the Ingresses a and b, and gets the certificate of a.
 	for name, run := range map[string]func(*fixture, string){
+		"no replica listens on the port": func(f *fixture, old string) {
+			web := f.services["web"]
+			web.Replicas = []netip.AddrPort{netip.MustParseAddrPort("10.9.0.2:80"), netip.MustParseAddrPort("10.9.0.3:80")}
+			f.services["web"] = web
+
+			f.dialErr = map[string]error{"10.9.0.2:80": syscall.ECONNREFUSED, "10.9.0.3:80": context.DeadlineExceeded}
+			f.expect("a", "^true $", old)
+
+			f.dialErr["10.9.0.3:80"] = syscall.ECONNREFUSED
+			f.expect("a", "^false web refuses connections on port 80", old)
+
+			f.dialErr = nil
+			f.expect("a", "^true $", old)
+		},
+		"a jail's port is checked once for each start": func(f *fixture, old string) {
+			web := jailBackend{address: netip.MustParseAddr("10.9.0.2"), bridge: apijail.DefaultBridge, ready: true}
+			f.jails = map[string]jailBackend{"web": web}
+			f.expect("a", "^true $", old)
+
+			f.dialErr = map[string]error{"10.9.0.2:80": syscall.ECONNREFUSED}
+			f.expect("a", "^true $", old)
+
+			web.pid++
+			f.jails["web"] = web
+			f.expect("a", "^false web refuses connections on port 80", old)
+		},
 		"no change, no reload": func(f *fixture, old string) {
 			before := must(os.Stat(f.dir + "/" + configFile))
 			f.restart()

@@ -268,13 +268,14 @@ type jailBackend struct {
 	address netip.Addr
 	bridge  string
 	ready   bool
+	pid     int
 }
 
 func backendOf(status jailapi.JailStatus) jailBackend {
 	address, _ := netip.ParseAddr(status.Address) // every record has one
 	bridge := cmp.Or(status.Record.Spec.Spec.Network.Bridge, apijail.DefaultBridge)
 
-	return jailBackend{address: address, bridge: bridge, ready: status.Ready}
+	return jailBackend{address: address, bridge: bridge, ready: status.Ready, pid: status.PID}
 }
 
 // routeToJails returns all routes, and the first reason why one of them cannot work.
