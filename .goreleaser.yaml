@@ -5,7 +5,9 @@ project_name: keel
 dist: dist/goreleaser
 
 snapshot:
-  version_template: "{{ incpatch .Version }}-dev.{{ .Env.SOURCE_DATE_EPOCH }}"
+  version_template: >-
+    {{ if eq .Env.DESCRIBED .Tag }}{{ .Version }}
+    {{- else }}{{ incpatch .Version }}-dev.{{ .Env.SOURCE_DATE_EPOCH }}{{ end }}
 
 before:
   hooks:

@@ -29,7 +29,7 @@ FETCH := tools/fetch.sh '$(CACHE)'
 TAG = $(shell $(GIT) describe --tags --match 'v*' --abbrev=0 2>/dev/null)
 GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
-	SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
+	DESCRIBED='$(VERSION)' SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
 .PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify docs bench dist release image push clean
 
