@@ -420,7 +420,7 @@ func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plug
 // None of them is managed, because it is unknown which one is right. Entries may be
 // nil.
 func MarkDuplicates(configs []*Config) {
-	first := map[string]int{}
+	first := make(map[string]int, len(configs))
 	for i, c := range configs {
 		if c == nil || c.Name == "" {
 			continue

@@ -41,6 +41,9 @@ type Host struct {
 	Restarted int // number of verified restarts
 
 	cli bool // opened by the CLI rather than an agent
+
+	// listed has the files of the inventory while a read-only command builds its targets. nil means unknown.
+	listed map[string]bool
 }
 
 // OpenHost opens env.Root. Long-running callers must close Tree.

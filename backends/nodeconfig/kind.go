@@ -187,6 +187,10 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	h.cli = true
 	h.Verifier.Window = settings(env).StabilityWindow
 
+	if env.ReadOnly {
+		h.listed, _ = h.inventory().Files() // each target reports that
+	}
+
 	list := make([]drift.Target, len(docs))
 
 	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
@@ -198,6 +202,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		}
 	})
 
+	h.listed = nil
 	list = slices.DeleteFunc(list, func(target drift.Target) bool { return target == nil })
 
 	if env.ReadOnly {

@@ -73,7 +73,13 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 }
 
 func (l *ledger) load() {
-	l.list, l.loadErr = l.store.Load(FileName(l.config.Name))
+	file := FileName(l.config.Name)
+	if l.host.listed != nil && !l.host.listed[file] {
+		l.list = new(inventory.List)
+		return
+	}
+
+	l.list, l.loadErr = l.store.Load(file)
 
 	if len(l.list.Entries) > 0 {
 		identifyArchives(l.declared(), l.list)

@@ -152,7 +152,7 @@ func (r remains) Observe(context.Context) (declared, observed drift.State, err e
 
 // remains returns those targets. They have no documents, so every diff of the host shows them.
 func (h *Host) remains(ctx context.Context, given []*Config) (targets []drift.Target) {
-	isGiven := map[string]bool{}
+	isGiven := make(map[string]bool, len(given))
 
 	for _, c := range given {
 		if c != nil {

@@ -84,6 +84,17 @@ func TestKept_outlivesItsNodeConfig(t *testing.T) {
 	}
 }
 
+func TestKept_isFoundByAReadOnlyCommand(t *testing.T) {
+	w := newUsedHost(t)
+	w.converge(t, pruned("one", changes()["equal file"]))
+	w.converge(t, pruned("one"))
+
+	w.Env.ReadOnly = true
+
+	w.expectLeftBehind(t, pruned("one"), "/etc/kept")
+	w.expectLeftBehind(t, pruned("new"))
+}
+
 func TestKept_forANodeConfigThatMayBeRenamed(t *testing.T) {
 	w := newUsedHost(t)
 

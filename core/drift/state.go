@@ -31,14 +31,14 @@ func (p Path) Covers(q Path) bool {
 
 // key returns the path as a map key. Unlike String, it keeps segments apart.
 func (p Path) key() string {
-	var b strings.Builder
+	key := make([]byte, 0, 64) // on the stack
 	for _, s := range p {
-		b.WriteString(strconv.Itoa(len(s)))
-		b.WriteByte(':')
-		b.WriteString(s)
+		key = strconv.AppendInt(key, int64(len(s)), 10)
+		key = append(key, ':')
+		key = append(key, s...)
 	}
 
-	return b.String()
+	return string(key)
 }
 
 // Field is one value of a State. Legal values: nil (absent), string, bool, int64,

@@ -3,9 +3,11 @@ package file
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"strconv"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -67,7 +69,7 @@ func (o *observation) content(b []byte) any {
 
 func digest(b []byte) string {
 	sum := sha256.Sum256(b)
-	return fmt.Sprintf("sha256:%x (%d bytes)", sum[:], len(b))
+	return "sha256:" + hex.EncodeToString(sum[:]) + " (" + strconv.Itoa(len(b)) + " bytes)"
 }
 
 func (o *observation) field(name string, declared, observed any) {

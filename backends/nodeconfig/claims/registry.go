@@ -109,6 +109,11 @@ func (r *Registry) SetAll(entries []Entry) {
 		}
 	})
 
+	if len(r.members) == 0 {
+		r.members = make(map[string]*member, len(entries))
+		r.byResource = make(map[resource]map[*member]bool, len(entries))
+	}
+
 	r.dirty = slices.Grow(r.dirty, 2*len(entries)) // a file claims its path and what that leads to
 
 	for i, e := range entries {

@@ -144,6 +144,21 @@ func (s *Store) Remove(ctx context.Context, file string) error {
 	return s.remove(ctx, ListPath(file))
 }
 
+// Files returns the set of the files that have a list.
+func (s *Store) Files() (map[string]bool, error) {
+	names, err := s.tree.List(listDir)
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+
+	files := make(map[string]bool, len(names))
+	for _, name := range names {
+		files[name] = true
+	}
+
+	return files, nil
+}
+
 // Lists returns all readable lists, and an error for the others.
 func (s *Store) Lists() ([]*List, error) { return s.ListsExcept(nil) }
 

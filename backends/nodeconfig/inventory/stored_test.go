@@ -1,6 +1,8 @@
 package inventory
 
 import (
+	"errors"
+	"os"
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -120,5 +122,20 @@ func TestNeededByOthers(t *testing.T) {
 
 	if NeededByOthers(h.Tree, nil)(&host.UndoRecord{}) == "" {
 		t.Error("an unreadable list declares nothing")
+	}
+}
+
+func TestFiles_unreadableIsNotEmpty(t *testing.T) {
+	root := t.TempDir()
+
+	tree, err := host.OpenTree(root)
+	if err := errors.Join(err, os.MkdirAll(root+Dir, 0o700), os.Symlink(listDir, root+listDir)); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = tree.Close() })
+
+	if files, err := Open(tree, nil).Files(); files != nil || err == nil {
+		t.Errorf("got %v, %v", files, err)
 	}
 }
