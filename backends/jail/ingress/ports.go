@@ -2,17 +2,16 @@ package ingress
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/probe"
+	"github.com/tlspu/keel/backends/jail/proxy"
 )
 
 // portCheckTimeout bounds all connections of one pass.
@@ -48,7 +47,7 @@ func (p *portCheck) run(ctx context.Context, want *desired, states map[string]cl
 		p.accepted[l] = err == nil
 
 		// Other errors are about the way from the host, which is not that of nginx.
-		return !errors.Is(err, syscall.ECONNREFUSED)
+		return !proxy.IsRefused(err)
 	}
 
 	for name, state := range states {

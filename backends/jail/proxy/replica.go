@@ -66,7 +66,7 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 	noRoute := errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
 
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case IsRefused(err):
 		return refused
 	case timedOut, noRoute, errors.Is(err, syscall.EHOSTDOWN), errors.Is(err, syscall.EPERM):
 		return unanswered
@@ -222,3 +222,6 @@ func (r *replica) resetConnections() {
 
 	clear(r.connections)
 }
+
+// IsRefused reports whether a connection has reached a jail in which nothing listens on its port.
+func IsRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
