@@ -287,6 +287,16 @@ func TestVerifier(t *testing.T) {
 			f.equal("the recorded error", f.Backups.Statuses()["data"].VerifyError, "")
 		},
 
+		"a first backup that arrives meanwhile can fail": func(f *fixture) {
+			f.declare("data")
+
+			f.copies.onPrepare = func() { f.do(errorOf(f.Backups.Take(f.ctx, "data"))) }
+			f.copies.unready = errFault
+
+			f.is(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), errFault)
+			f.equal("failed", f.Backups.Statuses()["data"].VerifyError != "", true)
+		},
+
 		"the backup of a namesake proves nothing": func(f *fixture) {
 			f.backUpAndLeave()
 			f.lose("data")

@@ -76,7 +76,7 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 		return v.turns.With(ctx, plan.jail.Name, func() (err error) {
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
-			if cameTooEarly := err != nil && plan.label.History.Last.IsZero(); cameTooEarly {
+			if err != nil && v.awaitsFirstBackup(volume) {
 				return err // no backup has failed
 			}
 
@@ -91,6 +91,13 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	})
 
 	return used, err
+}
+
+// awaitsFirstBackup reads the label again, because that backup may have ended during the verification.
+func (v *Verifier) awaitsFirstBackup(volume string) bool {
+	current, err := v.options.labels.Get(volume)
+
+	return err == nil && current.History.Last.IsZero()
 }
 
 // removeLeftovers removes the copies that a killed agent has left, or that were busy. While another copy is in use,
