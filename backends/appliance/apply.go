@@ -16,13 +16,13 @@ import (
 	"github.com/tlspu/keel/backends/appliance/converge"
 	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
-	"github.com/tlspu/keel/core/transaction"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 const defaultLockTimeout = 5 * time.Minute

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/accounts/session"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/transaction"
 )
 
 const (

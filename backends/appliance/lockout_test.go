@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/appliance/converge"
-	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/historycmd"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/transaction/historycmd"
 	"github.com/tlspu/keel/plugins/user"
 	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"

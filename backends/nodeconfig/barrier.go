@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // checkBarriers allows one restart in the list of a NodeConfig that has something to restart.

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rcd"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // conditionTimeout bounds a query of the package manager while a template is rendered.

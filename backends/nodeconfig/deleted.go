@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1.KataRolloutPrefix) }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
-	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/host"
 )
 

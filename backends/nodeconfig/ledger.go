@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // A ledger keeps the inventory of one NodeConfig in step with its spec.

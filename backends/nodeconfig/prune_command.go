@@ -12,10 +12,10 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
-	"github.com/tlspu/keel/core/transaction"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // pruneSettings holds the flags of keel node prune.

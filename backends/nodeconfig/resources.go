@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // skipped reports whether the condition of a rendered resource is false.

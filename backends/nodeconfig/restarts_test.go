@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
 	"github.com/tlspu/keel/test/statetest"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )

@@ -11,11 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tlspu/keel/cmd/cli/internal/output"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/transaction"
 )
 
 type applySettings struct {

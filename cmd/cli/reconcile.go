@@ -8,8 +8,8 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/transaction"
 )
 
 // never is longer than any run of apply.

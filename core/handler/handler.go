@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // A Handler manages one kind of setting on a machine. It keeps no state between calls.

@@ -5,8 +5,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/revert"
 	"github.com/tlspu/keel/test/contract"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rcd"
+	"github.com/tlspu/keel/core/service/rcd"
 )
 
 // Kmod manages one kernel module.

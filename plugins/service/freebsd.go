@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rcd"
+	"github.com/tlspu/keel/core/service/rcd"
 )
 
 // freebsd uses service(8), which reads and writes rc.conf like rc does.

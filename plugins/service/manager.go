@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rcd"
+	"github.com/tlspu/keel/core/service/rcd"
 )
 
 // A manager is the init system of a root: systemd, OpenRC or FreeBSD's rc.

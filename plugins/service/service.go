@@ -9,8 +9,8 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/rcd"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // Handler manages units through the init system of its root.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/recorded"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"

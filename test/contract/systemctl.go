@@ -19,7 +19,7 @@ type SystemctlUnits struct {
 	Absent    string // no such unit
 }
 
-// Systemctl runs the contract that core/restart relies on, for systemctl and its fakes.
+// Systemctl runs the contract that core/service/restart relies on, for systemctl and its fakes.
 func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 	m := &systemctl{T: t, run: run}
 	t.Run("a restart gives a running unit another id", func(t *testing.T) {

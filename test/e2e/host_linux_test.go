@@ -13,7 +13,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"

@@ -30,7 +30,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
-	_ "github.com/tlspu/keel/backends/jail/client"
+	_ "github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"

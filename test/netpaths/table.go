@@ -2,7 +2,7 @@ package netpaths
 
 import (
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
 // OneHost has applications, internal networks and published ports.

@@ -145,7 +145,7 @@ func TestImports_staySystemSpecific(t *testing.T) {
 			switch {
 			case under(to, "github.com/google/nftables") && !strings.HasSuffix(name, "_linux.go"):
 				t.Errorf("%s imports %s, which builds on linux only", name, to)
-			case under(to, "syscall", "golang.org/x/sys") && !forSystem && !under(name, "backends/jail/proxy", "backends/jail/supervisor", "backends/jail/volumefs", "backends/jail/filework"):
+			case under(to, "syscall", "golang.org/x/sys") && !forSystem && !under(name, "backends/jail/agent/proxy", "backends/jail/driver/supervisor", "backends/jail/storage/volumefs", "backends/jail/storage/filework"):
 				t.Errorf("%s imports %s: system calls belong into *_linux.go and *_freebsd.go", name, to)
 			}
 		}

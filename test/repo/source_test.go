@@ -80,14 +80,14 @@ func TestHandlers_runTheContract(t *testing.T) {
 
 // exceptions lists the allowed uses of nolint, by file and linter.
 var exceptions = map[string]string{
-	"core/drift/secret.go":                           "gochecknoglobals", // the one digest key of a process
-	"cmd/cli/version.go":                             "gochecknoglobals", // set by the linker
-	"api/document/decode.go":                         "gochecknoglobals", // a cache of struct fields
-	"cmd/cli/internal/heap/heap.go":                  "gochecknoinits",   // must precede the libraries
-	"backends/jail/supervisor/logfile/program.go":    "gochecknoinits",   // likewise
-	"backends/jail/filework/child.go":                "gochecknoinits",   // likewise
-	"backends/jail/compose/precompile/precompile.go": "gochecknoinits",   // likewise
-	"api/kata/parse.go":                              "gochecknoglobals", // a cache of compiled patterns
+	"core/drift/secret.go":                               "gochecknoglobals", // the one digest key of a process
+	"cmd/cli/version.go":                                 "gochecknoglobals", // set by the linker
+	"api/document/decode.go":                             "gochecknoglobals", // a cache of struct fields
+	"cmd/cli/internal/heap/heap.go":                      "gochecknoinits",   // must precede the libraries
+	"backends/jail/driver/supervisor/logfile/program.go": "gochecknoinits",   // likewise
+	"backends/jail/storage/filework/child.go":            "gochecknoinits",   // likewise
+	"backends/jail/cli/compose/precompile/precompile.go": "gochecknoinits",   // likewise
+	"api/kata/parse.go":                                  "gochecknoglobals", // a cache of compiled patterns
 }
 
 func TestSource_hasNoInitAndNoState(t *testing.T) {

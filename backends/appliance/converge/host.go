@@ -8,11 +8,11 @@ import (
 	"path"
 	"strings"
 
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/core/transaction"
 )
 
 // Lock checks that the caller may modify the host, and takes the host's lock.

@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // A plan collects the steps of a task. Building it changes nothing. Its methods add a step

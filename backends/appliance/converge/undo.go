@@ -6,7 +6,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/firewall"
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/core/history"
+	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // A Unit is the observed state of a systemd unit.

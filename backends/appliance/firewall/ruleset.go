@@ -13,7 +13,7 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/manifest"
-	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/change/watchdog"
 )
 
 // Files on the host.

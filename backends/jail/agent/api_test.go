@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )

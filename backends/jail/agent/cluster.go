@@ -16,10 +16,10 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/agent/member"
+	"github.com/tlspu/keel/backends/jail/agent/proxy"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/member"
-	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 )
 

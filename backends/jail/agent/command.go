@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/backends/jail/permission"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/dns01"

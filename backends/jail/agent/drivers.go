@@ -5,12 +5,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/agent/proxy"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
-	"github.com/tlspu/keel/backends/jail/proxy"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
 // A handler returns an error only if it has not begun its response.

@@ -11,9 +11,9 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/manager"
 )
 
 // imageHandlers serve the images of the host.

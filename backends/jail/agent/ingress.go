@@ -11,8 +11,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/acme"
-	"github.com/tlspu/keel/backends/jail/ingress"
-	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/agent/ingress"
+	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"

@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/agent/ingress"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/report"
 )
 

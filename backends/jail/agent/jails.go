@@ -11,9 +11,9 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )

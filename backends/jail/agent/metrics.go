@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/daemon"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 )

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/agent/member"
+	"github.com/tlspu/keel/backends/jail/agent/proxy"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/backends/jail/member"
-	"github.com/tlspu/keel/backends/jail/proxy"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/manager"
 )
 
 // secretHandlers serve the Secrets of the host.

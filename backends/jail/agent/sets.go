@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/agent/ingress"
 	"github.com/tlspu/keel/backends/jail/image"
-	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/report"
 )
 

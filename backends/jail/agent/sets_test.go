@@ -5,8 +5,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/agent/ingress"
 	"github.com/tlspu/keel/backends/jail/image"
-	"github.com/tlspu/keel/backends/jail/ingress"
 )
 
 func TestSetPull_needsTheImageOfNginx(t *testing.T) {

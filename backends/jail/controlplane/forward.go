@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
 )

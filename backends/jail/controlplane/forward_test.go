@@ -15,7 +15,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
 // tagScope returns the application whose tags a workload follows, or "". A selector may mean another platform.

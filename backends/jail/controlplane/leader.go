@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/pki"

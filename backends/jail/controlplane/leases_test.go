@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 )
 
 func TestLeases(t *testing.T) {

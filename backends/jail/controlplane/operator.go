@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
 )

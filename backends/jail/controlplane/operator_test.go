@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 )
 
 func TestExpiredOperator_getsBackIn(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/application"
+	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/core/wait"
 )
 

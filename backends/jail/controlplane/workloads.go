@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/application"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 

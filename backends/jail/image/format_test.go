@@ -9,7 +9,7 @@ import (
 )
 
 func TestIndex_keepsItsKeys(t *testing.T) {
-	statetest.CheckFiles[index](t, indexFormat(), "../testdata/state-*/images/index.json")
+	statetest.CheckFiles[index](t, indexFormat(), "../manager/testdata/state-*/images/index.json")
 }
 
 func TestOpen_refusesANewerIndex(t *testing.T) {

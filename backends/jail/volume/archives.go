@@ -8,8 +8,8 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // Archives exports and imports volumes as tar archives.

@@ -3,7 +3,7 @@ package volume
 import (
 	"sync"
 
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
 // backupParents spares restic from reading the files that have not changed since a volume's last backup. It is

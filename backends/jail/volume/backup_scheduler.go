@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/secret"
-	"github.com/tlspu/keel/backends/jail/volume/series"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"

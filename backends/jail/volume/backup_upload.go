@@ -13,11 +13,11 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volume/series"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )

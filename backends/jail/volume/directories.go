@@ -7,7 +7,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 // CheckSource fails if the dataset of a volume has its content elsewhere than a jail would mount it from. Backups

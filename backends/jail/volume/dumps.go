@@ -11,7 +11,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 )

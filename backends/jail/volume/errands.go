@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/secret"
 	"github.com/tlspu/keel/core/wait"
 )
 

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/backends/jail/volumefs"
 	"github.com/tlspu/keel/core/command"
 )
 

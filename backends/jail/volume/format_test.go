@@ -7,6 +7,6 @@ import (
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	statetest.CheckFiles[versionRecord](t, versionFormat(), "../testdata/state-*/*.version.json")
-	statetest.CheckFiles[fence](t, fenceFormat(), "../testdata/state-*/*.fence.json")
+	statetest.CheckFiles[versionRecord](t, versionFormat(), "../manager/testdata/state-*/*.version.json")
+	statetest.CheckFiles[fence](t, fenceFormat(), "../manager/testdata/state-*/*.fence.json")
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // answerLifetime is the time after which a repository is asked again, or a failed load is repeated.

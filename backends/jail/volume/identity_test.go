@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 func (f *fixture) copyOf(name string) jailapi.VolumeCopy {

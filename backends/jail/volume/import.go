@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // An extractor fills an empty directory with content that needs at most budget bytes.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/command"
 )
 

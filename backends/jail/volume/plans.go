@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // A backupPlan is the backup of a volume.

@@ -9,10 +9,10 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
 	"github.com/tlspu/keel/backends/jail/volume/choice"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volume/series"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // A BackupSecret leads to a repository. The zero value stands for that of the volume's plan.

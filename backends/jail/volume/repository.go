@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/filework"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
 // A Repository stores backups. See [restic.Repository] for its methods.

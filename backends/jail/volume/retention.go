@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volume/series"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // pruneInterval is the time between two passes of restic over all data of a repository.

@@ -13,7 +13,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/wait"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/backends/jail/volumefs"
 )
 
 // watchedSnapshots notes what the memory driver has no use for.

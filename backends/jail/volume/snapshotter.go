@@ -11,8 +11,8 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/reserve"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )

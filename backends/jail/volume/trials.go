@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
 // Trials keeps and restores the data of a jail whose update can be taken back.

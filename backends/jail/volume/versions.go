@@ -3,7 +3,7 @@ package volume
 import (
 	"context"
 
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/internal/task"
-	"github.com/tlspu/keel/backends/jail/permission"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/secret"
-	"github.com/tlspu/keel/backends/jail/volume/label"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )

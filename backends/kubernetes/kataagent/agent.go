@@ -24,8 +24,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // settings configures the agent. The aliases and environment variables match 5-Spot's agent.

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/wait"
 )
 

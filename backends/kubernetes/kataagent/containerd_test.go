@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // withJournal returns the fixture's systemd, whose units have all logged one message.

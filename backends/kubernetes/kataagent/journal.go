@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // leftDown replaces the InvocationID of a unit that the agent's restart left inactive.

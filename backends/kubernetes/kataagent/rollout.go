@@ -15,13 +15,13 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/rollback"
 )
 
 // syncRetryInterval keeps the checks of an update from hammering an API server that fails.

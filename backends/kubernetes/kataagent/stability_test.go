@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/test/contract"
 )
 

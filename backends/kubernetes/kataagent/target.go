@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // nodeAPI is the subset of the Kubernetes API that a target uses.

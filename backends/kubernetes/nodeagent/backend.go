@@ -10,7 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source/dir"

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // Values of --source.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	filehandler "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/parts"
 )

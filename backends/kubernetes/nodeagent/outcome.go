@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // maxCause limits the cause of a change, in bytes, to leave room in the status message.

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 func TestOutcome_status(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/nodetest"

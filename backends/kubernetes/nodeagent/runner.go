@@ -12,13 +12,13 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
-	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/core/transaction"
 )
 
 // runner owns the host. It turns entries into targets, and results into outcomes.

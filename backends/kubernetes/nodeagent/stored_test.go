@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
-	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/test/nodetest"
 	"github.com/tlspu/keel/test/statetest"
 )

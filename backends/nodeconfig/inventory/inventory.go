@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/statefile"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rcd"
+	"github.com/tlspu/keel/core/service/rcd"
 )
 
 // commandTimeout bounds a command that takes back a change, such as stopping a unit.

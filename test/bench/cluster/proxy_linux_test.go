@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/backends/jail/proxy"
+	"github.com/tlspu/keel/backends/jail/agent/proxy"
 	"github.com/tlspu/keel/test/parts"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
 )

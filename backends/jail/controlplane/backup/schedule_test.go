@@ -14,7 +14,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
-	"github.com/tlspu/keel/backends/jail/restic"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/test/parts"
 )

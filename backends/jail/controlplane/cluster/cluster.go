@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // Config holds the settings of a cluster.

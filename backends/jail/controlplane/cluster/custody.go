@@ -8,7 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/custody"
+	"github.com/tlspu/keel/backends/jail/controlplane/primary"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 

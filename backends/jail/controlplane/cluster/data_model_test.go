@@ -20,9 +20,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/restic"
-	"github.com/tlspu/keel/backends/jail/volume/label"
-	"github.com/tlspu/keel/backends/jail/volume/series"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/test/datahistory"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 func must[T any](value T, err error) T {

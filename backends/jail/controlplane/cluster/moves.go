@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/custody"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
+	"github.com/tlspu/keel/backends/jail/controlplane/primary"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )

@@ -10,7 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/core/report"
 )
 

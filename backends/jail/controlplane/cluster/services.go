@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // Services handles the requests about services.

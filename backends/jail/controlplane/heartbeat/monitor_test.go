@@ -15,7 +15,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 func must[T any](value T, err error) T {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/core/pki"
 )
 

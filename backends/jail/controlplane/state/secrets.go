@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // Secrets has the Secrets of the cluster, and the key that encrypts them in the store.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
-	"github.com/tlspu/keel/backends/jail/secret"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // A State is the nodes and workloads during one term. Change it only through its methods, which

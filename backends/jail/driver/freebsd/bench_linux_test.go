@@ -10,7 +10,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/command"
 )
 

@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/command"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/wait"

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"

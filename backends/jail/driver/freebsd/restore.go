@@ -10,9 +10,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
 // A restorer copies the differences from a snapshot back into its volumes. zfs rollback would destroy all later

@@ -7,7 +7,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
 // staging makes datasets that appear under their names only once they are filled. Each is a sibling of its target,

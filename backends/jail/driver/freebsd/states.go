@@ -9,7 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
 // A flow is a state of pf for incoming packets. It keeps its translation when the rules change, for

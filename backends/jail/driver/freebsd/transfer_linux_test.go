@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
 // TestTransfer_onARealPool uses the datasets as both ends of a move do.

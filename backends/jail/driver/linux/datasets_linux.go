@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/filework"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/backends/jail/isolation"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/machine"

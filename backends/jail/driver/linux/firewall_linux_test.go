@@ -13,8 +13,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/machine"
 )

@@ -12,7 +12,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/host"
 )
 

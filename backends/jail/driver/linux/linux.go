@@ -7,7 +7,7 @@ package linux
 
 import (
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 )
 
 // Pool is the prefix of dataset names. Linux hosts have no ZFS pool; datasets are directories.

@@ -18,7 +18,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 // mounts only records the volumes of each root. They are mounted in the namespace of each container, where what a

@@ -18,8 +18,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
-	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 // A link is a veth pair: NAMEa on the host, and eth0 in the jail. The host's end is created in

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
-	"github.com/tlspu/keel/backends/jail/rootfs"
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
-	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 // initPath is where catatonit is mounted. /dev is a tmpfs, so the image cannot replace it.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/confined"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/core/command"
 )
 

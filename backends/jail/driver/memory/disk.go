@@ -12,9 +12,9 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
-	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/host"
 )
 

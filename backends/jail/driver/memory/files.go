@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tlspu/keel/backends/jail/volumefs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
 // Volumes and their snapshots have real files, below the directory of the Host. Images and roots have none.

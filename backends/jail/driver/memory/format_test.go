@@ -7,5 +7,5 @@ import (
 )
 
 func TestState_keepsItsKeys(t *testing.T) {
-	statetest.CheckFiles[state](t, stateFormat(), "../../testdata/state-*/memory.json")
+	statetest.CheckFiles[state](t, stateFormat(), "../../manager/testdata/state-*/memory.json")
 }

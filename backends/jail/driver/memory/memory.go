@@ -14,7 +14,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
 // A Host is a host in memory. All its Drivers share one state, so a restarted agent

@@ -17,7 +17,7 @@ import (
 	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // maxMessageSize is the kubelet's limit for a response, in bytes.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 const (

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/core/health"
-	"github.com/tlspu/keel/core/rollback"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/test/contract"
 )
 

@@ -11,12 +11,12 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/rollback"
-	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/wait"
 )
 

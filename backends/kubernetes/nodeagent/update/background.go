@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/change/health"
 )
 
 // backgroundCheck runs a Slow check without holding up the heartbeats of an update.

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // evaluation compares the desired content of a NodeConfig with its history and the host.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
-	"github.com/tlspu/keel/core/health"
-	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 )
 
 // waitingNode returns a node that needs a grant to change /etc/one from "old" to "new".

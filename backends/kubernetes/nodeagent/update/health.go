@@ -8,10 +8,10 @@ import (
 	"sync"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/health"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/wait"
 )

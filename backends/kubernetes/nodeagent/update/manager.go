@@ -8,10 +8,10 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/rollback"
 )
 
 // Coordinator is the agent's connection to the rollout controller.

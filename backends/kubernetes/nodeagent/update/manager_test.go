@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/health"
-	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )

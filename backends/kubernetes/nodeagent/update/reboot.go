@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/host"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/rollback"
 )
 
 // followRename passes the last update of a deleted NodeConfig to one with the same content, which can then undo it.

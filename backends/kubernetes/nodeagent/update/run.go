@@ -7,12 +7,12 @@ import (
 	"sync"
 
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/health"
-	"github.com/tlspu/keel/core/history"
-	"github.com/tlspu/keel/core/rollback"
-	"github.com/tlspu/keel/core/transaction"
 	"github.com/tlspu/keel/core/wait"
 )
 

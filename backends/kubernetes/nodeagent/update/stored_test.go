@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/gate"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/core/health"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/rollback"
 	"github.com/tlspu/keel/test/statetest"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/core/health"
-	"github.com/tlspu/keel/core/rollback"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/watchdog"
 )
 
 // A turn is the work under one grant. Its NodeConfigs share one watchdog, one reboot, one run of the checks and

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/wait"
 )

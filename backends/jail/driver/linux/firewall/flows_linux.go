@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
 // forgetFlows makes the next packet of some flows use the new rules, because the kernel translates only the first.

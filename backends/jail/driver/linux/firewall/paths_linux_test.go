@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
-	"github.com/tlspu/keel/backends/jail/isolation"
 	"github.com/tlspu/keel/test/netpaths"
 	"github.com/tlspu/keel/test/statetest"
 )

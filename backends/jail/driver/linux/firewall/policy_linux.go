@@ -11,8 +11,8 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
-	"github.com/tlspu/keel/backends/jail/isolation"
 )
 
 const (

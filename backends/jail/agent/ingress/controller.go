@@ -1,0 +1,531 @@
+// Package ingress serves the Ingresses of one node with nginx in a system-managed jail.
+package ingress
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// Options of a Controller.
+type Options struct {
+	Jail         *apijail.Jail // from JailSpec
+	Files        *host.Tree    // the directory that Jail mounts
+	Manager      *jail.Manager
+	Jails        driver.Jails
+	Isolate      isolation.Enforce
+	Certificates *acme.Manager
+	// ShortenKeepAlive is that of the driver. Without it nginx uses the relay, because it would not
+	// notice that the replica of a connection is gone.
+	ShortenKeepAlive func(pid int) error
+
+	// Subnet is that of the node. It is the zero value on a single host.
+	Subnet netip.Prefix
+
+	Dial        driver.DialFunc          // that of the driver
+	CheckPort   func(apijail.Port) error // that of the driver
+	Unsupported string                   // why the host cannot run nginx, if so
+	Log         *slog.Logger
+	Now         func() time.Time
+}
+
+// A Controller converges nginx and the certificates to the assignments of a node.
+type Controller struct {
+	options Options
+	nginx   nginx
+	ports   portCheck
+	wake    wait.Signal
+	desired atomic.Pointer[desired]
+	report  atomic.Pointer[clusterapi.IngressReport]
+	tuned   int // the PID of the nginx whose keep-alives were shortened
+
+	kept func() (*desired, error) // see KeepServing; may be nil
+}
+
+type desired struct {
+	*clusterapi.Assignments
+	services map[string]clusterapi.Endpoints
+
+	// jails are the backends of the host's own Ingresses, by name. It is nil if all are those of a cluster.
+	jails     map[string]jailBackend
+	ofCluster map[string]clusterapi.IngressAssignment // only set beside jails
+}
+
+const (
+	syncInterval = 5 * time.Second
+	waitInterval = 250 * time.Millisecond // while nginx starts or stops
+)
+
+// New does no I/O. Jail must be valid.
+func New(o Options) *Controller {
+	percent, _ := o.Jail.Spec.Resources.CPU.Percent()
+	c := &Controller{
+		options: o,
+		wake:    wait.NewSignal(),
+		ports:   portCheck{dial: o.Dial},
+		nginx: nginx{
+			server:   &jailServer{Options: o},
+			files:    files{o.Files},
+			workers:  (percent + 99) / 100,
+			log:      o.Log,
+			rejected: map[string]error{},
+		},
+	}
+
+	c.report.Store(&clusterapi.IngressReport{ACME: o.Certificates.Provider != nil})
+	return c
+}
+
+// Jail returns the document of the nginx jail, or nil if the host cannot run it. Do not change it.
+func (c *Controller) Jail() *apijail.Jail {
+	if c.options.Unsupported != "" {
+		return nil
+	}
+
+	return c.options.Jail
+}
+
+// Update sets the desired state without blocking. Until both parts are known, nginx is left as it
+// is. The arguments must not be modified afterwards.
+func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Network) {
+	if a == nil || !network.ClusterCIDR.IsValid() {
+		return
+	}
+
+	c.desired.Store(&desired{Assignments: a, services: network.Services})
+	c.wake.Notify()
+}
+
+// DirectBackends returns the services that nginx reaches at their [driver.DirectAddress].
+func (c *Controller) DirectBackends() map[string]bool {
+	want := c.desired.Load()
+	if want == nil || c.options.ShortenKeepAlive == nil {
+		return nil
+	}
+
+	services := map[string]bool{}
+	for _, assignment := range want.Ingresses {
+		if assignment.Ingress == nil {
+			continue
+		}
+
+		for _, route := range assignment.Ingress.Spec.Routes() {
+			services[route.Backend.Service] = true
+		}
+	}
+
+	return services
+}
+
+// CheckPorts returns an error if nginx could not start because a program of the host has its ports.
+func (c *Controller) CheckPorts() error {
+	if c.options.Unsupported != "" {
+		return nil // the status says more
+	}
+
+	for _, port := range apijail.IngressPorts() {
+		if err := c.options.CheckPort(port); err != nil {
+			return jailapi.Conflict.Errorf("an Ingress needs port %d of the host: %v: stop that program", port.HostPort, err)
+		}
+	}
+
+	return nil
+}
+
+// Report returns the result of the last pass. It is safe for concurrent use.
+func (c *Controller) Report() clusterapi.IngressReport { return *c.report.Load() }
+
+// Run works until ctx is done, and calls changed whenever the Report changes. nginx keeps running.
+func (c *Controller) Run(ctx context.Context, changed func()) {
+	defer c.options.Certificates.Wait()
+
+	for ctx.Err() == nil {
+		interval := syncInterval
+		before := c.Report()
+
+		if d := c.desired.Load(); d != nil && c.sync(ctx, d) {
+			interval = waitInterval
+		}
+
+		if !reflect.DeepEqual(before.States, c.Report().States) {
+			changed()
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-c.wake:
+		case <-c.options.Certificates.Changed():
+		case <-time.After(interval):
+		}
+	}
+}
+
+// sync makes one pass, and reports whether the next should follow soon.
+func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
+	want, err := c.withKept(want)
+	if err != nil {
+		_, states := validate(want.Ingresses)
+		c.publish(want, states, err)
+
+		return false
+	}
+
+	states, err := c.converge(ctx, want)
+	if errors.Is(err, errIsolated) {
+		states, err = c.converge(ctx, want)
+	}
+
+	if ctx.Err() != nil {
+		return false
+	}
+
+	c.publish(want, states, err)
+	_, waiting = errors.AsType[waitError](err)
+
+	return waiting
+}
+
+// publish makes the Report from the results of converge.
+func (c *Controller) publish(want *desired, states map[string]clusterapi.IngressState, sharedErr error) {
+	previous := c.Report()
+	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
+
+	// An Ingress may be served for as long as its certificate is there.
+	owners, err := c.nginx.files.pairs()
+	if err == nil {
+		next.Synced = want.Position
+	}
+
+	for _, name := range owners {
+		if _, assigned := states[name]; !assigned {
+			states[name] = clusterapi.IngressState{Local: previous.States[name].Local}
+		}
+	}
+
+	for name, state := range states {
+		assignment := want.Ingresses[name]
+		state.Generation = assignment.Generation
+		state.Listening = sharedErr == nil
+
+		if sharedErr != nil {
+			state = blocked(state, sharedErr)
+			state.Expires = previous.States[name].Expires // a newer certificate may not be in use
+		}
+
+		if assignment.Withheld != "" { // what nginx serves is not this generation
+			state.Ready = false
+			state.LastError = assignment.Withheld
+		}
+
+		if state.LastError != "" && state.LastError != previous.States[name].LastError {
+			c.options.Log.Warn("ingress has an error", "ingress", name, "err", state.LastError)
+		}
+
+		states[name] = state
+	}
+
+	c.report.Store(&next)
+}
+
+// blocked returns the state of an Ingress while nginx does not follow the assignments.
+func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState {
+	state.Ready = false
+
+	_, waiting := errors.AsType[waitError](cause)
+	if waiting {
+		state.Message = cause.Error()
+	} else {
+		state.LastError = report.OneLine(cause)
+		state.Failed = true
+	}
+
+	return state
+}
+
+// converge returns the state of every assigned Ingress, and an error that affects all of them.
+func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
+	documents, states := validate(want.Ingresses)
+	if c.options.Unsupported != "" {
+		return states, errors.New(c.options.Unsupported)
+	}
+
+	issued := c.options.Certificates.Sync(ctx, certificateRequests(documents, want.Ingresses))
+
+	installed, err := c.nginx.files.installed()
+	if err != nil {
+		return states, err
+	}
+
+	// Without its document, a new configuration would take such an Ingress offline.
+	for _, name := range slices.Sorted(maps.Keys(installed)) {
+		if assignment := want.Ingresses[name]; assignment.Withheld != "" && assignment.Ingress == nil {
+			return states, fmt.Errorf("nginx is left as it is because of ingress %s: %s", name, assignment.Withheld)
+		}
+	}
+
+	if err := c.openBackends(ctx, documents, want); err != nil {
+		return states, err
+	}
+
+	sites := make([]site, len(documents))
+	for i, doc := range documents {
+		name := doc.Metadata.Name
+		cert := c.certificate(doc, issued[name])
+
+		// The previous certificate serves until its successor is usable.
+		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
+
+		sites[i].Limits = limitsOf(&doc.Spec)
+		sites[i].Challenges = c.options.Certificates.Challenges(name)
+		sites[i].Orderer = want.Ingresses[name].Orderer
+
+		var backendErr error
+		if want.isLocal(name) {
+			sites[i].Routes, backendErr = routeToJails(doc.Spec.Routes(), want.jails)
+		} else {
+			sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
+		}
+
+		state := describe(sites[i], cert, backendErr, c.options.Now())
+		state.Local = want.isLocal(name)
+		if !state.Local {
+			state.Certificate = offer(want.Ingresses[name], cert)
+		}
+
+		states[name] = state
+	}
+
+	if err := c.enterSubnet(ctx, want); err != nil {
+		return states, err
+	}
+
+	c.shortenKeepAlive()
+
+	if err := c.nginx.serve(ctx, sites); err != nil {
+		return states, err
+	}
+
+	for _, served := range sites {
+		for _, challenge := range served.Challenges {
+			challenge.Served()
+		}
+	}
+
+	c.ports.run(ctx, want, states)
+	c.addJailWarning(states)
+
+	return states, nil
+}
+
+// openBackends lets nginx into the applications of its backends, and no others.
+func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingress, want *desired) error {
+	var jails, services []string
+
+	for _, doc := range documents {
+		for _, route := range doc.Spec.Routes() {
+			if !want.isLocal(doc.Metadata.Name) {
+				services = append(services, route.Backend.Service)
+			} else {
+				jails = append(jails, route.Backend.Service)
+			}
+		}
+	}
+
+	return c.options.Isolate(ctx, func(p *isolation.Policy) {
+		p.BackendJails = jails
+		p.BackendServices = services
+	})
+}
+
+// addJailWarning passes on the warning of nginx's jail, which the cluster does not list. No site is ready
+// while another firewall drops its traffic.
+func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
+	status := c.nginx.server.status()
+
+	for name, state := range states {
+		state.Message = report.JoinMessages(state.Message, status.Warning)
+
+		if status.Blocked {
+			state.Ready = false
+			state.LastError = status.Message
+		}
+
+		states[name] = state
+	}
+}
+
+// shortenKeepAlive acts once for each start of nginx. The sites work without it.
+func (c *Controller) shortenKeepAlive() {
+	if c.options.ShortenKeepAlive == nil {
+		return
+	}
+
+	status := c.nginx.server.status()
+	if !status.Running || status.PID == c.tuned {
+		return
+	}
+
+	c.tuned = status.PID
+
+	if err := c.options.ShortenKeepAlive(status.PID); err != nil {
+		c.options.Log.Warn("nginx will be slow to notice a lost replica", "err", err)
+	}
+}
+
+// validate returns the usable documents by name, and a first state for every assignment. Fields go
+// into nginx.conf verbatim, and a newer control plane may allow more.
+func validate(
+	assigned map[string]clusterapi.IngressAssignment,
+) (valid []*apijail.Ingress, states map[string]clusterapi.IngressState) {
+	states = map[string]clusterapi.IngressState{}
+
+	for _, name := range slices.Sorted(maps.Keys(assigned)) {
+		states[name] = clusterapi.IngressState{}
+
+		doc := assigned[name].Ingress
+		if doc == nil {
+			continue
+		}
+
+		if err := doc.Validate().Err(); err != nil {
+			states[name] = clusterapi.IngressState{LastError: report.OneLine(err)}
+			continue
+		}
+
+		valid = append(valid, doc)
+	}
+
+	return valid, states
+}
+
+// offer returns the certificate that this node has ordered, if the control plane lacks it.
+func offer(assignment clusterapi.IngressAssignment, cert acme.Status) []byte {
+	orders := assignment.Ingress.Spec.TLS.Email != "" && !assignment.Passive
+	if !orders || !cert.Current || bytes.Equal(cert.Pair.PEM, assignment.Certificate) {
+		return nil
+	}
+
+	return cert.Pair.PEM
+}
+
+func certificateRequests(
+	documents []*apijail.Ingress, assigned map[string]clusterapi.IngressAssignment,
+) map[string]acme.Request {
+	requests := map[string]acme.Request{}
+	for _, doc := range documents {
+		if email := doc.Spec.TLS.Email; email != "" {
+			assignment := assigned[doc.Metadata.Name]
+
+			requests[doc.Metadata.Name] = acme.Request{
+				Hosts:   doc.Spec.Hosts(),
+				Email:   email,
+				Shared:  assignment.Certificate,
+				Passive: assignment.Passive,
+			}
+		}
+	}
+
+	return requests
+}
+
+// certificate returns the declared certificate of an Ingress, unless nginx has rejected it.
+func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.Status {
+	var err error
+	if tls := doc.Spec.TLS; tls.Email == "" {
+		cert.Current = true
+		cert.Pair, err = acme.ParsePair([]byte(tls.Certificate + "\n" + tls.Key + "\n"))
+	}
+
+	if cert.Pair != nil {
+		err = c.nginx.rejected[pairFile(doc.Metadata.Name, cert.Pair)]
+	}
+
+	if err != nil {
+		return acme.Status{LastError: err.Error()}
+	}
+
+	return cert
+}
+
+// resolve returns all routes, and the first reason why one of them cannot work.
+func (c *Controller) resolve(
+	declared []apijail.Route, services map[string]clusterapi.Endpoints,
+) (routes []route, first error) {
+	for _, wanted := range declared {
+		backend := wanted.Backend
+		service := services[backend.Service]
+		port := clusterapi.Port{Number: uint16(backend.Port)}
+		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
+
+		// Only the main port has a way around the relay.
+		if port.Number != service.VIP.Port() {
+			resolved.Service = fmt.Sprintf("%d.%s", backend.Port, backend.Service)
+			resolved.VIP = netip.AddrPortFrom(service.VIP.Addr(), port.Number)
+		} else if c.options.ShortenKeepAlive != nil {
+			resolved.Direct = driver.DirectAddress(service.VIP)
+		}
+
+		var problem error
+		switch {
+		case !slices.Contains(service.Ports(), port):
+			resolved.VIP = netip.AddrPort{}
+			problem = fmt.Errorf("there is no service %s with port %d: apply it", backend.Service, backend.Port)
+		case len(service.Replicas) == 0:
+			problem = fmt.Errorf("service %s has no ready replica: see keel get services", backend.Service)
+		}
+
+		if first == nil {
+			first = problem
+		}
+
+		routes = append(routes, resolved)
+	}
+
+	return routes, first
+}
+
+// describe returns the state that a site has once nginx serves it.
+func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
+	if s.pair != nil {
+		leaf := s.pair.Leaf
+		state.Expires = leaf.NotAfter
+
+		if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
+			problem = fmt.Errorf("the certificate is only valid from %s to %s",
+				leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+		}
+	}
+
+	state.Ready = cert.Current && problem == nil
+
+	if !cert.Current {
+		state.Message = "waiting for a certificate"
+	}
+	if cert.LastError != "" {
+		problem = errors.Join(problem, errors.New(cert.LastError))
+		state.OrderFailed = true
+	}
+
+	state.LastError = report.OneLine(problem)
+	return state
+}

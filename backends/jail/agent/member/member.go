@@ -1,0 +1,172 @@
+// Package member is a jail agent's side of a cluster. It sends heartbeats, and converges the
+// host's jails, network and service proxy to the responses. Each has its own goroutine, so that a
+// slow host never delays a heartbeat.
+package member
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/agent/ingress"
+	"github.com/tlspu/keel/backends/jail/agent/member/pathcheck"
+	"github.com/tlspu/keel/backends/jail/agent/proxy"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/backends/jail/storage"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// Options of a Member.
+type Options struct {
+	Client   *clusterclient.Client
+	Name     string
+	Address  netip.AddrPort
+	Subnet   netip.Prefix
+	Platform string
+	Capacity clusterapi.Resources
+	// StateFile keeps the last update, so that services work after a restart without a control plane.
+	StateFile string
+	Reserve   reserve.Space
+	TunnelKey clusterclient.TunnelKey
+	NoTunnel  string // see clusterapi.Host
+	// RequireTunnel is that of the driver, and may be nil.
+	RequireTunnel func(context.Context, []netip.Prefix) error
+
+	Proxy   Proxy
+	Manager *jail.Manager
+	Images  *image.Store
+	Ingress *ingress.Controller
+	Log     *slog.Logger
+	Now     func() time.Time
+}
+
+// A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].
+type Proxy interface {
+	Update(context.Context, proxy.Config) (proxy.Problems, error)
+}
+
+// A Member keeps one host in sync with the control plane.
+type Member struct {
+	Options
+
+	cluster    string // the fingerprint of the CA
+	kernelPath *proxy.KernelPath
+	transfers  *transfers
+	paths      *pathcheck.Checker
+
+	wakeHeartbeat wait.Signal
+	wakeSave      wait.Signal
+	wakeJails     wait.Signal
+	wakeNetwork   wait.Signal
+	wakeProxy     wait.Signal
+
+	mu    sync.Mutex
+	state state // as received
+
+	// From the heartbeats: see checkOriginal.
+	refusal error
+
+	// From the last attempt to save it.
+	assigned *clusterapi.Assignments
+	unsaved  bool
+	saveErr  error
+
+	// From the last pass over the jails.
+	inventory    *clusterapi.Report
+	inventoryErr error
+
+	// From the last pass over the host's network.
+	configured clusterapi.Position
+	networkErr error
+	routeErr   error // see checkOwnRoute
+
+	// From the last change of the isolation policy, sorted.
+	internal []netip.Addr
+
+	// From the last update of the proxy.
+	served          clusterapi.Position
+	serviceProblems proxy.Problems
+	proxyErr        error
+}
+
+// New reads the state file. It fails if that is unreadable, or was written by a newer Keel.
+func New(options Options) (*Member, error) {
+	cluster := pki.Fingerprint(options.Client.Credentials().CA)
+
+	saved, err := loadState(options.StateFile, cluster)
+	if err != nil {
+		return nil, err
+	}
+
+	options.Client.SetAlternatives(saved.Servers)
+
+	m := &Member{
+		Options:       options,
+		cluster:       cluster,
+		paths:         pathcheck.New(options.Subnet),
+		wakeHeartbeat: wait.NewSignal(),
+		wakeJails:     wait.NewSignal(),
+		wakeNetwork:   wait.NewSignal(),
+		wakeProxy:     wait.NewSignal(),
+		wakeSave:      wait.NewSignal(),
+		state:         saved,
+		assigned:      saved.Assignments,
+	}
+
+	m.kernelPath = proxy.NewKernelPath(options.gateway().Addr(), options.Now, m.wakeNetwork.Notify)
+	m.transfers = newTransfers(options, m.wakeJails.Notify)
+
+	return m, nil
+}
+
+// Run works until ctx is done. The Manager must be running.
+func (m *Member) Run(ctx context.Context) {
+	m.Ingress.Update(m.state.Assignments, m.state.Network)
+
+	var workers sync.WaitGroup
+	workers.Go(func() { m.saveState(ctx) })
+	workers.Go(func() { m.renewCertificate(ctx) })
+	workers.Go(func() { m.syncJails(ctx) })
+	workers.Go(func() { m.kernelPath.Run(ctx) })
+	workers.Go(func() { m.sendHeartbeats(ctx) })
+
+	m.resumeNetwork(ctx)
+
+	workers.Go(func() { m.Ingress.Run(ctx, m.wakeHeartbeat.Notify) })
+	workers.Go(func() { m.syncNetwork(ctx) })
+	workers.Go(func() { m.syncProxy(ctx) })
+	workers.Go(func() { m.checkPaths(ctx) })
+	workers.Wait()
+
+	m.Client.Close()
+}
+
+func (m *Member) current() state {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.state
+}
+
+// generation returns 0 for a jail that this cluster does not own.
+func (m *Member) generation(status jailapi.JailStatus) uint64 {
+	document := status.Record.Spec
+	if document == nil || document.Metadata.Labels[clusterapi.ClusterLabel] != m.cluster {
+		return 0
+	}
+
+	generation, _ := strconv.ParseUint(document.Metadata.Labels[clusterapi.GenerationLabel], 10, 64)
+
+	return generation
+}
+
+// Owns reports whether a jail belongs to this cluster.
+func (m *Member) Owns(status jailapi.JailStatus) bool { return m.generation(status) != 0 }

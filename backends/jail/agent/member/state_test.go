@@ -1,0 +1,141 @@
+package member
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func TestCheckedInStates_loseNothing(t *testing.T) {
+	const pattern = "testdata/state-*/cluster-state.json"
+
+	// Specs gain fields without a new state, and deltas are merged before they are saved.
+	statetest.CheckFiles[state](t, stateFormat(), pattern,
+		reflect.TypeFor[apijail.Spec](), reflect.TypeFor[apijail.IngressSpec](), reflect.TypeFor[*clusterapi.Delta]())
+
+	for _, file := range must(filepath.Glob(pattern)) {
+		loaded := must(loadState(file, "example"))
+		if loaded.Assignments.Jails["app"].Jail == nil || loaded.Assignments.Ingresses["site"].Ingress == nil {
+			t.Errorf("%s: got %+v", file, loaded.Assignments)
+		}
+	}
+}
+
+func TestNewerState_isRefusedAndUntouched(t *testing.T) {
+	const newer = `{"formatVersion":999,"assignments":[]}`
+
+	o := options(t)
+	running := must(New(o))
+	must(0, os.WriteFile(o.StateFile, []byte(newer), 0o600))
+
+	_, loadErr := New(o)
+	saveErr := running.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments)})
+
+	if !statefile.IsNewer(loadErr) || !statefile.IsNewer(saveErr) || strings.Contains(loadErr.Error(), "remove") {
+		t.Errorf("loading: %v, saving: %v", loadErr, saveErr)
+	}
+	if got := string(must(os.ReadFile(o.StateFile))); got != newer {
+		t.Errorf("the file is now %s", got)
+	}
+}
+
+func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
+	o := options(t)
+	m := must(New(o))
+	position := clusterapi.Position{Term: "a", Revision: 1}
+	assign := func(assignment clusterapi.IngressAssignment) *clusterapi.Assignments {
+		must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: &clusterapi.Assignments{
+			Position:  position,
+			Ingresses: map[string]clusterapi.IngressAssignment{"site": assignment},
+		}}))
+
+		return must(New(o)).current().Assignments
+	}
+
+	served := &apijail.Ingress{Spec: apijail.IngressSpec{Host: "example.test"}}
+	if restarted := assign(clusterapi.IngressAssignment{Generation: 1, Ingress: served}); restarted.Position != position {
+		t.Errorf("a restart lost the position: %+v", restarted)
+	}
+
+	for generation := range uint64(2) {
+		restarted := assign(clusterapi.IngressAssignment{Generation: 2 + generation, Withheld: "too old"})
+		if !reflect.DeepEqual(restarted.Ingresses["site"].Ingress, served) {
+			t.Errorf("the served document is lost: %+v", restarted)
+		}
+		if restarted.Position == position {
+			t.Error("an upgraded agent would not get what was withheld")
+		}
+	}
+}
+
+// A control plane that fails to withhold a field must not get it ignored.
+func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
+	ca := must(pki.NewCA(time.Now()))
+	serving := must(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
+
+	responses := make(chan string, 1)
+	beats := make(chan clusterapi.Heartbeat, 1)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var beat clusterapi.Heartbeat
+		must(0, json.NewDecoder(r.Body).Decode(&beat))
+		beats <- beat
+		_, _ = io.WriteString(w, <-responses)
+	}))
+	server.TLS = pki.ServerTLS(func() pki.Credentials { return serving })
+	server.StartTLS()
+	defer server.Close()
+
+	o := options(t)
+	o.Name = "a"
+	o.Now = time.Now
+	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Client = clusterclient.New(clusterclient.Context{
+		Servers:     []string{server.Listener.Addr().String()},
+		Credentials: must(ca.Issue(clusterapi.RoleNode, "a", time.Now())),
+	}, "", time.Minute)
+	defer o.Client.Close()
+
+	m := must(New(o))
+	talk := new(conversation)
+	exchange := func(response string) (clusterapi.Heartbeat, error) {
+		responses <- response
+		err := m.sendHeartbeat(t.Context(), talk)
+
+		return <-beats, err
+	}
+
+	beat, err := exchange(`{"assignments": {"jails": {"app": {"generation": 1, "jail": {"spec": {"later": 1}}}}}}`)
+	if err != nil || beat.Capability != apijail.CapabilityVersion {
+		t.Fatalf("capability %d: %v", beat.Capability, err)
+	}
+
+	problems := m.converge(t.Context(), m.current().Assignments.Jails, newHandover())
+	if !strings.Contains(problems["app"], "too old for the field later") || len(o.Manager.Status()) > 0 {
+		t.Errorf("got the problems %v and the jails %v", problems, o.Manager.Status())
+	}
+
+	_, err = exchange(`{"network": {"hash": "new", "policies": []}}`)
+	if !strings.Contains(fmt.Sprint(err), "too old for the field policies") || m.current().Network.Hash != "" {
+		t.Errorf("got %v and the network %+v", err, m.current().Network)
+	}
+
+	if beat, _ = exchange(`{}`); beat.Report == nil || !strings.Contains(beat.Report.Problem, "policies") {
+		t.Errorf("the node does not report the problem: %+v", beat.Report)
+	}
+}

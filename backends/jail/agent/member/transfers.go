@@ -1,0 +1,314 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// keepTimeout is how long a pass waits for fences to be lifted, so that their jails start in the same pass.
+const keepTimeout = time.Second
+
+// ErrNoPermission is returned for a request to send a volume that no assignment covers.
+var ErrNoPermission = errors.New("the control plane has not permitted this transfer")
+
+// transfers does this node's part in moves of volumes, in the background.
+type transfers struct {
+	Options
+
+	changed func() // called when a step has got ahead
+	running sync.WaitGroup
+
+	mu    sync.Mutex
+	tasks map[string]*transferTask // by move
+}
+
+// A transferTask performs one step. One that sends also performs clusterapi.Finish, because its streams go on.
+type transferTask struct {
+	move   volume.Move
+	ctx    context.Context
+	cancel context.CancelFunc
+	ended  chan struct{}
+
+	finish  wait.Signal
+	fenced  chan struct{}
+	streams sync.WaitGroup
+
+	// Guarded by transfers.mu.
+	assigned clusterapi.Transfer
+	state    clusterapi.TransferState
+	serving  bool // it accepts streams
+}
+
+func newTransfers(options Options, changed func()) *transfers {
+	return &transfers{Options: options, changed: changed, tasks: map[string]*transferTask{}}
+}
+
+// sync sets the wanted transfers, and returns their states.
+func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Transfer) map[string]clusterapi.TransferState {
+	for _, task := range t.assign(ctx, wanted) {
+		_ = wait.Signal(task.ended).Wait(ctx, keepTimeout) // a later pass reports the result
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	states := map[string]clusterapi.TransferState{}
+	for id := range wanted {
+		states[id] = t.tasks[id].state
+	}
+
+	return states
+}
+
+// assign starts and cancels tasks. It returns the new ones that lift fences.
+func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Transfer) (lifting []*transferTask) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for id, task := range t.tasks {
+		if _, isWanted := wanted[id]; isWanted {
+			continue
+		}
+
+		task.cancel()
+
+		select {
+		case <-task.ended:
+			delete(t.tasks, id)
+		default: // a later step has to wait for it
+		}
+	}
+
+	for id, transfer := range wanted {
+		task := t.tasks[id]
+
+		if !task.continuesWith(transfer.Step) {
+			task = t.start(ctx, id, transfer, task)
+			t.tasks[id] = task
+
+			if transfer.Step == clusterapi.Keep {
+				lifting = append(lifting, task)
+			}
+		}
+
+		task.assigned = transfer
+		task.state.Step = transfer.Step
+
+		if transfer.Step == clusterapi.Finish {
+			task.finish.Notify()
+		}
+	}
+
+	return lifting
+}
+
+// continuesWith reports whether a task, which may be nil, performs a step.
+func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
+	if task == nil || task.ctx.Err() != nil {
+		return false
+	}
+
+	finishes := task.assigned.Step == clusterapi.Send && step == clusterapi.Finish
+
+	return task.assigned.Step == step || finishes
+}
+
+// start begins a task once the previous one of its move, which may be nil, has ended.
+func (t *transfers) start(
+	ctx context.Context, id string, transfer clusterapi.Transfer, previous *transferTask,
+) *transferTask {
+	task := &transferTask{
+		move: volume.Move{
+			ID:               id,
+			Volumes:          transfer.Volumes,
+			Peer:             transfer.Peer.Name,
+			Epoch:            transfer.Epoch,
+			DiscardSnapshots: transfer.DiscardSnapshots,
+		},
+		ended:  make(chan struct{}),
+		finish: wait.NewSignal(),
+		fenced: make(chan struct{}),
+	}
+
+	task.ctx, task.cancel = context.WithCancel(ctx)
+
+	t.running.Go(func() {
+		defer close(task.ended)
+
+		if previous != nil {
+			previous.cancel()
+			<-previous.ended
+		}
+
+		if task.ctx.Err() == nil {
+			t.perform(task, transfer)
+		}
+	})
+
+	return task
+}
+
+func (t *transfers) perform(task *transferTask, transfer clusterapi.Transfer) {
+	switch transfer.Step {
+	case clusterapi.Send, clusterapi.Finish:
+		t.send(task, transfer.Step)
+	case clusterapi.Receive:
+		t.conclude(task, t.receive(task, transfer))
+	case clusterapi.Keep:
+		t.repeat(task, t.Manager.Volumes.Moves.Keep)
+	case clusterapi.Discard:
+		t.repeat(task, t.Manager.Volumes.Moves.Discard)
+	default:
+		t.conclude(task, errors.New("the agent is too old for the step "+string(transfer.Step)))
+	}
+}
+
+// update changes a task under the lock.
+func (t *transfers) update(change func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	change()
+}
+
+// conclude reports the result of a step.
+func (t *transfers) conclude(task *transferTask, err error) {
+	if err != nil && task.ctx.Err() == nil {
+		t.Log.Warn("a step of a move has failed", "volumes", task.move.Volumes, "err", err)
+	}
+
+	t.update(func() {
+		task.state.Done = err == nil
+		task.state.Error = report.OneLine(err)
+	})
+
+	t.changed()
+}
+
+// repeat performs a step that the move cannot do without, until it succeeds.
+func (t *transfers) repeat(task *transferTask, step func(context.Context, volume.Move) error) {
+	for {
+		err := step(task.ctx, task.move)
+		t.conclude(task, err)
+
+		if err == nil || wait.Sleep(task.ctx, syncInterval) != nil {
+			return
+		}
+	}
+}
+
+// send serves streams until the task is cancelled, and fences the volumes when it is told to finish.
+func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
+	defer task.streams.Wait()
+	defer t.update(func() { task.serving = false })
+
+	if first == clusterapi.Send {
+		if err := t.Manager.CheckDeparture(task.ctx, task.move); err != nil {
+			t.conclude(task, err)
+			return
+		}
+
+		t.update(func() { task.serving = true })
+	}
+
+	if err := t.awaitFinish(task); err != nil {
+		t.conclude(task, err)
+		return
+	}
+
+	// A stream that began now would copy everything while the jails are down.
+	t.update(func() { task.serving = false })
+
+	err := t.Manager.Volumes.Moves.Fence(task.ctx, task.move)
+	if err == nil {
+		close(task.fenced)
+	}
+
+	t.conclude(task, err)
+}
+
+// awaitFinish keeps checking that the jails can leave. A copy may take hours, in which one of them is stopped.
+func (t *transfers) awaitFinish(task *transferTask) error {
+	copying, stop := context.WithCancel(task.ctx)
+	defer stop()
+
+	go func() {
+		defer stop()
+
+		select {
+		case <-task.finish:
+		case <-copying.Done():
+		}
+	}()
+
+	for wait.Sleep(copying, syncInterval) == nil {
+		// The jails are deleted once the move finishes, which may make a check fail.
+		if err := t.Manager.CheckDeparture(copying, task.move); err != nil && copying.Err() == nil {
+			return err
+		}
+	}
+
+	return task.ctx.Err()
+}
+
+// A Stream sends one volume to the target of a move.
+type Stream struct {
+	manager *jail.Manager
+	task    *transferTask
+	volume  string
+}
+
+// OpenStream returns ErrNoPermission unless the control plane has told this node to send a volume to this very
+// peer. Otherwise call Send.
+func (m *Member) OpenStream(peer pki.Peer, move, volume string) (*Stream, error) {
+	m.transfers.mu.Lock()
+	defer m.transfers.mu.Unlock()
+
+	task := m.transfers.tasks[move]
+	if task == nil || !task.serving {
+		return nil, ErrNoPermission
+	}
+
+	if !isPeer(peer, task.assigned.Peer) || !slices.Contains(task.move.Volumes, volume) {
+		return nil, ErrNoPermission
+	}
+
+	task.streams.Add(1)
+
+	return &Stream{manager: m.Manager, task: task, volume: volume}, nil
+}
+
+// isPeer also compares the key, because a certificate stays valid when its node is revoked.
+func isPeer(presented pki.Peer, wanted clusterapi.Peer) bool {
+	isNode := presented.Role == clusterapi.RoleNode && presented.Name == wanted.Name
+
+	return isNode && pki.Fingerprint(presented.Key) == wanted.Key
+}
+
+// Send returns when the volume is sent, ctx is done, or the permission ends. It then calls interrupt, which must
+// end a write that is blocked.
+func (s *Stream) Send(ctx context.Context, to io.Writer, interrupt func()) error {
+	defer s.task.streams.Done()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	stop := context.AfterFunc(s.task.ctx, func() {
+		cancel()
+		interrupt()
+	})
+	defer stop()
+
+	return s.manager.Volumes.Moves.Send(ctx, s.volume, to, s.task.fenced)
+}

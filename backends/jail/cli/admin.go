@@ -1,0 +1,297 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+type adminSettings struct {
+	Settings
+	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
+	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
+	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
+	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
+	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are given up"`
+
+	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
+	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
+	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
+	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and those from before restores"`
+}
+
+type adminFunc func(context.Context, plugin.Env, *adminSettings) error
+
+// run is f as a plugin.Command.Run.
+func (f adminFunc) run(ctx context.Context, env plugin.Env, settings any) error {
+	return f(ctx, env, settings.(*adminSettings))
+}
+
+func adminCommands() []plugin.Command {
+	commands := []plugin.Command{{
+		Name:    "cluster cordon",
+		Args:    "NODE...",
+		Summary: "keep new jails off nodes",
+		Example: "  keel cluster cordon node-1",
+		Run:     changeEach("node", jailapi.CordonNode).run,
+	}, {
+		Name:    "cluster uncordon",
+		Args:    "NODE...",
+		Summary: "allow new jails on nodes again",
+		Example: "  keel cluster uncordon node-1",
+		Run:     changeEach("node", jailapi.UncordonNode).run,
+	}, {
+		Name:    "cluster drain",
+		Args:    "NODE...",
+		Summary: "cordon nodes and move their stateless jails",
+		Example: "  keel cluster drain node-1\n  keel cluster drain node-1 --move-volumes --timeout 1h",
+		Run:     adminFunc(drain).run,
+	}, {
+		Name:    "cluster label",
+		Args:    "NODE KEY=VALUE|KEY-...",
+		Summary: "set or remove labels of a node",
+		Long: `Set labels of a node, or remove them with KEY-. A jail with a nodeSelector is only
+placed on a node that has its labels. Jails that are already there stay.`,
+		Example: "  keel cluster label node-1 disk=ssd\n  keel cluster label node-1 disk-",
+		Run:     adminFunc(label).run,
+	}, {
+		Name:    "cluster accept",
+		Args:    "NODE...",
+		Summary: "let held nodes converge to a restored store",
+		Example: "  keel cluster accept node-1",
+		Run:     changeEach("node", jailapi.AcceptNode).run,
+	}, {
+		Name:    "cluster revoke",
+		Args:    "NAME...",
+		Summary: "revoke the certificates of users or nodes",
+		Example: "  keel cluster revoke alice",
+		Run:     changeEach("identity", jailapi.Revoke).run,
+	}, {
+		Name:    "cluster declare-lost",
+		Args:    "NODE...",
+		Summary: "cut off dead nodes, so that their volumes can be recovered",
+		Long: `Make all other nodes drop their routes to dead nodes, and to the replicas there.
+Their volumes can then be recovered elsewhere with keel volume recover.
+
+If such a node returns, it stops the jails that run elsewhere by then, and keeps
+their volumes. It then gets its route back.`,
+		Example: "  keel cluster declare-lost node-1",
+		Run:     changeEach("node", jailapi.DeclareLost).run,
+	}, {
+		Name:    "cluster remove-node",
+		Args:    "NODE...",
+		Summary: "forget dead nodes with their jails",
+		Example: "  keel cluster remove-node node-1 --yes",
+		Run:     adminFunc(removeNodes).run,
+	}, {
+		Name:    "cluster token",
+		Summary: "print a single-use token for a node or user",
+		Example: "  keel cluster token --role viewer\n  keel cluster token --node node-1",
+		Run:     adminFunc(createToken).run,
+	}, {
+		Name:    "cluster login",
+		Args:    "NAME",
+		Summary: "exchange a token for a context file",
+		Example: "  keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json",
+		Run:     adminFunc(login).run,
+	}, {
+		Name:    "cluster backup",
+		Args:    "FILE",
+		Summary: "save the control plane's state, including its secrets",
+		Long: `Save the control plane's state to a file that only you can read. It contains the
+key of the certificate authority and all sensitive values. Secrets are encrypted,
+and need the control plane's --secret-key-file, which it does not contain. Nor
+does it contain the file systems of jails or the data in volumes.`,
+		Example: "  keel cluster backup cluster.backup",
+		Run:     adminFunc(backUp).run,
+	}}
+
+	for i := range commands {
+		commands[i].Settings = func() any {
+			return &adminSettings{Settings: settings(), Role: clusterapi.RoleNode, TTL: time.Hour}
+		}
+	}
+
+	return commands
+}
+
+// changeEach returns a command that sends one request for each argument, and prints its result.
+func changeEach(noun, pattern string) adminFunc {
+	change := func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
+		if err == nil && pattern == jailapi.DrainNode {
+			err = s.awaitDrain(ctx, env, name)
+		}
+
+		return drift.Result{Target: noun + "/" + name, Changed: response.Changed, Err: err}
+	}
+
+	deleting := pattern == jailapi.DeleteNode
+	run := forEach(noun, deleting, change)
+
+	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
+		return run(ctx, env, &s.Settings)
+	}
+}
+
+func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) < 2 {
+		return usage("specify a node, and labels as KEY=VALUE or KEY-")
+	}
+
+	request := clusterapi.LabelRequest{Set: map[string]string{}}
+
+	for _, argument := range env.Args[1:] {
+		key, value, sets := strings.Cut(argument, "=")
+
+		switch {
+		case sets:
+			request.Set[key] = value
+		case strings.HasSuffix(argument, "-"):
+			request.Remove = append(request.Remove, strings.TrimSuffix(argument, "-"))
+		default:
+			return usage(fmt.Sprintf("%q is neither KEY=VALUE nor KEY-", argument))
+		}
+	}
+
+	change := func(ctx context.Context, _ plugin.Env, s *Settings, name string) drift.Result {
+		response, err := fetch[clusterapi.Change](ctx, s, jailapi.LabelNode, name, request)
+
+		return drift.Result{Target: "node/" + name, Changed: response.Changed, Err: err}
+	}
+
+	env.Args = env.Args[:1]
+
+	return forEach("node", false, change)(ctx, env, &s.Settings)
+}
+
+// drain cordons all nodes first, so that no jail moves to one that is drained next.
+func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	for _, name := range env.Args {
+		if _, err := s.call(ctx, jailapi.CordonNode, name, nil); err != nil {
+			return fmt.Errorf("cordon node %s: %w", name, err)
+		}
+	}
+
+	if s.MoveVolumes {
+		drain := func(ctx context.Context, env plugin.Env, settings *Settings, node string) drift.Result {
+			return drainWithVolumes(ctx, env, settings, node, s.DiscardSnapshots)
+		}
+
+		return forEach("node", false, drain)(ctx, env, &s.Settings)
+	}
+
+	return changeEach("node", jailapi.DrainNode)(ctx, env, s)
+}
+
+func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
+	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
+		node, err := fetch[clusterapi.Node](ctx, s, jailapi.GetNode, name, nil)
+
+		done := node.Status == clusterapi.Alive && len(node.Leaving) == 0
+		left := slices.Concat(node.Jails, node.Unmanaged)
+
+		if done {
+			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return hasOtherNodes(ctx, s, ingress) })
+		}
+
+		switch {
+		case done && len(left) > 0:
+			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
+		case done && len(node.Ingresses) > 0:
+			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s",
+				strings.Join(node.Ingresses, ", "))
+		case node.Status == clusterapi.Dead || node.Status == clusterapi.Held:
+			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", node.Status)
+		}
+
+		state := "moving " + strings.Join(node.Leaving, ", ")
+		if node.Message != "" {
+			state += "; " + node.Message
+		}
+
+		return state, done, err
+	})
+}
+
+func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if !s.Yes {
+		return usage("the node's standalone jails would be forgotten: confirm with --yes")
+	}
+
+	if s.DiscardVolumes {
+		s.query = "?" + clusterapi.DiscardVolumes + "=true"
+	}
+
+	return changeEach("node", jailapi.DeleteNode)(ctx, env, s)
+}
+
+func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	token, err := fetch[string](ctx, &s.Settings, jailapi.CreateToken, "", clusterapi.TokenRequest{
+		Role: s.Role,
+		TTL:  s.TTL,
+		Node: s.ForNode,
+	})
+	if err == nil {
+		_, _ = fmt.Fprintln(env.Out, token)
+	}
+
+	return err
+}
+
+func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, error) {
+	all, listing, err := list[clusterapi.Token](ctx, settingsOf(env), jailapi.GetTokens, jailapi.GetToken, id)
+	listing.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
+	for _, token := range all {
+		listing.Rows = append(listing.Rows, []string{
+			token.ID, token.Role, token.Expires.Format(time.RFC3339), token.CreatedBy, token.UsedBy,
+		})
+	}
+
+	return listing, err
+}
+
+func removeToken(ctx context.Context, env plugin.Env, id string) error {
+	if strings.Contains(id, ".") { // the request path is logged
+		return usage("specify the ID from keel get tokens, not the token itself")
+	}
+
+	_, err := settingsOf(env).call(ctx, jailapi.DeleteToken, id, nil)
+	return err
+}
+
+func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) != 1 || s.Context == "" {
+		return usage("specify one user name, and the file to create with --context-file")
+	}
+
+	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], clusterapi.Host{})
+	return err
+}
+
+func backUp(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) != 1 {
+		return usage("specify one file")
+	}
+
+	client, err := s.connect(ctx)
+	if err != nil {
+		return err
+	}
+
+	var snapshot []byte
+	if err := client.Call(ctx, jailapi.BackUpStore, "", nil, &snapshot); err != nil {
+		return err
+	}
+
+	return localfile.WriteFile(ctx, env.Args[0], snapshot)
+}

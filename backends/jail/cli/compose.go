@@ -1,0 +1,222 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// ComposeFlags returns the short flags that precede the subcommand of keel compose, with their long names.
+// After it they mean something else, as in keel compose -f prod.yaml logs -f.
+func ComposeFlags() map[string]string {
+	return map[string]string{"f": "file", "p": "project-name"}
+}
+
+// ProjectSettings find an application. All subcommands of keel compose have them.
+type ProjectSettings struct {
+	Settings
+	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
+	Name        string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
+	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
+	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
+	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
+	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
+	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
+	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+
+	readsFiles bool // the command converts the services
+}
+
+func projectSettings() ProjectSettings {
+	s := settings()
+
+	return ProjectSettings{Settings: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
+}
+
+// composeCommand completes a subcommand of keel compose.
+func composeCommand[S any](
+	command plugin.Command, defaults S, run func(*S, context.Context, plugin.Env) error,
+) plugin.Command {
+	command.Name = "compose " + command.Name
+	command.Settings = func() any { return new(defaults) }
+	command.Run = func(ctx context.Context, env plugin.Env, s any) error { return run(s.(*S), ctx, env) }
+
+	return command
+}
+
+// A project is an application during one command.
+type project struct {
+	*ProjectSettings
+
+	env     plugin.Env
+	results *report.Results
+	name    string
+	file    *types.Project // nil if the application was found by its name alone
+}
+
+// open reads the Compose file, and activates the profiles of the named services.
+func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []string) (*project, error) {
+	file, warnings, err := compose.Load(ctx, compose.Source{
+		Files:      s.Files,
+		Name:       s.Name,
+		Directory:  s.Directory,
+		EnvFiles:   s.EnvFiles,
+		Profiles:   s.Profiles,
+		Services:   services,
+		AllowFiles: s.AllowFiles,
+		ReadFiles:  s.readsFiles,
+		Environ:    os.Environ(),
+	})
+
+	for _, warning := range warnings {
+		warn(env, warning.Error())
+	}
+
+	if err != nil {
+		return nil, report.Invalid(err)
+	}
+
+	p := s.named(env, file.Name)
+	p.file = file
+
+	return p, nil
+}
+
+// openWithFiles is open for a command that converts the services.
+func (s *ProjectSettings) openWithFiles(ctx context.Context, env plugin.Env, services []string) (*project, error) {
+	s.readsFiles = true
+
+	return s.open(ctx, env, services)
+}
+
+// find is open for a command that only needs what is deployed. As in Compose, a name without a file is enough.
+func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []string) (*project, error) {
+	if s.Name != "" && len(s.Files) == 0 {
+		return s.named(env, s.Name), nil
+	}
+
+	p, err := s.open(ctx, env, services)
+	if name := os.Getenv("COMPOSE_PROJECT_NAME"); name != "" && errors.Is(err, compose.ErrNoFile) {
+		return s.named(env, name), nil
+	}
+
+	return p, err
+}
+
+func (s *ProjectSettings) named(env plugin.Env, name string) *project {
+	s.Timeout = time.Duration(s.WaitTimeout) * time.Second
+
+	switch {
+	case s.Grace < 0:
+	case s.Context != "":
+		warn(env, "--timeout is ignored in a cluster: each service gets its stop_grace_period")
+	default:
+		s.grace = fmt.Sprintf("%ds", s.Grace)
+		s.query = "?" + jailapi.Grace + "=" + s.grace
+	}
+
+	env.Settings = &s.Settings
+	env.Note = func(target, sentence string) { warn(env, target+": "+sentence) }
+
+	return &project{ProjectSettings: s, env: env, name: name, results: &report.Results{Out: env.Out}}
+}
+
+func (p *project) isCluster() bool { return p.Context != "" }
+
+// isSet reports whether a variable such as COMPOSE_REMOVE_ORPHANS is true, in the environment or in .env.
+func (p *project) isSet(variable string) bool {
+	text := os.Getenv(variable)
+	if p.file != nil {
+		text = p.file.Environment[variable]
+	}
+
+	value, _ := strconv.ParseBool(text)
+
+	return value
+}
+
+// convert returns the documents of all active services. It needs openWithFiles.
+func (p *project) convert(cluster bool) (application.Objects, error) {
+	result, err := compose.Convert(p.file, cluster)
+	for _, warning := range result.Warnings {
+		warn(p.env, warning.Error())
+	}
+
+	return result.Objects(), report.Invalid(err)
+}
+
+// deployed returns the application's Jails and Services. Without a file, they must include the named services.
+func (p *project) deployed(ctx context.Context, services []string) (application.Objects, error) {
+	all, err := p.workloads(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	members, err := all.Members(p.name)
+	if err != nil {
+		return nil, err
+	}
+
+	if p.file == nil {
+		err = p.checkDeployed(members, services)
+	}
+
+	return members, err
+}
+
+func (p *project) checkDeployed(members application.Objects, services []string) error {
+	for _, name := range services {
+		if len(members.OfComponents(name)) == 0 {
+			return p.notDeployed(name)
+		}
+	}
+
+	return nil
+}
+
+func (p *project) notDeployed(service string) error {
+	return exitErrorOf(jailapi.NotFound,
+		fmt.Sprintf("application %s has no jail for service %s: run keel compose up", p.name, service))
+}
+
+// selected returns the members that belong to the named services, or else to the active ones.
+func (p *project) selected(members application.Objects, services []string) application.Objects {
+	members = members.Where(func(o application.Object) bool { return !o.IsOneOff() })
+
+	switch {
+	case len(services) > 0:
+		return members.OfComponents(services...)
+	case p.file != nil:
+		return members.OfComponents(p.file.ServiceNames()...)
+	default:
+		return members
+	}
+}
+
+func (p *project) warnOfOrphans(orphans application.Objects) {
+	if len(orphans) > 0 && !p.isSet("COMPOSE_IGNORE_ORPHANS") {
+		warn(p.env, "these orphans belong to no service of the file: "+strings.Join(orphans.IDs(), ", ")+
+			": remove them with --remove-orphans")
+	}
+}
+
+// outcome returns the exit code of the results, which are printed already.
+func (p *project) outcome(ctx context.Context) error {
+	if code := p.results.Code(); code != 0 && ctx.Err() == nil {
+		return &report.ExitError{Code: code}
+	}
+
+	return ctx.Err()
+}

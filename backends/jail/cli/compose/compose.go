@@ -1,0 +1,187 @@
+// Package compose converts a Compose application to Keel documents, for keel compose.
+//
+// Every key is either converted, reported as a warning because leaving it out is harmless, or an
+// error. A key that this package does not know is an error.
+package compose
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"gopkg.in/yaml.v3"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+)
+
+// A Finding is a warning or an error. It never contains the value of a variable.
+type Finding struct {
+	Key  string // such as "services.web.privileged"; empty for the whole file
+	Text string
+}
+
+func (f Finding) Error() string {
+	if f.Key == "" {
+		return f.Text
+	}
+
+	return f.Key + ": " + f.Text
+}
+
+// A Result has the documents of an application.
+type Result struct {
+	Secrets []*apijail.Secret
+	// Workloads are *apijail.Jail and *apijail.Service, each after those that it depends on.
+	Workloads []any
+	Ingresses []*apijail.Ingress
+	Warnings  []Finding
+}
+
+// Objects returns all documents, in the order of the fields.
+func (r Result) Objects() (all application.Objects) {
+	for _, doc := range r.Secrets {
+		all = append(all, application.Of(doc))
+	}
+
+	for _, doc := range r.Workloads {
+		all = append(all, application.Of(doc))
+	}
+
+	for _, doc := range r.Ingresses {
+		all = append(all, application.Of(doc))
+	}
+
+	return all
+}
+
+// A converter converts one application.
+type converter struct {
+	project   *types.Project
+	cluster   bool
+	passwords []string // the longest first
+	hostPorts map[uint32]bool
+	owners    map[string]string // see claim
+
+	extension         apijail.ProjectExtension
+	serviceExtensions map[string]apijail.ServiceExtension
+	protected         map[string]apijail.Backup // by the volume's key or the directory that x-keel names
+
+	result Result
+	errors []error
+}
+
+func newConverter(project *types.Project, cluster bool) *converter {
+	return &converter{
+		project:   project,
+		cluster:   cluster,
+		passwords: findPasswords(project),
+		hostPorts: publishedPorts(project),
+		owners:    map[string]string{},
+
+		serviceExtensions: map[string]apijail.ServiceExtension{},
+		protected:         map[string]apijail.Backup{},
+	}
+}
+
+// Convert returns the documents for one host, or for a cluster. The error joins a Finding for each
+// key that cannot be honoured; the Result then has only warnings.
+func Convert(project *types.Project, cluster bool) (Result, error) {
+	c := newConverter(project, cluster)
+
+	if len(project.Services) == 0 {
+		c.fail("services", "has no service: if they have profiles, name one with --profile")
+	}
+
+	c.checkOtherKeys("", *project, "name", "services", "networks", "volumes", "secrets", "configs")
+	c.checkNetworks()
+	c.readExtensions()
+
+	for _, name := range c.startOrder() {
+		c.convertService(project.Services[name])
+	}
+
+	if len(c.errors) > 0 {
+		return Result{Warnings: c.result.Warnings}, errors.Join(c.errors...)
+	}
+
+	return c.result, nil
+}
+
+func (c *converter) warn(key, format string, args ...any) {
+	finding := Finding{Key: key, Text: fmt.Sprintf(format, args...)}
+	if !slices.Contains(c.result.Warnings, finding) {
+		c.result.Warnings = append(c.result.Warnings, finding)
+	}
+}
+
+func (c *converter) fail(key, format string, args ...any) {
+	var finding error = Finding{Key: key, Text: fmt.Sprintf(format, args...)}
+	if !slices.Contains(c.errors, finding) {
+		c.errors = append(c.errors, finding)
+	}
+}
+
+// startOrder returns the names of the services, each after its dependencies.
+func (c *converter) startOrder() (order []string) {
+	visited := map[string]bool{}
+
+	var visit func(name string)
+	visit = func(name string) {
+		service, enabled := c.project.Services[name]
+		if visited[name] || !enabled {
+			return
+		}
+
+		visited[name] = true
+
+		for _, dependency := range sortedKeys(service.DependsOn) {
+			visit(dependency)
+		}
+
+		order = append(order, name)
+	}
+
+	for _, name := range sortedKeys(c.project.Services) {
+		visit(name)
+	}
+
+	return order
+}
+
+func sortedKeys[M ~map[string]V, V any](m M) []string {
+	return slices.Sorted(maps.Keys(m))
+}
+
+// Marshal returns a stream of YAML documents.
+func Marshal(documents []any) ([]byte, error) {
+	var out bytes.Buffer
+
+	for _, doc := range documents {
+		// That quotes the values which the library alone would not read back.
+		text, err := jailapi.Marshal(doc, jailapi.YAML)
+		if err != nil {
+			return nil, err
+		}
+
+		var node yaml.Node
+		if err := yaml.Unmarshal(text, &node); err != nil {
+			return nil, err
+		}
+
+		out.WriteString("---\n")
+
+		encoder := yaml.NewEncoder(&out)
+		encoder.SetIndent(2)
+
+		if err := errors.Join(encoder.Encode(&node), encoder.Close()); err != nil {
+			return nil, err
+		}
+	}
+
+	return out.Bytes(), nil
+}

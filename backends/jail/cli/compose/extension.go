@@ -1,0 +1,309 @@
+package compose
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+)
+
+// decodeExtension fills a struct from the x-keel of the object at a key, if it has one.
+func (c *converter) decodeExtension(at string, extensions types.Extensions, into any) {
+	raw := extensions[apijail.ExtensionKey]
+	if raw == nil {
+		return
+	}
+
+	key := strings.TrimPrefix(at+"."+apijail.ExtensionKey, ".")
+	text, _ := json.Marshal(raw) // it was decoded from YAML
+
+	value, err := document.ReadOne(text)
+	if err != nil || value == nil {
+		c.fail(key, "cannot be read")
+		return
+	}
+
+	for _, problem := range (document.Decoder{}).Decode(value, into) {
+		c.fail(strings.TrimSuffix(key+"."+problem.Path.String(), "."), "%s", problem.Reason)
+	}
+}
+
+// readExtensions decodes every x-keel, and converts the Secrets.
+func (c *converter) readExtensions() {
+	c.decodeExtension("", c.project.Extensions, &c.extension)
+
+	for _, name := range sortedKeys(c.extension.Secrets) {
+		key := apijail.ExtensionKey + ".secrets." + name
+		doc := &apijail.Secret{
+			APIVersion: apijail.APIVersion,
+			Kind:       apijail.SecretKind,
+			Metadata:   c.metadata(c.inProject(name), ""),
+			StringData: c.extension.Secrets[name],
+		}
+
+		for _, problem := range doc.Validate() {
+			c.fail(key, "%s %s", problem.Path, problem.Reason)
+		}
+
+		c.claim(key, "secret", doc.Metadata.Name, key)
+		c.result.Secrets = append(c.result.Secrets, doc)
+	}
+
+	for _, name := range sortedKeys(c.project.Volumes) {
+		var extension apijail.VolumeExtension
+		c.decodeExtension("volumes."+name, c.project.Volumes[name].Extensions, &extension)
+
+		if extension.Backup.IsSet() {
+			c.readVolumeBackup(name, extension.Backup)
+		}
+	}
+
+	for _, name := range sortedKeys(c.project.Services) {
+		c.readServiceExtension(c.project.Services[name])
+	}
+}
+
+func (c *converter) readVolumeBackup(name string, backup apijail.Backup) {
+	key := "volumes." + name + "." + apijail.ExtensionKey + ".backup"
+
+	if len(c.usersOf(name)) == 0 {
+		c.warn(key, "has no effect, because no active service mounts the volume")
+	}
+
+	c.protect(key, cmp.Or(c.project.Volumes[name].DriverOpts["device"], name), backup)
+}
+
+func (c *converter) readServiceExtension(config types.ServiceConfig) {
+	at := "services." + config.Name
+
+	var extension apijail.ServiceExtension
+	c.decodeExtension(at, config.Extensions, &extension)
+	c.serviceExtensions[config.Name] = extension
+
+	// Compose accepts an extension almost anywhere, and a backup must not be ignored silently.
+	for _, mount := range config.Volumes {
+		if mount.Extensions[apijail.ExtensionKey] != nil {
+			c.fail(at+".volumes", "cannot have x-keel: move it to the top-level volume, or to the service's x-keel.binds")
+		}
+	}
+
+	key := at + "." + apijail.ExtensionKey + ".binds"
+
+	for _, bind := range extension.Binds {
+		source := path.Clean(bind.Source)
+		if !path.IsAbs(source) {
+			source = path.Join(c.project.WorkingDir, source)
+		}
+
+		isMounted := slices.ContainsFunc(config.Volumes, func(mount types.ServiceVolumeConfig) bool {
+			return path.Clean(mount.Source) == source
+		})
+		if !isMounted {
+			c.fail(key, "the service does not mount %s: name a directory from its volumes", source)
+		}
+
+		c.protect(key, source, bind.Backup)
+	}
+}
+
+// protect records that x-keel names a volume or a directory. The backup may be the zero value.
+func (c *converter) protect(key, source string, backup apijail.Backup) {
+	source = path.Clean(source)
+
+	if c.cluster && path.IsAbs(source) {
+		c.fail(key, "a cluster protects no directory of a host: use a named volume for %s", source)
+	}
+
+	if _, isOwn := c.extension.Secrets[backup.Secret]; isOwn {
+		backup.Secret = c.inProject(backup.Secret)
+	}
+
+	if backup.Dump != nil && c.countWriters(source) != 1 {
+		c.fail(key, "a dump runs in the one service that writes to %s: mount it with :ro in all others", source)
+	}
+
+	earlier := c.protected[source]
+	if earlier.IsSet() && backup.IsSet() && !reflect.DeepEqual(earlier, backup) {
+		c.fail(key, "%s has another backup already: declare one", source)
+	}
+
+	c.protected[source] = cmp.Or(earlier, backup)
+}
+
+// withProtection returns a volume with what x-keel says about its source, in any service.
+func (c *converter) withProtection(volume apijail.Volume, source string) apijail.Volume {
+	backup, isNamed := c.protected[path.Clean(source)]
+
+	volume.Backup = backup
+	volume.Managed = isNamed && volume.HostPath != ""
+
+	// The commands are for the image of the one that writes.
+	if backup.Dump != nil && volume.ReadOnly {
+		volume.Backup = apijail.Backup{}
+	}
+
+	return volume
+}
+
+// countWriters returns how many services mount a volume or a directory without ro.
+func (c *converter) countWriters(source string) (count int) {
+	writes := func(mount types.ServiceVolumeConfig) bool {
+		return !mount.ReadOnly && path.Clean(cmp.Or(c.hostPath(mount), mount.Source)) == source
+	}
+
+	for _, service := range c.project.AllServices() {
+		if slices.ContainsFunc(service.Volumes, writes) {
+			count++
+		}
+	}
+
+	return count
+}
+
+func (s *service) convertTrial() {
+	s.spec.UpdateTrial = s.serviceExtensions[s.config.Name].UpdateTrial
+	if s.spec.UpdateTrial == nil {
+		return
+	}
+
+	key := s.key(apijail.ExtensionKey + ".updateTrial")
+
+	if !s.spec.ReadinessProbe.HasAction() {
+		s.fail(key, "needs a healthcheck with a test, which decides whether the new version works")
+	}
+
+	if s.spec.Restart() != apijail.Always {
+		s.fail(key, "needs restart: always, or unless-stopped")
+	}
+
+	for _, mount := range s.config.Volumes {
+		isShared := len(s.usersOf(mount.Source)) > 1 || s.config.GetScale() > 1
+		if mount.Type == types.VolumeTypeVolume && mount.Source != "" && isShared {
+			s.fail(key, "cannot restore the volume %s, which other jails mount too", mount.Source)
+		}
+
+		if source := s.hostPath(mount); source != "" {
+			s.checkBindOnTrial(key, path.Clean(source), mount.ReadOnly)
+		}
+	}
+}
+
+// checkBindOnTrial reports a bind mount of which a failed update would take back too little, or too much.
+func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
+	_, isCovered := s.protected[source]
+
+	switch {
+	case !isCovered && !readOnly:
+		s.warn(key, "does not take back what a failed update writes to %s: name it in x-keel.binds, or use a volume", source)
+	case !isCovered:
+	case rootfs.Within(realPath(s.project.WorkingDir), realPath(source)):
+		s.fail(key, "would take back the project's own files in %s: keep the data in a directory below it", source)
+	case len(s.usersOf(source)) > 1:
+		s.fail(key, "cannot restore %s, which other jails mount too", source)
+	}
+}
+
+func (s *service) addIngress() {
+	extension := s.serviceExtensions[s.config.Name].Ingress
+	if extension == nil {
+		return
+	}
+
+	key := s.key(apijail.ExtensionKey + ".ingress")
+
+	// Its name comes from the host, so that it keeps its certificate when the service is renamed.
+	name := s.inProject(strings.ReplaceAll(extension.Host, "*", "any"))
+	s.claim(key, "ingress", name, s.config.Name)
+
+	doc := &apijail.Ingress{
+		APIVersion: apijail.APIVersion,
+		Kind:       apijail.IngressKind,
+		Metadata:   s.metadata(name, s.config.Name),
+		Spec:       extension.Spec(s.backendName(key, s.config.Name)),
+	}
+
+	for i, route := range doc.Spec.Paths {
+		doc.Spec.Paths[i].Backend.Service = s.backendName(key+".paths", route.Backend.Service)
+	}
+
+	for _, problem := range doc.Validate() {
+		s.fail(key+strings.TrimPrefix(problem.Path.String(), "spec"), "%s", problem.Reason)
+	}
+
+	s.result.Ingresses = append(s.result.Ingresses, doc)
+}
+
+// backendName returns the Jail or Service to which an Ingress sends the requests for a service.
+func (c *converter) backendName(key, service string) string {
+	config, exists := c.project.Services[service]
+
+	switch {
+	case !exists:
+		c.fail(key, "there is no service %s", document.Quote(service))
+	case c.cluster && !c.isService(config):
+		c.fail(key, "%s may exit, and is therefore no Service: give it restart: always", service)
+	case !c.cluster && config.GetScale() != 1:
+		c.fail(key, "leads to one replica on a single host, but %s has %d", service, config.GetScale())
+	}
+
+	return c.nameOf(service)
+}
+
+// servicePorts returns none unless an Ingress leads to the service. Its name then reaches only these, so they
+// include all that the file mentions.
+func (s *service) servicePorts() (ports []apijail.ServicePort) {
+	add := func(number int, protocol string) {
+		port := apijail.ServicePort{Port: number, Protocol: strings.TrimPrefix(strings.ToUpper(protocol), "TCP")}
+		if !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+
+	for _, route := range s.routes() {
+		if route.Backend.Service == s.config.Name {
+			add(route.Backend.Port, "")
+		}
+	}
+
+	if len(ports) == 0 {
+		return nil
+	}
+
+	for _, port := range s.config.Ports {
+		add(int(port.Target), port.Protocol)
+	}
+
+	for _, exposed := range s.config.Expose {
+		text, protocol, _ := strings.Cut(exposed, "/")
+
+		number, err := strconv.Atoi(text)
+		if err != nil {
+			s.fail(s.key("expose"), "cannot have a range behind an Ingress: list the ports")
+		}
+
+		add(number, protocol)
+	}
+
+	return ports
+}
+
+// routes returns those of all Ingresses, with the names of the Compose file.
+func (c *converter) routes() (all []apijail.Route) {
+	for _, name := range sortedKeys(c.serviceExtensions) {
+		if ingress := c.serviceExtensions[name].Ingress; ingress != nil {
+			spec := ingress.Spec(name)
+			all = append(all, spec.Routes()...)
+		}
+	}
+
+	return all
+}

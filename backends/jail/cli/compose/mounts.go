@@ -1,0 +1,346 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+)
+
+func (s *service) convertMounts() {
+	s.spec.ImageVolumes = !s.cluster
+
+	for _, mount := range s.config.Volumes {
+		s.convertMount(mount)
+	}
+
+	// A directory is mounted before what lies in it.
+	slices.SortStableFunc(s.spec.Volumes, func(a, b apijail.Volume) int {
+		return cmp.Compare(strings.Count(a.MountPath, "/"), strings.Count(b.MountPath, "/"))
+	})
+
+	for _, entry := range s.config.Tmpfs {
+		s.convertTmpfs(entry)
+	}
+
+	if s.config.ShmSize > 0 {
+		s.spec.Tmpfs = append(s.spec.Tmpfs, apijail.Tmpfs{MountPath: "/dev/shm", Size: size(s.config.ShmSize)})
+	}
+}
+
+func (s *service) convertMount(mount types.ServiceVolumeConfig) {
+	key := s.key("volumes")
+	mount.Target = path.Clean(mount.Target)
+
+	if mount.Bind != nil {
+		s.checkOtherKeys(key+".bind", *mount.Bind, "create_host_path", "propagation")
+
+		if !strings.HasSuffix(cmp.Or(mount.Bind.Propagation, "private"), "private") {
+			s.fail(key+".bind.propagation", "is not supported: a jail sees only the mounts that exist when it starts")
+		}
+	}
+
+	if mount.Volume != nil {
+		s.checkOtherKeys(key+".volume", *mount.Volume)
+	}
+
+	switch mount.Type {
+	case types.VolumeTypeVolume:
+		s.convertVolume(mount)
+	case types.VolumeTypeBind:
+		s.convertBind(mount)
+	case types.VolumeTypeTmpfs:
+		s.convertTmpfsMount(mount)
+	default:
+		s.fail(key, "the type %s is not supported: use volume, bind or tmpfs", mount.Type)
+	}
+}
+
+func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
+	if mount.Source == "" {
+		s.convertAnonymousVolume(mount)
+		return
+	}
+
+	volume := s.project.Volumes[mount.Source]
+	key := "volumes." + mount.Source
+
+	s.checkOtherKeys(key, volume, "name", "driver", "driver_opts", "external")
+
+	options := maps.Clone(volume.DriverOpts)
+	maps.DeleteFunc(options, func(_, value string) bool { return value == "" })
+
+	isBind := options["o"] == "bind" && path.IsAbs(options["device"])
+
+	switch {
+	case cmp.Or(volume.Driver, "local") != "local":
+		s.fail(key+".driver", "is not supported: mount the storage on the host, and name its directory")
+	case isBind:
+		mount.Source = options["device"]
+		s.convertBind(mount)
+
+		return
+	case len(options) > 0:
+		s.fail(key+".driver_opts", "is not supported: mount the storage on the host, and name its directory")
+	}
+
+	name := s.volumeName(mount.Source)
+	s.claim(key, "volume", name, volume.Name)
+
+	s.addVolume(apijail.Volume{Name: name, MountPath: mount.Target, ReadOnly: mount.ReadOnly}, mount.Source)
+}
+
+func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
+	if len(s.jailNames(s.config.Name)) > 1 {
+		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give it a name if that is acceptable",
+			mount.Target)
+	}
+
+	s.spec.Volumes = append(s.spec.Volumes, apijail.Volume{
+		Name:      s.anonymousName(s.config, mount.Target),
+		MountPath: mount.Target,
+		ReadOnly:  mount.ReadOnly,
+	})
+}
+
+// maxCopiedFile is the size of the largest file of the project that goes into a document.
+const maxCopiedFile = 64 << 10
+
+func (s *service) convertBind(mount types.ServiceVolumeConfig) {
+	source := path.Clean(mount.Source)
+	key := s.key("volumes")
+
+	if base := path.Base(source); base == "docker.sock" || base == "podman.sock" {
+		s.fail(key, "mounts %s, but no Docker runs the jails: remove what needs it", source)
+		return
+	}
+
+	// The nodes of a cluster do not have the project's directory.
+	inProject := strings.HasPrefix(source, s.project.WorkingDir+"/")
+	mayCopy := s.cluster && inProject && mount.ReadOnly
+
+	if mayCopy && s.copyFile(source, mount.Target) {
+		return
+	}
+
+	if !s.cluster {
+		source = s.realSource(source)
+	}
+
+	switch projectDir := realPath(s.project.WorkingDir); {
+	case s.cluster:
+		s.warn(key, "%s must exist on the host, and the agent needs --allow-host-path %[1]s", source)
+	case projectDir != "/" && rootfs.Within(source, projectDir):
+		s.spec.ProjectDir = projectDir
+	default:
+		s.warn(key, "the agent needs --allow-host-path %s", source)
+	}
+
+	name := objectName(s.project.Name + "-" + path.Base(source))
+	if !isData(source, mount.ReadOnly) {
+		name = "host" // the name of a replica may come before it
+	}
+
+	s.addVolume(apijail.Volume{
+		Name:      withHash(name, source),
+		MountPath: mount.Target,
+		HostPath:  source,
+		Create:    !s.cluster && mount.Bind != nil && bool(mount.Bind.CreateHostPath),
+		ReadOnly:  mount.ReadOnly,
+	}, mount.Source)
+}
+
+// realSource resolves the symlinks in a path of the project, except where one of its services could have planted
+// them. The agent refuses those that are left.
+func (c *converter) realSource(source string) string {
+	if !rootfs.Within(source, c.project.WorkingDir) {
+		return source
+	}
+
+	resolved := realPath(c.project.WorkingDir)
+	trusted := true
+
+	for name := range strings.SplitSeq(strings.TrimPrefix(source, c.project.WorkingDir), "/") {
+		trusted = trusted && !c.isWritableByServices(resolved)
+
+		resolved = path.Join(resolved, name)
+		trusted = trusted && escapingLink(resolved, c.project.WorkingDir) == ""
+
+		if trusted {
+			resolved = realPath(resolved)
+		}
+	}
+
+	return resolved
+}
+
+func (c *converter) isWritableByServices(dir string) bool {
+	for _, service := range c.project.AllServices() {
+		for _, mount := range service.Volumes {
+			source := c.hostPath(mount)
+			if source != "" && !mount.ReadOnly && rootfs.Within(dir, realPath(source)) {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// hostPath returns what a mount binds, directly or through the options of its volume, or "".
+func (c *converter) hostPath(mount types.ServiceVolumeConfig) string {
+	if mount.Type == types.VolumeTypeBind {
+		return mount.Source
+	}
+
+	return c.project.Volumes[mount.Source].DriverOpts["device"]
+}
+
+// realPath returns a path without symlinks, or as it is if it leads nowhere.
+func realPath(file string) string {
+	resolved, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return file
+	}
+
+	return resolved
+}
+
+// copyFile puts a small text file that everyone may read into the document, and reports whether it is one.
+func (s *service) copyFile(source, target string) bool {
+	const readableByAll = 0o004
+
+	isInProject := boundary{s.project.WorkingDir}.check("", source) == nil
+
+	// Whatever a jail does to the path meanwhile, this stays in the project.
+	dir := realPath(s.project.WorkingDir)
+
+	project, err := os.OpenRoot(dir)
+	if err != nil {
+		return false
+	}
+	defer project.Close() //nolint:errcheck // only a handle
+
+	name := strings.TrimPrefix(realPath(source), dir+"/")
+
+	info, err := project.Stat(name)
+	if err != nil || !isInProject {
+		return false
+	}
+
+	isPublicFile := info.Mode().IsRegular() && info.Mode()&readableByAll != 0
+	if !isPublicFile || info.Size() > maxCopiedFile {
+		return false
+	}
+
+	content, err := project.ReadFile(name)
+	if err != nil || !utf8.Valid(content) {
+		return false
+	}
+
+	s.addFile(apijail.File{Path: target, Mode: fmt.Sprintf("%04o", info.Mode().Perm())}, content, false)
+
+	return true
+}
+
+// addVolume adds the volume for a source of Compose. In a cluster, it keeps its name in every replica, and
+// ties its users to one node.
+func (s *service) addVolume(volume apijail.Volume, source string) {
+	sameName := func(other apijail.Volume) bool { return other.Name == volume.Name }
+	if slices.ContainsFunc(s.spec.Volumes, sameName) {
+		s.fail(s.key("volumes"), "mounts %s twice, but a jail has each volume at one path: use two volumes", source)
+	}
+
+	if s.cluster && isData(source, volume.HostPath != "" && volume.ReadOnly) {
+		volume.Shared = true
+
+		if s.sharesData() {
+			volume.Group = projectName(s.project.Name)
+		}
+	}
+
+	s.spec.Volumes = append(s.spec.Volumes, s.withProtection(volume, source))
+}
+
+// isData reports whether it matters which node has a source. Every node has files such as /etc/localtime.
+func isData(source string, readOnlyBind bool) bool {
+	ofTheSystem := strings.HasPrefix(source, "/etc/") || strings.HasPrefix(source, "/usr/")
+
+	return source != "" && (!readOnlyBind || !ofTheSystem)
+}
+
+// sharesData reports whether another service mounts something that this one mounts.
+func (s *service) sharesData() bool {
+	return slices.ContainsFunc(s.config.Volumes, func(mount types.ServiceVolumeConfig) bool {
+		readOnlyBind := mount.Type == types.VolumeTypeBind && mount.ReadOnly
+
+		return isData(mount.Source, readOnlyBind) && len(s.usersOf(mount.Source)) > 1
+	})
+}
+
+// usersOf returns the services that mount a source, or a directory above or below it.
+func (c *converter) usersOf(source string) (users []string) {
+	overlaps := func(mount types.ServiceVolumeConfig) bool {
+		related := strings.HasPrefix(mount.Source+"/", source+"/") || strings.HasPrefix(source, mount.Source+"/")
+
+		return mount.Source != "" && related
+	}
+
+	for name, service := range c.project.Services {
+		if slices.ContainsFunc(service.Volumes, overlaps) {
+			users = append(users, name)
+		}
+	}
+
+	return users
+}
+
+func (s *service) convertTmpfsMount(mount types.ServiceVolumeConfig) {
+	if mount.ReadOnly {
+		s.fail(s.key("volumes"), "the tmpfs at %s cannot be read-only", mount.Target)
+	}
+
+	tmpfs := apijail.Tmpfs{MountPath: mount.Target}
+
+	if options := mount.Tmpfs; options != nil {
+		tmpfs.Size = size(options.Size)
+
+		if options.Mode != 0 {
+			tmpfs.Mode = fmt.Sprintf("%o", options.Mode)
+		}
+	}
+
+	s.spec.Tmpfs = append(s.spec.Tmpfs, tmpfs)
+}
+
+// convertTmpfs takes PATH[:OPTION,...].
+func (s *service) convertTmpfs(entry string) {
+	target, options, _ := strings.Cut(entry, ":")
+	tmpfs := apijail.Tmpfs{MountPath: path.Clean(target)}
+
+	for option := range strings.SplitSeq(options, ",") {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "size":
+			tmpfs.Size = apijail.Memory(value)
+		case "mode":
+			tmpfs.Mode = value
+		case "", "rw", "exec", "nosuid", "nodev":
+		case "noexec":
+			s.warn(s.key("tmpfs"), "noexec is left out: programs in %s can be run", target)
+		default:
+			s.fail(s.key("tmpfs"), "the option %s is not supported: use size and mode", name)
+		}
+	}
+
+	s.spec.Tmpfs = append(s.spec.Tmpfs, tmpfs)
+}

@@ -1,0 +1,119 @@
+package compose
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+)
+
+// volumeName returns the name of a top-level volume. One that the file gives is meant to be the same in other
+// applications.
+func (c *converter) volumeName(key string) string {
+	if name := c.project.Volumes[key].Name; name != c.project.Name+"_"+key {
+		return pinnedName(name)
+	}
+
+	return c.inProject(key)
+}
+
+var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+// pinnedName returns the volume for a name in the file, which may be Keel's or Docker's PROJECT_KEY.
+func pinnedName(name string) string {
+	switch project, key, _ := strings.Cut(name, "_"); {
+	case validName.MatchString(name):
+		return name
+	case validName.MatchString(project):
+		return qualify(project, key)
+	default:
+		return objectName(name)
+	}
+}
+
+// CheckPinnedVolumes fails if a volume would begin empty although its name is Docker's for one that exists. With
+// several underscores, the name does not say where that of the project ends.
+func CheckPinnedVolumes(project *types.Project, existing []string) error {
+	c := &converter{project: project}
+
+	for _, key := range sortedKeys(project.Volumes) {
+		name := project.Volumes[key].Name
+		if name == project.Name+"_"+key || slices.Contains(existing, c.volumeName(key)) {
+			continue
+		}
+
+		for i := range name {
+			if meant := qualify(name[:i], name[i:]); name[i] == '_' && slices.Contains(existing, meant) {
+				return Finding{Key: "volumes." + key + ".name", Text: "would be a new volume: to keep the data, write " + meant}
+			}
+		}
+	}
+
+	return nil
+}
+
+// anonymousName returns the name of a volume that has none in the file. It is that of a VOLUME at the same path,
+// so that declaring one keeps its data.
+func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
+	owner := application.Object{Kind: apijail.Kind, Metadata: c.metadata(c.nameOf(config.Name), config.Name)}
+	if c.isService(config) {
+		owner.Kind = apijail.ServiceKind
+	}
+
+	return owner.ImageVolumeName(target)
+}
+
+// ExternalVolumes returns the names of the volumes that must exist before the services start.
+func ExternalVolumes(project *types.Project, services []string) (names []string) {
+	c := &converter{project: project}
+
+	for _, service := range services {
+		for _, mount := range project.Services[service].Volumes {
+			if project.Volumes[mount.Source].External {
+				names = append(names, c.volumeName(mount.Source))
+			}
+		}
+	}
+
+	return names
+}
+
+// OwnsVolume reports whether keel compose down --volumes deletes a volume: one of the services has it for
+// itself, or mounts it and the file does not call it external.
+func OwnsVolume(project *types.Project, services []string, cluster bool, volume string) bool {
+	c := &converter{project: project, cluster: cluster}
+
+	for key, declared := range project.Volumes {
+		if bool(declared.External) && c.volumeName(key) == volume {
+			return false
+		}
+	}
+
+	return slices.ContainsFunc(services, func(name string) bool { return c.hasVolume(project.Services[name], volume) })
+}
+
+func (c *converter) hasVolume(config types.ServiceConfig, volume string) bool {
+	jails := c.jailNames(config.Name)
+
+	if c.isService(config) {
+		jails = nil
+
+		for index := range config.GetScale() {
+			replica := fmt.Sprintf("%s-%d", c.nameOf(config.Name), index)
+			jails = append(jails, replica)
+		}
+	}
+
+	isMounted := func(mount types.ServiceVolumeConfig) bool {
+		return mount.Type == types.VolumeTypeVolume && !isAnonymous(mount) && c.volumeName(mount.Source) == volume
+	}
+
+	isOfImage := func(jail string) bool { return application.IsImageVolume(jail, volume) }
+
+	return slices.ContainsFunc(config.Volumes, isMounted) || slices.ContainsFunc(jails, isOfImage)
+}

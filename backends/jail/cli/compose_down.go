@@ -1,0 +1,405 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+func composeLifecycleCommands() []plugin.Command {
+	control := func(verb, summary string, change func(*project, context.Context, application.Objects) error) plugin.Command {
+		return composeCommand(plugin.Command{
+			Name:    verb,
+			Args:    "[SERVICE...]",
+			Summary: summary,
+			Example: "  keel compose " + verb + " web",
+		}, controlSettings{ProjectSettings: projectSettings(), change: change}, (*controlSettings).run)
+	}
+
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "down",
+			Args:    "[SERVICE...]",
+			Summary: "delete the services, dependants first",
+			Long: `Delete the services, dependants first, with their Secrets and Ingresses.
+Data stays with the Secrets of its backups, unless you pass --volumes. External
+volumes, bind directories and the repositories of backups always stay.`,
+			Example: "  keel compose down\n  keel compose -p shop down",
+		}, downSettings{ProjectSettings: projectSettings()}, (*downSettings).run),
+
+		control("stop", "stop the services, dependants first", (*project).stopServices),
+		control("start", "start the services as they were deployed, with their dependencies", (*project).startServices),
+		control("restart", "restart the services as they were deployed", (*project).restartServices),
+	}
+}
+
+type downSettings struct {
+	ProjectSettings
+	Volumes       bool `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
+	RemoveOrphans bool `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
+}
+
+func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
+	find := s.find
+	if s.Volumes {
+		find = s.open // only the file says which are external
+	}
+
+	p, err := find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	existing, err := p.inventory(ctx)
+	if err != nil {
+		return err
+	}
+
+	members, err := existing.Members(p.name)
+	if err != nil {
+		return err
+	}
+
+	if err := p.checkDeployed(members, env.Args); err != nil && p.file == nil {
+		return err
+	}
+
+	p.results.Deleting = true
+
+	leaving := s.leaving(p, members)
+
+	if !s.Volumes {
+		leaving, err = p.withoutBackupSecrets(ctx, leaving)
+		if err != nil {
+			return err
+		}
+	}
+
+	if inStopOrder(ctx, p.env, leaving, p.results, deleteObject) && s.Volumes {
+		if err := p.deleteVolumes(ctx, leaving); err != nil {
+			return err
+		}
+	}
+
+	return p.outcome(ctx)
+}
+
+// withoutBackupSecrets lets the backups of volumes go on after their services.
+func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.Objects) (application.Objects, error) {
+	isSecret := func(o application.Object) bool { return o.Kind == apijail.SecretKind }
+	if !slices.ContainsFunc(leaving, isSecret) {
+		return leaving, nil
+	}
+
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+
+	return leaving.Where(func(o application.Object) bool {
+		needsIt := func(v jailapi.Volume) bool { return v.Backup != nil && v.Backup.Secret == o.Name }
+
+		return !isSecret(o) || !slices.ContainsFunc(volumes, needsIt)
+	}), err
+}
+
+// leaving returns the members to delete, and warns of the orphans that stay.
+func (s *downSettings) leaving(p *project, members application.Objects) application.Objects {
+	services := p.env.Args
+
+	switch {
+	case p.file == nil && len(services) == 0:
+		return members
+	case p.file == nil:
+		return members.OfComponents(services...)
+	case len(services) == 0:
+		services = append(p.file.ServiceNames(), "")
+	}
+
+	orphans := members.Where(func(o application.Object) bool {
+		_, isDeclared := p.file.AllServices()[o.Component()]
+
+		return !isDeclared && o.Component() != ""
+	})
+
+	if s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS") {
+		if !s.Volumes {
+			for _, warning := range application.AbandonedVolumes(orphans, nil) {
+				warn(p.env, warning)
+			}
+		}
+
+		return append(orphans, members.OfComponents(services...)...)
+	}
+
+	p.warnOfOrphans(orphans.Where(application.Object.IsWorkload))
+
+	return members.OfComponents(services...)
+}
+
+// implicitVolumes returns the volumes of workloads that the file does not name: those of their images, also in
+// further replicas, and those that hold the snapshots of bind directories.
+func implicitVolumes(workloads application.Objects) (names []string) {
+	for _, jail := range workloads.Jails() {
+		if jail.Record.Spec == nil {
+			continue
+		}
+
+		for _, v := range jail.Record.Spec.Spec.Volumes {
+			if v.Managed || application.IsImageVolume(jail.Name, v.Name) {
+				names = append(names, v.Name)
+			}
+		}
+	}
+
+	return names
+}
+
+// deleteVolumes takes the deleted members as they were.
+func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	if err != nil {
+		return err
+	}
+
+	workloads, err := p.workloads(ctx)
+	if err != nil {
+		return err
+	}
+
+	// The list of a cluster may still name jails that were just deleted.
+	jails := workloads.Jails()
+	isGone := func(name string) bool {
+		return !slices.ContainsFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Name == name })
+	}
+
+	services := p.env.Args
+	if len(services) == 0 {
+		services = p.file.ServiceNames()
+	}
+
+	implicit := implicitVolumes(members)
+	external := compose.ExternalVolumes(p.file, p.file.ServiceNames())
+
+	for _, volume := range volumes {
+		isImplicit := slices.Contains(implicit, volume.Name) && !slices.Contains(external, volume.Name)
+		users := slices.DeleteFunc(volume.Jails, isGone)
+
+		switch {
+		case !isImplicit && !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
+		case len(users) > 0:
+			warn(p.env, "volume "+volume.Name+" stays, because it is in use by "+strings.Join(users, ", "))
+		default:
+			_, err := p.call(ctx, jailapi.DeleteVolume, volume.Name, nil)
+			p.results.Add(drift.Result{Target: "volume/" + volume.Name, Changed: err == nil, Err: err})
+		}
+	}
+
+	return nil
+}
+
+type controlSettings struct {
+	ProjectSettings
+	Healthy bool `flag:"wait" for:"compose-start|compose-restart" usage:"return once the services are ready"`
+
+	change func(p *project, ctx context.Context, members application.Objects) error
+}
+
+func (s *controlSettings) run(ctx context.Context, env plugin.Env) error {
+	s.Wait = s.Healthy
+
+	p, err := s.find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	members, err := p.deployed(ctx, env.Args)
+	if err != nil {
+		return err
+	}
+
+	if err := s.change(p, ctx, members); err != nil {
+		return err
+	}
+
+	return p.outcome(ctx)
+}
+
+func (p *project) stopServices(ctx context.Context, members application.Objects) error {
+	inStopOrder(ctx, p.env, p.selected(members, p.env.Args), p.results, stopWorkload)
+
+	return nil
+}
+
+// startable returns the selected members. It fails if there are none, or none of a named service.
+func (p *project) startable(members application.Objects) (application.Objects, error) {
+	selected := p.selected(members, p.env.Args)
+	if len(selected) == 0 {
+		return nil, exitErrorOf(jailapi.NotFound, "there is no jail to start: run keel compose up")
+	}
+
+	return selected, p.checkDeployed(selected, p.env.Args)
+}
+
+func (p *project) startServices(ctx context.Context, members application.Objects) error {
+	selected, err := p.startable(members)
+	if err != nil {
+		return err
+	}
+
+	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Settings, o application.Object) drift.Result {
+		if err := p.checkDependencies(members, o.Component()); err != nil {
+			return drift.Result{Target: o.ID(), Err: err}
+		}
+
+		return p.startWorkload(ctx, s, o)
+	})
+
+	if p.file == nil || len(p.env.Args) > 0 {
+		return nil
+	}
+
+	// As in Compose, a service that is not deployed counts too.
+	return p.checkDependencies(members, p.file.ServiceNames()...)
+}
+
+// checkDependencies fails if the file says that one of the services needs another, which is not deployed.
+func (p *project) checkDependencies(members application.Objects, services ...string) error {
+	if p.file == nil {
+		return nil
+	}
+
+	for _, name := range services {
+		dependencies := p.file.Services[name].DependsOn
+
+		for _, other := range slices.Sorted(maps.Keys(dependencies)) {
+			service, isActive := p.file.Services[other]
+
+			isNeeded := dependencies[other].Required && isActive && service.GetScale() > 0
+			if isNeeded && len(p.selected(members, []string{other})) == 0 {
+				return fmt.Errorf("services.%s.depends_on: %w", name, p.notDeployed(other))
+			}
+		}
+	}
+
+	return nil
+}
+
+// startWorkload starts a reported workload as it is.
+func (p *project) startWorkload(ctx context.Context, s *Settings, o application.Object) drift.Result {
+	switch {
+	case o.Kind == apijail.Kind:
+		return s.control(ctx, p.env, jailapi.StartJail, o.Name)
+	case len(o.Jails) > 0:
+		return drift.Result{Target: o.ID()}
+	case p.file == nil:
+		return drift.Result{Target: o.ID(), Err: errors.New("only the Compose file has its replicas: name it with -f")}
+	default:
+		service := p.file.Services[o.Component()]
+
+		return s.scale(ctx, p.env, o.Name, service.GetScale())
+	}
+}
+
+func (p *project) restartServices(ctx context.Context, members application.Objects) error {
+	selected, err := p.startable(members)
+	if err != nil {
+		return err
+	}
+
+	p.inStartOrder(ctx, selected, func(s *Settings, o application.Object) drift.Result {
+		return s.restartInTurn(ctx, p.env, o)
+	})
+
+	return nil
+}
+
+// inStartOrder changes each workload once its dependencies have met their conditions. It waits for readiness
+// only then, because a service may need one that it does not declare.
+func (p *project) inStartOrder(
+	ctx context.Context, all application.Objects, change func(*Settings, application.Object) drift.Result,
+) {
+	var failed application.Objects
+
+	for _, o := range all.InStartOrder() {
+		if slices.ContainsFunc(failed, o.DependsOn) {
+			p.results.NotStarted(o.ID())
+			failed = append(failed, o)
+
+			continue
+		}
+
+		s := p.Settings
+		s.Wait = false
+		s.goal = goal{condition: all.Needs(o), mayCrash: true}
+
+		result := change(&s, o)
+		p.results.Add(result)
+
+		if result.Err != nil {
+			failed = append(failed, o)
+		}
+	}
+
+	if !p.Wait || len(failed) > 0 {
+		return
+	}
+
+	for _, jail := range all.OfKind(apijail.Kind).Jails() {
+		if err := p.awaitReady(ctx, jail); err != nil {
+			p.results.Revoke(id(jail.Name), err)
+		}
+	}
+}
+
+func (p *project) awaitReady(ctx context.Context, jail jailapi.JailStatus) error {
+	ctx, cancel := p.withTimeout(ctx)
+	defer cancel()
+
+	s := p.Settings
+	s.Node = jail.Node
+	s.pollNode = true
+	s.goal.mayCrash = true
+
+	return s.follow(ctx, p.env, jailapi.StartJail, nil, &jail, true)
+}
+
+// restartInTurn restarts the jails of a workload where they are. Unlike a rollout, that moves no tag.
+func (s Settings) restartInTurn(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
+	result := drift.Result{Target: o.ID()}
+	s.Wait = s.Wait || o.Kind == apijail.ServiceKind
+
+	if len(o.Jails) == 0 {
+		result.Err = conflict("it has no replica: run keel compose start")
+	}
+
+	for _, jail := range o.Jails {
+		result.Changed = true
+
+		result.Err = s.control(ctx, env, jailapi.RestartJail, jail.Name).Err
+		if result.Err != nil {
+			break
+		}
+	}
+
+	return result
+}

@@ -1,0 +1,213 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func composeStatusCommands() []plugin.Command {
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "ps",
+			Args:    "[SERVICE...]",
+			Summary: "list the jails of the application",
+			Example: "  keel compose ps --all",
+		}, psSettings{ProjectSettings: projectSettings(), ListSettings: ListSettings{Format: "table"}}, (*psSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:    "ls",
+			Summary: "list the applications",
+			Example: "  keel compose ls",
+		}, lsSettings{Settings: settings(), ListSettings: ListSettings{Format: "table"}}, (*lsSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:    "logs",
+			Args:    "[SERVICE...]",
+			Summary: "print the output of the services",
+			Example: "  keel compose logs -f --tail 20 web",
+		}, composeLogsSettings{ProjectSettings: projectSettings(), Tail: "all"}, (*composeLogsSettings).run),
+	}
+}
+
+// ListSettings are shared by keel compose ps and ls.
+type ListSettings struct {
+	All    bool   `flag:"all" short:"a" usage:"include what is stopped"`
+	Quiet  bool   `flag:"quiet" short:"q" usage:"print only the names"`
+	Format string `flag:"format" enum:"table|json" usage:"output format"`
+}
+
+func (s ListSettings) print(out io.Writer, listing plugin.Listing) error {
+	switch {
+	case s.Quiet:
+		return printLines(out, listing.Names())
+	case s.Format == "json":
+		return report.WriteJSON(out, listing.Object)
+	default:
+		return report.WriteTable(out, listing.Rows)
+	}
+}
+
+func printLines(out io.Writer, lines []string) error {
+	return report.WriteTable(out, slices.Collect(slices.Chunk(lines, 1)))
+}
+
+type psSettings struct {
+	ProjectSettings
+	ListSettings
+	Services bool `flag:"services" usage:"print only the names of the services"`
+}
+
+func (s *psSettings) run(ctx context.Context, env plugin.Env) error {
+	p, err := s.find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	members, err := p.deployed(ctx, env.Args)
+	if err != nil {
+		return err
+	}
+
+	if len(env.Args) > 0 {
+		members = members.OfComponents(env.Args...)
+	}
+
+	jails := members.Where(func(o application.Object) bool { return s.All || o.MayRun() }).Jails()
+	listing := plugin.Listing{
+		Object: jails,
+		Rows:   [][]string{{"NAME", "SERVICE", "IMAGE", "PHASE", "READY", "PORTS", "MESSAGE"}},
+	}
+
+	var services []string
+
+	for _, jail := range jails {
+		service := jail.Labels()[apijail.ComponentLabel]
+		services = append(services, service)
+
+		listing.Rows = append(listing.Rows, []string{
+			jail.Name,
+			service,
+			report.ShortDigests(jail.Record.Spec.Spec.Image),
+			phase(&jail),
+			strconv.FormatBool(jail.Ready),
+			cmp.Or(portList(jail.Record.Spec.Spec.Ports), "-"),
+			cmp.Or(jail.Cause(), jail.FailedUpdate, jail.Warning),
+		})
+	}
+
+	if s.Services {
+		slices.Sort(services)
+
+		return printLines(env.Out, slices.Compact(services))
+	}
+
+	s.addNodeColumn(listing, func(i int) string { return jails[i].Node })
+
+	return s.print(env.Out, listing)
+}
+
+type lsSettings struct {
+	Settings
+	ListSettings
+}
+
+func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
+	listing, err := listApplications(ctx, &s.Settings, func(summary application.Summary) bool {
+		return s.All || summary.Stopped < summary.Jails
+	})
+	if err != nil {
+		return err
+	}
+
+	return s.print(env.Out, listing)
+}
+
+func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+	listing, err := listApplications(ctx, settingsOf(env).withoutNode(), func(summary application.Summary) bool {
+		return name == "" || summary.Name == name
+	})
+	if err != nil || name == "" {
+		return listing, err
+	}
+
+	found := listing.Object.([]application.Summary)
+	if len(found) == 0 {
+		return listing, exitErrorOf(jailapi.NotFound, "there is no application "+document.Quote(name))
+	}
+
+	listing.Object = found[0]
+
+	return listing, nil
+}
+
+func listApplications(ctx context.Context, s *Settings, shows func(application.Summary) bool) (plugin.Listing, error) {
+	all, err := s.workloads(ctx)
+
+	summaries := slices.DeleteFunc(all.Summaries(), func(summary application.Summary) bool { return !shows(summary) })
+	listing := plugin.Listing{Object: summaries, Rows: [][]string{{"NAME", "READY", "STOPPED", "SERVICES"}}}
+
+	for _, summary := range summaries {
+		listing.Rows = append(listing.Rows, []string{
+			summary.Name,
+			fmt.Sprintf("%d/%d", summary.Ready, summary.Jails-summary.Stopped),
+			strconv.Itoa(summary.Stopped),
+			strings.Join(summary.Services, ","),
+		})
+	}
+
+	return listing, err
+}
+
+type composeLogsSettings struct {
+	ProjectSettings
+	Follow     bool   `flag:"follow" short:"f" usage:"stream new output until interrupted"`
+	Tail       string `flag:"tail" short:"n" usage:"number of recent lines to print of each jail, or all"`
+	Since      string `flag:"since" usage:"print only lines from this time on: a duration such as 10m, or an RFC 3339 time"`
+	Timestamps bool   `flag:"timestamps" short:"t" usage:"begin each line with its time, in UTC"`
+	NoPrefix   bool   `flag:"no-log-prefix" usage:"do not begin each line with the name of its jail"`
+}
+
+func composePrefix(jail string) string { return jail + " | " }
+
+func (s *composeLogsSettings) run(ctx context.Context, env plugin.Env) error {
+	tail, err := strconv.Atoi(strings.Replace(s.Tail, "all", "-1", 1))
+	if err != nil {
+		return usage("--tail must be a number, or all")
+	}
+
+	p, err := s.find(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	members, err := p.deployed(ctx, env.Args)
+	if err != nil {
+		return err
+	}
+
+	prefix := composePrefix
+	if s.NoPrefix {
+		prefix = func(string) string { return "" }
+	}
+
+	logs := logsSettings{Settings: s.Settings, Follow: s.Follow, Tail: tail, Since: s.Since, Timestamps: s.Timestamps}
+
+	err = logs.copyAll(ctx, env.Out, p.selected(members, env.Args).Jails(), prefix)
+	if s.Follow && ctx.Err() != nil {
+		return nil // following stops in no other way
+	}
+
+	return err
+}

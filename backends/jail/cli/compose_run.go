@@ -1,0 +1,281 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/format"
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/mattn/go-shellwords"
+	"golang.org/x/term"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func composeSessionCommands() []plugin.Command {
+	session := SessionSettings{Interactive: true, TTY: true}
+
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:       "exec",
+			Args:       "SERVICE COMMAND [ARGUMENT...]",
+			FlagsFirst: true,
+			Summary:    "run a command in a running service",
+			Example:    "  keel compose exec db psql\n  keel compose exec -T db pg_dumpall >dump.sql",
+		}, composeExecSettings{ProjectSettings: projectSettings(), SessionSettings: session}, (*composeExecSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:       "run",
+			Args:       "SERVICE [COMMAND [ARGUMENT...]]",
+			FlagsFirst: true,
+			Summary:    "run a command once, in a new jail of a service",
+			Long: `Run a command once, in a new jail with the image, variables and volumes of a
+service. Its dependencies are started first. The exit code is that of the
+command, and standard output has nothing but its output.`,
+			Example: "  keel compose run --rm migrate\n  keel compose run --rm --entrypoint sh web",
+		}, runSettings{ProjectSettings: projectSettings(), SessionSettings: session}, (*runSettings).run),
+	}
+}
+
+// SessionSettings are shared by keel compose exec and run.
+type SessionSettings struct {
+	Env         []string `flag:"env" short:"e" usage:"NAME=VALUE of a variable, or the NAME of one in this environment"`
+	User        string   `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID"`
+	Workdir     string   `flag:"workdir" short:"w" usage:"working directory of the command"`
+	Interactive bool     `flag:"interactive" short:"i" usage:"pass standard input on"`
+	TTY         bool     `flag:"tty" short:"t" usage:"give the command a terminal, if standard input and output are one"`
+	NoTTY       bool     `flag:"no-tty" alias:"no-TTY" short:"T" usage:"give the command no terminal"`
+}
+
+func (s SessionSettings) variables() types.MappingWithEquals {
+	return types.NewMappingWithEquals(s.Env).Resolve(os.LookupEnv).RemoveEmpty()
+}
+
+// attach runs a command in a jail, with the streams of this process.
+func (s SessionSettings) attach(ctx context.Context, p *project, jail string, request jailapi.Exec) error {
+	env := p.env
+	if !s.Interactive {
+		env.In = strings.NewReader("")
+	}
+
+	in, isFile := env.In.(*os.File)
+	hasTerminal := isFile && term.IsTerminal(int(in.Fd())) && report.IsTerminal(env.Out)
+
+	session := execSettings{Settings: p.Settings, Terminal: hasTerminal && s.TTY && !s.NoTTY}
+
+	return session.run(ctx, env, jail, request)
+}
+
+// commandOf returns the arguments after the service.
+func commandOf(args []string) []string {
+	if len(args) > 1 && args[1] == "--" {
+		return args[2:]
+	}
+
+	return args[1:]
+}
+
+type composeExecSettings struct {
+	ProjectSettings
+	SessionSettings
+	Index int `flag:"index" usage:"number of the replica, from 1; default: one that runs"`
+}
+
+func (s *composeExecSettings) run(ctx context.Context, env plugin.Env) error {
+	if len(env.Args) < 2 {
+		return usage("name the service and the command: keel compose exec SERVICE COMMAND")
+	}
+
+	services := env.Args[:1]
+
+	p, err := s.find(ctx, env, services)
+	if err != nil {
+		return err
+	}
+
+	members, err := p.deployed(ctx, services)
+	if err != nil {
+		return err
+	}
+
+	jails := p.selected(members, services).Jails()
+	slices.SortStableFunc(jails, func(a, b jailapi.JailStatus) int { return len(a.Name) - len(b.Name) })
+
+	index := s.Index - 1
+	if index < 0 {
+		index = max(0, slices.IndexFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Running }))
+	}
+
+	if index >= len(jails) {
+		return p.notDeployed(services[0])
+	}
+
+	return s.attach(ctx, p, jails[index].Name, jailapi.Exec{
+		Command: commandOf(env.Args),
+		User:    s.User,
+		Dir:     s.Workdir,
+		Env:     s.variables().ToMapping().Values(),
+	})
+}
+
+type runSettings struct {
+	ProjectSettings
+	SessionSettings
+	Remove       bool     `flag:"rm" usage:"delete the jail when the command has exited"`
+	Detach       bool     `flag:"detach" short:"d" usage:"print the name of the jail, and leave the command running"`
+	NoDeps       bool     `flag:"no-deps" usage:"do not start the dependencies of the service"`
+	Entrypoint   string   `flag:"entrypoint" usage:"program to run instead of the service's entrypoint"`
+	Volumes      []string `flag:"volume" short:"v" usage:"SOURCE:PATH[:ro] of a volume of the file, or of a directory, to mount too"`
+	Publish      []string `flag:"publish" short:"p" usage:"[ADDRESS:]HOSTPORT:PORT to publish"`
+	ServicePorts bool     `flag:"service-ports" short:"P" usage:"publish the ports of the service"`
+}
+
+func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
+	switch {
+	case len(env.Args) == 0:
+		return usage("name the service: keel compose run SERVICE [COMMAND]")
+	case s.Detach && s.Remove:
+		return usage("--rm needs this command to wait: leave it out, and clean up with keel compose up --remove-orphans")
+	}
+
+	service := env.Args[0]
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: "policy", keepsReplicas: true}
+
+	p, request, err := up.read(ctx, env, []string{service})
+	if err != nil {
+		return err
+	}
+
+	p.results.Out = env.Err
+
+	own, err := s.oneOff(ctx, p, service)
+	if err != nil {
+		return err
+	}
+
+	request.Selected = slices.DeleteFunc(request.Selected, func(name string) bool { return name == service })
+	request.Objects = slices.Concat(request.Objects.OfComponents(""), request.Objects.OfComponents(request.Selected...), own)
+
+	jail := own.OfKind(apijail.Kind)[0].Name
+
+	_, err = up.deploy(ctx, p, request)
+	if err == nil {
+		err = p.outcome(ctx)
+	}
+
+	// If it stayed, it could start much later.
+	if err != nil {
+		p.cleanUp(ctx, own)
+
+		return err
+	}
+
+	if s.Detach {
+		return printLines(env.Out, []string{jail})
+	}
+
+	err = s.attach(ctx, p, jail, jailapi.Exec{})
+
+	if s.Remove {
+		p.cleanUp(ctx, own)
+	} else if result := p.control(context.WithoutCancel(ctx), p.env, jailapi.StopJail, jail); result.Err != nil {
+		p.results.Add(result)
+	}
+
+	return err
+}
+
+// cleanUp deletes a one-off jail. A failure is printed, and does not replace the exit status of its command.
+func (p *project) cleanUp(ctx context.Context, own application.Objects) {
+	p.results.Deleting = true
+	inStopOrder(context.WithoutCancel(ctx), p.env, own, p.results, deleteObject)
+}
+
+func (s *runSettings) oneOff(ctx context.Context, p *project, service string) (application.Objects, error) {
+	config := p.file.Services[service]
+	if err := errors.Join(s.setProcess(&config, p.env.Args), s.setPorts(&config), s.addVolumes(&config, p)); err != nil {
+		return nil, usage(err.Error())
+	}
+
+	if err := p.checkExternalVolumes(ctx, []string{service}); err != nil {
+		return nil, err
+	}
+
+	result, err := compose.OneOff(p.file, config, p.isCluster())
+	if err != nil {
+		return nil, report.Invalid(err)
+	}
+
+	own := result.Objects()
+	own.OfKind(apijail.Kind)[0].Spec.Standby = !s.Detach
+
+	return own, nil
+}
+
+func (s *runSettings) setProcess(config *types.ServiceConfig, args []string) (err error) {
+	config.User = cmp.Or(s.User, config.User)
+	config.WorkingDir = cmp.Or(s.Workdir, config.WorkingDir)
+	config.Environment = types.MappingWithEquals{}.OverrideBy(config.Environment).OverrideBy(s.variables())
+
+	if s.Entrypoint != "" {
+		config.Command = nil
+		config.Entrypoint, err = shellwords.Parse(s.Entrypoint)
+	}
+
+	if command := commandOf(args); len(command) > 0 {
+		config.Command = command
+	}
+
+	return err
+}
+
+func (s *runSettings) setPorts(config *types.ServiceConfig) error {
+	if !s.ServicePorts {
+		config.Ports = nil
+	}
+
+	for _, text := range s.Publish {
+		ports, err := types.ParsePortConfig(text)
+		if err != nil {
+			return fmt.Errorf("--publish: %w", err)
+		}
+
+		config.Ports = slices.Concat(config.Ports, ports)
+	}
+
+	return nil
+}
+
+func (s *runSettings) addVolumes(config *types.ServiceConfig, p *project) error {
+	for _, text := range s.Volumes {
+		mount, err := format.ParseVolume(text)
+		_, isDeclared := p.file.Volumes[mount.Source]
+
+		switch {
+		case err != nil:
+		case mount.Type == types.VolumeTypeBind:
+			mount.Source, err = filepath.Abs(mount.Source)
+		case !isDeclared:
+			err = errors.New("the Compose file has no such volume")
+		}
+
+		if err != nil {
+			return fmt.Errorf("--volume %s: %w", text, err)
+		}
+
+		config.Volumes = append(slices.Clip(config.Volumes), mount)
+	}
+
+	return nil
+}

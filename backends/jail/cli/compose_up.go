@@ -1,0 +1,558 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+func composeUpCommands() []plugin.Command {
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "up",
+			Args:    "[SERVICE...]",
+			Summary: "create, update and start the services of a Compose file",
+			Long: `Create, update and start the services of a Compose file. Nothing changes until
+all images are there and all services have passed their checks.
+
+A changed service gets a new root and keeps its volumes. One that has exited
+runs again. A tag moves only with a pull.
+
+Without --detach, this prints the output of the services until they have exited,
+and stops them when it is interrupted.`,
+			Example: "  keel compose up -d\n  keel compose -f compose.yaml -f prod.yaml up --wait --remove-orphans",
+		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).up),
+
+		composeCommand(plugin.Command{
+			Name:    "diff",
+			Args:    "[SERVICE...]",
+			Summary: "show what up would do",
+			Long: `Show what keel compose up would do, and how the host differs from the file.
+Nothing is changed or pulled. The exit code is 14 if there is a difference.`,
+			Example: "  keel compose diff\n  keel compose diff --pull always",
+		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).diff),
+
+		composeCommand(plugin.Command{
+			Name:    "pull",
+			Args:    "[SERVICE...]",
+			Summary: "pull the images of the services, for the next up",
+			Example: "  keel compose pull && keel compose up -d",
+		}, pullSettings{ProjectSettings: projectSettings()}, (*pullSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:    "convert",
+			Summary: "print the Keel documents that up would send",
+			Long: `Print the Keel documents that keel compose up would send. Passwords are in
+Secrets, which are left out unless you ask for them.
+
+A key that Keel cannot honour is an error, and nothing is printed. If leaving
+it out is harmless, it is a warning on standard error.`,
+			Example: "  keel compose convert\n  keel compose convert --cluster",
+		}, convertSettings{ProjectSettings: projectSettings()}, (*convertSettings).run),
+	}
+}
+
+type upSettings struct {
+	ProjectSettings
+	Detach        bool     `flag:"detach" short:"d" for:"compose-up" usage:"return once the services have started"`
+	Healthy       bool     `flag:"wait" for:"compose-up" usage:"return once the services are ready; implies --detach"`
+	QuietPull     bool     `flag:"quiet-pull" for:"compose-up" usage:"do not print the progress of pulls"`
+	AbortOnExit   bool     `flag:"abort-on-container-exit" for:"compose-up" usage:"stop all services when one has exited, and return its exit status"`
+	ExitCodeFrom  string   `flag:"exit-code-from" for:"compose-up" usage:"stop all services when this one has exited, and return its exit status"`
+	RemoveOrphans bool     `flag:"remove-orphans" usage:"delete the services that the file no longer has; their volumes stay"`
+	ForceRecreate bool     `flag:"force-recreate" usage:"give the services new roots even if they are unchanged"`
+	NoRecreate    bool     `flag:"no-recreate" usage:"leave the deployed services as they are, and only start them"`
+	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"leave the new and the changed services stopped"`
+	NoDeps        bool     `flag:"no-deps" usage:"leave the dependencies of the named services alone"`
+	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
+	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
+
+	keepsReplicas bool // no service is scaled down
+}
+
+func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
+	s.Wait = s.Healthy
+
+	isDetached := s.Detach || s.Healthy || s.NoStart
+	if isDetached && (s.AbortOnExit || s.ExitCodeFrom != "") {
+		return usage("--abort-on-container-exit and --exit-code-from cannot be used with --detach, --wait or --no-start")
+	}
+
+	p, request, err := s.read(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	if s.ExitCodeFrom != "" && !slices.Contains(request.Selected, s.ExitCodeFrom) {
+		return usage("--exit-code-from: no service " + s.ExitCodeFrom + " is being started")
+	}
+
+	began := env.Now()
+
+	isStored, err := s.deploy(ctx, p, request)
+	if err != nil {
+		return err
+	}
+
+	if !isStored || isDetached || ctx.Err() != nil {
+		return p.outcome(ctx)
+	}
+
+	return s.attach(ctx, p, request.Selected, began)
+}
+
+// deploy holds the application's lock until the services have started. Their failures are in p.results.
+func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) (isStored bool, err error) {
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+
+	d, err := s.prepare(ctx, p, request)
+	if err != nil {
+		return false, err
+	}
+
+	return d.run(ctx), nil
+}
+
+func (s *upSettings) checkFlags() error {
+	switch {
+	case s.NoRecreate && s.ForceRecreate:
+		return usage("--no-recreate cannot be used with --force-recreate")
+	case s.NoStart && s.Healthy:
+		return usage("--no-start cannot be used with --wait")
+	case s.NoStart && s.Context != "":
+		return usage("--no-start only works on one host, because a cluster runs what it stores: use keel compose pull")
+	default:
+		return nil
+	}
+}
+
+func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
+	p, request, err := s.read(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	p.results.DryRun = true
+
+	d, err := s.prepare(ctx, p, request)
+	if err != nil {
+		return err
+	}
+
+	differences := d.preview(ctx)
+
+	switch err := p.outcome(ctx); {
+	case err != nil:
+		return err
+	case p.results.Count(report.WouldChange)+differences.Count(drift.Drift) > 0:
+		return &report.ExitError{Code: report.ExitDrift}
+	case differences.Count(drift.Unreadable) > 0:
+		return &report.ExitError{Code: report.ExitIncomplete}
+	default:
+		return nil
+	}
+}
+
+// read returns the documents of the named services and their dependencies, or else of all active ones.
+func (s *upSettings) read(
+	ctx context.Context, env plugin.Env, services []string,
+) (p *project, request application.Request, err error) {
+	if err := s.checkFlags(); err != nil {
+		return nil, request, err
+	}
+
+	p, err = s.openWithFiles(ctx, env, services)
+	if err != nil {
+		return nil, request, err
+	}
+
+	if err := s.setScales(p.file); err != nil {
+		return nil, request, err
+	}
+
+	if s.keepsReplicas {
+		if err := p.keepReplicas(ctx); err != nil {
+			return nil, request, err
+		}
+	}
+
+	objects, err := p.convert(p.isCluster())
+	if err != nil {
+		return nil, request, err
+	}
+
+	reach := types.IncludeDependencies
+	if s.NoDeps {
+		reach = types.IgnoreDependencies
+	}
+
+	selection, err := p.file.WithSelectedServices(services, reach)
+	if err != nil {
+		return nil, request, report.Invalid(err)
+	}
+
+	return p, application.Request{
+		Objects:       objects.OfComponents(append(selection.ServiceNames(), "")...),
+		Application:   p.name,
+		Declared:      slices.Concat(p.file.ServiceNames(), p.file.DisabledServiceNames()),
+		Active:        objects,
+		Selected:      selection.ServiceNames(),
+		NoRecreate:    s.NoRecreate,
+		RemoveOrphans: s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS"),
+	}, nil
+}
+
+func (s *upSettings) setScales(file *types.Project) error {
+	for _, scale := range s.Scale {
+		name, number, _ := strings.Cut(scale, "=")
+		service, exists := file.Services[name]
+
+		replicas, err := strconv.ParseUint(number, 10, 16)
+		if err != nil || !exists {
+			return usage("--scale " + scale + ": name an active service and a number, such as web=2")
+		}
+
+		service.SetScale(int(replicas))
+		file.Services[name] = service
+	}
+
+	return nil
+}
+
+// keepReplicas raises the scale of each service to what is deployed.
+func (p *project) keepReplicas(ctx context.Context) error {
+	members, err := p.deployed(ctx, nil)
+	if err != nil {
+		return err
+	}
+
+	for name, service := range p.file.Services {
+		if replicas := len(p.selected(members, []string{name}).Jails()); replicas > service.GetScale() {
+			service.SetScale(replicas)
+			p.file.Services[name] = service
+		}
+	}
+
+	return nil
+}
+
+// prepare plans a request against what is deployed.
+func (s *upSettings) prepare(ctx context.Context, p *project, request application.Request) (*deployment, error) {
+	existing, err := p.inventory(ctx)
+	if err == nil && !p.results.DryRun {
+		existing, err = p.finishDeletions(ctx, existing)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	if err := p.checkExternalVolumes(ctx, request.Selected); err != nil {
+		return nil, err
+	}
+
+	d := &deployment{
+		server:    &s.Settings,
+		env:       p.env,
+		results:   p.results,
+		isCompose: true,
+		noStart:   s.NoStart,
+		quietPull: s.QuietPull,
+		start:     p.startAtScale,
+	}
+
+	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
+		policy := s.Pull
+		if policy == "policy" {
+			policy = p.file.Services[o.Component()].PullPolicy
+		}
+
+		if policy == types.PullPolicyAlways {
+			d.recreate = append(d.recreate, o.ID())
+		}
+
+		isNamed := len(p.env.Args) == 0 || slices.Contains(p.env.Args, o.Component())
+		switch {
+		case !s.ForceRecreate, !isNamed, !existing.Has(o):
+		case p.isCluster() && o.Kind == apijail.Kind:
+			warn(p.env, "in a cluster, an unchanged job keeps its root: run keel compose down "+o.Component()+" first")
+		default:
+			d.newRoots = append(d.newRoots, o.ID())
+		}
+
+		if old, exists := existing.Find(o); exists && p.isCluster() {
+			o.DeclareImageVolumes(old.ImageVolumes())
+		}
+
+		if s.NoDeps {
+			dropUnmetDependencies(o.Spec, request.Objects, existing)
+		}
+	}
+
+	if err := d.makePlan(request, existing); err != nil {
+		return nil, err
+	}
+
+	p.warnOfOrphans(d.plan.Orphans)
+
+	return d, p.checkExistingData(ctx)
+}
+
+// startAtScale starts a reported workload, and gives a Service the replicas of the file.
+func (p *project) startAtScale(ctx context.Context, s *Settings, o application.Object) drift.Result {
+	o.Jails = nil
+
+	return p.startWorkload(ctx, s, o)
+}
+
+// checkExistingData looks for data that a deployment would miss.
+func (p *project) checkExistingData(ctx context.Context) error {
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for _, volume := range volumes {
+		names = append(names, volume.Name)
+	}
+
+	return report.Invalid(compose.CheckPinnedVolumes(p.file, names))
+}
+
+// checkExternalVolumes keeps a service from starting on an empty volume where it expects data.
+func (p *project) checkExternalVolumes(ctx context.Context, services []string) error {
+	for _, name := range compose.ExternalVolumes(p.file, services) {
+		_, err := p.call(ctx, jailapi.GetVolume, name, nil)
+		if exitCode(err) == report.ExitNotFound {
+			return report.Invalid(fmt.Errorf("volumes: the external volume %s does not exist: "+
+				"create it with keel volume import, or remove the key external", name))
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// dropUnmetDependencies keeps a workload from waiting for what is down, and is not being deployed.
+func dropUnmetDependencies(spec *apijail.Spec, deployed, existing application.Objects) {
+	available := slices.Concat(deployed, existing.Where(application.Object.IsUp)).Where(application.Object.IsWorkload)
+
+	spec.DependsOn = slices.DeleteFunc(slices.Clone(spec.DependsOn), func(dependency apijail.Dependency) bool {
+		return !slices.ContainsFunc(available, func(o application.Object) bool { return o.Name == dependency.Name })
+	})
+}
+
+// logDelay is how long the last output of a jail may take to reach a client that follows it.
+const logDelay = time.Second
+
+// attach prints the output of the services until they have exited or ctx is done, and stops those that still run.
+func (s *upSettings) attach(ctx context.Context, p *project, services []string, since time.Time) error {
+	members, err := p.deployed(ctx, nil)
+	if err != nil {
+		return err
+	}
+
+	members = p.selected(members, services)
+	uninterrupted := context.WithoutCancel(ctx)
+
+	following, stopFollowing := context.WithCancel(uninterrupted)
+	logs := logsSettings{Settings: s.Settings, Follow: true, Tail: -1, Since: since.Format(time.RFC3339Nano)}
+	out := &lockedWriter{out: escapedOnTerminal(p.env.Out)}
+	p.results.Out = out
+
+	var printing sync.WaitGroup
+	defer printing.Wait()
+	defer stopFollowing()
+
+	printing.Go(func() {
+		if err := logs.copyAll(following, out, members.Jails(), composePrefix); err != nil && following.Err() == nil {
+			warn(p.env, report.OneLine(err))
+		}
+	})
+
+	exit, err := s.awaitExit(ctx, p, services)
+	if err != nil && ctx.Err() == nil {
+		return err
+	}
+
+	if exit != nil || ctx.Err() != nil {
+		inStopOrder(uninterrupted, p.env, members, p.results, stopWorkload)
+	}
+
+	_ = wait.Sleep(uninterrupted, logDelay) // it cannot be cancelled
+
+	if exit != nil && exit.Code != nil && *exit.Code != 0 {
+		return &report.ExitError{Code: *exit.Code}
+	}
+
+	if exit != nil && exit.Code == nil {
+		return errors.New(exit.String())
+	}
+
+	return p.outcome(ctx)
+}
+
+// awaitExit returns the exit that aborts the others, or nil once no service runs any more.
+func (s *upSettings) awaitExit(ctx context.Context, p *project, services []string) (exit *jailapi.Exit, err error) {
+	err = wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
+		members, err := p.deployed(ctx, nil)
+		if exitCode(err) == report.ExitUnreachable {
+			return false, nil
+		}
+
+		isOver := true
+
+		for _, jail := range p.selected(members, services).Jails() {
+			isChosen := jail.Labels()[apijail.ComponentLabel] == s.ExitCodeFrom
+			aborts := isChosen || (s.AbortOnExit && s.ExitCodeFrom == "")
+			isDown := jail.Phase == jailapi.Stopped || (jail.Waiting && !jail.Running)
+
+			if aborts && isDown {
+				exit = cmp.Or(jail.LastExit, &jailapi.Exit{})
+
+				return true, nil
+			}
+
+			hasFailed := jail.Phase == jailapi.Stopped && !jail.Record.Stopped && !jail.HasSucceeded()
+			if hasFailed && s.ExitCodeFrom != "" {
+				exit = cmp.Or(jail.LastExit, &jailapi.Exit{})
+			}
+
+			isOver = isOver && isDown
+		}
+
+		return isOver || exit != nil, err
+	})
+
+	return exit, err
+}
+
+type pullSettings struct {
+	ProjectSettings
+	Quiet          bool `flag:"quiet" short:"q" usage:"do not print the progress"`
+	IgnoreFailures bool `flag:"ignore-pull-failures" usage:"succeed even if an image cannot be pulled"`
+}
+
+func (s *pullSettings) run(ctx context.Context, env plugin.Env) error {
+	if s.Context != "" {
+		return s.pullInCluster(ctx, env)
+	}
+
+	p, err := s.open(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	if s.Quiet {
+		env.Err = io.Discard
+	}
+
+	for _, ref := range compose.Images(p.file, env.Args) {
+		p.results.Add(pullImage(ctx, env, &s.Settings, ref))
+	}
+
+	if s.IgnoreFailures {
+		return ctx.Err()
+	}
+
+	return p.outcome(ctx)
+}
+
+// pullInCluster moves the application's tags, once the nodes of its services have the images.
+func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error {
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: true}
+
+	p, request, err := up.read(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
+		d := deployment{
+			server:    &p.Settings,
+			env:       p.env,
+			plan:      &application.Plan{Store: application.Objects{o}},
+			results:   p.results,
+			recreate:  []string{o.ID()},
+			quietPull: s.Quiet,
+		}
+
+		set := d.set()
+		set.OnlyImages = true
+
+		err := d.pull(ctx, set)[o.ID()].refusal
+		p.results.Add(drift.Result{Target: "image/" + o.Spec.Image, Changed: d.hasPulled, Err: err})
+	}
+
+	if s.IgnoreFailures {
+		return ctx.Err()
+	}
+
+	return p.outcome(ctx)
+}
+
+type convertSettings struct {
+	ProjectSettings
+	Cluster bool `flag:"cluster" usage:"print the documents for a jail cluster, as with --context-file"`
+	Secrets bool `flag:"show-secrets" usage:"also print the Secrets, with their values"`
+}
+
+func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
+	p, err := s.openWithFiles(ctx, env, nil)
+	if err != nil {
+		return err
+	}
+
+	objects, err := p.convert(s.Cluster || p.isCluster())
+	if err != nil {
+		return err
+	}
+
+	for _, o := range objects {
+		if o.IsWorkload() && o.Spec.ProjectDir != "" {
+			warn(env, "to apply "+o.ID()+" without keel compose, the agent needs --allow-host-path "+o.Spec.ProjectDir)
+			o.Spec.ProjectDir = ""
+		}
+
+		if ingress, ok := o.Document.(*apijail.Ingress); ok && ingress.Spec.TLS.Key != "" && !s.Secrets {
+			ingress.Spec.TLS = apijail.TLS{Certificate: apijail.Withheld, Key: apijail.Withheld}
+		}
+	}
+
+	text, err := compose.Marshal(objects.Where(func(o application.Object) bool {
+		return s.Secrets || o.Kind != apijail.SecretKind
+	}).Documents())
+	if err != nil {
+		return err
+	}
+
+	_, _ = env.Out.Write(text) // the program reports a failure
+
+	return nil
+}

@@ -1,0 +1,450 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A deployment applies a set of documents as one change. It checks all of them first, then removes what leaves,
+// stores everything, and waits once. Every step can be repeated, so the next deployment completes one that was
+// killed.
+type deployment struct {
+	server  *Settings
+	env     plugin.Env
+	results *report.Results
+	plan    *application.Plan
+
+	recreate  []string // the IDs of the workloads whose tags are resolved again
+	newRoots  []string // the IDs of those that get a new root even if they are unchanged
+	isCompose bool     // what has exited runs again, and a service may crash while the others start
+	noStart   bool     // see jailapi.NoStart
+	quietPull bool
+
+	// start is for the workloads that the plan keeps as they are.
+	start func(context.Context, *Settings, application.Object) drift.Result
+
+	hasPulled bool // an image was downloaded
+	verdicts  verdicts
+	blocked   application.Objects // by a dependency that has failed
+	failed    application.Objects
+}
+
+// applyAll is the Apply of all kinds.
+func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
+	d := &deployment{server: settingsOf(env), env: env, results: results}
+	isComplete := env.ReadErr == nil
+
+	var objects application.Objects
+
+	for _, doc := range docs {
+		object, err := readObject(doc.Value)
+		if err != nil {
+			results.Add(drift.Result{Target: doc.Source, Err: report.Invalid(err)})
+			isComplete = false
+
+			continue
+		}
+
+		objects = append(objects, object)
+	}
+
+	d.plan = &application.Plan{Store: objects}
+
+	if d.server.Recreate {
+		d.recreate = objects.IDs()
+	}
+
+	switch {
+	case !isComplete && !results.DryRun:
+		d.refuse(nil)
+	case len(objects) > 1:
+		d.planAndRun(ctx)
+	case results.DryRun:
+		d.warnOfDroppedBackups(ctx)
+		d.preview(ctx)
+	default: // the server checks it anyway
+		d.warnOfDowntime(ctx)
+		d.warnOfDroppedBackups(ctx)
+		d.storeAndWait(ctx)
+	}
+}
+
+func readObject(value *document.Value) (application.Object, error) {
+	parsed, err := readAny(value)
+	if err != nil {
+		return application.Object{}, err
+	}
+
+	// It is a permission, which a document must not give itself.
+	object := application.Of(parsed)
+	if object.IsWorkload() && object.Spec.ProjectDir != "" {
+		return object, errors.New("spec.projectDir: only keel compose sets it: remove it, and give the agent --allow-host-path")
+	}
+
+	return object, nil
+}
+
+func readAny(value *document.Value) (any, error) {
+	switch value.Get("kind").Text {
+	case apijail.SecretKind:
+		return apijail.ReadSecret(value)
+	case apijail.ServiceKind:
+		return apijail.ReadService(value)
+	case apijail.IngressKind:
+		return apijail.ReadIngress(value)
+	default:
+		return apijail.Read(value)
+	}
+}
+
+// planAndRun deploys documents that need not be a whole application.
+func (d *deployment) planAndRun(ctx context.Context) {
+	existing, err := d.server.withoutNode().workloads(ctx)
+	if err == nil {
+		err = d.makePlan(application.Request{Objects: d.plan.Store}, existing)
+	}
+
+	switch {
+	case err != nil:
+		d.refuse(d.allRefused(err))
+	case d.results.DryRun:
+		d.preview(ctx)
+	default:
+		d.run(ctx)
+	}
+}
+
+// warnOfDroppedBackups is for a single document. It lists the other workloads only if this one has a backup.
+func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
+	server := d.server.withoutNode()
+
+	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
+		if !slices.ContainsFunc(server.storedVolumes(ctx, o), hasBackup) {
+			continue
+		}
+
+		existing, err := server.workloads(ctx)
+		if err == nil {
+			err = d.makePlan(application.Request{Objects: d.plan.Store}, existing)
+		}
+
+		if err != nil {
+			warn(d.env, "whether this drops a backup is unknown: "+report.OneLine(err))
+		}
+	}
+}
+
+// adviseOnBackups passes on what the host of a stored workload says about them.
+func adviseOnBackups(ctx context.Context, env plugin.Env, server *Settings, o application.Object) {
+	if !o.IsWorkload() || !slices.ContainsFunc(o.Spec.Volumes, hasBackup) {
+		return
+	}
+
+	name := o.Name
+	if o.Kind == apijail.ServiceKind {
+		name += "-0" // replicas with volumes are numbered
+	}
+
+	// It may have no node yet.
+	if jail, _ := fetch[jailapi.JailStatus](ctx, server.withoutNode(), jailapi.GetJail, name, nil); jail.Advice != "" {
+		warn(env, o.ID()+": "+jail.Advice)
+	}
+}
+
+func hasBackup(v apijail.Volume) bool { return v.Backup.IsSet() }
+
+// storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
+func (s *Settings) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
+	if o.Kind == apijail.ServiceKind {
+		service, _ := fetch[clusterapi.Service](ctx, s, jailapi.GetService, o.Name, nil)
+
+		return service.Volumes
+	}
+
+	jail, _ := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, o.Name, nil)
+	if jail.Record.Spec == nil {
+		return nil
+	}
+
+	return jail.Record.Spec.Spec.Volumes
+}
+
+func (d *deployment) makePlan(request application.Request, existing application.Objects) error {
+	plan, err := application.NewPlan(request, existing)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitConflict, Err: err}
+	}
+
+	d.plan = plan
+
+	for _, warning := range plan.Warnings {
+		warn(d.env, warning)
+	}
+
+	return nil
+}
+
+func warn(env plugin.Env, text string) {
+	_, _ = fmt.Fprintf(env.Err, "Warning: %s\n", document.Printable(text))
+}
+
+// run carries out the plan, and reports whether all documents were stored.
+func (d *deployment) run(ctx context.Context) bool {
+	verdicts := d.pull(ctx, d.set())
+	if !verdicts.anyRefused() {
+		verdicts = d.check(ctx)
+		verdicts.warn(d.env)
+	}
+
+	if verdicts.anyRefused() || ctx.Err() != nil || !d.makeRoom(ctx) {
+		d.refuse(verdicts)
+		return false
+	}
+
+	d.verdicts = verdicts
+
+	if !d.storeAndWait(ctx) {
+		return false
+	}
+
+	// A failed update may go back to a version that needs them.
+	if len(d.failed) == 0 {
+		d.prune(ctx)
+	}
+
+	return true
+}
+
+// refuse reports that no document was stored.
+func (d *deployment) refuse(verdicts verdicts) {
+	for _, o := range d.plan.Store {
+		if err := verdicts[o.ID()].refusal; err != nil {
+			d.results.Add(drift.Result{Target: o.ID(), Err: d.explain(o, err)})
+		} else {
+			d.results.NotStarted(o.ID())
+		}
+	}
+}
+
+// explain names the service of the Compose file that an error is about.
+func (d *deployment) explain(o application.Object, err error) error {
+	if err == nil || !d.isCompose || o.Component() == "" {
+		return err
+	}
+
+	return fmt.Errorf("services.%s: %w", o.Component(), err)
+}
+
+// makeRoom reports whether everything that leaves is gone or stopped.
+func (d *deployment) makeRoom(ctx context.Context) bool {
+	d.results.Deleting = true
+	isRemoved := inStopOrder(ctx, d.env, d.plan.Remove, d.results, deleteObject)
+	d.results.Deleting = false
+
+	return isRemoved && inStopOrder(ctx, d.env, d.plan.Stop, d.results, stopWorkload)
+}
+
+func (d *deployment) prune(ctx context.Context) {
+	d.results.Deleting = true
+	defer func() { d.results.Deleting = false }()
+
+	for _, o := range d.plan.Prune {
+		if result := deleteObject(ctx, d.env, o); result.Changed || result.Err != nil {
+			d.results.Add(result)
+		}
+	}
+}
+
+// A storedObject is a document that the server has accepted, unless the Result has an error.
+type storedObject struct {
+	drift.Result
+
+	await func(context.Context) error
+}
+
+// storeAndWait reports whether all documents were stored.
+func (d *deployment) storeAndWait(ctx context.Context) bool {
+	// An interrupt must not leave new passwords with half of the services.
+	storing := ctx
+	if len(d.plan.Store) > 1 {
+		storing = context.WithoutCancel(ctx)
+	}
+
+	var stored []storedObject
+
+	for _, o := range d.plan.Store {
+		next := d.store(storing, o)
+		next.Err = d.explain(o, next.Err)
+		stored = append(stored, next)
+
+		if next.Err != nil {
+			d.reportIncomplete(stored)
+			return false
+		}
+	}
+
+	ctx, cancel := d.server.withTimeout(ctx)
+	defer cancel()
+
+	for i, o := range d.plan.Store {
+		result := stored[i].Result
+		result.Err = d.explain(o, d.await(ctx, o, stored[i]))
+		d.results.Add(result)
+		adviseOnBackups(ctx, d.env, d.server, o)
+
+		if result.Err != nil {
+			d.failed = append(d.failed, o)
+		}
+	}
+
+	return true
+}
+
+func (d *deployment) reportIncomplete(stored []storedObject) {
+	for _, s := range stored {
+		d.results.Add(s.Result)
+	}
+
+	for _, o := range d.plan.Store[len(stored):] {
+		d.results.NotStarted(o.ID())
+	}
+}
+
+// lastLook is the time that each object gets after the timeout, so that only the slow ones are blamed.
+const lastLook = time.Second
+
+func (d *deployment) await(ctx context.Context, o application.Object, stored storedObject) error {
+	for _, failed := range d.failed {
+		condition := application.Objects{o}.Needs(failed)
+
+		cannotBeMet := condition != apijail.Started || d.blocked.Has(failed)
+		if condition != "" && cannotBeMet {
+			d.blocked = append(d.blocked, o)
+
+			return fmt.Errorf("its dependency %s has failed: a new version starts once that works", failed.ID())
+		}
+	}
+
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLook)
+		defer cancel()
+
+		return stored.await(brief)
+	}
+
+	return stored.await(ctx)
+}
+
+func (d *deployment) store(ctx context.Context, o application.Object) storedObject {
+	if !o.IsDeclared() {
+		return d.keep(o)
+	}
+
+	switch o.Kind {
+	case apijail.SecretKind:
+		return d.storeSecret(ctx, o)
+	case apijail.ServiceKind:
+		return d.storeService(ctx, o)
+	case apijail.IngressKind:
+		return ingresses().store(ctx, d.env, d.server, o)
+	default:
+		return d.storeJail(ctx, o)
+	}
+}
+
+// keep starts a workload when it is awaited, which is after its dependencies.
+func (d *deployment) keep(o application.Object) storedObject {
+	starts := o.IsWorkload() && !d.noStart
+
+	await := func(ctx context.Context) error {
+		if !starts {
+			return nil
+		}
+
+		s := *d.server
+		s.goal = goal{condition: d.plan.Store.Needs(o), mayCrash: true}
+
+		return d.start(ctx, &s, o).Err
+	}
+
+	return storedObject{Result: drift.Result{Target: o.ID(), Changed: starts && !o.MayRun()}, await: await}
+}
+
+// withQuery returns settings whose requests have these parameters.
+func (s Settings) withQuery(query url.Values) *Settings {
+	s.query = "?" + query.Encode()
+
+	return &s
+}
+
+func (d *deployment) queryOf(o application.Object) url.Values {
+	return url.Values{
+		"recreate":        {strconv.FormatBool(slices.Contains(d.recreate, o.ID()))},
+		jailapi.Start:     {strconv.FormatBool(d.isCompose && !d.noStart)},
+		jailapi.NoStart:   {strconv.FormatBool(d.noStart)},
+		jailapi.Grace:     {d.server.grace},
+		jailapi.NewRoot:   {strconv.FormatBool(slices.Contains(d.newRoots, o.ID()))},
+		jailapi.Replacing: d.plan.PortHolders(o).IDs(),
+	}
+}
+
+func (d *deployment) storeService(ctx context.Context, o application.Object) storedObject {
+	s := d.server.withQuery(d.queryOf(o))
+	s.Wait = s.Wait || d.isCompose // until then, the update may be taken back
+
+	return services().store(ctx, d.env, s, o)
+}
+
+// putJail sends nothing for an unchanged service that runs, unless the command waits for proof. The agent would only
+// observe it, as it does every few seconds anyway, and restart it if necessary.
+func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi.Applied, error) {
+	old, exists := d.plan.Existing(o)
+
+	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())
+	staysUp := exists && old.Jails[0].Running && old.Jails[0].LastError == "" && o.Spec.Restart() == apijail.Always
+
+	if isUnchanged && staysUp && d.isCompose && !d.server.Wait {
+		return jailapi.Applied{JailStatus: old.Jails[0]}, nil
+	}
+
+	return fetch[jailapi.Applied](ctx, d.server.withQuery(d.queryOf(o)), jailapi.PutJail, o.Name, o.Document)
+}
+
+func (d *deployment) storeJail(ctx context.Context, o application.Object) storedObject {
+	applied, err := d.putJail(ctx, o)
+	result := drift.Result{Target: o.ID(), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
+
+	s := *d.server
+	s.goal = goal{
+		condition:       d.plan.Store.Needs(o),
+		hasDependencies: len(d.plan.Store.Where(o.DependsOn)) == len(o.Spec.DependsOn),
+		mayCrash:        d.isCompose,
+	}
+
+	await := func(ctx context.Context) error {
+		if d.noStart && !applied.Changed {
+			return nil
+		}
+
+		// The others have had their turn meanwhile.
+		isStale := len(d.plan.Store) > 1
+
+		return s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)
+	}
+
+	return storedObject{Result: result, await: await}
+}

@@ -1,0 +1,287 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A verdict is what a server says about a document before it is stored.
+type verdict struct {
+	refusal      error
+	comparison   jailapi.Comparison
+	imageVolumes []string
+	unchanged    bool
+	warning      string
+}
+
+// verdicts has them by ID.
+type verdicts map[string]verdict
+
+func (all verdicts) anyRefused() bool {
+	for _, v := range all {
+		if v.refusal != nil {
+			return true
+		}
+	}
+
+	return false
+}
+
+func (all verdicts) warn(env plugin.Env) {
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if warning := all[id].warning; warning != "" {
+			warn(env, warning)
+		}
+	}
+}
+
+// warnOfDowntime is for a single document, which is otherwise stored without a check.
+func (d *deployment) warnOfDowntime(ctx context.Context) {
+	for _, o := range d.plan.Store {
+		if service, ok := o.Document.(*apijail.Service); ok && service.Spec.Replicas == 1 {
+			d.check(ctx).warn(d.env)
+		}
+	}
+}
+
+func (d *deployment) allRefused(err error) verdicts {
+	all := verdicts{}
+	for _, o := range d.plan.Store {
+		all[o.ID()] = verdict{refusal: err}
+	}
+
+	return all
+}
+
+func (d *deployment) set() *jailapi.Set {
+	set := &jailapi.Set{
+		Leaving:  d.plan.Remove.IDs(),
+		Recreate: d.recreate,
+		Start:    d.isCompose,
+		Compare:  d.results.DryRun,
+	}
+
+	for _, o := range d.plan.Store {
+		switch doc := o.Document.(type) {
+		case *apijail.Secret:
+			set.Secrets = append(set.Secrets, doc)
+		case *apijail.Jail:
+			set.Jails = append(set.Jails, doc)
+		case *apijail.Service:
+			set.Services = append(set.Services, doc)
+		case *apijail.Ingress:
+			set.Ingress = o.ID()
+		}
+	}
+
+	return set
+}
+
+// pull gets the images, on the host or on the nodes that would run them.
+func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
+	res, err := d.server.send(ctx, jailapi.PullSet, "", "", set)
+	if err != nil {
+		return d.allRefused(err)
+	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
+	for lines := json.NewDecoder(res.Body); ; {
+		var progress jailapi.Progress
+		if err := lines.Decode(&progress); err != nil {
+			return d.allRefused(d.server.unreachable(ctx, err))
+		}
+
+		d.hasPulled = d.hasPulled || progress.Complete > 0
+
+		switch {
+		case progress.Error != "" && progress.For == "":
+			return d.allRefused(exitErrorOf(progress.Reason, progress.Error))
+		case progress.Error != "":
+			return verdicts{progress.For: {refusal: exitErrorOf(progress.Reason, progress.Error)}}
+		case progress.Done && d.isCompose:
+			d.recreate = nil // the workloads follow the tags, which have just moved
+
+			return nil
+		case progress.Done:
+			return nil
+		case progress.Total > 0 && !d.quietPull:
+			_, _ = fmt.Fprintf(d.env.Err, "Pulling the image of %s: %s\n", progress.For, progress)
+		}
+	}
+}
+
+// check asks the server about every document, as things will be when its turn comes.
+func (d *deployment) check(ctx context.Context) verdicts {
+	answers, err := fetch[[]jailapi.Verdict](ctx, d.server, jailapi.CheckSet, "", d.set())
+	if err != nil {
+		return d.allRefused(err)
+	}
+
+	all := d.allRefused(errors.New("the server has not checked it: run the same version of keel as the server"))
+
+	for _, answer := range answers {
+		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
+		v.warning = answer.Warning
+		if answer.Refusal != "" {
+			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
+		}
+
+		if _, wasAsked := all[answer.ID]; wasAsked {
+			all[answer.ID] = v
+		}
+	}
+
+	for _, o := range d.plan.Store {
+		switch {
+		case !o.IsDeclared():
+			all[o.ID()] = verdict{unchanged: true}
+		case o.Kind == apijail.SecretKind:
+			all[o.ID()] = checkDocument(ctx, d.forSecret(ctx, o), jailapi.DiffSecret, o)
+		case o.Kind == apijail.IngressKind:
+			all[o.ID()] = d.checkIngress(ctx, o)
+		case o.Kind == apijail.ServiceKind && d.server.Context == "":
+			all[o.ID()] = verdict{refusal: errNoContext}
+		case o.Kind == apijail.ServiceKind && d.server.Node != "":
+			all[o.ID()] = verdict{refusal: usage("--node only applies to jails, volumes and images")}
+		}
+	}
+
+	if d.isCompose {
+		d.declareImageVolumes(all)
+	}
+
+	return all
+}
+
+// declareImageVolumes gives the new workloads of a cluster the volumes of their images. The others have them
+// already, and a Service cannot get more.
+func (d *deployment) declareImageVolumes(all verdicts) {
+	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
+		if !o.IsDeclared() || o.IsOneOff() {
+			continue
+		}
+
+		known := o.ImageVolumes()
+		o.DeclareImageVolumes(all[o.ID()].imageVolumes)
+		added := slices.DeleteFunc(o.ImageVolumes(), func(path string) bool { return slices.Contains(known, path) })
+
+		if _, exists := d.plan.Existing(o); exists && len(added) > 0 && !d.plan.Remove.Has(o) {
+			const format = "its image has the new VOLUME %s: run keel compose down %s, which keeps its data, and then up"
+			all[o.ID()] = verdict{refusal: conflict(format, added[0], o.Component())}
+		}
+
+		if service, ok := o.Document.(*apijail.Service); ok && len(service.Validate()) > 0 {
+			all[o.ID()] = verdict{refusal: report.Invalid(service.Validate().Err())}
+		}
+	}
+}
+
+func checkDocument(ctx context.Context, s *Settings, endpoint string, o application.Object) verdict {
+	comparison, err := fetch[jailapi.Comparison](ctx, s, endpoint, o.Name, o.Document)
+	if comparison.Conflict != "" {
+		err = exitErrorOf(jailapi.Conflict, comparison.Conflict)
+	}
+
+	return verdict{refusal: err, comparison: comparison}
+}
+
+// preview reports what run would do, and returns how the objects differ from their documents.
+func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
+	verdicts := d.check(ctx)
+	verdicts.warn(d.env)
+
+	finished := d.recheckFinished(ctx, verdicts)
+
+	would := func(text string, all application.Objects) {
+		for _, o := range slices.Concat(all.StopWaves()...) {
+			d.results.Add(drift.Result{Target: o.ID(), Steps: outcomes([]jailapi.Step{{Text: text}})})
+		}
+	}
+
+	would("delete it; no volume is deleted", d.plan.Remove)
+	would("stop it first, because another service gets its data or its port", d.plan.Stop)
+
+	for _, o := range d.plan.Store {
+		v := verdicts[o.ID()]
+		if v.refusal == nil && v.comparison.Failure != "" {
+			v.refusal = errors.New(v.comparison.Failure)
+		}
+
+		if slices.Contains(d.newRoots, o.ID()) {
+			v.comparison.Steps = append(v.comparison.Steps, jailapi.Step{Text: "replace its root"})
+		}
+
+		// Every field of a new object differs.
+		var fields drift.Report
+		if _, exists := d.plan.Existing(o); exists && d.isCompose {
+			fields = drift.Compare(fromFields(v.comparison.Declared), fromFields(v.comparison.Observed))
+			differences = append(differences, fields...)
+		}
+
+		result := drift.Result{Target: o.ID(), Steps: outcomes(v.comparison.Steps), Err: d.explain(o, v.refusal)}
+
+		text := describeDifferences(fields)
+		if finished.Has(o) {
+			text += "  it has finished, and up runs it again\n"
+		}
+
+		d.results.AddText(result, text)
+	}
+
+	return differences
+}
+
+// recheckFinished returns the jobs that have succeeded, and compares them as if they were not started. Every up runs
+// them again, so that is no difference.
+func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
+	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
+		old, exists := d.plan.Existing(o)
+
+		return d.isCompose && exists && old.Jails[0].HasSucceeded() && all[o.ID()].refusal == nil
+	})
+	if len(finished) == 0 {
+		return nil
+	}
+
+	withoutStart := *d
+	withoutStart.isCompose = false
+	atRest := withoutStart.check(ctx)
+
+	for _, id := range finished.IDs() {
+		all[id] = atRest[id]
+	}
+
+	return finished
+}
+
+func describeDifferences(fields drift.Report) string {
+	var text strings.Builder
+
+	line := func(format string, args ...any) {
+		text.WriteString("  " + document.Printable(fmt.Sprintf(format, args...)) + "\n")
+	}
+
+	for _, f := range fields {
+		switch f.Verdict {
+		case drift.Drift:
+			line("%s: %s -> %s", f.Path, drift.Text(f.Observed), drift.Text(f.Declared))
+		case drift.Unreadable:
+			line("%s is unknown: %s", f.Path, f.Reason)
+		}
+	}
+
+	return text.String()
+}

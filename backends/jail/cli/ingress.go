@@ -1,0 +1,120 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func ingresses() clusterKind[apijail.Ingress, clusterapi.Ingress] {
+	return clusterKind[apijail.Ingress, clusterapi.Ingress]{
+		name:   apijail.IngressKind,
+		read:   apijail.ReadIngress,
+		order:  afterWorkloads,
+		get:    jailapi.GetIngress,
+		put:    jailapi.PutIngress,
+		diff:   jailapi.DiffIngress,
+		delete: jailapi.DeleteIngress,
+		progress: func(i clusterapi.Ingress) (string, bool) {
+			return cmp.Or(i.LastError, i.Message), i.Ready
+		},
+	}
+}
+
+func (d *deployment) checkIngress(ctx context.Context, o application.Object) verdict {
+	spec := &o.Document.(*apijail.Ingress).Spec
+
+	replaced := slices.Concat(d.plan.Remove.OfKind(apijail.IngressKind), d.plan.Store.OfKind(apijail.ServiceKind))
+	v := checkDocument(ctx, d.server.withQuery(url.Values{jailapi.Replacing: replaced.IDs()}), jailapi.DiffIngress, o)
+
+	for _, route := range spec.Routes() {
+		if v.refusal == nil {
+			v.refusal = d.checkBackend(ctx, route.Backend)
+		}
+	}
+
+	return v
+}
+
+// checkBackend requires a backend to exist, or to be part of the deployment. On a single host it is a jail.
+func (d *deployment) checkBackend(ctx context.Context, backend apijail.Backend) error {
+	wanted := application.Object{Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: backend.Service}}
+	endpoint := jailapi.GetService
+
+	if d.server.Context == "" {
+		wanted.Kind = apijail.Kind
+		endpoint = jailapi.GetJail
+	}
+
+	planned, isPlanned := d.plan.Store.Find(wanted)
+
+	if service, ok := planned.Document.(*apijail.Service); ok {
+		if err := service.Spec.CheckBackendPort(backend.Service, backend.Port); err != nil {
+			return conflict("%w", err)
+		}
+	}
+
+	if isPlanned {
+		return nil
+	}
+
+	_, err := d.server.call(ctx, endpoint, backend.Service, nil)
+	if exitCode(err) == report.ExitNotFound {
+		return report.Invalid(fmt.Errorf("%w: apply it before the ingress", err))
+	}
+
+	return err
+}
+
+func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+	all, listing, err := list[clusterapi.Ingress](
+		ctx, settingsOf(env), jailapi.GetIngresses, jailapi.GetIngress, name,
+	)
+
+	listing.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
+	for _, ingress := range all {
+		backends := fmt.Sprintf("%s:%d", ingress.Backend.Service, ingress.Backend.Port)
+		expires := ""
+
+		for _, route := range ingress.Paths {
+			backends += fmt.Sprintf(",%s=%s:%d", route.Prefix, route.Backend.Service, route.Backend.Port)
+		}
+
+		if !ingress.Expires.IsZero() {
+			expires = ingress.Expires.UTC().Format(time.DateOnly)
+		}
+
+		listing.Rows = append(listing.Rows, []string{
+			ingress.Name,
+			strconv.FormatBool(ingress.Ready),
+			strings.Join(ingress.Hosts, ","),
+			backends,
+			strings.Join(ingress.Nodes(), ","),
+			expires,
+			cmp.Or(ingress.LastError, ingress.Message),
+		})
+	}
+
+	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
+
+	return listing, err
+}
+
+// hasOtherNodes reports whether an Ingress is known to work on all of several nodes.
+func hasOtherNodes(ctx context.Context, s *Settings, name string) bool {
+	ingress, err := fetch[clusterapi.Ingress](ctx, s, jailapi.GetIngress, name, nil)
+
+	return err == nil && ingress.Ready && ingress.Message == "" && len(ingress.Others) > 0
+}

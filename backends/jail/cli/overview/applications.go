@@ -1,0 +1,84 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/ui"
+)
+
+// membersOf returns the Jails and Services of an application.
+func (f *fleet) membersOf(name string) application.Objects {
+	return f.workloads.Where(func(o application.Object) bool { return o.Application() == name })
+}
+
+// applicationStatus is as bad as that of the worst jail.
+func (pg *pages) applicationStatus(summary application.Summary, jails []jailapi.JailStatus) ui.Cell {
+	status := ui.Cell{Text: fmt.Sprintf("%d/%d ready", summary.Ready, summary.Jails-summary.Stopped), State: ui.OK}
+	if summary.Stopped == summary.Jails {
+		status.Text = string(jailapi.Stopped)
+	}
+
+	for _, j := range jails {
+		status.State = max(status.State, jailStatus(j, pg.fleet.now).State)
+	}
+
+	return status
+}
+
+func (pg *pages) applicationTable() ui.Table {
+	t := ui.Table{Title: "Applications", Columns: []string{"Name", "Status", "Services"}}
+
+	for _, summary := range pg.fleet.workloads.Summaries() {
+		t.Add(
+			ui.Link(applicationKind, summary.Name),
+			pg.applicationStatus(summary, pg.fleet.membersOf(summary.Name).Jails()),
+			ui.Text(strings.Join(summary.Services, ", ")),
+		)
+	}
+
+	return t
+}
+
+func (pg *pages) applicationPage(name string) (ui.Page, bool) {
+	members := pg.fleet.membersOf(name)
+
+	summaries := members.Summaries()
+	if len(summaries) == 0 {
+		return ui.Page{}, false
+	}
+
+	jails := members.Jails()
+	volumes := filter(pg.fleet.volumes, func(v jailapi.Volume) bool {
+		return slices.ContainsFunc(jails, func(j jailapi.JailStatus) bool { return slices.Contains(v.Jails, j.Name) })
+	})
+	services := filter(pg.fleet.services, func(s clusterapi.Service) bool {
+		return s.Labels[apijail.ApplicationLabel] == name
+	})
+	ingresses := filter(pg.fleet.ingresses, func(i clusterapi.Ingress) bool {
+		return i.Labels[apijail.ApplicationLabel] == name
+	})
+
+	var ps ui.Problems
+	addEach(&ps, services, pg.diagnosis.addServiceProblems)
+	addEach(&ps, ingresses, pg.diagnosis.addIngressProblems)
+	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)
+	pg.diagnosis.addProblemsOfJails(&ps, jails)
+
+	page := ui.Page{
+		Status:   pg.applicationStatus(summaries[0], jails),
+		Problems: ps.List,
+		Tables:   []ui.Table{pg.jailTable("Jails", jails), pg.volumeTable(volumes)},
+	}
+
+	for _, ingress := range ingresses {
+		page.Facts = append(page.Facts, ui.Fact{Name: "Ingress", Value: ui.Link(ingressKind, ingress.Name)})
+	}
+
+	return page, true
+}

@@ -1,0 +1,193 @@
+// Package overview has what keel ui and keel status show of a jail cluster or a single host. That is only statuses,
+// because documents may hold secrets in their files, environment or command.
+package overview
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/ui"
+)
+
+const (
+	nodeKind    = "Node"
+	serviceKind = "Service"
+	ingressKind = "Ingress"
+	jailKind    = "Jail"
+	volumeKind  = "Volume"
+
+	applicationKind = "Application"
+)
+
+// maxHistories limits the requests of one read for the revisions of failed Services.
+const maxHistories = 20
+
+// Kinds returns the kinds of the objects that have pages.
+func Kinds() []string {
+	return []string{applicationKind, nodeKind, serviceKind, ingressKind, jailKind, volumeKind}
+}
+
+// A Server is a control plane, or the agent of a single host.
+type Server struct {
+	// Get decodes the response of an endpoint. It is called concurrently.
+	Get       func(ctx context.Context, pattern, name string, into any) error
+	IsCluster bool
+	// Flags make another keel command reach the same server.
+	Flags []string
+}
+
+// fleet is the result of one read. Its lists are sorted by name, and its moves and events by age.
+type fleet struct {
+	Server
+	now time.Time
+
+	nodes     []clusterapi.Node
+	services  []clusterapi.Service
+	ingresses []clusterapi.Ingress
+	jails     []jailapi.JailStatus
+	volumes   []jailapi.Volume
+	moves     []clusterapi.Move
+	events    []clusterapi.Event
+
+	nodeByName map[string]*clusterapi.Node
+	jailByName map[string]*jailapi.JailStatus
+	workloads  application.Objects
+	replicas   map[string][]jailapi.JailStatus // by Service; every Service has an entry
+	hasVolumes map[string]bool                 // by node
+	lastMove   map[string]clusterapi.Move      // by volume
+	halts      map[string]halt                 // by Service
+}
+
+// Read returns the current state.
+func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
+	f := &fleet{Server: server, now: now, halts: map[string]halt{}}
+	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes, jailapi.GetIngresses: &f.ingresses}
+
+	if server.IsCluster {
+		lists[jailapi.GetNodes] = &f.nodes
+		lists[jailapi.GetServices] = &f.services
+		lists[jailapi.GetMoves] = &f.moves
+		lists[jailapi.GetEvents] = &f.events
+	}
+
+	for pattern, into := range lists {
+		if err := server.Get(ctx, pattern, "", into); err != nil {
+			return nil, err
+		}
+	}
+
+	f.index()
+	f.indexMoves()
+	f.findVolumeUsers()
+	f.findHalts(ctx)
+
+	pg := &pages{fleet: f, diagnosis: diagnosis{fleet: f}}
+	pg.overview = pg.newOverview()
+
+	return pg, nil
+}
+
+func (f *fleet) index() {
+	f.workloads = application.Reported(f.jails, f.services).Where(func(o application.Object) bool {
+		return o.Application() != ""
+	})
+
+	f.nodeByName = map[string]*clusterapi.Node{}
+	for i := range f.nodes {
+		f.nodeByName[f.nodes[i].Name] = &f.nodes[i]
+	}
+
+	f.hasVolumes = map[string]bool{}
+	for _, v := range f.volumes {
+		f.hasVolumes[v.Node] = true
+	}
+
+	f.replicas = map[string][]jailapi.JailStatus{}
+	for _, s := range f.services {
+		f.replicas[s.Name] = nil
+	}
+
+	f.jailByName = map[string]*jailapi.JailStatus{}
+	for i, j := range f.jails {
+		f.jailByName[j.Name] = &f.jails[i]
+
+		if service := f.serviceOf(j.Name); service != "" {
+			f.replicas[service] = append(f.replicas[service], j)
+		}
+	}
+}
+
+// serviceOf returns the Service that a jail such as web-0 is a replica of, or "".
+func (f *fleet) serviceOf(jail string) string {
+	service, _, isReplica := apijail.SplitReplicaName(jail)
+	if _, isService := f.replicas[service]; !isReplica || !isService {
+		return ""
+	}
+
+	return service
+}
+
+// halt is what the revisions of a Service say about its failed update.
+type halt struct {
+	isHalted bool
+	canUndo  bool // an earlier revision has worked
+}
+
+// findHalts tells a halted update, which needs an undo, from one that was rolled back, which an
+// undo would take back one revision too far. If that stays unknown, the pages suggest no undo.
+func (f *fleet) findHalts(ctx context.Context) {
+	for _, s := range f.services {
+		// One that has converged was rolled back, and must not use up the requests.
+		if s.Failure == "" || s.Converged || len(f.halts) == maxHistories {
+			continue
+		}
+
+		var revisions []clusterapi.Revision
+		_ = f.Get(ctx, jailapi.GetRevisions, s.Name, &revisions)
+
+		isHalted := func(r clusterapi.Revision) bool { return r.Current && r.State == clusterapi.Halted }
+		isGood := func(r clusterapi.Revision) bool { return r.State == clusterapi.Complete }
+
+		f.halts[s.Name] = halt{
+			isHalted: slices.ContainsFunc(revisions, isHalted),
+			canUndo:  slices.ContainsFunc(revisions, isGood),
+		}
+	}
+}
+
+// keel returns a command for the same server.
+func (f *fleet) keel(purpose string, args ...string) ui.Remedy {
+	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat([]string{"keel"}, args, f.Flags)...)}
+}
+
+// isSilent reports whether what the control plane knows of a node may be outdated.
+func (f *fleet) isSilent(node string) bool {
+	n := f.nodeByName[node]
+	return n != nil && n.Status != clusterapi.Alive
+}
+
+// isLost reports whether an operator has given a node up, and it has not returned.
+func (f *fleet) isLost(node string) bool {
+	return f.isSilent(node) && f.nodeByName[node].Lost
+}
+
+func addEach[T any](ps *ui.Problems, objects []T, add func(*ui.Problems, T)) {
+	for _, object := range objects {
+		add(ps, object)
+	}
+}
+
+func filter[T any](objects []T, keep func(T) bool) (kept []T) {
+	for _, object := range objects {
+		if keep(object) {
+			kept = append(kept, object)
+		}
+	}
+
+	return kept
+}

@@ -1,0 +1,58 @@
+package client_test
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
+	const failure = "the update was taken back"
+
+	doc := read(t, "db.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {a: b}}")
+
+	const outdated = "jail/web: it still has the earlier values: see keel get jails web, and apply the Secret again"
+
+	for name, tt := range map[string]struct {
+		before   string // the failed update in the first status
+		after    string
+		outdated []string
+		want     string
+	}{
+		"it fails":                       {"", failure, []string{"jail/web"}, "jail/web: " + failure},
+		"a document has failed long ago": {failure, failure, []string{"jail/other"}, ""},
+		"it fails at once":               {failure, failure, []string{"jail/web"}, outdated},
+		"another trial was under way":    {"", "", []string{"jail/web"}, outdated},
+	} {
+		first := jailapi.JailStatus{Name: "web", Progressing: true, FailedUpdate: tt.before}
+		first.Record.Spec = &apijail.Jail{Spec: apijail.Spec{UpdateTrial: &apijail.UpdateTrial{}}}
+
+		settled := phase(jailapi.Running, "")
+		settled.FailedUpdate = tt.after
+
+		kinds := client.Kinds()
+		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
+
+		s, _ := kind.Settings().(*client.Settings)
+		s.Socket = listen(t, handler(
+			respond(http.StatusOK, jailapi.SecretStatus{}),
+			respond(http.StatusOK, jailapi.SecretChange{Updated: []string{"jail/web"}}),
+			respond(http.StatusOK, first),
+			respond(http.StatusOK, settled),
+			respond(http.StatusOK, jailapi.SecretStatus{Outdated: tt.outdated}),
+		))
+
+		result := contract.ApplyOne(t.Context(), kind, plugin.Env{Settings: s, Err: io.Discard}, doc, false)
+		if got := report.OneLine(result.Err); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}

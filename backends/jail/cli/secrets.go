@@ -1,0 +1,192 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+func secretKind() plugin.Kind {
+	return plugin.Kind{
+		Name:       apijail.SecretKind,
+		APIVersion: apijail.APIVersion,
+		Plural:     "secrets",
+		Order:      beforeWorkloads,
+		Settings:   kindSettings,
+		Validate:   validate(apijail.ReadSecret),
+		Targets:    secretTargets,
+		Apply:      applyAll,
+		Get:        getSecrets,
+		Delete:     removeSecret,
+	}
+}
+
+// withoutNode drops --node, which may be meant for the jails of the same command.
+func (s Settings) withoutNode() *Settings {
+	if s.Context != "" {
+		s.Node = ""
+	}
+
+	return &s
+}
+
+func secretTarget(env plugin.Env, doc *apijail.Secret) clusterTarget {
+	return clusterTarget{
+		cluster:  settingsOf(env).withoutNode(),
+		id:       "secret/" + doc.Metadata.Name,
+		name:     doc.Metadata.Name,
+		endpoint: jailapi.DiffSecret,
+		doc:      doc,
+	}
+}
+
+func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+	secrets, errs := parse(docs, apijail.ReadSecret)
+
+	list := make([]drift.Target, len(docs))
+	for i, doc := range secrets {
+		list[i] = drift.Refused(docs[i].Source, errs[i])
+		if doc != nil {
+			list[i] = secretTarget(env, doc)
+		}
+	}
+
+	return list, nil
+}
+
+// storeSecret waits for the other jails that try the new values, and with --wait for all that get them.
+func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
+	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
+	result := drift.Result{
+		Target:  o.ID(),
+		Changed: change.Changed,
+		Steps:   outcomes(secret.UpdateSteps(change.Updated)),
+		Err:     err,
+	}
+
+	await := func(ctx context.Context) (failures error) {
+		for _, user := range change.Updated {
+			if err := d.server.withoutNode().awaitUser(ctx, d.env, o.Name, user); err != nil {
+				failures = errors.Join(failures, fmt.Errorf("%s: %w", user, err))
+			}
+		}
+
+		return failures
+	}
+
+	return storedObject{Result: result, await: await}
+}
+
+// forSecret returns settings that name the users of a Secret which leave, or get the new values together with
+// their own documents.
+func (d *deployment) forSecret(ctx context.Context, o application.Object) *Settings {
+	s := d.server.withoutNode()
+
+	// It may be new, and the next request reports any other error.
+	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, o.Name, nil)
+
+	declared := d.plan.Store.Where(application.Object.IsDeclared)
+
+	users := slices.Concat(d.plan.Remove, declared).Where(func(user application.Object) bool {
+		return slices.Contains(stored.UsedBy, user.ID())
+	})
+
+	return s.withQuery(url.Values{jailapi.Replacing: users.IDs()})
+}
+
+// awaitUser waits for the update of an object such as jail/db or service/web.
+func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
+	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
+		if !s.Wait {
+			return nil
+		}
+
+		_, err := s.awaitRollout(ctx, env, service)
+
+		return err
+	}
+
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+
+	first, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, strings.TrimPrefix(user, id("")), nil)
+	if err != nil || first.Record.Stopped {
+		return err
+	}
+
+	// A failed trial leaves the jail ready on the earlier values, which nobody would notice.
+	hasTrial := first.Record.Spec != nil && first.Record.Spec.Spec.UpdateTrial != nil
+	if !s.Wait && !hasTrial {
+		return nil
+	}
+
+	err = s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
+		if err != nil {
+			return true, err
+		}
+
+		done, err := s.settled(&first, now)
+		if done && now.FailedUpdate != "" && now.FailedUpdate != first.FailedUpdate {
+			err = errors.Join(errors.New(now.FailedUpdate), err)
+		}
+
+		return done, err
+	})
+	if err != nil {
+		return err
+	}
+
+	return s.checkDelivered(ctx, secretName, first.Name)
+}
+
+// checkDelivered fails unless a jail has the current values of a Secret. That it is ready does not prove this:
+// another update may have been under way, or this one was taken back before the wait began.
+func (s *Settings) checkDelivered(ctx context.Context, secretName, jail string) error {
+	status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, secretName, nil)
+	if err != nil {
+		return err
+	}
+
+	if slices.Contains(status.Outdated, id(jail)) {
+		return fmt.Errorf("it still has the earlier values: see keel get jails %s, and apply the Secret again", jail)
+	}
+
+	return nil
+}
+
+func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+	all, listing, err := list[jailapi.SecretStatus](ctx, settingsOf(env), jailapi.GetSecrets, jailapi.GetSecret, name)
+
+	listing.Rows = [][]string{{"NAME", "KEYS", "USED-BY", "MESSAGE"}}
+
+	for _, status := range all {
+		message := status.Error
+		if message == "" && len(status.Outdated) > 0 {
+			message = "earlier values are in use by " + strings.Join(status.Outdated, ", ")
+		}
+
+		listing.Rows = append(listing.Rows, []string{
+			status.Name, strings.Join(status.Keys, ","), strings.Join(status.UsedBy, ","), message,
+		})
+	}
+
+	groupByApplication(listing, func(i int) map[string]string { return all[i].Labels })
+
+	return listing, err
+}
+
+func removeSecret(ctx context.Context, env plugin.Env, name string) error {
+	_, err := settingsOf(env).call(ctx, jailapi.DeleteSecret, name, nil)
+
+	return err
+}

@@ -1,0 +1,284 @@
+// Package secret has what agents and control planes both do with Secrets: it selects the values that a
+// spec refers to, compares Secrets, and encrypts them. None of its errors and results shows a value.
+package secret
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A Lookup returns the values of a Secret. If there is none, the error is that of [Missing].
+type Lookup func(name string) (apijail.SecretData, error)
+
+// With returns the Lookup as it will be once a Secret is stored.
+func (l Lookup) With(name string, data apijail.SecretData) Lookup {
+	return func(wanted string) (apijail.SecretData, error) {
+		if wanted == name {
+			return data, nil
+		}
+
+		return l(wanted)
+	}
+}
+
+// WithAll is With for several documents.
+func (l Lookup) WithAll(docs []*apijail.Secret) Lookup {
+	for _, doc := range docs {
+		l = l.With(doc.Metadata.Name, doc.Values())
+	}
+
+	return l
+}
+
+// ErrMissing is wrapped by the error for a reference to a Secret or a key that does not exist.
+var ErrMissing = errors.New("does not exist")
+
+// Missing returns the error of a Lookup for an unknown name.
+func Missing(name string) error {
+	return fmt.Errorf("secret %s %w: apply it first", name, ErrMissing)
+}
+
+// A lookupError is the failure to get one Secret.
+type lookupError struct {
+	name string
+	error
+}
+
+func (e lookupError) Unwrap() error { return e.error }
+
+// IsAboutAnother reports whether Bind has failed because a Secret other than the named one is missing or
+// unreadable. That must not keep the named one from being stored, or neither could ever be repaired.
+func IsAboutAnother(err error, name string) bool {
+	failure, ok := errors.AsType[lookupError](err)
+
+	return ok && failure.name != name
+}
+
+// IsExpected reports whether Bind has failed because a key is gone, for one of the users that are about to get
+// another document. Otherwise no key could be renamed: neither the Secret nor its user could change first.
+func IsExpected(err error, user string, replacing []string) bool {
+	return errors.Is(err, ErrMissing) && slices.Contains(replacing, user)
+}
+
+// maxValues limits what one jail gets from Secrets, in bytes, because each of its records has a copy.
+const maxValues = 192 << 10
+
+// Bind returns what a jail with a spec gets from Secrets, or why it cannot run with them.
+func Bind(spec *apijail.Spec, lookup Lookup) (bound apijail.BoundSecrets, err error) {
+	forBackups, err := backupKeys(spec, lookup)
+	if err != nil {
+		return bound, err
+	}
+
+	bound.Values, err = selectValues(append(spec.SecretKeys(), forBackups...), lookup)
+	if err != nil {
+		return bound, err
+	}
+
+	if err := checkVariables(spec.Env, bound.Values); err != nil {
+		return bound, err
+	}
+
+	bound.Logins, err = Logins(spec, lookup)
+
+	return bound, err
+}
+
+// backupKeys returns all keys of the Secrets that the backups of a spec name, if restic may get them.
+func backupKeys(spec *apijail.Spec, lookup Lookup) (refs []apijail.SecretKeyRef, err error) {
+	for _, volume := range spec.Volumes {
+		if !volume.Backup.IsSet() {
+			continue
+		}
+
+		name := volume.Backup.Secret
+
+		data, err := lookup(name)
+		if err != nil {
+			return nil, lookupError{name: name, error: err}
+		}
+
+		if _, err := restic.ParseConfig(data); err != nil {
+			return nil, fmt.Errorf("for a backup, secret %s %w", name, err)
+		}
+
+		for _, key := range Keys(data) {
+			refs = append(refs, apijail.SecretKeyRef{Name: name, Key: key})
+		}
+	}
+
+	return refs, nil
+}
+
+func selectValues(refs []apijail.SecretKeyRef, lookup Lookup) (values apijail.SecretValues, err error) {
+	size := 0
+
+	for _, ref := range refs {
+		value, err := valueOf(ref, lookup)
+		if err != nil {
+			return nil, err
+		}
+
+		if values == nil {
+			values = apijail.SecretValues{}
+		}
+
+		if values[ref.Name] == nil {
+			values[ref.Name] = apijail.SecretData{}
+		}
+
+		values[ref.Name][ref.Key] = value
+		size += len(value)
+	}
+
+	if size > maxValues {
+		return nil, fmt.Errorf("env and files get more than %d KiB from Secrets: move large files to a volume",
+			maxValues>>10)
+	}
+
+	return values, nil
+}
+
+func valueOf(ref apijail.SecretKeyRef, lookup Lookup) ([]byte, error) {
+	data, err := lookup(ref.Name)
+	if err != nil {
+		return nil, lookupError{name: ref.Name, error: err}
+	}
+
+	value, exists := data[ref.Key]
+	if !exists {
+		return nil, fmt.Errorf("%s %w", ref, ErrMissing)
+	}
+
+	return value, nil
+}
+
+func checkVariables(env []apijail.EnvVar, values apijail.SecretValues) error {
+	for _, variable := range env {
+		if variable.ValueFrom == nil {
+			continue
+		}
+
+		ref := variable.ValueFrom.SecretKeyRef
+		value := values[ref.Name][ref.Key]
+
+		if !utf8.Valid(value) || bytes.ContainsRune(value, 0) {
+			return fmt.Errorf("%s is not text, so it cannot be the variable %s: use it in files", ref, variable.Name)
+		}
+	}
+
+	return nil
+}
+
+// Logins returns the registry logins of a spec.
+func Logins(spec *apijail.Spec, lookup Lookup) (logins apijail.Logins, err error) {
+	for _, ref := range spec.LoginKeys() {
+		value, err := valueOf(ref, lookup)
+		if err != nil {
+			return nil, err
+		}
+
+		var config struct {
+			Auths map[string]json.RawMessage `json:"auths"`
+		}
+
+		if json.Unmarshal(value, &config) != nil || len(config.Auths) == 0 { // the error could quote a password
+			return nil, fmt.Errorf("%s must be JSON with the key auths, like Docker's config.json", ref)
+		}
+
+		logins = append(logins, value)
+	}
+
+	return logins, nil
+}
+
+// Equal reports whether two Secrets have the same values.
+func Equal(a, b apijail.SecretData) bool { return maps.EqualFunc(a, b, bytes.Equal) }
+
+// Keys returns the keys of a Secret in ascending order.
+func Keys(data apijail.SecretData) []string {
+	return append([]string{}, slices.Sorted(maps.Keys(data))...)
+}
+
+// CannotUse explains why a user, such as jail/web, keeps a Secret from changing.
+func CannotUse(user string, cause error) string {
+	if errors.Is(cause, ErrMissing) {
+		return fmt.Sprintf("%s would break, because %v: keep the key, or change both in one keel apply", user, cause)
+	}
+
+	return fmt.Sprintf("%s would break, because %v", user, cause)
+}
+
+// Compare compares a document with a stored Secret and its values. The status is the zero value if
+// there is none. conflict is the reason why the document would be refused, or nil.
+func Compare(
+	doc *apijail.Secret, status jailapi.SecretStatus, stored apijail.SecretData, conflict error,
+) jailapi.Comparison {
+	comparison := jailapi.Comparison{Conflict: report.OneLine(conflict)}
+	differs := false
+
+	add := func(declared, observed any, path ...string) {
+		comparison.Declared = append(comparison.Declared, jailapi.Field{Path: path, Value: declared})
+		comparison.Observed = append(comparison.Observed, jailapi.Field{Path: path, Value: observed})
+		differs = differs || declared != observed
+	}
+
+	add(true, status.Name != "", "exists")
+	add("", status.Error, "error")
+	add(labelText(doc.Metadata.Labels), labelText(status.Labels), "labels")
+
+	declared := doc.Values()
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(Keys(declared), Keys(stored))))) {
+		want, wanted := declared[key]
+		have, exists := stored[key]
+
+		switch {
+		case !wanted:
+			add(nil, apijail.Withheld, "data", key)
+		case !exists:
+			add(apijail.Withheld, nil, "data", key)
+		case bytes.Equal(want, have):
+			add(apijail.Withheld, apijail.Withheld, "data", key)
+		default:
+			add(apijail.Withheld, "another value "+apijail.Withheld, "data", key)
+		}
+	}
+
+	if differs {
+		comparison.Steps = append(comparison.Steps, jailapi.Step{Text: "store the secret", Result: report.Changed})
+	}
+
+	add("", strings.Join(status.Outdated, ", "), "outdated")
+
+	return comparison
+}
+
+func labelText(labels map[string]string) string {
+	if len(labels) == 0 {
+		return ""
+	}
+
+	text, _ := json.Marshal(labels) // strings can always be encoded
+
+	return string(text)
+}
+
+// UpdateSteps returns the steps that give new values to users, such as jail/web.
+func UpdateSteps(users []string) (steps []jailapi.Step) {
+	for _, user := range users {
+		steps = append(steps, jailapi.Step{Text: "update " + user, Result: report.Changed})
+	}
+
+	return steps
+}

@@ -1,0 +1,386 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/manager/workload"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
+// respond is left for the jail's worker to report.
+const queryTimeout = jailapi.ResponseTimeout / 2
+
+// admission decides what may exist on the host: it turns a spec into a record or rejects it, and
+// allows volumes and images to be deleted. It changes nothing on the host.
+type admission struct {
+	options  *Options
+	registry *registry
+	vacated  []apijail.Port // in a Rehearsal: those that jails will have given up
+
+	// mu is held from the check for conflicts until the record is in the registry, so that no two
+	// jails get the same address or port. Nothing waits for the driver meanwhile.
+	mu       sync.Mutex
+	removing map[string]bool // the datasets of volumes and images that are being deleted
+}
+
+func newAdmission(o *Options, registry *registry) *admission {
+	return &admission{options: o, registry: registry, removing: map[string]bool{}}
+}
+
+// A request is a valid spec with its image and its Secrets.
+type request struct {
+	jail     *apijail.Jail
+	secrets  apijail.BoundSecrets
+	image    *image.Image // nil for a base image
+	recreate bool
+	start    bool // see jailapi.Start
+	noStart  bool // see jailapi.NoStart
+	newRoot  bool // see jailapi.NewRoot
+
+	// onlySecrets is set if the spec has been admitted before, with other values.
+	onlySecrets bool
+
+	// successor stays the Record.Next of a jail whose current version gets new values. It is nil otherwise.
+	successor *Record
+}
+
+func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
+
+func (r request) withImage(found *image.Image) request {
+	r.image = found
+	r.jail = workload.WithImageVolumes(r.jail, found)
+
+	return r
+}
+
+// reassigns reports whether this is a new generation of an application's jail, which is how a control plane
+// passes on jailapi.Start.
+func (r request) reassigns(old Record) bool {
+	const generation = clusterapi.GenerationLabel
+
+	isNew := old.Spec != nil && old.Spec.Metadata.Labels[generation] != r.jail.Metadata.Labels[generation]
+
+	return isNew && r.jail.Metadata.Application() != ""
+}
+
+// resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
+// may contact a registry, so it is called before the jail's turn.
+func (a *admission) resolve(
+	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
+) (req request, err error) {
+	req = request{jail: j, secrets: secrets, recreate: recreate}
+	if err := j.Validate().Err(); err != nil {
+		return req, err
+	}
+
+	if apijail.IsBaseImage(j.Spec.Image) {
+		if recreate {
+			req.newRoot, err = a.imageChanged(ctx, j)
+		}
+
+		return req, err
+	}
+
+	followsTag := j.Spec.RecreateOnChange && a.options.Images.Tagged(j.Spec.Image) != nil
+
+	current, _ := a.registry.get(j.Metadata.Name)
+	for _, record := range slices.Backward(current.record.withNext()) {
+		if record.Spec.Spec.Image == j.Spec.Image && !recreate && !followsTag {
+			return req.withImage(record.Image), nil
+		}
+	}
+
+	found, err := a.options.Images.Resolve(image.WithLogins(ctx, secrets.Logins), j.Spec.Image, recreate)
+
+	return req.withImage(found), err
+}
+
+// imageChanged reports whether an operator has changed the base image of a jail since that got its root.
+func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, error) {
+	current, _ := a.registry.get(j.Metadata.Name)
+	old := current.record
+
+	if a.options.Driver.ImageChanged == nil || old.Spec == nil || old.imageID() != j.Spec.Image {
+		return false, nil
+	}
+
+	return a.options.Driver.ImageChanged(ctx, rootDataset(a.options.Pool, old.rootName()))
+}
+
+// admit passes the record that a request leads to to accept, or returns why it is rejected. What
+// the record uses stays free until accept returns.
+func (a *admission) admit(ctx context.Context, host *hostCache, req request, accept func(Record) error) error {
+	name := req.jail.Metadata.Name
+	current, _ := a.registry.get(name)
+	if err := checkChangeable(current, req.jail); err != nil {
+		return err
+	}
+
+	old := current.record
+
+	unchanged := sameJSON(old.Spec, req.jail) && sameJSON(old.Image, req.image) && sameJSON(old.Secrets, req.secrets)
+
+	switch {
+	case old.Spec != nil && old.hasTried(req.jail):
+		return accept(old)
+	case old.Trial.isUnderWay() && unchanged:
+		return accept(old)
+	case old.Trial.isUnderWay():
+		return driver.ErrBusy.Withf("apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
+	}
+
+	// New values say nothing about a document that has failed.
+	if !req.onlySecrets || old.FailedSecrets != nil {
+		old.FailedUpdate = ""
+		old.FailedSecrets = nil
+	}
+
+	if old.Next == nil && unchanged && !req.newRoot {
+		retriesFirstTrial := old.Phase == Failed && old.Trial.isFirst() && !req.noStart
+
+		return accept(old.resumedIf(req.start || retriesFirstTrial))
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets}.awaiting()
+
+	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
+	if err != nil {
+		listed = &listing{}
+		listed.datasets.err = err
+	}
+
+	// First everything that concerns only this jail, and may be slow.
+	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req)
+	if err != nil {
+		return err
+	}
+
+	spaceErr := a.checkSpace(ctx, listed, req.jail)
+
+	// Then everything that jails compete for.
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	wanted.Address, err = a.assignAddress(listed, old, req.jail)
+	if err != nil {
+		return err
+	}
+
+	if err := a.checkConflicts(listed, old, wanted); err != nil {
+		return fmt.Errorf("apply jail %s: %w", name, err)
+	}
+
+	if spaceErr != nil {
+		return spaceErr
+	}
+
+	record, err := a.merge(listed, old, wanted, inPlace)
+	if err != nil {
+		return err
+	}
+
+	if req.successor != nil {
+		record.Next = req.successor
+	}
+
+	if req.noStart {
+		return accept(unstarted(record))
+	}
+
+	return accept(record.resumedIf(req.start || req.reassigns(old)))
+}
+
+// checkAlone makes the checks that do not depend on other jails. It reports whether an existing jail
+// can be changed in place.
+func (a *admission) checkAlone(
+	ctx context.Context,
+	listed *listing,
+	old, wanted Record,
+	req request,
+) (inPlace bool, err error) {
+	if old.Spec != nil {
+		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req)
+		if err != nil {
+			return false, err
+		}
+	}
+
+	if err := a.checkSpec(ctx, wanted); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	// Once a Secret names another repository, backups must fail rather than go on to the old one.
+	if err := a.checkBackups(listed, old, wanted); err != nil && !req.onlySecrets {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if err := volume.CheckAdoptions(wanted.Spec, a.options.Pool, listed.datasets.value, a.options.Driver.Directories); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if err := a.checkTrial(old, wanted); err != nil {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
+	}
+
+	if old.Spec == nil || inPlace || old.Phase.tearsDown() {
+		return inPlace, nil
+	}
+
+	// The worker repeats this once the image is here, and also if the listing has failed.
+	return false, a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value)
+}
+
+// checkChangeable returns an error if no spec can be applied to a jail now, or not by this owner.
+func checkChangeable(current entry, j *apijail.Jail) error {
+	name := j.Metadata.Name
+	old := current.record
+
+	switch {
+	case current.readErr != nil:
+		return fmt.Errorf("apply jail %s: %w", name, current.readErr)
+	case old.Spec == nil:
+		return nil
+	case old.Spec.Metadata.Labels[clusterapi.ClusterLabel] != j.Metadata.Labels[clusterapi.ClusterLabel]:
+		return driver.ErrExists.Withf(
+			"jail %s has another owner: change a cluster's jail with --context-file, and a local jail without it", name)
+	case old.Phase == Deleting:
+		return driver.ErrBusy.Withf("apply jail %s: it is being deleted, apply it again when it is gone", name)
+	}
+
+	return nil
+}
+
+// checkUpdate reports whether an existing jail can keep its root. If not, it returns an error
+// unless the jail may be replaced.
+func (a *admission) checkUpdate(
+	ctx context.Context,
+	l *listing,
+	old, wanted Record,
+	req request,
+) (inPlace bool, err error) {
+	immutable := apijail.Transition(old.Spec, wanted.Spec)
+	needsNewRoot := req.newRoot || old.imageID() != wanted.imageID() ||
+		apijail.NeedsNewRoot(old.workload().EffectiveSpec(), wanted.workload().EffectiveSpec())
+
+	if immutable == nil && !needsNewRoot && old.Phase != Replacing {
+		return true, a.checkUsers(old, wanted)
+	}
+
+	// A jail that waits for its image is in one of these phases. In any other, a missing root may only be
+	// away, as during a restore.
+	awaitsCreation := old.Phase == Creating || old.Phase == Restarting
+	_, hasRoot := l.datasets.value[rootDataset(a.options.Pool, old.rootName())]
+	nothingToLose := awaitsCreation && !hasRoot && l.datasets.err == nil
+
+	switch {
+	case req.recreate, wanted.Spec.Spec.RecreateOnChange, nothingToLose, old.Next != nil:
+		return false, a.checkDestroy(ctx, old)
+	case immutable != nil:
+		return false, immutable
+	}
+
+	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply it again")
+}
+
+// merge returns what to store: wanted itself for a new jail, and otherwise the old record with
+// the new spec, or with wanted as its successor.
+func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record Record, err error) {
+	if old.Spec == nil {
+		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
+		if err != nil {
+			return wanted, err
+		}
+
+		return a.planFirstTrial(l, wanted)
+	}
+
+	losesSecrets := old.Spec.Spec.Sensitive() && !wanted.Spec.Spec.Sensitive()
+	old.HadSecrets = old.HadSecrets || losesSecrets
+
+	if inPlace {
+		record = old.withSpec(wanted.Spec, wanted.Secrets)
+		record.Trial = record.trialAfter(old, false)
+
+		return record, nil
+	}
+
+	wanted.HadSecrets = old.HadSecrets
+
+	if old.Phase == Replacing {
+		wanted.Phase = old.Next.Phase // a stopped jail stays stopped
+	}
+
+	old.Next = &wanted
+
+	return old, nil
+}
+
+// checkDestroy fails if the root of a jail is known to be indestructible. If the query fails, the
+// worker repeats it before it stops anything.
+func (a *admission) checkDestroy(ctx context.Context, record Record) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	err := a.options.Driver.Datasets.CanDestroy(ctx, rootDataset(a.options.Pool, record.rootName()))
+	if errors.Is(err, driver.ErrBusy) {
+		return err
+	}
+
+	return nil
+}
+
+// lockVolume allows a volume to be deleted, unless check fails. No jail that declares it is admitted
+// until unlock is called.
+func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if err := check(); err != nil {
+		return nil, err
+	}
+
+	return a.markRemoving(volume.Dataset(a.options.Pool, name), "volume "+name)
+}
+
+// lockImage is like lockVolume, and returns ErrBusy for an image in use. ref is the name of the image in errors.
+func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if users := a.registry.imageUsers(id); len(users) > 0 {
+		return nil, driver.ErrBusy.Withf("image %s is in use: delete these jails first: %s",
+			ref, strings.Join(users, ", "))
+	}
+
+	return a.markRemoving(imageDataset(a.options.Pool, id), "image "+ref)
+}
+
+// markRemoving is called with a.mu held.
+func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
+	if a.removing[dataset] {
+		return nil, driver.ErrBusy.Withf("%s is still being deleted", what)
+	}
+
+	a.removing[dataset] = true
+
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+
+		delete(a.removing, dataset)
+	}, nil
+}

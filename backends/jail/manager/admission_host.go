@@ -1,0 +1,138 @@
+package jail
+
+import (
+	"context"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// checkSpec rejects what this agent cannot or may not run.
+func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
+	spec := &wanted.Spec.Spec
+	if argv := wanted.workload().Command().Argv; len(argv) == 0 || argv[0] == "" {
+		return jailapi.Invalid.Errorf("image %s has no default command: set spec.command", spec.Image)
+	}
+
+	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
+		return jailapi.Invalid.Errorf(
+			"spec.parameters only apply to FreeBSD: remove them, or the annotations in a Compose file; " +
+				"a Linux jail has its own System V IPC")
+	}
+
+	needsLinux := slices.IndexFunc(spec.Ports, func(port apijail.Port) bool { return !port.IsPortable() })
+	if needsLinux >= 0 && a.options.Driver.OS == "freebsd" {
+		return jailapi.Invalid.Errorf("spec.ports: hostIP %s only works on Linux: for a private port, use the "+
+			"address of the jail's bridge, such as %s", spec.Ports[needsLinux].HostIP, apijail.Gateway(a.options.Subnet).Addr())
+	}
+
+	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
+		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
+	}
+
+	if len(spec.NodeSelector) > 0 {
+		return jailapi.Invalid.Errorf("spec.nodeSelector only applies to a cluster: remove it, or use --context-file")
+	}
+
+	for _, volume := range spec.Volumes {
+		if err := a.options.Allowed.CheckHostPath(wanted.Spec, volume); err != nil {
+			return err
+		}
+	}
+
+	if err := a.options.Allowed.CheckSandbox(spec); err != nil {
+		return err
+	}
+
+	if check := a.options.Driver.CheckParameters; check != nil {
+		if err := check(ctx, spec.Parameters); err != nil {
+			return jailapi.Invalid.Errorf("spec.parameters: %v", err)
+		}
+	}
+
+	if check := a.options.Driver.CheckSandbox; check != nil {
+		if err := check(ctx, a.options.sandboxOf(wanted)); err != nil {
+			return jailapi.Invalid.Errorf("%v", err)
+		}
+	}
+
+	return nil
+}
+
+// checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come
+// from another node with its volume, so each of its backups reports the error instead.
+func (a *admission) checkBackups(l *listing, old, wanted Record) error {
+	for _, backup := range wanted.backups() {
+		if err := volume.CheckDump(backup, wanted.Spec); err != nil {
+			return err
+		}
+
+		if backup.Dump != nil || backup.VerifyEvery != "" {
+			if err := a.options.scratch().CheckProbe(wanted.name(), wanted.workload().ReadinessProbe()); err != nil {
+				return err
+			}
+		}
+
+		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
+		hasArrived := hasVolume && old.Spec == nil && !wanted.isStandalone()
+
+		// A dry run may be about to create the Secret.
+		if hasArrived || backup.Values == nil {
+			continue
+		}
+
+		if _, err := a.options.Allowed.CheckBackup(backup.Secret, backup.Values); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
+func (a *admission) checkUsers(old, wanted Record) error {
+	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
+	if _, err := rootfs.LookupUser(root, "root"); err != nil {
+		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
+	}
+
+	if err := wanted.workload().CheckAccounts(root); err != nil {
+		return jailapi.Invalid.Errorf("%v", err)
+	}
+
+	return nil
+}
+
+// checkSpace returns an error if a jail's new volumes exceed the pool's free space. A client is
+// waiting, so query errors are left for the jail's worker to report.
+func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail) error {
+	if l.datasets.err != nil {
+		return nil
+	}
+
+	requested := 0.0 // a sum of int64 could overflow
+	for _, v := range j.Spec.Volumes {
+		_, exists := l.datasets.value[volume.Dataset(a.options.Pool, v.Name)]
+		if !exists && v.HostPath == "" {
+			size, _ := v.Size.Bytes() // requests are valid
+			requested += float64(size)
+		}
+	}
+
+	if requested == 0 {
+		return nil
+	}
+
+	free, err := a.options.Driver.Datasets.Free(ctx)
+	if err != nil || requested <= float64(free) {
+		return nil
+	}
+
+	return driver.ErrNoSpace.Withf(
+		"spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
+		requested/(1<<30), a.options.Pool, float64(free)/(1<<30))
+}

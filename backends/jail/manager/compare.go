@@ -1,0 +1,240 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Compare compares a valid spec with the host, and returns what Apply would do. It changes
+// nothing and does not wait for running jails.
+func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
+	// The same keel diff may have a Secret that does not exist yet.
+	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
+	if err != nil && !errors.Is(err, secret.ErrMissing) {
+		return c, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	req, err := m.admission.resolve(ctx, j, secrets, recreate)
+	if err != nil {
+		return c, err
+	}
+
+	return m.admission.compare(ctx, newHostCache(m.options, m.registry), req)
+}
+
+func (a *admission) compare(ctx context.Context, host *hostCache, req request) (c jailapi.Comparison, err error) {
+	j := req.jail
+	current, _ := a.registry.get(j.Metadata.Name)
+	old := current.record
+
+	t := &target{Options: a.options, host: host, registry: a.registry}
+	rejected := a.admit(ctx, t.host, req, func(record Record) error {
+		t.rec = record
+		return nil
+	})
+
+	admitted := t.rec
+
+	// The fields of a successor would not be compared with the host.
+	isReplaced := admitted.Next != nil && j.Spec.RecreateOnChange
+	if rejected != nil || isReplaced {
+		t.rec = asIfAdmitted(old, req)
+	}
+
+	var s sides
+	s.declared, s.observed, err = t.Observe(ctx)
+	if t.hasFinished() { // not recorded yet
+		t.rec = t.rec.finished(t.history.Exit)
+		s.declared, s.observed, err = t.Observe(ctx)
+	}
+
+	if err != nil {
+		return c, err
+	}
+
+	s.document(req.jail, cmp.Or(old.Spec, &apijail.Jail{}))
+	s.imageContent(a.imageChanged(ctx, j))
+
+	switch {
+	case errors.Is(rejected, driver.ErrNoSpace), jailapi.ReasonOf(rejected) == jailapi.Invalid:
+		c.Failure = report.OneLine(rejected)
+	case rejected != nil:
+		c.Conflict = report.OneLine(rejected)
+		s.immutable(rejected)
+	default:
+		if isReplaced {
+			t.rec = admitted
+		}
+
+		stores := !sameJSON(old, t.rec)
+		t.rec = t.rec.released() // the same apply may bring its dependencies
+
+		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
+		c.Failure = report.OneLine(res.Err)
+
+		if stores {
+			res.Steps = append([]drift.Outcome{{Step: storing(j), Skipped: true}}, res.Steps...)
+		}
+
+		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool {
+			return s.Result == "noted"
+		})
+	}
+
+	c.Declared = toFields(s.declared)
+	c.Observed = toFields(s.observed)
+	return c, nil
+}
+
+// asIfAdmitted returns a record that shows how a rejected spec differs from the host.
+func asIfAdmitted(old Record, req request) Record {
+	record := old
+	record.Spec = req.jail
+	record.Image = req.image
+	record.Next = nil
+
+	if old.Spec == nil || old.Phase.tearsDown() {
+		return record.in(Started)
+	}
+
+	return record
+}
+
+// imageContent adds a field for a base image that was changed in place.
+func (s *sides) imageContent(changed bool, err error) {
+	switch {
+	case err != nil:
+		s.field("current", drift.Unknown{Reason: report.OneLine(err)}, "imageContent")
+	case changed:
+		s.field("current", "outdated", "imageContent")
+		s.observed[len(s.observed)-1].Note = "the image has changed: " + apijail.RecreateHint
+	}
+}
+
+// document adds the fields that only the record has.
+func (s *sides) document(j, old *apijail.Jail) {
+	want := recordedFields(j)
+	have := recordedFields(old)
+	all := maps.Clone(want)
+	maps.Copy(all, have)
+
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		declared := want[key]
+		observed := have[key]
+		switch {
+		case declared.value == nil && observed.value == nil:
+			continue
+		case !declared.sensitive && !observed.sensitive:
+		case declared == observed:
+			declared.value = apijail.Withheld
+			observed.value = apijail.Withheld
+		default:
+			declared.withhold(apijail.Withheld)
+			observed.withhold("another value " + apijail.Withheld)
+		}
+
+		s.field(declared.value, observed.value, strings.Split(key, "\x00")...)
+	}
+}
+
+type recordedField struct {
+	value     any
+	sensitive bool
+}
+
+func (f *recordedField) withhold(text string) {
+	if f.value != nil {
+		f.value = text
+	}
+}
+
+// recordedFields returns the parts of a document that the host cannot report, by their path
+// with NUL characters between its keys.
+func recordedFields(j *apijail.Jail) map[string]recordedField {
+	fields := map[string]recordedField{}
+	for _, v := range j.Spec.StoredValues() {
+		fields[strings.Join(v.Path, "\x00")] = recordedField{value: v.Value, sensitive: v.Sensitive}
+	}
+
+	if len(j.Metadata.Labels) > 0 {
+		labels, _ := json.Marshal(j.Metadata.Labels) // strings can always be encoded
+		fields["labels"] = recordedField{value: string(labels)}
+	}
+
+	return fields
+}
+
+// immutable adds a note to the fields that cannot change, from the error of Transition. Their
+// observed values are those of the record: the host may lack them.
+func (s *sides) immutable(err error) {
+	joined, _ := err.(interface{ Unwrap() []error })
+	if joined == nil {
+		return
+	}
+
+	for _, err := range joined.Unwrap() {
+		change, ok := errors.AsType[*apijail.ImmutableError](err)
+		if !ok {
+			continue
+		}
+
+		path := strings.Split(strings.TrimPrefix(change.Path, "spec."), ".")
+		same := func(f drift.Field) bool { return slices.Equal(f.Path, path) }
+		s.declared = slices.DeleteFunc(s.declared, same)
+		s.observed = slices.DeleteFunc(s.observed, same)
+
+		s.field(change.New, change.Old, path...)
+		s.observed[len(s.observed)-1].Note = "cannot change: " + apijail.RecreateHint
+	}
+}
+
+// toFields converts one side of a comparison.
+func toFields(side drift.State) []jailapi.Field {
+	list := make([]jailapi.Field, len(side))
+	for i, l := range side {
+		field := jailapi.Field{Path: l.Path, Note: l.Note}
+		switch value := l.Value.(type) {
+		case drift.Unknown:
+			field.Unknown = value.Reason
+			field.Kind = value.Kind
+		case drift.Skip:
+			field.Value = value.Value
+			field.Skip = value.Reason
+		default:
+			field.Value = value
+		}
+
+		list[i] = field
+	}
+
+	return list
+}
+
+// Steps returns the steps of a run, as keel apply prints them.
+func Steps(r drift.Result, dryRun bool) []jailapi.Step {
+	r.Steps = slices.DeleteFunc(slices.Clone(r.Steps), func(o drift.Outcome) bool {
+		return errors.As(o.Err, new(*drift.Wait))
+	})
+
+	results := report.Results{DryRun: dryRun}
+	results.Add(r)
+
+	steps := make([]jailapi.Step, len(r.Steps))
+	for i, s := range results.List[0].Steps {
+		steps[i] = jailapi.Step(s)
+	}
+
+	return steps
+}

@@ -1,0 +1,190 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/manager/scratch"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// jailCopies implements volume.Copies.
+type jailCopies struct {
+	options  *Options
+	registry *registry
+	host     *hostCache
+	prober   *prober
+}
+
+// jailCopy implements volume.Copy.
+type jailCopy struct {
+	original Record
+	target   *target
+	all      jailCopies
+	dirs     map[string]string // mounted in place of volumes, by their original names
+}
+
+func (c jailCopies) Prepare(name string) (volume.Copy, error) {
+	current, _ := c.registry.get(name)
+
+	original := current.record
+	if original.Spec == nil {
+		return nil, fmt.Errorf("copy jail %s: %w", name, driver.ErrNotFound)
+	}
+
+	if err := c.options.scratch().CheckProbe(name, original.workload().ReadinessProbe()); err != nil {
+		return nil, err
+	}
+
+	options := *c.options
+	options.HostsDir = ""
+
+	record := Record{Phase: Creating, Spec: scratch.Document(original.Spec), Image: original.Image, Secrets: original.Secrets}
+	t := &target{Options: &options, hostsFiles: &hostsFiles{options: &options}, rec: record}
+
+	return jailCopy{original: original, target: t, all: c}, nil
+}
+
+func (c jailCopy) Start(ctx context.Context, restore func(volume, dir string) error) error {
+	if err := c.createVolumes(ctx, restore); err != nil {
+		return err
+	}
+
+	if err := c.startAlone(ctx); err != nil {
+		return fmt.Errorf("start a copy of jail %s: %w", c.original.name(), err)
+	}
+
+	return nil
+}
+
+func (c jailCopy) StartOn(ctx context.Context, volume, dir string, seed bool) error {
+	volumes := c.original.Spec.Spec.Volumes
+
+	index := slices.IndexFunc(volumes, func(v apijail.Volume) bool { return v.Name == volume })
+	if index < 0 {
+		return driver.ErrNotFound.Withf("jail %s no longer has volume %s", c.original.name(), volume)
+	}
+
+	if seed {
+		if err := c.target.fillFromImage(ctx, volumes[index], dir); err != nil {
+			return err
+		}
+	}
+
+	c.dirs = map[string]string{volume: dir}
+
+	return c.Start(ctx, nil)
+}
+
+func (c jailCopy) Exec(ctx context.Context, argv []string, streams command.Streams) error {
+	return c.target.exec(ctx, c.target.rec, argv, streams)
+}
+
+// createVolumes lets a volume without a backup begin as it would on a new host.
+func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir string) error) error {
+	t := c.target
+
+	for i, v := range c.original.Spec.Spec.Volumes {
+		if !v.IsManaged() || c.dirs[v.Name] != "" {
+			continue
+		}
+
+		fill := func(dir string) error {
+			if v.Backup.IsSet() && restore != nil {
+				return restore(v.Name, dir)
+			}
+
+			return t.fillFromImage(ctx, v, dir)
+		}
+
+		dataset := volume.Dataset(t.Pool, t.rec.Spec.Spec.Volumes[i].Name)
+		if err := t.scratch().CreateVolume(ctx, dataset, volume.Dataset(t.Pool, v.Name), fill); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// startAlone creates and starts a jail that has only a loopback interface. Its volumes exist.
+func (c jailCopy) startAlone(ctx context.Context) error {
+	t := c.target
+	drv := t.Driver
+	spec := &t.rec.Spec.Spec
+
+	err := drv.Datasets.Clone(ctx, imageDataset(t.Pool, t.rec.imageID()), t.rootDataset(), 0)
+	if err != nil {
+		return err
+	}
+
+	for i, v := range spec.Volumes {
+		if dir := c.dirs[c.original.Spec.Spec.Volumes[i].Name]; dir != "" {
+			err = drv.Mounts.Mount(ctx, dir, t.rootPath(), v.MountPath, false)
+		} else {
+			err = t.mounts().Mount(ctx, v)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	config, err := t.config()
+	if err != nil {
+		return err
+	}
+
+	return t.scratch().Start(ctx, config, limitsOf(spec), t.rec.workload().Command())
+}
+
+func (c jailCopy) Stop(ctx context.Context) error {
+	return c.target.scratch().Stop(ctx, c.target.rec.Spec)
+}
+
+func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
+	t := c.target
+	probe := t.rec.workload().ReadinessProbe()
+
+	var unready error
+
+	err := wait.Poll{Interval: time.Second, Timeout: timeout}.Until(ctx, func() (bool, error) {
+		unready = c.all.prober.probe(ctx, t.rec, probe, t.probeGrace(), true)
+
+		// An exec probe also runs without the command.
+		jails, err := t.Driver.Jails.List(ctx)
+		if state := jails[HostName(t.name())]; err == nil && exited(state) {
+			exit := jailapi.Exit{Code: state.Exit, Output: t.lastLines()}
+			return false, errors.New(exit.String())
+		}
+
+		return unready == nil, err
+	})
+	if errors.Is(err, wait.ErrTimeout) {
+		return fmt.Errorf("its readiness probe still fails after %s: %w", timeout, unready)
+	}
+
+	return err
+}
+
+func (c jailCopy) Remove(ctx context.Context) error { return c.all.remove(ctx, c.target.name()) }
+
+func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, scratch.Prefix) }
+
+func (c jailCopies) remove(ctx context.Context, prefix string) error {
+	defer c.host.forget()
+
+	return c.options.scratch().Remove(ctx, prefix)
+}
+
+func (o *Options) scratch() scratch.Host {
+	return scratch.Host{Driver: o.Driver, RootPrefix: rootDataset(o.Pool, ""), NamePrefix: HostName("")}
+}

@@ -1,0 +1,25 @@
+package jail
+
+import (
+	"context"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/manager/scratch"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func TestTemporaryCopy_getsNeitherTheLiveDirectoryNorAResolver(t *testing.T) {
+	options, original := withDatabase(t)
+	options.Driver.Maintain = func(context.Context) error { return nil }
+	original.Spec.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", HostPath: "/srv", Managed: true}}
+
+	copied := &target{Options: options, rec: Record{Spec: scratch.Document(original.Spec)}}
+	if v := copied.rec.Spec.Spec.Volumes[0]; v.HostPath != "" || v.ReadOnly {
+		t.Errorf("it mounts %v", v)
+	}
+
+	if dns, err := copied.dns(); dns.Resolver != nil || err != nil {
+		t.Errorf("it has the resolver %v, %v", dns.Resolver, err)
+	}
+}

@@ -1,0 +1,47 @@
+package jail
+
+import (
+	"maps"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
+)
+
+// checkOverlap fails if a link's subnet overlaps that of another interface. The bridge would
+// take over that interface's route, and possibly its router's address.
+func checkOverlap(network driver.Net, link driver.Link) error {
+	for _, name := range slices.Sorted(maps.Keys(network.Host)) {
+		if i := slices.IndexFunc(network.Host[name], link.Address.Overlaps); i >= 0 {
+			return driver.ErrExists.Withf(
+				"subnet %s overlaps %s of the host's interface %s: choose an unused subnet in spec.network.address, "+
+					"or with the agent's setting subnet in /etc/keel/keel.yaml",
+				link.Address.Masked(), network.Host[name][i], name)
+		}
+	}
+
+	return nil
+}
+
+// checkPorts fails if a program of the host listens on one of the ports. Forwarding would
+// silently divert its traffic.
+func (o *Options) checkPorts(ports []apijail.Port) error {
+	for _, port := range ports {
+		if err := o.Driver.CheckPort(port); err != nil {
+			return driver.ErrExists.Withf("host port %d/%s is not available: %v: choose another hostPort or hostIP",
+				port.HostPort, port.Network(), err)
+		}
+	}
+
+	return nil
+}
+
+// policyOf returns a jail's part of the isolation policy.
+func (o *Options) policyOf(r Record) isolation.Jail {
+	return isolation.Jail{
+		Address:  addressingOf(&r).Address,
+		Access:   r.Spec.Access(),
+		Metadata: o.Allowed.AllowsMetadata(r.Spec),
+	}
+}

@@ -1,0 +1,95 @@
+package jail
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const hostsPath = "/etc/hosts"
+
+// hostsFiles lets the jails of a host find each other by name. Jails that see the same names share
+// one /etc/hosts, so a new jail costs one write for each application, and a lookup needs no process
+// of Keel. It is safe for concurrent use.
+type hostsFiles struct {
+	options  *Options
+	registry *registry
+
+	mu      sync.Mutex
+	written uint64 // the version of the registry that the files have
+}
+
+func namesOf(r Record) naming.Jail {
+	address := netip.MustParsePrefix(r.address()) // records are valid
+
+	return naming.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
+}
+
+// fileOf returns the /etc/hosts of a jail that is about to be created. It reports false if the jail
+// keeps its own, which its image or its root has. The root may not be mounted yet.
+func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, provided bool, err error) {
+	names := namesOf(record)
+	file = driver.File{Path: hostsPath, Mode: 0o644}
+
+	// OCI images expect the runtime to provide the file.
+	required := record.Image != nil || names.DeclaresNames()
+
+	if h.options.HostsDir == "" || !record.isStandalone() {
+		file.Content = names.PrivateHosts()
+
+		return file, required, nil
+	}
+
+	if !required && slices.ContainsFunc(roots, rootfs.HasOwnHosts) {
+		return file, false, nil
+	}
+
+	file.Source = names.SharedHosts(h.options.HostsDir)
+	_, err = h.update()
+
+	return file, true, err
+}
+
+// refresh updates the files, and reports the result if there was something to do.
+func (h *hostsFiles) refresh() {
+	if outdated, err := h.update(); outdated {
+		h.options.Done(drift.Result{Target: "hosts", Err: err})
+	}
+}
+
+// update writes the files if a record has changed since the last success.
+func (h *hostsFiles) update() (outdated bool, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	version := h.registry.specVersion()
+	if h.options.HostsDir == "" || version == h.written {
+		return false, nil
+	}
+
+	var jails []naming.Jail
+	complete := true
+
+	for _, s := range h.registry.all() {
+		switch {
+		case s.readErr != nil:
+			complete = false
+		case s.record.isStandalone():
+			jails = append(jails, namesOf(s.record))
+		}
+	}
+
+	if err := naming.WriteHosts(h.options.HostsDir, jails, complete); err != nil {
+		return true, fmt.Errorf("update the names of the jails: %w", err)
+	}
+
+	h.written = version
+
+	return true, nil
+}

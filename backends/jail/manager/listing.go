@@ -1,0 +1,218 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/manager/mounting"
+)
+
+// A listing is the state of a host at one moment. Each part is complete or an error.
+type listing struct {
+	began      time.Time
+	generation uint64 // of the hostCache at that time
+
+	jails    result[map[string]driver.Running]
+	limits   result[map[string]driver.Limits]
+	datasets result[map[string]driver.Dataset]
+	mounts   result[map[string]string] // source by target, topmost mount only
+	network  result[driver.Net]
+	// addresses has the jail of each address in network.
+	addresses map[netip.Addr]string
+	// hasStrays is set if a jail without a readable record may have an address.
+	hasStrays bool
+}
+
+// dataset returns a dataset and whether it exists, or why that is unknown.
+func (l *listing) dataset(name string) (set driver.Dataset, exists bool, err error) {
+	set, exists = l.datasets.value[name]
+	if set.Unknown != "" {
+		return driver.Dataset{}, false, errors.New(set.Unknown)
+	}
+
+	return set, exists, l.datasets.err
+}
+
+// command returns the state of a jail's command, or why that is unknown.
+func (l *listing) command(jail string) (driver.Running, error) {
+	running := l.jails.value[jail]
+	if running.Unknown != "" {
+		return running, errors.New(running.Unknown)
+	}
+
+	return running, l.jails.err
+}
+
+type result[T any] struct {
+	value T
+	err   error
+}
+
+// A hostCache shares one listing among all jails, until something changes or a new pass begins.
+// Errors are cached too, so that a hanging host is not queried again for every jail. It is safe
+// for concurrent use.
+type hostCache struct {
+	options  *Options
+	registry *registry
+
+	mu         sync.Mutex
+	generation uint64 // increased by forget
+	last       *listing
+	loading    chan struct{} // closed at the end of the listing in progress; nil: none
+}
+
+func newHostCache(o *Options, registry *registry) *hostCache {
+	return &hostCache{options: o, registry: registry}
+}
+
+// listFor returns a listing that has at least what concerns the given records of one jail, and began
+// after the last forget. It lists only that if it can, so that a change costs the same on a full host.
+func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Record) (*listing, error) {
+	c.mu.Lock()
+	last := c.last
+	outdated := last != nil && last.generation < c.generation
+	c.mu.Unlock()
+
+	// Only a complete listing shows which addresses the jails without a record have.
+	if c.options.Driver.Narrow == nil || !outdated || last.hasStrays {
+		return c.list(ctx)
+	}
+
+	name := records[0].name()
+	scope := driver.Scope{Jail: HostName(name), Link: linkName(name), AllMounts: allMounts}
+
+	pool := c.options.Pool
+	scope.Root = c.options.Driver.Datasets.Path(rootDataset(pool, records[0].rootName()))
+
+	for _, record := range records {
+		scope.Datasets = append(
+			scope.Datasets,
+			rootDataset(pool, record.rootName()),
+			imageDataset(pool, record.imageID()),
+		)
+
+		scope.Datasets = append(scope.Datasets, record.volumeDatasets(pool)...)
+	}
+
+	return c.query(ctx, c.options.Driver.Narrow(scope))
+}
+
+// forget makes later calls of list wait for a listing that begins after now.
+func (c *hostCache) forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.generation++
+}
+
+// list returns a listing that began after the last forget. Only one listing is in progress at a
+// time, and all who wait for it share the next. It returns an error only if ctx is done.
+func (c *hostCache) list(ctx context.Context) (*listing, error) {
+	c.mu.Lock()
+	wanted := c.generation
+
+	for c.last == nil || c.last.generation < wanted {
+		loading := c.loading
+		if loading == nil {
+			c.loading = make(chan struct{})
+			generation := c.generation
+			c.mu.Unlock()
+
+			return c.load(ctx, generation)
+		}
+
+		c.mu.Unlock()
+
+		select {
+		case <-loading:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+
+		c.mu.Lock()
+	}
+
+	defer c.mu.Unlock()
+
+	return c.last, nil
+}
+
+// load lists the host, caches the result, and wakes those who wait for it.
+func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listing, err error) {
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		if loaded != nil {
+			c.last = loaded
+		}
+
+		close(c.loading)
+		c.loading = nil
+	}()
+
+	l, err := c.query(ctx, c.options.Driver.Listings())
+	if err != nil {
+		return nil, err
+	}
+
+	l.generation = generation
+	l.hasStrays = l.network.err != nil
+
+	for _, jail := range l.addresses {
+		owner, _ := c.registry.get(strings.TrimPrefix(jail, HostName("")))
+		l.hasStrays = l.hasStrays || owner.record.Spec == nil
+	}
+
+	return l, nil
+}
+
+// query lists the host. It returns an error only if ctx is done.
+func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, error) {
+	l := &listing{began: c.options.Now()}
+	l.jails = query(ctx, list.Jails)
+	l.limits = query(ctx, list.Limits)
+	l.datasets = query(ctx, list.Datasets)
+	l.network = query(ctx, list.Network)
+
+	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) {
+		return mounting.Table(ctx, list.Mounts)
+	})
+
+	if err := ctx.Err(); err != nil {
+		return nil, listTimeout(err, l.jails.err, l.limits.err, l.datasets.err, l.network.err, l.mounts.err)
+	}
+
+	l.addresses = make(map[netip.Addr]string, len(l.network.value.Links))
+	for _, link := range l.network.value.Links {
+		l.addresses[link.Address.Addr()] = link.Jail
+	}
+
+	return l, nil
+}
+
+// listTimeout returns the error for a listing that ctx interrupted. It names the first query
+// that timed out, because the later ones never ran.
+func listTimeout(err error, requested ...error) error {
+	parts := []string{"jails", "limits", "datasets", "network", "mounts"}
+
+	at := slices.IndexFunc(requested, func(e error) bool { return errors.Is(e, context.DeadlineExceeded) })
+	if at < 0 || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+
+	return fmt.Errorf("the host did not list its %s in time: run the same command there, and see dmesg: %w",
+		parts[at], requested[at])
+}
+
+func query[T any](ctx context.Context, list func(context.Context) (T, error)) result[T] {
+	value, err := list(ctx)
+	return result[T]{value, err}
+}

@@ -1,0 +1,304 @@
+package jail
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/manager/usage"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Options of a Manager.
+type Options struct {
+	Driver driver.Driver
+	Store  *Store
+	Images *image.Store
+	Pool   string // parent dataset of Keel's, such as "zroot"
+	Node   string // its name distinguishes this host from all others on its networks
+
+	// Subnet provides the addresses of jails that declare none.
+	Subnet netip.Prefix
+
+	// Allowed is what jails may use of the host.
+	Allowed permission.Policy
+
+	// UserNamespaces gives one to each jail that does not declare hostUsers.
+	UserNamespaces bool
+
+	// ResolvConfs are the host's resolver configurations, in order of preference.
+	ResolvConfs []string
+
+	// HostsDir is an existing directory for the /etc/hosts of the jails. Without it, each knows only itself.
+	HostsDir string
+
+	// MinReady is how long a command without a readiness probe must run to be ready.
+	MinReady time.Duration
+
+	// KeepSnapshots is that of volume.Options.
+	KeepSnapshots int
+
+	// BackupCache is a directory for the caches of restic, or empty.
+	BackupCache string
+
+	// BackupPause limits the pause of a jail for the snapshot of a backup.
+	BackupPause time.Duration
+
+	// WithLease, if set, calls create while no other node of the cluster creates the same backup repository.
+	WithLease func(ctx context.Context, repository string, create func(context.Context) error) error
+
+	// LastLines, if set, returns the end of a jail's output, by its name on the host.
+	LastLines func(name string) string
+
+	// Options for every run of a jail. Runs of different jails are concurrent.
+	Options drift.Options
+
+	// Begin, if set, is called at least every five seconds, unless a run is stuck: it has not
+	// returned although its deadline of five minutes has passed.
+	Begin func()
+
+	// Done receives the result of every run, and regularly the error of an unreadable record. It
+	// is called for one result at a time.
+	Done func(drift.Result)
+
+	Now func() time.Time
+}
+
+// A Manager manages the jails that have a record: it creates them, restarts them with
+// backoff when they end, and deletes them. It is safe for concurrent use.
+//
+// Methods that change something wait until Run is running, and return task.ErrStopped after it.
+type Manager struct {
+	Secrets *Secrets
+	Volumes *volume.Host
+	Usage   *usage.Meter
+
+	options   *Options
+	since     time.Time
+	tasks     *task.Group
+	host      *hostCache
+	registry  *registry
+	admission *admission
+	workers   *workerPool
+	collector *collector
+	presence  *presenceCheck
+}
+
+// NewManager reads the records. It does not access the host. A jail whose record cannot be
+// read is left unchanged, and the others are managed. See Status.
+func NewManager(ctx context.Context, o Options) (*Manager, error) {
+	records, unreadable, err := o.Store.Load(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	secrets, err := secret.OpenStore(o.Store.files)
+	if err != nil {
+		return nil, err
+	}
+
+	o.Driver = driver.Share(o.Driver)
+	o.Done = oneAtATime(o.Done)
+
+	m := &Manager{
+		options:   &o,
+		since:     o.Now(),
+		tasks:     task.NewGroup(),
+		registry:  newRegistry(),
+		collector: &collector{options: &o},
+	}
+
+	m.host = newHostCache(m.options, m.registry)
+	m.admission = newAdmission(m.options, m.registry)
+	m.presence = &presenceCheck{options: m.options, registry: m.registry}
+	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
+	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers}
+
+	m.Usage = usage.NewMeter(usage.Options{
+		Host:  o.Driver.Meter,
+		Jails: func() []usage.Jail { return m.registry.metered(o.Pool) },
+		Tasks: m.tasks,
+		Now:   o.Now,
+	})
+
+	m.Volumes = volume.NewHost(m.volumeOptions())
+	m.workers.volumes = m.Volumes
+
+	for name, record := range records {
+		m.workers.add(name).manage(record)
+	}
+
+	for name, err := range unreadable {
+		m.workers.add(name).setUnreadable(err)
+	}
+
+	return m, nil
+}
+
+func (m *Manager) volumeOptions() volume.Options {
+	o := m.options
+
+	return volume.Options{
+		Driver:         o.Driver,
+		Pool:           o.Pool,
+		Node:           o.Node,
+		Files:          o.Store.files,
+		Jails:          volumeUsers{options: o, registry: m.registry, admission: m.admission, workers: m.workers},
+		Copies:         jailCopies{options: o, registry: m.registry, host: m.host, prober: m.workers.prober},
+		Secrets:        m.Secrets.store.Lookup,
+		Allowed:        o.Allowed,
+		Tasks:          m.tasks,
+		OpenRepository: volume.Restic,
+		KeepSnapshots:  o.KeepSnapshots,
+		BackupPause:    o.BackupPause,
+		CacheDir:       o.BackupCache,
+		WithLease:      o.WithLease,
+		Done:           o.Done,
+		Now:            o.Now,
+	}
+}
+
+func oneAtATime(done func(drift.Result)) func(drift.Result) {
+	var mu sync.Mutex
+
+	return func(result drift.Result) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		done(result)
+	}
+}
+
+// Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
+// The jails keep running. Call it once.
+func (m *Manager) Run(ctx context.Context) error {
+	m.tasks.Run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.Volumes.Run)
+
+	return ctx.Err()
+}
+
+// Apply records the spec of a jail and runs it at once. The error reports why it was not
+// recorded; the Result has the result of the run, which later passes retry. If ctx is done
+// during the run, that continues, and the Result only has the error of ctx. Do not change j
+// after the call.
+//
+// With recreate, a jail is replaced if an immutable field or its image's digest has changed.
+func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
+	return m.ApplyWith(ctx, j, ApplyOptions{Recreate: recreate})
+}
+
+// ApplyOptions are the query parameters of [jailapi.PutJail].
+type ApplyOptions struct {
+	Recreate  bool
+	Start     bool
+	NoStart   bool
+	NewRoot   bool
+	Grace     apijail.Period
+	Replacing []string
+}
+
+// ApplyWith is Apply for a jail that is part of a set.
+func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions) (drift.Result, error) {
+	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
+	if err != nil {
+		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
+	}
+
+	if err := m.takePorts(ctx, j, o.Replacing); err != nil {
+		return drift.Result{}, err
+	}
+
+	run, recorded, err := m.submit(ctx, j, secrets, o)
+	if err != nil {
+		return drift.Result{}, err
+	}
+
+	result := run.wait(ctx)
+	if recorded {
+		stored := []drift.Outcome{{Step: storing(j), Changed: true}}
+		result.Steps = slices.Concat(stored, m.sharing(j), result.Steps)
+		result.Changed = true
+	}
+
+	return result, nil
+}
+
+// Submit is like Apply, but waits at most a second for the run, and leaves its result to Status.
+// Use it to change several jails in a row, so that a slow one does not hold up the rest.
+// The jail gets the given secrets, and none of this host.
+func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool) error {
+	run, _, err := m.submit(ctx, j, secrets, ApplyOptions{Recreate: recreate})
+	if err == nil {
+		run.waitBriefly(ctx)
+	}
+
+	return err
+}
+
+// submit records a spec and begins a run. It reports whether the record changed.
+func (m *Manager) submit(
+	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, o ApplyOptions,
+) (run pendingRun, recorded bool, err error) {
+	req, err := m.admission.resolve(ctx, j, secrets, o.Recreate)
+	if err != nil {
+		return run, false, err
+	}
+
+	req.start = o.Start
+	req.noStart = o.NoStart
+	req.newRoot = req.newRoot || o.NewRoot
+
+	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())
+
+	run, err = m.workers.submit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) (err error) {
+		recorded, err = w.admit(ctx, req)
+		if err == nil && o.Grace != "" && w.target.rec.isOutdated() {
+			w.target.stopping.grace = o.Grace
+		}
+
+		return err
+	})
+
+	return run, recorded, err
+}
+
+// storing is the step that records a spec.
+func storing(j *apijail.Jail) drift.Step {
+	return drift.Step{Text: "store the document of " + j.Metadata.Name}
+}
+
+// sharing returns a note for each volume that another jail declares too: a copied document
+// may still have the name of the other's volume.
+func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
+	var notes []drift.Outcome
+	for _, v := range j.Spec.Volumes {
+		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool {
+			other, _ := m.registry.get(name)
+			isIntended := j.Metadata.Application() != "" && other.record.Spec != nil &&
+				other.record.Spec.Metadata.Application() == j.Metadata.Application()
+
+			return name == j.Metadata.Name || isIntended
+		})
+
+		if len(others) > 0 && v.HostPath == "" {
+			notes = append(notes, drift.Outcome{Step: drift.Step{
+				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
+				Note: "they write to the same files",
+			}})
+		}
+	}
+
+	return notes
+}

@@ -1,0 +1,213 @@
+// Package mounting gives the root of a jail its volumes.
+package mounting
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// A Root finds, makes and removes the mounts below the root of one jail. Where a method takes a
+// table, that has the source of each mount by its target.
+type Root struct {
+	Driver  *driver.Driver
+	Pool    string
+	Allowed permission.Policy
+	Jail    *apijail.Jail
+	Path    string // on the host
+}
+
+// table has at least the mounts of this jail.
+func (m Root) table(ctx context.Context) (map[string]string, error) {
+	if m.Driver.Narrow == nil {
+		return Table(ctx, m.Driver.Mounts.List)
+	}
+
+	return Table(ctx, m.Driver.Narrow(driver.Scope{Root: m.Path}).Mounts)
+}
+
+// source returns the directory of a volume on the host.
+func (m Root) source(v apijail.Volume) string {
+	if v.HostPath != "" {
+		return m.Allowed.HostSource(v.HostPath)
+	}
+
+	return m.Driver.Datasets.Path(volume.Dataset(m.Pool, v.Name))
+}
+
+// Places returns where a volume is mounted in the jail.
+func (m Root) Places(table map[string]string, v apijail.Volume) (places []string) {
+	volume := m.source(v)
+
+	for place, source := range table {
+		if source == volume && strings.HasPrefix(place, m.Path+"/") {
+			places = append(places, place)
+		}
+	}
+
+	return places
+}
+
+// IsMounted reports whether a volume is mounted where its path leads.
+func (m Root) IsMounted(table map[string]string, v apijail.Volume) (bool, error) {
+	if table[m.Path+v.MountPath] == m.source(v) {
+		return true, nil
+	}
+
+	places := m.Places(table, v)
+	if len(places) == 0 {
+		return false, nil
+	}
+
+	place, err := m.Driver.Mounts.Place(m.Path, v.MountPath)
+
+	return slices.Contains(places, place), err
+}
+
+// IsOutdated reports whether a volume is mounted from what its path led to earlier.
+func (m Root) IsOutdated(table map[string]string, v apijail.Volume) bool {
+	place, err := m.Driver.Mounts.Place(m.Path, v.MountPath)
+	source, inUse := table[place]
+	isSymlink := v.HostPath != "" && v.HostPath != m.source(v)
+	leadsElsewhere := source == driver.Replaced || isSymlink
+
+	return err == nil && inUse && leadsElsewhere
+}
+
+// CheckDirectories fails if one of the named volumes is a host path that no longer leads to what the jail has
+// mounted. A snapshot goes by the path, so it would lack the jail's data.
+func (m Root) CheckDirectories(ctx context.Context, volumes []string) error {
+	for _, v := range m.Jail.Spec.Volumes {
+		if !v.Managed || !slices.Contains(volumes, v.Name) {
+			continue
+		}
+
+		table, err := m.table(ctx)
+		if err != nil {
+			return err
+		}
+
+		if len(m.Places(table, v)) == 0 {
+			return jailapi.Conflict.Errorf("%s was replaced on the host, and jail %s still uses the earlier directory: "+
+				"move that back, or use the new one with keel restart %[2]s", v.HostPath, m.Jail.Metadata.Name)
+		}
+	}
+
+	return nil
+}
+
+// HasOthers reports whether anything but /dev, /proc and the volumes is mounted below the root.
+func (m Root) HasOthers(table map[string]string) bool {
+	root := m.Path + "/"
+	for place, source := range table {
+		ofTheDriver := strings.HasPrefix(place+"/", root+"dev/") || (place == root+"proc" && !filepath.IsAbs(source))
+		if !strings.HasPrefix(place, root) || ofTheDriver {
+			continue
+		}
+
+		isSource := func(v apijail.Volume) bool { return m.source(v) == source }
+		if !slices.ContainsFunc(m.Jail.Spec.Volumes, isSource) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// CreateHostPaths creates the missing directories that the spec asks for.
+func (m Root) CreateHostPaths() error {
+	for _, v := range m.Jail.Spec.Volumes {
+		if !v.Create {
+			continue
+		}
+
+		if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil {
+			return err
+		}
+
+		if err := volumefs.MakeHostPath(v.HostPath); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Mount mounts a volume, unless the operator has withdrawn the permission for its host path.
+func (m Root) Mount(ctx context.Context, v apijail.Volume) error {
+	v.Create = false // it must exist by now
+
+	if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil {
+		return err
+	}
+
+	return m.Driver.Mounts.Mount(ctx, m.source(v), m.Path, v.MountPath, v.ReadOnly)
+}
+
+// Unmount removes the mounts of a volume in the jail. There is another one than usual if a
+// symlink in its path was changed.
+func (m Root) Unmount(ctx context.Context, v apijail.Volume) error {
+	drv := m.Driver.Mounts
+
+	table, err := m.table(ctx)
+	for _, place := range m.Places(table, v) {
+		err = errors.Join(err, unmountIfMounted(ctx, drv, place))
+	}
+
+	return err
+}
+
+// UnmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
+func (m Root) UnmountVolumes(ctx context.Context) {
+	for _, v := range slices.Backward(m.Jail.Spec.Volumes) {
+		_ = m.Unmount(ctx, v)
+	}
+}
+
+// UnmountAll also unmounts what the jail or an operator has mounted, which would keep the volumes or
+// the root busy.
+func (m Root) UnmountAll(ctx context.Context) error {
+	return UnmountBelow(ctx, m.Driver.Mounts, m.Path)
+}
+
+// UnmountBelow unmounts everything below root, deepest first.
+func UnmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
+	mounts, err := drv.List(ctx)
+	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
+
+	for _, m := range mounts {
+		if strings.HasPrefix(m.Target, root+"/") {
+			err = errors.Join(err, unmountIfMounted(ctx, drv, m.Target))
+		}
+	}
+
+	return err
+}
+
+// Table returns the source of the topmost mount at each target.
+func Table(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
+	list, err := mounts(ctx)
+	sources := make(map[string]string, len(list))
+	for _, m := range list {
+		sources[m.Target] = m.Source
+	}
+
+	return sources, err
+}
+
+func unmountIfMounted(ctx context.Context, drv driver.Mounts, target string) error {
+	if err := drv.Unmount(ctx, target); !errors.Is(err, driver.ErrNotMounted) {
+		return err
+	}
+
+	return nil
+}

@@ -1,0 +1,352 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// interval is the time between two regular passes over all jails.
+	interval = 5 * time.Second
+
+	// minPause is the minimum time between two passes. Jails that become due meanwhile share a listing.
+	minPause = 100 * time.Millisecond
+)
+
+// A workerPool has one worker for each jail, and decides when each runs. It never waits for a
+// worker on behalf of another jail.
+type workerPool struct {
+	options    *Options
+	tasks      *task.Group
+	host       *hostCache
+	registry   *registry
+	admission  *admission
+	secrets    *secret.Store
+	hostsFiles *hostsFiles
+	prober     *prober
+	volumes    *volume.Host
+	throttle   throttle
+
+	rescheduled   wait.Signal               // a worker is due before the next regular pass
+	shutdownBegan atomic.Pointer[time.Time] // see Manager.Shutdown
+
+	mu      sync.Mutex
+	workers map[string]*worker // by name
+}
+
+func newWorkerPool(
+	o *Options, tasks *task.Group, host *hostCache, registry *registry, admission *admission, secrets *secret.Store,
+) *workerPool {
+	p := &workerPool{
+		options:     o,
+		tasks:       tasks,
+		host:        host,
+		registry:    registry,
+		admission:   admission,
+		secrets:     secrets,
+		hostsFiles:  &hostsFiles{options: o, registry: registry},
+		throttle:    newThrottle(),
+		rescheduled: wait.NewSignal(),
+		workers:     map[string]*worker{},
+	}
+
+	p.prober = &prober{options: o, tasks: tasks, workers: p}
+
+	return p
+}
+
+// A schedule determines when a worker runs next.
+type schedule struct {
+	requested bool      // as soon as possible
+	waitUntil time.Time // the last run ended with a drift.Wait; zero: in each regular pass
+	began     time.Time // of the current or last run
+	running   bool
+}
+
+// due reports whether the worker belongs in a pass.
+func (s schedule) due(now time.Time, regular bool) bool {
+	switch {
+	case s.requested:
+		return true
+	case s.waitUntil.IsZero():
+		return regular
+	}
+
+	clockWentBack := now.Before(s.began)
+
+	return clockWentBack || !now.Before(s.waitUntil)
+}
+
+// add returns the worker of a jail, and creates it if there is none.
+func (p *workerPool) add(name string) *worker {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	w := p.workers[name]
+	if w == nil {
+		w = &worker{name: name, pool: p, turn: task.NewLock()}
+		p.workers[name] = w
+	}
+
+	return w
+}
+
+// acquire waits for the turn of a jail, which need not exist. Call release after it.
+func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) {
+	for {
+		w := p.add(name)
+		if err := w.turn.Acquire(ctx); err != nil {
+			return nil, err
+		}
+
+		p.mu.Lock()
+		current := p.workers[name] == w
+		p.mu.Unlock()
+
+		if current {
+			return w, nil
+		}
+
+		w.turn.Release() // it was removed meanwhile
+	}
+}
+
+// release ends a turn. It removes the worker of a jail that has no record.
+func (p *workerPool) release(w *worker) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if !w.exists() {
+		delete(p.workers, w.name)
+	}
+
+	w.turn.Release()
+
+	if w.schedule.requested || !w.schedule.waitUntil.IsZero() {
+		p.rescheduled.Notify()
+	}
+}
+
+// An edit changes a jail on request, during its turn.
+type edit func(context.Context, *worker) error
+
+// A pendingRun is a run that has begun.
+type pendingRun struct {
+	name   string
+	result chan drift.Result
+}
+
+// wait returns the result. If ctx is done first, the run continues, and the Result only has the
+// error of ctx.
+func (r pendingRun) wait(ctx context.Context) drift.Result {
+	select {
+	case result := <-r.result:
+		return result
+	case <-ctx.Done():
+		return drift.Result{Target: targetID(r.name), Err: ctx.Err()}
+	}
+}
+
+// waitBriefly gives the run the time that it usually needs, so that what follows sees its effects.
+func (r pendingRun) waitBriefly(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	r.wait(ctx)
+}
+
+// submit edits a jail, and begins to run it in the same turn. After an error, nothing runs. ctx
+// only limits the wait for the turn.
+func (p *workerPool) submit(ctx context.Context, name string, change edit) (pendingRun, error) {
+	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
+	edited := make(chan error, 1)
+
+	err := p.tasks.Start(ctx, func(running context.Context) {
+		w, err := p.acquire(ctx, name)
+		if err != nil {
+			edited <- err
+			return
+		}
+		defer p.release(w)
+
+		if running.Err() != nil {
+			edited <- task.ErrStopped
+			return
+		}
+
+		p.host.forget()
+		err = task.Recovered(func() error { return change(running, w) })
+		edited <- err
+
+		if err == nil {
+			run.result <- p.run(running, w)
+		}
+	})
+	if err != nil {
+		return run, err
+	}
+
+	return run, <-edited
+}
+
+// do is submit followed by a wait for the run.
+func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Result, error) {
+	run, err := p.submit(ctx, name, change)
+	if err != nil {
+		return drift.Result{}, err
+	}
+
+	return run.wait(ctx), nil
+}
+
+// run runs a worker during its turn, and schedules its next run.
+func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
+	p.mu.Lock()
+	w.schedule = schedule{began: p.options.Now(), running: true}
+	p.mu.Unlock()
+
+	result := w.run(ctx)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	w.schedule.running = false
+
+	// Most jobs are short, and a deployment waits for them.
+	if w.runsAJob() {
+		now := p.options.Now()
+		if age := now.Sub(w.target.history.Started).Abs(); age < interval {
+			w.schedule.waitUntil = now.Add(age)
+		}
+	}
+
+	if waiting, ok := errors.AsType[*drift.Wait](result.Err); ok {
+		w.schedule.waitUntil = waiting.Until
+	}
+
+	return result
+}
+
+// wake makes a jail run soon.
+func (p *workerPool) wake(name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if w := p.workers[name]; w != nil {
+		w.schedule.requested = true
+		p.rescheduled.Notify()
+	}
+}
+
+func (p *workerPool) isShuttingDown() bool { return p.shutdownBegan.Load() != nil }
+
+// shutDown makes all jails stop, including those that are applied later.
+func (p *workerPool) shutDown() {
+	p.shutdownBegan.CompareAndSwap(nil, new(p.options.Now()))
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, w := range p.workers {
+		w.schedule.requested = true
+	}
+
+	p.rescheduled.Notify()
+}
+
+// dispatch makes passes until ctx is done. A pass starts the workers that are due, and does not
+// wait for them.
+func (p *workerPool) dispatch(ctx context.Context) {
+	var lastRegular time.Time
+
+	for ctx.Err() == nil {
+		now := p.options.Now()
+
+		regular := now.Sub(lastRegular).Abs() >= interval
+		if regular {
+			lastRegular = now
+		}
+
+		if regular && p.options.Begin != nil && !p.stuck(now) {
+			p.options.Begin()
+		}
+
+		for _, w := range p.takeDue(now, regular) {
+			p.startRun(w)
+		}
+
+		if wait.Sleep(ctx, minPause) == nil {
+			_ = p.rescheduled.Wait(ctx, p.untilDue(lastRegular.Add(interval))) // the loop checks ctx
+		}
+	}
+}
+
+// takeDue acquires the turns of the idle workers that are due. They will share a new listing.
+func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	var due []*worker
+	for _, w := range p.workers {
+		if w.schedule.due(now, regular) && w.turn.TryAcquire() {
+			w.regular = regular
+			due = append(due, w)
+		}
+	}
+
+	if len(due) > 0 {
+		p.host.forget()
+	}
+
+	return due
+}
+
+// startRun runs a worker in the background, and then ends its turn.
+func (p *workerPool) startRun(w *worker) {
+	started := p.tasks.TryStart(func(ctx context.Context) {
+		defer p.release(w)
+
+		p.run(ctx, w)
+	})
+
+	if !started {
+		p.release(w)
+	}
+}
+
+// untilDue returns the time until the next regular pass, or until an earlier wait is over.
+func (p *workerPool) untilDue(next time.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, w := range p.workers {
+		if until := w.schedule.waitUntil; !until.IsZero() && until.Before(next) {
+			next = until
+		}
+	}
+
+	return min(next.Sub(p.options.Now()), interval)
+}
+
+// stuck reports whether a run has not returned after its deadline.
+func (p *workerPool) stuck(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, w := range p.workers {
+		if w.schedule.running && now.Sub(w.schedule.began) > runTimeout {
+			return true
+		}
+	}
+
+	return false
+}

@@ -1,0 +1,328 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/manager/probe"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A prober checks the health of running commands. Probes run outside the jail's turn, so that a slow
+// one delays nothing.
+type prober struct {
+	options *Options
+	tasks   *task.Group
+	workers *workerPool
+}
+
+// A watch is the health of one start of a command.
+type watch struct {
+	record  Record
+	started time.Time
+	cancel  context.CancelFunc
+	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
+	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
+
+	// passedTrial is set if this start of the command has been probed in a trial.
+	passedTrial bool
+
+	// readyFor is the time.Duration for which the readiness probe has succeeded without a failure.
+	readyFor atomic.Int64
+
+	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
+	resumed atomic.Pointer[chan struct{}]
+
+	// grace is the time.Duration that a probe gets beyond its timeout. It follows the CPU limit, which
+	// changes without a restart. A new watch for that would begin as not ready.
+	grace atomic.Int64
+}
+
+// readiness returns why the command is not ready, or "", and whether its readiness probe has had a
+// result. The watch may be nil.
+func (w *watch) readiness() (unready string, probed bool) {
+	if w != nil {
+		if reason := w.unready.Load(); reason != nil {
+			return *reason, true
+		}
+	}
+
+	return "waiting for the readiness probe", false
+}
+
+// failsReadiness reports whether the last readiness probe has failed. The watch may be nil.
+func (w *watch) failsReadiness() bool {
+	unready, probed := w.readiness()
+
+	return probed && unready != ""
+}
+
+// covers reports whether the watch is for the current command and probes of a jail.
+func (w *watch) covers(t *target) bool {
+	sameLivenessProbe := sameJSON(w.record.Spec.Spec.LivenessProbe, t.rec.Spec.Spec.LivenessProbe)
+	sameProbes := sameLivenessProbe && w.hasReadinessProbeOf(t.rec)
+	sameIsolation := w.record.Trial.is(Probing) == t.rec.Trial.is(Probing)
+
+	return w.started.Equal(t.history.Started) && sameProbes && sameIsolation
+}
+
+func (w *watch) hasReadinessProbeOf(record Record) bool {
+	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
+}
+
+// update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
+// may be nil, unless it returns that.
+func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
+	began := t.history.Alive && !t.history.Starting
+	running := began && t.rec.Phase.wantsRunning() && !t.halted()
+	if previous != nil {
+		if running && previous.covers(t) {
+			previous.grace.Store(int64(t.probeGrace()))
+
+			return previous
+		}
+
+		previous.cancel()
+	}
+
+	if !running {
+		return nil
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
+	w.passedTrial = previous != nil && previous.record.Trial.is(Probing) && previous.started.Equal(w.started)
+	w.grace.Store(int64(t.probeGrace()))
+
+	if !p.tasks.TryStart(func(context.Context) { p.watch(ctx, w) }) {
+		cancel()
+		return nil
+	}
+
+	return w
+}
+
+// watch runs the probes of one command until ctx is done.
+func (p *prober) watch(ctx context.Context, w *watch) {
+	spec := &w.record.Spec.Spec
+
+	if w.record.Trial.is(Probing) {
+		p.watchTrial(ctx, w)
+		return
+	}
+
+	var probes sync.WaitGroup
+	defer probes.Wait()
+
+	if spec.LivenessProbe != nil {
+		probes.Go(func() { p.watchLiveness(ctx, w) })
+	}
+
+	if w.record.workload().ReadinessProbe() != nil {
+		p.watchReadiness(ctx, w)
+		return
+	}
+
+	left := p.remaining(w, p.options.MinReady)
+	if left > 0 && wait.Sleep(ctx, left) == nil {
+		p.workers.wake(w.record.name()) // observe whether it is still running
+	}
+}
+
+func (p *prober) watchLiveness(ctx context.Context, w *watch) {
+	p.poll(ctx, w, w.record.Spec.Spec.LivenessProbe, true, func(err error) {
+		if err != nil {
+			p.failLiveness(ctx, w.record.name(), err)
+		}
+	})
+}
+
+func (p *prober) watchReadiness(ctx context.Context, w *watch) {
+	poll := func(check *apijail.Probe, report func(error)) { p.poll(ctx, w, check, false, report) }
+
+	probe.All(w.record.workload().ReadinessChecks(), poll, func(err error) {
+		reason := ""
+		if err != nil {
+			reason = "readiness probe failed: " + err.Error()
+		}
+
+		if err != nil && !w.record.Spec.Spec.ReadinessProbe.HasAction() {
+			reason += " (the image's HEALTHCHECK: see spec.imageHealthcheck)"
+		}
+
+		w.unready.Store(&reason)
+	})
+}
+
+// watchTrial runs the readiness probe every second, and tolerates no failure. There is no liveness probe,
+// because a migration may take longer than that allows.
+func (p *prober) watchTrial(ctx context.Context, w *watch) {
+	probe := *w.record.workload().ReadinessProbe()
+	probe.Schedule = ""
+	probe.StartPeriodSeconds = 0
+	probe.PeriodSeconds = 1
+	probe.FailureThreshold = 1
+
+	var readySince time.Time
+
+	p.poll(ctx, w, &probe, false, func(err error) {
+		now := p.options.Now()
+
+		if err != nil {
+			readySince = time.Time{}
+			w.readyFor.Store(0)
+			w.unready.Store(new("readiness probe failed: " + err.Error()))
+
+			return
+		}
+
+		if readySince.IsZero() {
+			readySince = now
+		}
+
+		w.readyFor.Store(int64(now.Sub(readySince)))
+		w.unready.Store(new(""))
+	})
+}
+
+// remaining returns how much of a delay after the command's start is left.
+func (p *prober) remaining(w *watch, delay time.Duration) time.Duration {
+	return min(delay, w.started.Add(delay).Sub(p.options.Now()))
+}
+
+// poll runs a probe on its schedule, and reports the results that count.
+func (p *prober) poll(ctx context.Context, w *watch, check *apijail.Probe, healthy bool, report func(error)) {
+	schedule := probe.NewSchedule(check, healthy)
+	uptime := func() time.Duration { return p.options.Now().Sub(w.started) }
+
+	delay := p.remaining(w, schedule.First())
+	if w.passedTrial && check.FollowsDocker() {
+		delay = 0
+	}
+
+	for wait.Sleep(ctx, delay) == nil {
+		began := uptime()
+
+		err := p.probeBetweenPauses(ctx, w, check)
+		if schedule.Record(began, err == nil) {
+			report(err)
+		}
+
+		delay = schedule.Pause(uptime())
+	}
+}
+
+// probeBetweenPauses waits while the jail is paused, and repeats a probe that has failed across a pause.
+func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijail.Probe) error {
+	for {
+		pause := w.resumed.Load()
+		if pause != nil {
+			select {
+			case <-*pause:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+
+		err := p.probe(ctx, w.record, probe, time.Duration(w.grace.Load()), w.record.Trial.is(Probing))
+		if err == nil || w.resumed.Load() == pause {
+			return err
+		}
+	}
+}
+
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
+
+// failLiveness restarts an unhealthy command, or stops it under restartPolicy Never. If that
+// cannot be recorded, the next probe tries again.
+func (p *prober) failLiveness(watching context.Context, name string, cause error) {
+	_, _ = p.workers.do(watching, name, func(ctx context.Context, w *worker) error {
+		if err := watching.Err(); err != nil {
+			return err // the result is for an earlier command
+		}
+
+		reason := document.Printable("liveness probe failed: " + cause.Error())
+
+		return w.target.save(ctx, w.target.rec.unhealthy(reason))
+	})
+}
+
+// probeGrace returns how long the jail's probes get beyond their timeout. A command that its own limit holds
+// up is not unhealthy.
+func (t *target) probeGrace() time.Duration {
+	limits := t.limitStatus()
+	if limits.CPU == "" || limits.NotEnforced != "" {
+		return 0
+	}
+
+	return t.Driver.CPULimitDelay
+}
+
+// graceFor returns the grace that applies to a probe, which may be nil. The kernel accepts connections for a
+// paused process, so a TCP probe needs none.
+func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
+	if probe == nil || (probe.TCPSocket != nil && probe.Exec == nil) {
+		return 0
+	}
+
+	return grace
+}
+
+// probeLagSeconds returns how long the slower of the jail's probes can take to notice a failure.
+func (t *target) probeLagSeconds() int {
+	lag := func(probe *apijail.Probe) int {
+		grace := graceFor(probe, t.probeGrace())
+
+		return probe.LagSeconds(int(grace.Seconds()))
+	}
+
+	return max(lag(t.rec.workload().ReadinessProbe()), lag(t.rec.Spec.Spec.LivenessProbe))
+}
+
+// probe runs a probe once. isolated is set for a jail that the host cannot connect to.
+func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe, grace time.Duration, isolated bool) error {
+	timeout := seconds(cmp.Or(check.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
+
+	ctx, cancel := context.WithTimeout(ctx, timeout+graceFor(check, grace))
+	defer cancel()
+
+	link := linkOf("", &record)
+
+	dial := p.options.Driver.Dial
+	if isolated {
+		dial = p.options.Driver.Quarantine.Dialer(link)
+	}
+
+	if err := probe.Network(ctx, dial, link.Address.Addr(), check); err != nil || check.Exec == nil {
+		return err
+	}
+
+	err := p.options.exec(ctx, record, check.Exec.Command, command.Streams{Out: io.Discard, Err: io.Discard})
+	if err != nil && check.WithImageHealthcheck {
+		return fmt.Errorf("the image's HEALTHCHECK: %w", err)
+	}
+
+	return err
+}
+
+// exec runs a command of a spec.
+func (o *Options) exec(ctx context.Context, record Record, argv []string, streams command.Streams) error {
+	cmd := record.workload().Command()
+	cmd.Argv = record.workload().WithSecretsIn(argv)
+
+	status, err := o.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, streams)
+	if err == nil && status != 0 {
+		return fmt.Errorf("%s exited with status %d", argv[0], status)
+	}
+
+	return err
+}

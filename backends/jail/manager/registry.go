@@ -1,0 +1,120 @@
+package jail
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
+)
+
+// A registry has the latest entry of each jail. Workers write it. Everybody else reads it, and
+// therefore never waits for a worker.
+type registry struct {
+	mu      sync.Mutex
+	entries map[string]*entry // by name
+	version uint64            // see specVersion
+	owners  isolation.Owners  // of the addresses of removed jails
+}
+
+func newRegistry() *registry {
+	return &registry{entries: map[string]*entry{}, owners: isolation.Owners{}}
+}
+
+func (r *registry) put(name string, s *entry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if old := r.entries[name]; old == nil || old.record.Spec != s.record.Spec {
+		r.version++
+	}
+
+	s.status.Name = name
+	r.entries[name] = s
+}
+
+func (r *registry) remove(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if old := r.entries[name]; old != nil && old.record.Spec != nil {
+		r.owners[addressingOf(&old.record).Address.Addr()] = old.record.Spec.Access().Application
+	}
+
+	r.version++
+	delete(r.entries, name)
+}
+
+func (r *registry) formerOwners() isolation.Owners {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return maps.Clone(r.owners)
+}
+
+// specVersion returns a number that changes when a jail is added or removed, or gets another spec.
+func (r *registry) specVersion() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return r.version
+}
+
+// get returns the entry of a jail, or the zero value and false.
+func (r *registry) get(name string) (entry, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if s, ok := r.entries[name]; ok {
+		return *s, true
+	}
+
+	return entry{}, false
+}
+
+// all returns the entries, sorted by name. Do not change them.
+func (r *registry) all() []*entry {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	all := make([]*entry, 0, len(r.entries))
+	for _, name := range slices.Sorted(maps.Keys(r.entries)) {
+		all = append(all, r.entries[name])
+	}
+
+	return all
+}
+
+// records returns all readable records, their replacements and the versions that they may return to,
+// sorted by name.
+func (r *registry) records() []Record {
+	entries := r.all()
+
+	all := make([]Record, 0, len(entries))
+	for _, s := range entries {
+		all = append(all, s.record.withPrevious()...)
+	}
+
+	return all
+}
+
+// volumeUsers returns the sorted names of the jails that declare a volume.
+func (r *registry) volumeUsers(volume string) []string {
+	return r.namesWhere(func(record Record) bool { return slices.Contains(record.managedVolumes(), volume) })
+}
+
+// imageUsers returns the sorted names of the jails that use an image.
+func (r *registry) imageUsers(id string) []string {
+	return r.namesWhere(func(record Record) bool { return record.imageID() == id })
+}
+
+func (r *registry) namesWhere(match func(Record) bool) []string {
+	names := []string{}
+	for _, record := range r.records() {
+		if match(record) {
+			names = append(names, record.name())
+		}
+	}
+
+	return slices.Compact(names)
+}

@@ -1,0 +1,47 @@
+package scratch_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/manager/scratch"
+)
+
+func TestDocument_canChangeNothingOfTheOriginal(t *testing.T) {
+	original := &apijail.Jail{Spec: apijail.Spec{
+		Devices: []apijail.Device{{}},
+		Volumes: []apijail.Volume{{Name: "data"}, {HostPath: "/srv"}, {HostPath: "/data", Managed: true}},
+	}}
+
+	spec := scratch.Document(original).Spec
+
+	isApart := strings.HasPrefix(spec.Volumes[0].Name, scratch.Prefix) && spec.Volumes[1].ReadOnly && spec.Volumes[2].HostPath == ""
+	if !isApart || spec.Devices != nil || original.Spec.Volumes[0].Name != "data" {
+		t.Errorf("%+v", spec)
+	}
+
+	if apijail.CheckName(scratch.Prefix+"a") == nil {
+		t.Error("a volume could be taken for a copy, and be removed")
+	}
+}
+
+func TestRemove_leavesOtherVolumes(t *testing.T) {
+	const kept = "tank/keel/volumes/data"
+
+	h := scratch.Host{Driver: memory.New(t.TempDir(), time.Now).Driver(), RootPrefix: "tank/keel/jails/"}
+
+	err := errors.Join(
+		h.Driver.Datasets.Create(t.Context(), kept, 0, nil),
+		h.Driver.Datasets.Create(t.Context(), "tank/keel/volumes/"+scratch.Prefix+"a", 0, nil),
+		h.Remove(t.Context(), scratch.Prefix),
+	)
+
+	left, _ := h.Driver.Datasets.List(t.Context())
+	if _, exists := left[kept]; err != nil || !exists || len(left) != 1 {
+		t.Errorf("%v, %v", left, err)
+	}
+}

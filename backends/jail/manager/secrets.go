@@ -1,0 +1,183 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Secrets manages those that were applied to this host. It is safe for concurrent use.
+//
+// A record has its own copy of the values that its jail runs with. Each run compares that with the
+// Secrets, so a change reaches the jails even if the agent is killed right after it was stored.
+type Secrets struct {
+	store    *secret.Store
+	registry *registry
+	workers  *workerPool
+}
+
+// Apply stores a valid Secret, and begins to update the jails that use it. It returns ErrBusy if
+// one of them could not run with it. If a jail is not admitted with the new values, the Secret is stored,
+// and the error names that jail. For replacing, see [jailapi.Replacing].
+func (s *Secrets) Apply(
+	ctx context.Context, doc *apijail.Secret, replacing ...string,
+) (change jailapi.SecretChange, err error) {
+	change.Updated, err = s.affectedBy(doc, replacing)
+	if err != nil {
+		return change, err
+	}
+
+	for _, id := range change.Updated {
+		if slices.Contains(replacing, id) {
+			s.workers.expectDocument(strings.TrimPrefix(id, idPrefix))
+		}
+	}
+
+	change.Updated = slices.DeleteFunc(change.Updated, func(id string) bool {
+		return slices.Contains(replacing, id)
+	})
+
+	change.Changed, err = s.store.Put(ctx, doc)
+	if err != nil {
+		return change, err
+	}
+
+	for _, id := range change.Updated {
+		change.Changed = true
+
+		err = errors.Join(err, s.update(ctx, strings.TrimPrefix(id, idPrefix)))
+	}
+
+	return change, err
+}
+
+// update gives a jail the current values, even if they have failed a trial. Afterwards its status shows the update.
+func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
+	// If the jail's turn does not come, its next run finds the new values.
+	_, _ = s.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
+		refusal = w.refreshSecrets(ctx, true)
+		return refusal
+	})
+
+	return refusal
+}
+
+// affectedBy returns the IDs of the jails that would get new values from a Secret.
+func (s *Secrets) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
+	lookup := secret.Lookup(s.store.Lookup).With(doc.Metadata.Name, doc.Values())
+
+	for _, record := range s.users(doc.Metadata.Name) {
+		id := targetID(record.name())
+
+		bound, err := secret.Bind(&record.Spec.Spec, lookup)
+		if secret.IsAboutAnother(err, doc.Metadata.Name) || secret.IsExpected(err, id, replacing) {
+			continue
+		}
+
+		if err != nil {
+			return nil, driver.ErrBusy.Withf("%s", secret.CannotUse(id, err))
+		}
+
+		if !record.isSettledOn(bound) {
+			ids = append(ids, id)
+		}
+	}
+
+	return slices.Compact(ids), nil
+}
+
+// users returns the records that refer to a Secret of this host, sorted by name.
+func (s *Secrets) users(name string) []Record {
+	return slices.DeleteFunc(s.registry.records(), func(record Record) bool {
+		return !record.usesLocalSecrets() || !record.Spec.Spec.UsesSecret(name)
+	})
+}
+
+// Compare returns what Apply would do.
+func (s *Secrets) Compare(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
+	affected, conflict := s.affectedBy(doc, replacing)
+	status, _ := s.Get(doc.Metadata.Name) // a new one has none
+	stored, _ := s.store.Get(doc.Metadata.Name)
+
+	comparison := secret.Compare(doc, status, stored.Data, conflict)
+	comparison.Steps = append(comparison.Steps, secret.UpdateSteps(affected)...)
+
+	return comparison
+}
+
+// List describes the Secrets of this host, sorted by name.
+func (s *Secrets) List() []jailapi.SecretStatus {
+	all := []jailapi.SecretStatus{}
+
+	for _, name := range s.store.Names() {
+		if status, err := s.Get(name); err == nil {
+			all = append(all, status)
+		}
+	}
+
+	return all
+}
+
+// Get describes one Secret, or returns ErrNotFound.
+func (s *Secrets) Get(name string) (jailapi.SecretStatus, error) {
+	entry, exists := s.store.Get(name)
+	if !exists {
+		return jailapi.SecretStatus{}, driver.ErrNotFound.Withf(
+			"there is no secret %s: keel get secrets lists them", document.Quote(name))
+	}
+
+	status := jailapi.SecretStatus{
+		Name:   name,
+		Labels: entry.Labels,
+		Keys:   secret.Keys(entry.Data),
+		UsedBy: []string{},
+		Error:  report.OneLine(entry.Err),
+	}
+
+	for _, record := range s.users(name) {
+		status.UsedBy = append(status.UsedBy, targetID(record.name()))
+
+		current, err := secret.Bind(&record.Spec.Spec, s.store.Lookup)
+
+		differs := err == nil && !sameJSON(current, record.Secrets)
+		if differs || errors.Is(err, secret.ErrMissing) {
+			status.Outdated = append(status.Outdated, targetID(record.name()))
+		}
+	}
+
+	status.UsedBy = slices.Compact(status.UsedBy)
+	status.Outdated = slices.Compact(status.Outdated)
+
+	return status, nil
+}
+
+// Delete returns ErrNotFound, or ErrBusy if a jail refers to the Secret.
+func (s *Secrets) Delete(name string) error {
+	status, err := s.Get(name)
+	if err != nil {
+		return err
+	}
+
+	if len(status.UsedBy) > 0 {
+		return driver.ErrBusy.Withf("secret %s is in use: delete or change %s first",
+			name, strings.Join(status.UsedBy, ", "))
+	}
+
+	return s.store.Remove(name)
+}
+
+// usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane.
+func (r Record) usesLocalSecrets() bool {
+	spec := &r.Spec.Spec
+	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0
+
+	return refersToSecrets && r.Phase != Deleting && r.isStandalone()
+}

@@ -1,0 +1,208 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+)
+
+// A Rehearsal admits the jails of a set to a copy of the records, so that a client learns of every refusal
+// before it changes anything.
+type Rehearsal struct {
+	set       *jailapi.Set
+	secrets   secret.Lookup
+	actual    *registry
+	admission *admission // to the copy
+	host      *hostCache
+}
+
+// Rehearse begins with the host as it will be before the first jail of a set is applied.
+func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
+	planned := newAdmission(m.options, newRegistry())
+
+	for _, actual := range m.registry.all() {
+		copied := *actual
+		name := copied.status.Name
+
+		isLeaving := slices.Contains(set.Leaving, targetID(name))
+		isMember := slices.ContainsFunc(set.Jails, func(j *apijail.Jail) bool { return j.Metadata.Name == name })
+
+		if copied.record.Spec != nil && (isLeaving || isMember) {
+			planned.vacated = append(planned.vacated, copied.record.Spec.Spec.Ports...)
+			copied.record = withoutPorts(copied.record, func(apijail.Port) bool { return true })
+		}
+
+		if !isLeaving {
+			planned.registry.put(name, &copied)
+		}
+	}
+
+	return &Rehearsal{
+		set:       set,
+		secrets:   secret.Lookup(m.Secrets.store.Lookup).WithAll(set.Secrets),
+		actual:    m.registry,
+		admission: planned,
+		host:      newHostCache(m.options, m.registry),
+	}
+}
+
+// Image returns the image that a jail of the set would get, or nil for a base image, and the logins for it.
+func (r *Rehearsal) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
+	req, err := r.request(ctx, j)
+
+	return req.image, req.secrets.Logins, err
+}
+
+func (r *Rehearsal) request(ctx context.Context, j *apijail.Jail) (request, error) {
+	secrets, err := secret.Bind(&j.Spec, r.secrets)
+	if err != nil {
+		return request{}, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	req, err := r.admission.resolve(ctx, j, secrets, slices.Contains(r.set.Recreate, targetID(j.Metadata.Name)))
+	req.start = r.set.Start
+
+	return req, err
+}
+
+// Admit returns why the next jail of the set would be refused, and in the Verdict how it differs.
+func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
+	req, err := r.request(ctx, j)
+	if err != nil {
+		return v, err
+	}
+
+	name := j.Metadata.Name
+	planned := r.admission.registry
+
+	// An unchanged jail is admitted without a check, but an earlier one may have been given its port.
+	for _, other := range planned.records() {
+		if err := checkPublished(j, other.Spec); err != nil {
+			return v, err
+		}
+	}
+
+	if err := r.checkTrialPorts(j); err != nil {
+		return v, err
+	}
+
+	actual, exists := r.actual.get(name)
+	if exists {
+		planned.put(name, &actual)
+	}
+
+	if r.set.Compare {
+		v.Comparison, err = r.admission.compare(ctx, r.host, req)
+		if err != nil {
+			return v, err
+		}
+	}
+
+	err = r.admission.admit(ctx, r.host, req, func(record Record) error {
+		v.Unchanged = sameJSON(actual.record, record)
+
+		givesUp := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
+		planned.put(name, &entry{record: withoutPorts(record, givesUp)})
+
+		return nil
+	})
+	if err != nil {
+		return v, err
+	}
+
+	admitted, _ := planned.get(name)
+
+	return v, r.checkFirstStart(ctx, admitted.record)
+}
+
+// checkFirstStart is checkSuccessor for a jail without a root, which may take the place of one that leaves.
+func (r *Rehearsal) checkFirstStart(ctx context.Context, record Record) error {
+	options := r.admission.options
+	latest := cmp.Or(record.Next, &record)
+
+	unfit := latest.workload().CheckImage(options.imagePath(*latest))
+	if unfit == nil || isOneOff(record.Spec) { // whose exit status tells
+		return nil
+	}
+
+	listed, err := r.host.list(ctx)
+	if err != nil {
+		return err
+	}
+
+	// A root may have gained what its image lacks.
+	if _, hasRoot, err := listed.dataset(rootDataset(options.Pool, record.rootName())); hasRoot || err != nil {
+		return err
+	}
+
+	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
+}
+
+// checkTrialPorts rejects a port that another jail of the set gives up in an update that can be taken back.
+func (r *Rehearsal) checkTrialPorts(j *apijail.Jail) error {
+	for _, other := range r.set.Jails {
+		actual, _ := r.actual.get(other.Metadata.Name)
+
+		hasTrial := actual.record.Spec != nil && Record{Spec: other}.asksForTrial(actual.record)
+		if !hasTrial || other.Metadata.Name == j.Metadata.Name {
+			continue
+		}
+
+		for _, port := range j.Spec.Ports {
+			hasPort := func(version Record) bool { return slices.ContainsFunc(version.Spec.Spec.Ports, port.Conflicts) }
+
+			if slices.ContainsFunc(actual.record.withPrevious(), hasPort) {
+				return driver.ErrExists.Withf("spec.ports: jail %s needs host port %d/%s again if its updateTrial fails: "+
+					"first move it to a free port, in an update of its own", other.Metadata.Name, port.HostPort, port.Network())
+			}
+		}
+	}
+
+	return nil
+}
+
+// takePorts makes the jails with the given IDs stop publishing the ports that j needs. They may be waiting for j
+// before their own update, or need a port of j in turn.
+func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
+	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
+
+	for _, id := range from {
+		_, err := m.workers.do(ctx, strings.TrimPrefix(id, idPrefix), func(ctx context.Context, w *worker) error {
+			record, err := w.record()
+			if err == nil {
+				_, err = w.update(ctx, withoutPorts(record, isNeeded))
+			}
+
+			return err
+		})
+		if err != nil && !errors.Is(err, driver.ErrNotFound) {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// withoutPorts removes ports from all versions of a jail.
+func withoutPorts(r Record, remove func(apijail.Port) bool) Record {
+	r.Spec = new(*r.Spec)
+	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)
+
+	if r.Next != nil {
+		r.Next = new(withoutPorts(*r.Next, remove))
+	}
+
+	if r.Trial != nil {
+		r = r.withTrial(func(t *Trial) { t.Previous = new(withoutPorts(*t.Previous, remove)) })
+	}
+
+	return r
+}

@@ -1,0 +1,303 @@
+package jail_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/manager"
+)
+
+func publishing(name string, ports ...int) *apijail.Jail {
+	return spec(name, func(s *apijail.Spec) {
+		s.Network.Address = ""
+		s.RecreateOnChange = true
+
+		for _, port := range ports {
+			s.Ports = append(s.Ports, apijail.Port{ContainerPort: 80, HostPort: port})
+		}
+	})
+}
+
+func TestRehearsal_checksTheFinalState(t *testing.T) {
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), publishing("a", 81)))
+	b.do(b.manager.Record(b.Context(), publishing("b", 82)))
+	b.pass(0)
+
+	before := b.manager.Status()
+
+	heir := publishing("c")
+	heir.Spec.Network.Address = before[1].Address + "/29"
+
+	type jails = []*apijail.Jail
+
+	for _, tt := range []struct {
+		set  jailapi.Set
+		want string
+	}{
+		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 81)}}, "<nil>"},
+		{jailapi.Set{Jails: jails{publishing("c", 82)}, Leaving: []string{"jail/b"}}, "<nil>"},
+		{jailapi.Set{Jails: jails{heir}, Leaving: []string{"jail/b"}}, "<nil>"},
+		{jailapi.Set{Jails: jails{publishing("c", 82)}}, "jail b already publishes"},
+		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 82)}}, "jail a already publishes"},
+		{jailapi.Set{Jails: jails{publishing("c", 83), publishing("d", 83)}}, "jail c already publishes"},
+		{jailapi.Set{Jails: jails{spec("c", usingPassword)}}, "does not exist"},
+	} {
+		rehearsal := b.manager.Rehearse(&tt.set)
+
+		var refusals error
+
+		for _, j := range tt.set.Jails {
+			_, err := rehearsal.Admit(b.Context(), j)
+			refusals = errors.Join(refusals, err)
+		}
+
+		b.says(refusals, tt.want)
+	}
+
+	b.equal("the jails", b.manager.Status(), before)
+}
+
+func TestRecreateOnChange_replacesOnlyTheRootsThatAskForIt(t *testing.T) {
+	setVariable := func(s *apijail.Spec) { s.Env = []apijail.EnvVar{{Name: "A", Value: "b"}} }
+	addDependency := func(s *apijail.Spec) { s.DependsOn = []apijail.Dependency{{Name: "db"}} }
+
+	for name, tt := range map[string]struct {
+		asks    bool
+		edit    func(*apijail.Spec)
+		newRoot bool
+		want    bool
+	}{
+		"changed":          {asks: true, edit: setVariable, want: true},
+		"forced":           {asks: true, newRoot: true, want: true},
+		"unchanged":        {asks: true},
+		"a new dependency": {asks: true, edit: addDependency},
+		"an ordinary jail": {edit: setVariable},
+	} {
+		b := newFixture(t)
+		b.up("web", nil)
+
+		next := spec("web", tt.edit)
+		next.Spec.RecreateOnChange = tt.asks
+
+		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{NewRoot: tt.newRoot}))
+		b.equal(name, strings.Contains(b.read("web.jail.json"), `"next"`), tt.want)
+	}
+}
+
+// The old version may have passed its volume on.
+func TestStart_runsOnlyTheSuccessorOfAStoppedJail(t *testing.T) {
+	for _, start := range []bool{false, true} {
+		b := newFixture(t)
+
+		settle := func() {
+			for range 8 {
+				b.pass(time.Minute)
+			}
+		}
+
+		b.do(b.manager.Record(b.Context(), publishing("web")))
+		b.pass(0)
+		b.do(b.manager.RecordPhase(b.Context(), "web", jail.Stopped))
+		settle()
+
+		next := publishing("web", 81)
+		next.Spec.DependsOn = []apijail.Dependency{{Name: "db"}}
+
+		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{Start: start}))
+		b.start()
+		settle()
+		b.running("web", false)
+
+		b.do(b.manager.Record(b.Context(), publishing("db")))
+		settle()
+		b.running("web", start)
+	}
+}
+
+func TestStart_noticesThatAJobHasJustExited(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), job))
+	b.pass(0)
+	b.do(b.machine.MarkExited(b.Context(), "keel-job", 1))
+
+	b.do(b.manager.RecordWith(b.Context(), job, jail.ApplyOptions{Start: true}))
+	b.settle()
+	b.running("job", true)
+}
+
+func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
+	b := openState(t, t.TempDir())
+
+	j := publishing("db")
+	j.Spec.Image = b.pullImage() // whose registry is gone afterwards
+	b.do(b.manager.Record(b.Context(), j))
+
+	changed := *j
+	changed.Spec.Args = []string{"-v"}
+	b.do(b.manager.Record(b.Context(), &changed))
+}
+
+func TestRehearsal_keepsThePortThatATrialMayReturnTo(t *testing.T) {
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), oldVersion.jail()))
+	b.pass(0)
+
+	moved := goodVersion.jail()
+	moved.Spec.Ports[0].HostPort = 5433
+
+	for port, want := range map[int]string{5432: "needs host port 5432/tcp again", 5434: "<nil>"} {
+		heir := publishing("heir", port)
+		rehearsal := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{moved, heir}})
+
+		_, err := rehearsal.Admit(b.Context(), moved)
+		b.do(err)
+
+		_, err = rehearsal.Admit(b.Context(), heir)
+		b.says(err, want)
+	}
+}
+
+// imageFiles gives the image of the fixture a real directory.
+type imageFiles struct {
+	driver.Datasets
+
+	dir string
+}
+
+func (f imageFiles) Path(dataset string) string {
+	if strings.HasSuffix(dataset, image) {
+		return f.dir
+	}
+
+	return f.Datasets.Path(dataset)
+}
+
+func TestRehearsal_checksTheImageOfAJailWithoutARoot(t *testing.T) {
+	b := newFixture(t)
+
+	running := publishing("running")
+	b.do(b.manager.Record(b.Context(), running))
+	b.pass(0)
+
+	unstarted := publishing("unstarted")
+	b.do(b.manager.Record(b.Context(), unstarted))
+
+	stranger := publishing("stranger")
+	stranger.Spec.User = "nosuch"
+
+	dir := t.TempDir()
+	b.wrap = func(d *driver.Driver) { d.Datasets = imageFiles{d.Datasets, dir} }
+	b.start()
+
+	b.do(os.MkdirAll(dir+"/usr/local/sbin", 0o755))
+	b.do(os.WriteFile(dir+"/usr/local/sbin/good", []byte("program"), 0o755))
+
+	for j, want := range map[*apijail.Jail]string{
+		publishing("good"): "<nil>",
+		publishing("typo"): "has no program",
+		stranger:           "user nosuch",
+		unstarted:          "has no program",
+		running:            "<nil>",
+	} {
+		_, err := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(b.Context(), j)
+		b.says(err, want)
+	}
+}
+
+func TestOneOff_doesNotRunAgainAfterAReboot(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.OneOffLabel: "true"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	b := newFixture(t)
+	b.do(b.manager.Record(b.Context(), job))
+	b.settle()
+	b.running("job", true)
+
+	b.do(b.machine.Reboot(b.Context()))
+	b.start()
+	b.settle()
+	b.running("job", false)
+
+	b.do(b.manager.RecordPhase(b.Context(), "job", jail.Restarting))
+	b.settle()
+	b.running("job", true)
+}
+
+// lostStarts counts the commands, and fails as if the power had been cut.
+type lostStarts struct {
+	driver.Jails
+
+	count *int
+}
+
+func (j lostStarts) Start(context.Context, string, driver.Command) error {
+	*j.count++
+
+	return errors.New("the power is off")
+}
+
+func TestOneOff_isRecordedBeforeItStarts(t *testing.T) {
+	job := publishing("job")
+	job.Metadata.Labels = map[string]string{apijail.OneOffLabel: "true"}
+	job.Spec.RestartPolicy = apijail.Never
+
+	runTrial(t, func(h *trialHost) {
+		starts := 0
+
+		h.stop()
+		h.wrap = func(d *driver.Driver) { d.Jails = lostStarts{d.Jails, &starts} }
+		h.startAgent()
+
+		h.do(h.update(job))
+		h.elapse(time.Minute)
+		h.stop()
+		h.equal("starts", starts, 1)
+	})
+}
+
+func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
+	b := newFixture(t)
+
+	for _, spec := range []apijail.Spec{
+		{ProjectDir: "/etc", Volumes: []apijail.Volume{{HostPath: "/etc"}}},
+		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
+	} {
+		b.says(b.manager.CheckPreparation("web", spec), "not allowed")
+	}
+}
+
+func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {
+	for _, tt := range []struct {
+		os, first, second string
+		want              bool
+	}{{"linux", "a", "a", true}, {"linux", "a", "b", false}, {"linux", "", "", false}, {"freebsd", "a", "a", false}} {
+		b := newFixture(t)
+		b.wrap = func(d *driver.Driver) { d.OS = tt.os }
+		b.start()
+
+		record := func(name, application string) error {
+			j := publishing(name)
+			j.Metadata.Labels = map[string]string{apijail.ApplicationLabel: application}
+			j.Spec.Volumes = []apijail.Volume{{Name: "outer", MountPath: "/a"}, {Name: name, MountPath: "/a/b"}}
+
+			return b.manager.Record(b.Context(), j)
+		}
+
+		b.do(record("first", tt.first))
+		b.equal(fmt.Sprint(tt), record("second", tt.second) == nil, tt.want)
+	}
+}

@@ -1,0 +1,235 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// A Store keeps the records of jails, private and synced, in the top directory of a tree:
+//
+//	NAME.jail.json      the Record of a jail
+//	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
+//
+// Packages secret and volume keep their files in the same directory.
+//
+// Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.
+type Store struct{ files *host.Tree }
+
+// NewStore returns a Store for a tree.
+func NewStore(files *host.Tree) *Store { return &Store{files} }
+
+const (
+	recordSuffix  = ".jail.json"
+	retiredSuffix = ".retired.json"
+)
+
+// recordFormat is strict, because a jail must not run without a part of its spec.
+func recordFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 8 << 20, Strict: true}
+}
+
+// storedRecord is the content of a record's file.
+type storedRecord struct {
+	storedCapability
+	Record
+}
+
+// storedCapability lets an agent tell a field of a later release from a damaged record.
+type storedCapability struct {
+	// Capability is the apijail.CapabilityVersion that the specs in the record need.
+	Capability int `json:"capability"`
+}
+
+// ErrUnreadable is wrapped by the error for a jail whose record cannot be read.
+var ErrUnreadable = jailapi.NewError(jailapi.Conflict, "fix it, or move it away and Keel no longer manages the jail")
+
+// Load returns all records by name, and for each that cannot be read the reason. Keel
+// deletes jails according to records, so nothing is known of a jail without a readable one.
+// Other files are ignored.
+func (s *Store) Load(ctx context.Context) (records map[string]Record, unreadable map[string]error, err error) {
+	names, err := s.list(recordSuffix)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read records: %w", err)
+	}
+
+	records = map[string]Record{}
+	unreadable = map[string]error{}
+
+	for _, name := range names {
+		if err := ctx.Err(); err != nil {
+			return nil, nil, err
+		}
+
+		record, err := s.read(name)
+		if err != nil {
+			unreadable[name] = err
+			continue
+		}
+
+		records[name] = record
+	}
+
+	return records, unreadable, nil
+}
+
+// list returns the names of the files with a suffix, without it.
+func (s *Store) list(suffix string) ([]string, error) {
+	files, err := s.files.List("/")
+
+	var names []string
+	for _, file := range files {
+		name, ok := strings.CutSuffix(file, suffix)
+		if ok && !strings.HasPrefix(file, ".") {
+			names = append(names, name)
+		}
+	}
+
+	return names, err
+}
+
+// read returns one record. The error wraps fs.ErrNotExist if there is none, and otherwise
+// ErrUnreadable.
+func (s *Store) read(name string) (Record, error) {
+	file := name + recordSuffix
+	if _, err := s.files.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+		return Record{}, err
+	}
+
+	var stored storedRecord
+	err := recordFormat().Load(s.files, file, &stored)
+	if statefile.IsCorrupt(err) {
+		stored.Capability = s.capabilityOf(file)
+	}
+
+	switch {
+	case statefile.IsNewer(err):
+		return Record{}, ErrUnreadable.Withf("record %v; until then the jail is left as it is", err)
+
+	case stored.Capability > apijail.CapabilityVersion:
+		return Record{}, ErrUnreadable.Withf(
+			"record %s was written by a newer Keel (capability version %d, this build has %d): "+
+				"upgrade Keel; until then the jail is left as it is",
+			file, stored.Capability, apijail.CapabilityVersion)
+
+	case statefile.IsMissing(err):
+		return Record{}, fmt.Errorf("record %s: is a symlink, and its target is missing: %w", file, ErrUnreadable)
+
+	case err != nil:
+		return Record{}, fmt.Errorf("record %w: %w", err, ErrUnreadable)
+	}
+
+	if err := stored.validate(name); err != nil {
+		return Record{}, fmt.Errorf("record %s: %w: %w", file, err, ErrUnreadable)
+	}
+
+	return stored.Record, nil
+}
+
+// capabilityOf returns the capability version of a record that has unknown keys, or 0.
+func (s *Store) capabilityOf(file string) int {
+	lenient := recordFormat()
+	lenient.Strict = false
+
+	var stored storedCapability
+	if lenient.Load(s.files, file, &stored) != nil {
+		return 0
+	}
+
+	return stored.Capability
+}
+
+// Save writes a record and syncs it to disk. It does not replace one of a newer format.
+func (s *Store) Save(ctx context.Context, r *Record) error {
+	stored := storedRecord{Record: *r}
+	for _, one := range r.withPrevious() {
+		version, _ := one.Spec.Spec.RequiredCapability()
+		stored.Capability = max(stored.Capability, version)
+	}
+
+	write := func() error {
+		return recordFormat().Save(
+			ctx,
+			s.files,
+			r.name()+recordSuffix,
+			stored,
+			host.Attr{Mode: new(fs.FileMode(0o600))},
+		)
+	}
+
+	err := write()
+
+	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown() || r.Trial.isUnderWay()
+	if host.IsNoSpace(err) && mayUseReserve {
+		err = s.Reserve().Use(write)
+	}
+
+	if err != nil {
+		return fmt.Errorf("write record of %s: %w", r.name(), err)
+	}
+
+	return nil
+}
+
+// Reserve returns the space that is set aside in its directory.
+func (s *Store) Reserve() reserve.Space { return reserve.Space{Files: s.files} }
+
+// Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
+func (s *Store) Remove(name string) error {
+	if err := recordFormat().Remove(s.files, name+recordSuffix); err != nil {
+		return fmt.Errorf("remove record of %s: %w", name, err)
+	}
+
+	return nil
+}
+
+func retiredFormat() statefile.Format { return statefile.Format{Version: 1} }
+
+// retiredRoot is the content of the file that marks a root for the collector.
+type retiredRoot struct {
+	Root string `json:"root"`
+}
+
+func (s *Store) retire(ctx context.Context, root string) error {
+	return retiredFormat().Save(ctx, s.files, root+retiredSuffix, retiredRoot{Root: root}, host.Attr{})
+}
+
+// checkRetired returns an error unless the mark of a root is understood, so that it may be destroyed.
+func (s *Store) checkRetired(root string) error {
+	var mark retiredRoot
+	if err := retiredFormat().Load(s.files, root+retiredSuffix, &mark); err != nil {
+		return err
+	}
+
+	if mark.Root != root {
+		return fmt.Errorf("%s names the root %q: remove the file", root+retiredSuffix, mark.Root)
+	}
+
+	return nil
+}
+
+func (s *Store) forgetRetired(root string) error {
+	return retiredFormat().Remove(s.files, root+retiredSuffix)
+}
+
+// retired returns the roots that have a mark, readable or not.
+func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
+
+// freeInstance returns the lowest instance of a jail whose root is not retired.
+func (s *Store) freeInstance(name string) (instance int, err error) {
+	retired, err := s.retired()
+	for slices.Contains(retired, rootName(name, instance)) {
+		instance++
+	}
+
+	return instance, err
+}

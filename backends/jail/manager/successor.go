@@ -1,0 +1,202 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/manager/workload"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
+// start, or data would be lost. datasets is a listing of the host.
+func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
+	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
+		return nil
+	}
+
+	if err := next.workload().CheckImage(o.imagePath(next)); err != nil {
+		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
+			old.name(), next.Spec.Spec.Image, err)
+	}
+
+	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
+}
+
+// existingVolumes returns the names of the volumes of a record that are in a listing.
+func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
+	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
+		_, exists := datasets[volume.Dataset(o.Pool, name)]
+		return !exists
+	})
+}
+
+// newVolumes returns the volumes of a record that can be created from a root.
+func newVolumes(r Record, existing []string) []apijail.Volume {
+	return slices.DeleteFunc(slices.Clone(r.Spec.Spec.Volumes), func(v apijail.Volume) bool {
+		return v.HostPath != "" || slices.Contains(existing, v.Name)
+	})
+}
+
+func (o *Options) imagePath(r Record) string {
+	return o.Driver.Datasets.Path(imageDataset(o.Pool, r.imageID()))
+}
+
+// checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
+// successor has a tmpfs there, or one of the volumes that will get the data.
+func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
+	// To refuse would only make the control plane move it, and blame this node.
+	if next.isStatelessReplica() {
+		return nil
+	}
+
+	remedy := "declare a new volume at that path, which gets the data, or a tmpfs to discard it"
+	if next.isReplica() {
+		remedy = "declare a tmpfs at that path to discard it; to keep it, copy it out with keel exec, " +
+			"and create the Service again with a volume there"
+	}
+
+	handled := workload.VolumePaths(receivers)
+	for _, tmpfs := range next.Spec.Spec.Tmpfs {
+		handled = append(handled, tmpfs.MountPath)
+	}
+
+	for _, dir := range imageVolumes(old, next) {
+		file, err := o.findWritten(ctx, old, dir, handled)
+		if err != nil {
+			return err
+		}
+
+		if file != "" {
+			return driver.ErrBusy.Withf(
+				"jail %s stays as it is, because recreating it would delete its data in %s, a VOLUME of the image (such as %q): %s",
+				old.name(), dir, file, remedy)
+		}
+	}
+
+	return nil
+}
+
+// findWritten returns a file below dir that a jail has written to its root, or "". It skips the
+// directories in except.
+func (o *Options) findWritten(ctx context.Context, r Record, dir string, except []string) (string, error) {
+	dataset := rootDataset(o.Pool, r.rootName())
+	skip := slices.Concat(workload.MountPaths(&r.Spec.Spec), except)
+
+	if rootfs.CoveredBy(dir, skip) {
+		return "", nil
+	}
+
+	if err := o.Driver.Datasets.Mount(ctx, dataset); err != nil {
+		return "", err
+	}
+
+	file, err := o.Driver.FindChanged(ctx, o.Driver.Datasets.Path(dataset), o.imagePath(r), dir, skip)
+	if err != nil {
+		return "", fmt.Errorf("look for data in %s of jail %s: %w", dir, r.name(), err)
+	}
+
+	return file, nil
+}
+
+// imageVolumes returns the VOLUMEs of the images of the records.
+func imageVolumes(records ...Record) []string {
+	var all []string
+	for _, r := range records {
+		if r.Image != nil {
+			all = append(all, r.Image.Volumes...)
+		}
+	}
+
+	slices.Sort(all)
+
+	return slices.Compact(all)
+}
+
+// volumeWarning names the VOLUMEs that nothing protects, or returns "".
+func (r Record) volumeWarning() string {
+	if !r.isStatelessReplica() {
+		return ""
+	}
+
+	dirs := r.workload().InRoot(imageVolumes(r))
+	if len(dirs) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("each update deletes the data in %s, a VOLUME of the image: declare a volume there, or a tmpfs",
+		strings.Join(dirs, ", "))
+}
+
+// keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
+func (p teardownPlan) keepImageVolumes(field string) {
+	t := p.t
+	if t.rec.Phase != Replacing || t.rec.Next.isStatelessReplica() {
+		return
+	}
+
+	if t.rec.Trial.is(Reverting) {
+		return // what a failed version has written must not keep it in place
+	}
+
+	if dirs := t.rec.workload().InRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
+		text := fmt.Sprintf("keep the data in %s of %s", strings.Join(dirs, ", "), p.host)
+		p.try(field, text, nil, t.moveImageVolumes, nil)
+	}
+}
+
+// moveImageVolumes copies the data of VOLUMEs to the new volumes of the successor. If it cannot, the jail
+// starts again on its root. A program such as Redis may have written its first file while it stopped.
+func (t *target) moveImageVolumes(ctx context.Context) error {
+	next := *t.rec.Next
+	receivers := newVolumes(next, next.UsedVolumes) // a listing would include what an interrupted run has created
+
+	err := t.checkImageVolumes(ctx, t.rec, next, receivers)
+	for _, v := range receivers {
+		if err == nil {
+			err = t.seedVolume(ctx, v)
+		}
+	}
+
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+
+	phase := Restarting
+	if t.rec.stoppedByOperator() {
+		phase = Stopped
+	}
+
+	t.successorErr = err
+
+	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
+}
+
+// seedVolume creates a volume of the successor from the root, if it takes the place of a VOLUME with data.
+func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
+	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
+		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)
+	})
+
+	if !overlaps {
+		return nil
+	}
+
+	file, err := t.findWritten(ctx, t.rec, v.MountPath, nil)
+	if file == "" {
+		return err
+	}
+
+	size, _ := v.Size.Bytes() // records are valid
+
+	return t.Driver.Datasets.Create(ctx, volume.Dataset(t.Pool, v.Name), size, func(dir string) error {
+		return t.Driver.CopyDirectory(ctx, t.rootPath(), v.MountPath, dir, t.rec.workload().Command().User)
+	})
+}

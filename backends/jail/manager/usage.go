@@ -1,0 +1,30 @@
+package jail
+
+import (
+	"github.com/tlspu/keel/backends/jail/manager/usage"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// metered describes the jails to a usage.Meter.
+func (r *registry) metered(pool string) (jails []usage.Jail) {
+	for _, s := range r.all() {
+		jail := usage.Jail{Name: s.status.Name, HostName: HostName(s.status.Name)}
+
+		if s.readErr == nil {
+			jail.Root = rootDataset(pool, s.record.rootName())
+			jail.Volumes = s.record.volumeDatasets(pool)
+		}
+
+		jails = append(jails, jail)
+	}
+
+	return jails
+}
+
+func (r Record) volumeDatasets(pool string) (names []string) {
+	for _, name := range r.managedVolumes() {
+		names = append(names, volume.Dataset(pool, name))
+	}
+
+	return names
+}

@@ -1,0 +1,243 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/volume"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
+)
+
+// volumeUsers implements volume.Jails.
+type volumeUsers struct {
+	options   *Options
+	registry  *registry
+	admission *admission
+	workers   *workerPool
+}
+
+func (u volumeUsers) List() (jails []volume.Jail) {
+	now := u.options.Now()
+
+	for _, e := range u.registry.all() {
+		jails = append(jails, e.asVolumeUser(now))
+	}
+
+	return jails
+}
+
+func (s *entry) asVolumeUser(now time.Time) volume.Jail {
+	jail := volume.Jail{Name: s.status.Name, Unreadable: s.readErr}
+	if s.readErr != nil {
+		return jail
+	}
+
+	record := s.record
+	jail.Ready = s.statusAt(now, time.Time{}, false).Ready
+	jail.Running = s.status.Running
+	jail.IsDown = !s.status.Running && s.status.Phase != jailapi.Unknown
+	jail.Volumes = volumesOf(record.withPrevious())
+
+	for _, v := range record.Spec.Spec.Volumes {
+		if !v.Backup.IsSet() {
+			jail.Unprotected = append(jail.Unprotected, v.Name)
+		}
+	}
+
+	jail.Backups = slices.DeleteFunc(record.backups(), func(backup volume.DeclaredBackup) bool {
+		return record.Phase == Deleting || !record.hasUsed(backup.Volume)
+	})
+
+	if trial := record.Trial; trial != nil {
+		jail.Trial = &volume.Trial{
+			Postponed: !trial.isUnderWay() && record.Phase.keepsStopped(),
+			Snapshot:  trial.Snapshot,
+		}
+	}
+
+	return jail
+}
+
+// volumesOf returns the managed volumes of several versions of a jail. Names may repeat.
+func volumesOf(versions []Record) (names []string) {
+	for _, version := range versions {
+		names = append(names, version.managedVolumes()...)
+	}
+
+	return names
+}
+
+// backups returns those that the jail declares.
+func (r Record) backups() (backups []volume.DeclaredBackup) {
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.Backup.IsSet() {
+			backups = append(backups, r.useOf(v).DeclaredBackup)
+		}
+	}
+
+	return backups
+}
+
+func (r Record) useOf(v apijail.Volume) volume.Use {
+	metadata := r.Spec.Metadata
+	application := cmp.Or(metadata.Application(), metadata.Labels[clusterapi.ServiceLabel], r.name())
+
+	return volume.Use{HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
+		Plan:     label.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
+		Volume:   v.Name,
+		HostPath: v.HostPath,
+		Values:   r.Secrets.Values[v.Backup.Secret],
+	}}
+}
+
+// admitVolume asks the volume.Gate. A comparison does not, because that would use the repository.
+func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
+	switch {
+	case !v.IsManaged():
+		return nil
+	case p.t.workers == nil:
+		return r.useOf(v).CheckNotLost(exists)
+	case exists:
+		return p.t.workers.volumes.Gate.Admit(ctx, r.useOf(v))
+	default:
+		return p.t.workers.volumes.Gate.AdmitNew(r.useOf(v))
+	}
+}
+
+// admitVolumes lets a command run on in any doubt, and comes before a stop that a start would follow.
+func (p *plan) admitVolumes(ctx context.Context) (err error) {
+	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
+
+	for _, v := range p.seen.volumes {
+		if starts || v.quota.isMissing() {
+			err = errors.Join(err, p.admitVolume(ctx, p.t.rec, v.Volume, !v.quota.isMissing()))
+		}
+	}
+
+	return err
+}
+
+// admitNextVolumes leaves out those that only the successor could load.
+func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
+	t := p.t
+
+	for _, v := range t.rec.Next.Spec.Spec.Volumes {
+		if _, exists := datasets[volume.Dataset(t.Pool, v.Name)]; t.history.Alive && (!exists || t.rec.hasUsed(v.Name)) {
+			err = errors.Join(err, p.admitVolume(ctx, *t.rec.Next, v, exists))
+		}
+	}
+
+	return err
+}
+
+// awaitVolume refuses a step, unless the cause will end by itself.
+func (p *plan) awaitVolume(step string, cause error) error {
+	if !errors.Is(cause, volume.ErrPreparing) {
+		p.t.run.refused = !errors.Is(cause, driver.ErrBusy)
+		p.refuse(step, cause.Error())
+		return nil
+	}
+
+	p.t.run.obstacle = obstacle{reason: report.OneLine(cause), transient: true}
+
+	return p.t.run.obstacle.wait(p.t.Now())
+}
+
+func (u volumeUsers) Exec(ctx context.Context, name string, argv []string, streams command.Streams) error {
+	current, _ := u.registry.get(name)
+	if current.record.Spec == nil {
+		return fmt.Errorf("jail %s: %w", name, driver.ErrNotFound)
+	}
+
+	return u.options.exec(ctx, current.record, argv, streams)
+}
+
+func (u volumeUsers) Reserve(name string, check func() error) (release func(), err error) {
+	return u.admission.lockVolume(name, check)
+}
+
+// Hold takes the turns of the jails.
+func (u volumeUsers) Hold(
+	ctx context.Context, jails, volumes []string, capture func([]string) error,
+) (running bool, err error) {
+	waiting, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
+	defer cancel()
+
+	var hostNames []string
+	var watches []*watch
+
+	// The sorted order keeps two snapshots from waiting for each other.
+	for _, name := range jails {
+		w, err := u.workers.acquire(waiting, name)
+		if err != nil {
+			return false, driver.ErrBusy.Withf("jail %s is being changed: try again afterwards", name)
+		}
+		defer u.workers.release(w)
+
+		if w.target != nil && w.target.history.Alive {
+			if err := w.target.mounts().CheckDirectories(ctx, volumes); err != nil {
+				return false, err
+			}
+		}
+
+		hostNames = append(hostNames, HostName(name))
+
+		if w.watch != nil {
+			watches = append(watches, w.watch)
+		}
+	}
+
+	resumed := make(chan struct{})
+	defer close(resumed)
+
+	for _, w := range watches {
+		w.resumed.Store(&resumed)
+	}
+
+	return len(watches) > 0, capture(hostNames)
+}
+
+// Evict runs the jail once.
+func (u volumeUsers) Evict(ctx context.Context, name string) bool {
+	left := false
+
+	_, err := u.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
+		t := w.target
+		if t == nil {
+			left = true
+			return nil
+		}
+
+		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
+		if left {
+			t.mounts().UnmountVolumes(ctx) // a failed start may have left them mounted without a jail
+		}
+
+		return nil
+	})
+
+	return err == nil && left
+}
+
+func (u volumeUsers) Readmit(ctx context.Context, name string) {
+	// After an error, the next regular pass starts it.
+	_, _ = u.workers.do(ctx, name, func(_ context.Context, w *worker) error {
+		if w.target != nil {
+			w.target.skipBackoff()
+		}
+
+		return nil
+	})
+}
+
+func (u volumeUsers) DatasetsChanged() { u.workers.host.forget() }

@@ -1,0 +1,249 @@
+package jail_test
+
+import (
+	"context"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	jailimage "github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+func (b *fixture) setRepository(location string) {
+	values := map[string]string{apijail.RepositoryKey: location, apijail.PasswordKey: "hunter2"}
+	b.do(b.manager.RecordSecret(b.Context(), secretDoc(values)))
+}
+
+func backedUp(s *apijail.Spec) { s.Volumes[0].Backup = apijail.Backup{Secret: "db", Every: "1h"} }
+
+func TestBackups_areDeclaredWhileTheJailUsesTheVolume(t *testing.T) {
+	b := newFixture(t)
+	declared := func() []volume.DeclaredBackup { return b.manager.VolumeOptions().Jails.List()[0].Backups }
+
+	b.setRepository("/etc")
+	b.says(b.manager.Record(t.Context(), spec("web", backedUp)), "--allow-backup-path")
+
+	b.setRepository("rest:https://example.org/")
+	b.do(b.manager.Record(t.Context(), spec("web", backedUp)))
+	b.equal("backups before the start", len(declared()), 0)
+
+	b.do(b.manager.Volumes.Gate.ChooseEmpty(t.Context(), "web-data"))
+
+	// Each backup refuses this.
+	b.setRepository("/etc")
+	b.settle()
+	b.equal("repository", string(declared()[0].Values[apijail.RepositoryKey]), "/etc")
+
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
+	b.equal("backups during the deletion", len(declared()), 0)
+}
+
+func TestFence_keepsJailsOffTheVolume(t *testing.T) {
+	runLive(t, func(b *live) {
+		move := volume.Move{ID: "1", Volumes: []string{"old", "gone"}}
+		b.do(b.manager.Volumes.Moves.Fence(b.Context(), move))
+
+		b.says(b.manager.Record(b.Context(), spec("db", withVolumes("old"))), "part of a move")
+		b.says(b.manager.CheckDeparture(b.Context(), move), "part of a move")
+		b.applyWith("web", withVolumes("gone"))
+
+		b.do(b.manager.Volumes.Moves.Keep(b.Context(), move))
+		b.applyWith("db", withVolumes("old"))
+
+		_, err := b.manager.Stop(b.Context(), "db")
+		b.do(err)
+		b.says(b.manager.CheckDeparture(b.Context(), move), "jail db is stopped")
+	})
+}
+
+// readOnlyMounts notes how each source was last mounted.
+type readOnlyMounts struct {
+	driver.Mounts
+
+	readOnly map[string]bool
+}
+
+func (m readOnlyMounts) Mount(ctx context.Context, source, root, path string, readOnly bool) error {
+	m.readOnly[source] = readOnly
+
+	return m.Mounts.Mount(ctx, source, root, path, readOnly)
+}
+
+func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
+	for status, want := range map[string]string{"0": "<nil>", "1": "still fails"} {
+		synctest.Test(t, func(t *testing.T) {
+			readOnly := map[string]bool{}
+
+			b := newFixture(t)
+			b.wrap = func(d *driver.Driver) { d.Mounts = readOnlyMounts{d.Mounts, readOnly} }
+			b.allowed = func(p *permission.Policy) { p.Devices = []string{"/dev/fuse"} }
+			b.start()
+			b.setRepository("rest:https://example.org/")
+			b.do(b.machine.Driver().Datasets.Create(t.Context(), "tank/keel/volumes/web-data", 0, nil))
+
+			b.up("web", func(s *apijail.Spec) {
+				backedUp(s)
+				s.Devices = []apijail.Device{{HostPath: "/dev/fuse"}}
+				s.Volumes = append(s.Volumes, apijail.Volume{Name: "usr", MountPath: "/host", HostPath: "/usr"})
+				s.ReadinessProbe = &apijail.Probe{Exec: &apijail.ExecAction{Command: []string{"/exit", status}}}
+			})
+
+			// A copy with the device would be refused.
+			b.allowed = nil
+			b.start()
+			clear(readOnly)
+
+			before := b.contents()
+			copies := b.manager.VolumeOptions().Copies
+
+			temporary, err := copies.Prepare("web")
+			b.do(err)
+
+			var restored []string
+			b.do(temporary.Start(t.Context(), func(name, _ string) error {
+				restored = append(restored, name)
+				return nil
+			}))
+
+			b.equal("restored", restored, []string{"web-data"})
+			b.equal("the host's files are read-only", readOnly["/usr"], true)
+			b.says(temporary.AwaitReady(t.Context(), time.Minute), want)
+
+			withCopy := b.contents()
+
+			second, err := copies.Prepare("web")
+			b.do(err)
+			b.do(second.Start(t.Context(), func(_, _ string) error { return nil }))
+			b.do(second.Remove(t.Context()))
+			b.equal("host without the second copy", b.contents(), withCopy)
+
+			b.do(copies.RemoveAll(t.Context()))
+			b.equal("host", b.contents(), before)
+		})
+	}
+}
+
+// withImageVolume returns a host whose jail web has the VOLUME /cache in its root, and has written to that if
+// written says so.
+func withImageVolume(t *testing.T, written func(*fixture) bool, edits ...func(*apijail.Spec)) *fixture {
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) {
+		d.FindChanged = func(context.Context, string, string, string, []string) (string, error) {
+			if written(b) {
+				return "/cache/rows", nil
+			}
+
+			return "", nil
+		}
+
+		d.CopyDirectory = func(_ context.Context, root, _, to, _ string) error {
+			return os.WriteFile(to+"/rows", []byte(root), 0o600)
+		}
+	}
+
+	record := jail.Record{
+		Phase: jail.Creating,
+		Spec:  spec("web", func(s *apijail.Spec) { s.Image = "example.org/app:1" }),
+		Image: &jailimage.Image{Digest: "sha256:1", Volumes: []string{"/cache"}},
+	}
+
+	for _, edit := range edits {
+		edit(&record.Spec.Spec)
+	}
+
+	b.do(b.machine.AddImage(t.Context(), pool+"/keel/"+record.Image.ID()))
+	b.do(b.store().Save(t.Context(), &record))
+	b.start()
+	b.settle()
+	b.running("web", true)
+
+	return b
+}
+
+func TestImageVolume_onlyLeavesTheRootForAVolume(t *testing.T) {
+	b := withImageVolume(t, func(*fixture) bool { return true })
+
+	b.says(b.manager.CheckDeparture(t.Context(), volume.Move{Volumes: []string{"web-data"}}), "would lose its data")
+	b.says(b.manager.RecordRecreate(t.Context(), spec("web", nil)), "would delete its data")
+
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", withVolumes("cache"))))
+	b.settle()
+	b.equal("source of the volume", b.content("cache"), []string{"/tank/keel/jails/web"})
+}
+
+func TestImageVolume_thatCouldStillBeWrittenPreventsAMove(t *testing.T) {
+	move := volume.Move{Volumes: []string{"web-data"}}
+	never := func(*fixture) bool { return false }
+
+	b := withImageVolume(t, never)
+	b.says(b.manager.CheckDeparture(t.Context(), move), "would lose what it writes to /cache")
+
+	for name, remedy := range map[string]func(*apijail.Spec){
+		"a tmpfs":          func(s *apijail.Spec) { s.Tmpfs = []apijail.Tmpfs{{MountPath: "/cache"}} },
+		"a volume":         func(s *apijail.Spec) { s.Volumes[0].MountPath = "/cache" },
+		"a read-only root": func(s *apijail.Spec) { s.SecurityContext.ReadOnlyRootFilesystem = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := withImageVolume(t, never, remedy)
+			b.do(b.manager.CheckDeparture(t.Context(), move))
+		})
+	}
+}
+
+func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
+	b := withImageVolume(t, func(b *fixture) bool { return !b.has("jail keel-web alive=true") })
+	root := b.machine.Serial("tank/keel/jails/web")
+
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
+	b.settle()
+	b.settle()
+
+	b.running("web", true)
+	b.equal("root", b.machine.Serial("tank/keel/jails/web"), root)
+}
+
+func TestVolumeInDoubt_stopsNothingAndStartsNothing(t *testing.T) {
+	for name, change := range map[string]func(*fixture) error{
+		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", jail.Restarting) },
+		"a new root": func(b *fixture) error {
+			return b.manager.RecordRecreate(b.Context(), spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/other" }))
+		},
+		"an exit": func(b *fixture) error { return b.machine.MarkExited(b.Context(), "keel-web", 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newFixture(t)
+			b.up("web", nil)
+			b.do(os.WriteFile(b.dir+"/web-data.volume.json", nil, 0o600))
+			b.pass(time.Minute)
+			b.ok("web")
+
+			b.do(change(b))
+			b.pass(time.Minute)
+			b.pass(time.Minute)
+			b.fails("web", "is damaged")
+			b.running("web", name != "an exit")
+		})
+	}
+}
+
+func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
+	b := newFixture(t)
+	b.setRepository("rest:https://example.org/")
+
+	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+		backedUp(s)
+		s.Volumes[0].Backup.Dump = &apijail.Dump{Command: []string{"dump"}, Restore: []string{"load"}}
+	})), "has no readinessProbe")
+
+	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+		for port := 33000; port < 65535; port += 4000 {
+			s.Ports = append(s.Ports, apijail.Port{ContainerPort: port, HostPort: port})
+		}
+	})), "choose lower host ports")
+}

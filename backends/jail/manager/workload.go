@@ -1,0 +1,109 @@
+package jail
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
+	"github.com/tlspu/keel/backends/jail/manager/workload"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+)
+
+func (r Record) workload() workload.Workload {
+	return workload.Workload{Spec: &r.Spec.Spec, Image: r.Image, Secrets: r.Secrets.Values}
+}
+
+func (o *Options) sandboxOf(r Record) driver.Sandbox {
+	return r.workload().Sandbox(o.Driver.OS, o.UserNamespaces)
+}
+
+// config returns what the driver needs to create the jail.
+func (t *target) config() (driver.Config, error) {
+	spec := t.rec.workload().EffectiveSpec()
+	c := driver.Config{
+		Name:       HostName(t.name()),
+		Hostname:   cmp.Or(spec.Hostname, t.name()),
+		Root:       t.rootPath(),
+		Parameters: spec.Parameters,
+		Sandbox:    t.sandboxOf(t.rec),
+	}
+
+	// The operator may have withdrawn a permission since the spec was admitted.
+	if err := t.Allowed.CheckSandbox(spec); err != nil {
+		return c, err
+	}
+
+	for _, f := range spec.Files {
+		mode, _ := f.Perm() // records are valid
+		if f.Sensitive {
+			f.Owner = cmp.Or(f.Owner, t.rec.workload().Command().User)
+		}
+
+		c.Files = append(c.Files, driver.File{Path: f.Path, Content: f.Content, Mode: mode, Owner: f.Owner})
+	}
+
+	needsDefault := func(path string) bool {
+		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
+
+		return !declared && !rootfs.CoveredBy(path, workload.VolumePaths(spec.Volumes))
+	}
+
+	if needsDefault(hostsPath) {
+		imageRoot := t.imagePath(t.rec)
+
+		hosts, provided, err := t.hostsFiles.fileOf(t.rec, imageRoot, c.Root)
+		if err != nil {
+			return c, err
+		}
+
+		if provided {
+			c.Files = append(c.Files, hosts)
+		}
+	}
+
+	if t.rec.Image != nil && t.Driver.OS == "linux" && needsDefault("/etc/hostname") {
+		c.Files = append(c.Files, driver.File{Path: "/etc/hostname", Content: c.Hostname + "\n", Mode: 0o644})
+	}
+
+	dns, err := t.dns()
+	c.Resolver = dns.Resolver
+
+	t.dnsWarning = ""
+	if dns.ResolvConf == "" && t.Driver.OS == "freebsd" && len(t.ResolvConfs) > 0 {
+		t.dnsWarning = "the host has no name server that a jail can reach: set spec.dnsConfig"
+	}
+
+	if dns.ResolvConf != "" && needsDefault("/etc/resolv.conf") {
+		c.Files = append(c.Files, driver.File{Path: "/etc/resolv.conf", Content: dns.ResolvConf, Mode: 0o644})
+	}
+
+	return c, err
+}
+
+func (t *target) dns() (naming.DNS, error) {
+	switch {
+	case t.Driver.Maintain == nil, t.HostsDir == "": // a temporary copy must reach nothing
+		content, err := naming.ResolvConf(t.rec.Spec.Spec.DNSConfig, t.ResolvConfs)
+
+		return naming.DNS{ResolvConf: content}, err
+	case t.rec.isStandalone():
+		return namesOf(t.rec).DNS(t.HostsDir, t.ResolvConfs)
+	default:
+		return namesOf(t.rec).DNS("", t.ResolvConfs)
+	}
+}
+
+// Command returns the user, environment and directory of a jail's command, for running
+// another program like it. Without argv, it is the declared command itself.
+func (m *Manager) Command(name string, argv []string) (c driver.Command) {
+	if current, _ := m.registry.get(name); current.record.Spec != nil {
+		c = current.record.workload().DeclaredCommand()
+	}
+
+	if len(argv) > 0 {
+		c.Argv = argv
+	}
+
+	return c
+}

@@ -1,0 +1,82 @@
+package workload
+
+import (
+	"fmt"
+	"os"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// CheckImage returns what an image lacks for a jail. It accepts an image that is not here yet.
+func (w Workload) CheckImage(image string) error {
+	if _, err := os.Stat(image); host.IsMissing(err) {
+		return nil
+	}
+
+	spec := w.Spec
+	cmd := w.Command()
+
+	if err := w.CheckAccounts(image); err != nil {
+		return err
+	}
+
+	for _, file := range spec.Files {
+		if !rootfs.CoveredBy(file.Path, VolumePaths(spec.Volumes)) && rootfs.IsDirectory(image, file.Path) {
+			return fmt.Errorf("file %s is a directory in the image", file.Path)
+		}
+	}
+
+	return rootfs.FindProgram(image, cmd, MountPaths(spec))
+}
+
+// CheckAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
+func (w Workload) CheckAccounts(root string) error {
+	// The accounts may come from a volume.
+	if rootfs.CoveredBy("/etc/passwd", VolumePaths(w.Spec.Volumes)) {
+		return nil
+	}
+
+	users := []string{w.Command().User}
+	for _, file := range w.Spec.Files {
+		users = append(users, file.Owner)
+	}
+
+	for _, user := range users {
+		if _, err := rootfs.LookupUser(root, user); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// InRoot returns those of the directories that no mount of the jail covers.
+func (w Workload) InRoot(dirs []string) []string {
+	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, MountPaths(w.Spec)) })
+}
+
+// MountPaths returns the paths in a jail whose content does not come from its root.
+func MountPaths(spec *apijail.Spec) []string {
+	paths := VolumePaths(spec.Volumes)
+	for _, tmpfs := range spec.Tmpfs {
+		paths = append(paths, tmpfs.MountPath)
+	}
+
+	for _, file := range spec.Files {
+		paths = append(paths, file.Path)
+	}
+
+	return paths
+}
+
+// VolumePaths returns where volumes are mounted in their jail.
+func VolumePaths(volumes []apijail.Volume) (paths []string) {
+	for _, v := range volumes {
+		paths = append(paths, v.MountPath)
+	}
+
+	return paths
+}

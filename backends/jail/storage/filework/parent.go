@@ -1,0 +1,191 @@
+// Package filework walks the volumes and roots of jails on behalf of the agent. Each call runs the code of volumefs
+// or rootfs in a child process in a [confined.Sandbox], so that a tree which is too large or too deep fails only that
+// call. The child ends with its context, and with the agent.
+package filework
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/gob"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/core/command"
+)
+
+// A child is one process that has yet to run.
+type child struct {
+	confined.Sandbox
+
+	in     io.Reader // may be nil
+	out    io.Writer // may be nil
+	memory uint64    // in bytes; 0: confined.MaxMemory
+}
+
+// run returns once the process has ended. It no longer writes to c.out then, but a read of c.in may still be blocked.
+func (c *child) run(ctx context.Context, work job) error {
+	program, err := confined.Self()
+	if err != nil {
+		return err
+	}
+
+	registerJobs()
+
+	c.Privileged = true
+	c.memory = cmp.Or(c.memory, confined.MaxMemory())
+
+	var head bytes.Buffer
+	if err := gob.NewEncoder(&head).Encode(request{Job: work, Parent: os.Getpid(), Memory: c.memory}); err != nil {
+		return err
+	}
+
+	var messages bytes.Buffer
+
+	in := &input{from: c.in}
+	out := &output{to: cmp.Or(c.out, io.Discard)}
+	stderr := &output{to: &messages}
+
+	cmd := command.Cmd{Argv: []string{program, argument}, Env: []string{"GOTRACEBACK=none"}}
+	status, err := c.Attach(ctx, cmd, command.Streams{In: io.MultiReader(&head, in), Out: out, Err: stderr})
+
+	if err := errors.Join(err, out.close(), stderr.close()); err != nil || status == 0 {
+		return err
+	}
+
+	if readErr := in.err.Load(); readErr != nil {
+		return fmt.Errorf("%w: %w", c.explain(status, messages.Bytes()), *readErr)
+	}
+
+	return c.explain(status, messages.Bytes())
+}
+
+func (c *child) explain(status int, messages []byte) error {
+	if f := new(failure); status == exitFailed && json.Unmarshal(messages, f) == nil {
+		return f
+	}
+
+	// The Go runtime has several messages for it, and no status.
+	if bytes.Contains(messages, []byte("memory")) {
+		return volumefs.ErrOverLimit.Withf("its files need more than %d MiB of memory: spread them over more volumes",
+			c.memory>>20)
+	}
+
+	return fmt.Errorf("the process that works on its files has ended with status %d, perhaps for lack of memory: %.200q",
+		status, messages)
+}
+
+// ask is run for a job that ends with reply.
+func ask[T any](ctx context.Context, c *child, work job) (result T, err error) {
+	var out bytes.Buffer
+	c.out = &out
+
+	if err := c.run(ctx, work); err != nil {
+		return result, err
+	}
+
+	err = gob.NewDecoder(&out).Decode(&result)
+
+	return result, err
+}
+
+func reply(out io.Writer, result any, err error) error {
+	if err != nil {
+		return err
+	}
+
+	return gob.NewEncoder(out).Encode(result)
+}
+
+// An input keeps the error of a reader, which the child only sees as an end.
+type input struct {
+	from io.Reader
+	err  atomic.Pointer[error]
+}
+
+func (i *input) Read(p []byte) (int, error) {
+	if i.from == nil {
+		return 0, io.EOF
+	}
+
+	n, err := i.from.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) {
+		i.err.Store(&err)
+	}
+
+	return n, err
+}
+
+// An output keeps the error of a writer. The child sees none if the rest fits into the pipe.
+type output struct {
+	mu  sync.Mutex
+	to  io.Writer
+	err error
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	n, err := o.to.Write(p)
+	o.err = cmp.Or(o.err, err)
+
+	return n, err
+}
+
+// close waits for a write in progress, and discards later ones.
+func (o *output) close() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.to = io.Discard
+
+	return o.err
+}
+
+// A signal is one byte between a parent and a child, so that it differs from the end of either.
+func signal(to io.Writer) error {
+	_, err := to.Write([]byte{1})
+
+	return err
+}
+
+func awaitSignal(from io.Reader) error {
+	_, err := io.ReadFull(from, make([]byte, 1))
+
+	return err
+}
+
+// signalWhen returns an input that has a signal once a channel is closed. It ends with ctx.
+func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
+	from, to := io.Pipe()
+	context.AfterFunc(ctx, func() { _ = to.Close() })
+
+	go func() {
+		select {
+		case <-closed:
+			_ = signal(to) // the child may have ended
+		case <-ctx.Done():
+		}
+	}()
+
+	return from
+}
+
+// onSignal is an output that calls a function for each signal.
+type onSignal func()
+
+func (f onSignal) Write(p []byte) (int, error) {
+	for range p {
+		f()
+	}
+
+	return len(p), nil
+}

@@ -1,0 +1,82 @@
+package restic_test
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"encoding/json"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/poly1305" //nolint:staticcheck // restic's format has it
+
+	"github.com/tlspu/keel/backends/jail/storage/confined"
+)
+
+// forgeID changes the ID in the repository's configuration, as anyone can who has its password. See "Keys,
+// Encryption and MAC" in the references of restic.
+func (f *fixture) forgeID(id string) {
+	var config map[string]any
+
+	var key struct {
+		MAC struct {
+			K []byte `json:"k"`
+			R []byte `json:"r"`
+		} `json:"mac"`
+		Encrypt []byte `json:"encrypt"`
+	}
+
+	expectError(f.T, json.Unmarshal([]byte(f.shell("restic -q cat config")), &config), "")
+	expectError(f.T, json.Unmarshal([]byte(f.shell("restic -q cat masterkey")), &key), "")
+
+	config["id"] = id
+
+	text, marshalErr := json.Marshal(config)
+	forText, textErr := aes.NewCipher(key.Encrypt)
+	forMAC, macErr := aes.NewCipher(key.MAC.K)
+	expectError(f.T, errors.Join(marshalErr, textErr, macErr), "")
+
+	nonce := []byte("sixteen bytes...")
+	cipher.NewCTR(forText, nonce).XORKeyStream(text, text)
+
+	var macKey [32]byte
+	copy(macKey[:], key.MAC.R)
+	forMAC.Encrypt(macKey[16:], nonce)
+
+	var mac [16]byte
+	poly1305.Sum(&mac, text, &macKey)
+
+	f.shell(`rm -f "$RESTIC_REPOSITORY/config"`)
+	expectError(f.T, os.WriteFile(f.path+"/config", slices.Concat(nonce, text, mac[:]), 0o600), "")
+}
+
+// restic names its cache after the ID, and removes the files from it that the repository lacks.
+func TestRepository_aForgedOneChangesNothingOnTheHost(t *testing.T) {
+	f := newFixture(t)
+	f.shell("restic init")
+
+	victim := t.TempDir()
+	listVictim := "find " + victim + " -type f | sort"
+	before := f.shell("export RESTIC_REPOSITORY=" + victim + "; (restic init; restic backup .) >/dev/null; " + listVictim)
+
+	f.forgeID(strings.Repeat("../", 20) + victim)
+
+	backup, err := f.store("own")
+	expectError(t, err, "")
+
+	_, err = f.List(t.Context(), "data")
+	expectError(t, err, "")
+
+	if confined.Isolates() {
+		_, err = f.restore(backup.ID)
+		expectError(t, err, "")
+	}
+
+	expectError(t, f.Forget(t.Context(), []string{backup.ID}, true), "")
+
+	if after := f.shell(listVictim); after != before {
+		t.Errorf("another repository had\n%s\nand now has\n%s", before, after)
+	}
+}

@@ -1,0 +1,83 @@
+package restic
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A note is an extra file in a backup, with the extended attributes of the volume's own directory. A tag would show
+// them to all users of the host. An empty volume gets one too, because restic refuses to store nothing.
+const notePrefix = ".keel-note-"
+
+// addNote calls store with what restic has to read for a directory. note is the name of the file, or empty.
+func addNote(ctx context.Context, dir string, store func(work workDir, note string) error) error {
+	empty, emptyErr := isEmpty(dir)
+	xattrs, xattrErr := volumefs.Xattrs(dir)
+
+	if err := errors.Join(emptyErr, xattrErr); err != nil {
+		return err
+	}
+
+	// Only a sandbox can put it beside the files.
+	if !empty && (xattrs == "" || !confined.Isolates()) {
+		return store(workDir{path: dir}, "")
+	}
+
+	parent := os.TempDir()
+	if _, err := os.Stat("/dev/shm"); err == nil && confined.Isolates() {
+		parent = "/dev/shm" // the disk may be full
+	}
+
+	temporary, err := host.OpenTree(parent)
+	if err != nil {
+		return err
+	}
+	defer temporary.Close() //nolint:errcheck // its writes are complete
+
+	note := notePrefix + rand.Text()
+	if _, err := temporary.Mkdir(note, 0o700); err != nil {
+		return err
+	}
+	defer temporary.RemoveFlat(note) //nolint:errcheck // it takes no space
+
+	if _, err := temporary.Put(ctx, note+"/"+note, strings.NewReader(xattrs), host.Attr{Private: true}); err != nil {
+		return err
+	}
+
+	if empty {
+		return store(workDir{path: filepath.Join(parent, note)}, note)
+	}
+
+	return store(workDir{path: dir, extra: filepath.Join(parent, note, note)}, note)
+}
+
+// applyNote takes the note out of a restored directory. It may be forged.
+func applyNote(dir, note string) error {
+	const maxSize = 64 << 10
+
+	if note == "" {
+		return nil
+	}
+
+	path := filepath.Join(dir, filepath.Base(note))
+
+	info, err := os.Lstat(path)
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxSize {
+		return &failure{message: "the backup lacks the attributes of its top directory"}
+	}
+
+	xattrs, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(os.Remove(path), volumefs.SetXattrs(dir, string(xattrs))) //nolint:forbidigo // in a private directory
+}

@@ -1,0 +1,260 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
+)
+
+// queryTimeout limits the commands that transfer no data of a volume.
+const queryTimeout = 3 * time.Minute
+
+// A Repository runs restic for one Config.
+type Repository struct {
+	Config Config
+
+	// Cache is a private directory for this repository alone, or empty. It is only used in a sandbox: restic puts
+	// the ID of the repository into its path, and a forged one could lead anywhere.
+	Cache string
+
+	// LostHosts no longer work on the repository, whatever their locks say.
+	LostHosts []string
+
+	base confined.Sandbox // only tests add to it
+}
+
+// Create makes the repository, unless it exists.
+//
+// restic does not lock a location that has no repository yet. Hosts that create one at the same time all succeed,
+// and leave keys that do not fit its configuration.
+func (r Repository) Create(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	if dir := r.Config.LocalPath(); dir != "" {
+		fstab, _ := os.ReadFile("/etc/fstab") // a host need not have one
+		if awaitsMount(dir, string(fstab)) {
+			return &failure{message: "the file system that /etc/fstab has for the repository is not mounted"}
+		}
+
+		if err := os.MkdirAll(dir, 0o700); err != nil { //nolint:forbidigo // as restic would, outside a sandbox
+			return &failure{message: r.Config.redact(err.Error())}
+		}
+	}
+
+	_, err := r.run(ctx, workDir{}, "init")
+
+	// The exit code is 1, as for other failures. These messages are the same from restic 0.14 to 0.19.
+	if says(err, "already initialized", "config file already exists") {
+		return nil
+	}
+
+	return err
+}
+
+// awaitsMount reports whether a directory is on a file system in an fstab(5) that is not mounted.
+func awaitsMount(dir, fstab string) bool {
+	for line := range strings.Lines(fstab) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+
+		point := filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " "))
+		if !strings.HasPrefix(dir+"/", point+"/") {
+			continue
+		}
+
+		if isMounted, _ := mountinfo.Mounted(point); !isMounted { // it may not even exist
+			return true
+		}
+	}
+
+	return false
+}
+
+// Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
+// the files. It refuses files that Restore could not bring back.
+func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
+	survey, err := filework.Examine(ctx, dir)
+	if err != nil {
+		return "", 0, err
+	}
+
+	if err := r.checkRestorable(ctx, dir, survey); err != nil {
+		return "", 0, err
+	}
+
+	b.Data = survey.Data
+	b.Holes = survey.Holes
+
+	err = addNote(ctx, dir, func(work workDir, note string) (err error) {
+		b.Note = note
+
+		args := append(b.arguments(), "--force", ".")
+		if b.Parent != "" {
+			args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
+		}
+
+		if work.extra != "" {
+			args = append(args, "/"+note)
+		}
+
+		id, size, err = r.backUp(ctx, work, args)
+
+		return err
+	})
+
+	return id, size, err
+}
+
+func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id string, size int64, err error) {
+	out, err := r.run(ctx, work, args...)
+
+	var summary struct {
+		ID   string `json:"snapshot_id"`
+		Size int64  `json:"total_bytes_processed"`
+	}
+
+	for line := range bytes.Lines(out) {
+		_ = json.Unmarshal(line, &summary) // only the last has these keys
+	}
+
+	hasID := isID(summary.ID)
+
+	// restic keeps a backup that lacks the files that it could not read.
+	f, ok := errors.AsType[*failure](err)
+	if ok && f.status == exitIncomplete && hasID {
+		_, forgetErr := r.run(ctx, workDir{}, "forget", summary.ID)
+		err = errors.Join(err, forgetErr)
+	}
+
+	if err == nil && !hasID {
+		err = &failure{message: "it has not reported a backup: " + InstallHint}
+	}
+
+	return summary.ID, summary.Size, err
+}
+
+// isEmpty reports whether a directory has nothing but sockets, which restic skips.
+func isEmpty(dir string) (bool, error) {
+	file, err := os.Open(dir)
+	if err != nil {
+		return false, err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	for {
+		entries, err := file.ReadDir(1)
+		if errors.Is(err, io.EOF) {
+			return true, nil
+		}
+
+		if err != nil || entries[0].Type() != fs.ModeSocket {
+			return false, err
+		}
+	}
+}
+
+func isID(text string) bool {
+	return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text)
+}
+
+// Forget removes backups by their IDs. With prune, it also removes all data that no backup needs, which takes long.
+func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error {
+	const maxIDs = 5000 // for one command line; the next retention takes the rest
+
+	if len(ids) == 0 {
+		return nil
+	}
+
+	args := append([]string{"forget", "--quiet"}, ids[:min(len(ids), maxIDs)]...)
+	if prune {
+		args = append(args, "--prune")
+	}
+
+	_, err := r.run(ctx, workDir{}, args...)
+
+	return err
+}
+
+// List returns the backups of all volumes with a name, or of [jailapi.AllVolumes], the oldest first. If some are
+// unreadable, it returns the others with an error.
+func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	args := []string{"snapshots", "--json", "--no-lock"}
+	if volume != jailapi.AllVolumes {
+		args = append(args, "--tag", volumeTag+volume)
+	}
+
+	out, err := r.run(ctx, workDir{}, args...)
+	if isWarning(err) {
+		out, err = r.run(ctx, workDir{}, args...) // another host may have been removing one
+	}
+
+	switch {
+	case isWarning(err):
+		err = fmt.Errorf("%w: restore another backup by its ID, or delete the damaged one from snapshots/ in the repository", err)
+	case err != nil:
+		return nil, err
+	}
+
+	var listed []struct {
+		ID   string    `json:"id"`
+		Host string    `json:"hostname"`
+		Time time.Time `json:"time"`
+		Tags []string  `json:"tags"`
+	}
+
+	if json.Unmarshal(out, &listed) != nil {
+		return nil, &failure{message: "its list of backups is not JSON, or is too long"}
+	}
+
+	var backups []Backup
+	for _, entry := range listed {
+		backup := Backup{
+			ID:      entry.ID,
+			Host:    entry.Host,
+			Created: entry.Time.UTC(),
+			Root:    RootDir{Mode: 0o700},
+		}
+
+		backup.readTags(entry.Tags)
+
+		if volume != jailapi.AllVolumes {
+			backup.Volume = volume
+		}
+
+		if isID(backup.ID) && backup.Volume != "" {
+			backups = append(backups, backup)
+		}
+	}
+
+	slices.SortStableFunc(backups, func(a, b Backup) int { return a.Created.Compare(b.Created) })
+
+	return backups, err
+}
+
+func isWarning(err error) bool {
+	f, ok := errors.AsType[*failure](err)
+
+	return ok && f.status == 0 && f.stderr != ""
+}

@@ -1,0 +1,162 @@
+package rootfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	securejoin "github.com/cyphar/filepath-securejoin"
+	"github.com/moby/sys/user"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// resolve returns where a path leads for a process in root.
+func resolve(root, name string) (string, error) {
+	full, err := securejoin.SecureJoin(root, name)
+
+	return path.Join("/", strings.TrimPrefix(full, root)), err
+}
+
+// resolveAll leaves out the paths that lead nowhere.
+func resolveAll(root string, names []string) (paths []string) {
+	for _, name := range names {
+		if resolved, err := resolve(root, name); err == nil {
+			paths = append(paths, resolved)
+		}
+	}
+
+	return paths
+}
+
+func isBelowAny(name string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(name+"/", dir+"/") })
+}
+
+// IsDirectory reports whether a path is known to lead to a directory of an image.
+func IsDirectory(image, name string) bool {
+	resolved, err := resolve(image, name)
+	if err != nil {
+		return false
+	}
+
+	info, err := os.Lstat(image + resolved)
+
+	return err == nil && info.IsDir()
+}
+
+// FindProgram returns an error if an image has no executable file for a command. It accepts a program
+// that may be at or below one of the paths in mounted.
+func FindProgram(image string, c driver.Command, mounted []string) error {
+	program := c.Argv[0]
+	mounted = resolveAll(image, mounted)
+
+	dirs := []string{"."}
+	if !strings.Contains(program, "/") {
+		dirs = searchPath(c)
+	}
+
+	for _, dir := range dirs {
+		candidate := path.Join(dir, program)
+		if !path.IsAbs(candidate) {
+			candidate = path.Join("/", c.Dir, candidate)
+		}
+
+		resolved, err := resolve(image, candidate)
+		if err != nil {
+			continue
+		}
+
+		if isBelowAny(resolved, mounted) {
+			return nil
+		}
+
+		info, err := os.Lstat(image + resolved)
+		if err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o111 != 0 {
+			return nil
+		}
+	}
+
+	return fmt.Errorf("the image has no program %s", program)
+}
+
+func searchPath(c driver.Command) []string {
+	for _, pair := range Environment(c, &user.ExecUser{}) {
+		if value, ok := strings.CutPrefix(pair, "PATH="); ok {
+			return strings.Split(value, ":")
+		}
+	}
+
+	return nil
+}
+
+// FindChanged returns a regular file below dir that a root has and its image has not, or with another size
+// or time. It returns "" if there is none. Empty files, and the paths in skip with everything below them,
+// do not count. Processes may be running in the root.
+func FindChanged(ctx context.Context, root, image, dir string, skip []string) (changed string, err error) {
+	files, err := os.OpenRoot(root)
+	if err != nil {
+		return "", err
+	}
+	defer files.Close() //nolint:errcheck // read-only
+
+	start, err := resolve(root, dir)
+	if err != nil {
+		return "", err
+	}
+
+	skip = resolveAll(root, skip)
+
+	err = volumefs.WalkLive(files, path.Clean("."+start), func(name string, entry fs.DirEntry, err error) error {
+		name = path.Join("/", name)
+
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case host.IsMissing(err):
+			return nil
+		case err != nil:
+			return err
+		case isBelowAny(name, skip) && entry.IsDir():
+			return fs.SkipDir
+		case isBelowAny(name, skip), !entry.Type().IsRegular():
+			return nil
+		}
+
+		info, err := entry.Info()
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		if info.Size() == 0 || isFromImage(image, name, info) {
+			return nil
+		}
+
+		changed = name
+
+		return fs.SkipAll
+	})
+
+	return changed, err
+}
+
+func isFromImage(image, name string, info fs.FileInfo) bool {
+	resolved, err := resolve(image, name)
+	if err != nil {
+		return false
+	}
+
+	original, err := os.Lstat(image + resolved)
+
+	return err == nil && original.Size() == info.Size() && original.ModTime().Equal(info.ModTime())
+}

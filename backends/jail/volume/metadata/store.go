@@ -1,0 +1,246 @@
+package label
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"sync"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+const (
+	labelFile    = "/identity.json"
+	recordSuffix = ".volume.json"
+)
+
+func format() statefile.Format { return statefile.Format{Version: 1} }
+
+// A record is what the host itself knows of a volume.
+type record struct {
+	Label Label `json:"label,omitzero"`
+
+	// Arriving is for a dataset that is about to appear, because its label cannot be written before that.
+	Arriving Label `json:"arriving,omitzero"`
+}
+
+// ErrDamaged is wrapped if the label of a volume is missing, is not one, or is not the one that the host knows.
+var ErrDamaged = jailapi.NewError(jailapi.Conflict, "its identity is damaged")
+
+// A Store has the labels of a host. It is safe for concurrent use.
+type Store struct {
+	files  *host.Tree
+	beside func(volume string) string
+
+	mu    sync.Mutex // for the files
+	load  sync.Once
+	known sync.Map // the last Label of each volume
+}
+
+// NewStore keeps the duplicates in the top directory of files. beside returns the directory for the label of a
+// volume. If it is nil, there are only the duplicates.
+func NewStore(files *host.Tree, beside func(volume string) string) *Store {
+	return &Store{files: files, beside: beside}
+}
+
+// Known returns the labels as the host has last seen them, also of volumes that are missing now. It reads the disk
+// only once.
+func (s *Store) Known() map[string]Label {
+	s.load.Do(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		entries, _ := s.files.List("/") // Get adds what is missed
+
+		for _, entry := range entries {
+			if volume, isRecord := strings.CutSuffix(entry, recordSuffix); isRecord {
+				_, _, _ = s.read(volume)
+			}
+		}
+	})
+
+	all := map[string]Label{}
+	for volume, label := range s.known.Range {
+		all[volume.(string)] = label.(Label)
+	}
+
+	return all
+}
+
+// Had reports whether the host has had a volume that nobody has deleted. It does if that cannot be ruled out.
+func (s *Store) Had(volume string) bool {
+	stored, err := s.loadRecord(volume)
+
+	return err != nil || stored.Label.ID != ""
+}
+
+func (s *Store) loadRecord(volume string) (stored record, err error) {
+	err = format().Load(s.files, volume+recordSuffix, &stored)
+
+	switch {
+	case statefile.IsMissing(err):
+		return record{}, nil
+	case statefile.IsCorrupt(err), err == nil && !stored.Label.IsValid() && !stored.Arriving.IsValid():
+		return record{}, damaged(volume, volume+recordSuffix+" in the agent's state directory is damaged")
+	default:
+		return stored, err
+	}
+}
+
+func damaged(volume, cause string) error {
+	return ErrDamaged.Withf("%s, so this may not be the data of volume %s: check that the right disk is mounted; "+
+		"to use it anyway, without what another copy may have, run keel volume choose %[2]s", cause, volume)
+}
+
+// Get returns the label of an existing volume, which is the zero value if it has never had one. With ErrDamaged, it
+// returns what the host knew before.
+func (s *Store) Get(volume string) (Label, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	label, _, err := s.read(volume)
+
+	return label, err
+}
+
+// read also reports whether both files have the label.
+func (s *Store) read(volume string) (label Label, isSaved bool, err error) {
+	defer func() {
+		if label.ID != "" {
+			s.known.Store(volume, label)
+		}
+	}()
+
+	stored, recordErr := s.loadRecord(volume)
+	if recordErr != nil && !errors.Is(recordErr, ErrDamaged) {
+		return Label{}, false, recordErr
+	}
+
+	path := ""
+	err = fs.ErrNotExist
+
+	if s.beside != nil {
+		path = s.beside(volume) + labelFile
+		err = format().LoadFile(path, &label)
+	}
+
+	expected := stored.Label
+	isMissing := statefile.IsMissing(err)
+
+	switch {
+	case isMissing && stored.Arriving.ID != "":
+		return stored.Arriving, false, nil
+	case isMissing && (s.beside == nil || expected.ID == ""):
+		return expected, true, recordErr
+	case isMissing:
+		return expected, false, damaged(volume, path+" is missing")
+	case statefile.IsCorrupt(err), err == nil && !label.IsValid():
+		return expected, false, damaged(volume, path+" is damaged")
+	case err != nil:
+		return expected, false, err
+	case expected.ID == "", label.VolumeIdentity == expected.VolumeIdentity, label.VolumeIdentity == stored.Arriving.VolumeIdentity:
+		return label, isSame(stored, record{Label: label}), nil
+	default:
+		return expected, false, damaged(volume, fmt.Sprintf("%s has %s, and not %s", path, label.Text(), expected.Text()))
+	}
+}
+
+func isSame[T Label | record](a, b T) bool {
+	first, _ := json.Marshal(a) // plain data
+	second, _ := json.Marshal(b)
+
+	return bytes.Equal(first, second)
+}
+
+// Update changes the label of an existing volume, and returns it. It writes nothing if that stays the same or has no
+// ID. change must leave an identity as it is.
+func (s *Store) Update(ctx context.Context, volume string, change func(*Label)) (Label, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	before, isSaved, err := s.read(volume)
+	if err != nil {
+		return before, err
+	}
+
+	after := before
+	change(&after)
+
+	if after.ID == "" || (isSaved && isSame(before, after)) {
+		return after, nil
+	}
+
+	return after, s.write(ctx, volume, after)
+}
+
+// Announce is called just before a dataset appears. The zero value takes that back.
+func (s *Store) Announce(ctx context.Context, volume string, arriving Label) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	stored, err := s.loadRecord(volume)
+	if err != nil && !errors.Is(err, ErrDamaged) {
+		return err
+	}
+
+	stored.Arriving = arriving
+	if stored.Label.ID == "" && arriving.ID == "" {
+		return s.forget(volume)
+	}
+
+	return s.saveRecord(ctx, volume, stored)
+}
+
+// Put replaces the label of an existing volume, even a damaged one. Announce another identity first, so that an
+// interruption does not look like a foreign disk.
+func (s *Store) Put(ctx context.Context, volume string, label Label) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.write(ctx, volume, label)
+}
+
+func (s *Store) write(ctx context.Context, volume string, label Label) error {
+	if s.beside != nil {
+		save := func() error { return format().SaveFile(ctx, s.beside(volume)+labelFile, label) }
+
+		if err := (reserve.Space{Files: s.files}).Use(save); err != nil {
+			return err
+		}
+	}
+
+	if err := s.saveRecord(ctx, volume, record{Label: label}); err != nil {
+		return err
+	}
+
+	s.known.Store(volume, label)
+
+	return nil
+}
+
+func (s *Store) saveRecord(ctx context.Context, volume string, stored record) error {
+	return reserve.Space{Files: s.files}.Use(func() error {
+		return format().Save(ctx, s.files, volume+recordSuffix, stored, host.Attr{Private: true})
+	})
+}
+
+// Forget is called after a volume was deleted.
+func (s *Store) Forget(volume string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.forget(volume)
+}
+
+func (s *Store) forget(volume string) error {
+	s.known.Delete(volume)
+
+	return format().Remove(s.files, volume+recordSuffix)
+}

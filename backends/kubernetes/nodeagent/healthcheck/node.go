@@ -1,0 +1,264 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
+	"github.com/tlspu/keel/core/change/health"
+)
+
+// UnderPressure reports whether the node could not have started an ordinary pod.
+func (b Baseline) UnderPressure() bool {
+	return slices.ContainsFunc(b.Problems, func(condition string) bool {
+		return isPressure(condition) || condition == string(corev1.NodeNetworkUnavailable)
+	})
+}
+
+func (g Gate) node(ctx context.Context) (*corev1.Node, error) {
+	node := new(corev1.Node)
+	return node, g.Client.Get(ctx, types.NamespacedName{Name: g.Node}, node)
+}
+
+func (g Gate) checkReady(ctx context.Context) error {
+	node, err := g.node(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, c := range node.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
+			return nil
+		}
+		if c.Type == corev1.NodeReady {
+			return errors.New("NotReady: " + c.Message)
+		}
+	}
+
+	return errors.New("has no Ready condition")
+}
+
+func (g Gate) checkKubelet(context.Context) error {
+	settings, err := kubelet.Read(g.Root)
+
+	switch {
+	case errors.Is(err, kubelet.ErrNotRunning): // its Lease shows whether that is a problem
+		return nil
+	case err != nil:
+		return err
+	}
+
+	return settings.CheckPodSettings(g.Root)
+}
+
+// forwardingCheck catches a popular hardening rule that cuts off all pods.
+func (g Gate) forwardingCheck(before Baseline) health.Check {
+	check := health.Check{Name: v1alpha1.CheckIPForwarding, Optional: true}
+
+	if before.Boot == "" || before.Boot == process.Boot(g.Root) {
+		check.Run = func(context.Context, bool) error {
+			err := checkForwarding()
+			if errors.Is(err, errNoForwarding) {
+				// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
+				return &health.DecisiveError{Err: err}
+			}
+
+			return err
+		}
+
+		return check
+	}
+
+	// After a boot, many nodes forward nothing until their network plugin has set up the first pod.
+	check.Slow = true
+	check.Run = func(ctx context.Context, _ bool) error {
+		if checkForwarding() != nil {
+			_ = cri.Runtime{Root: g.Root}.WithNetworkedPod(ctx, func(cri.Sandbox) {}) // another check reports its error
+		}
+
+		return checkForwarding()
+	}
+
+	return check
+}
+
+var errNoForwarding = errors.New("net.ipv4.ip_forward is 0, so no traffic reaches or leaves pods")
+
+// checkForwarding reads the host's setting, because agents use its network.
+func checkForwarding() error {
+	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
+	if err == nil && strings.TrimSpace(string(value)) == "0" {
+		return errNoForwarding
+	}
+
+	return err
+}
+
+// checkStatus fails if the Node has a new problem, or has lost its room for pods.
+func (g Gate) checkStatus(ctx context.Context, before Baseline) error {
+	node, err := g.node(ctx)
+	if err != nil {
+		return err
+	}
+
+	if err := before.checkConditions(node); err != nil {
+		return err
+	}
+
+	return before.checkRoom(node, func() (int64, error) { return cri.Runtime{Root: g.Root}.RunningPods(ctx) })
+}
+
+func (b Baseline) checkConditions(node *corev1.Node) error {
+	for _, c := range node.Status.Conditions {
+		if !isProblem(c) || slices.Contains(b.Problems, string(c.Type)) {
+			continue
+		}
+
+		err := fmt.Errorf("%s is %s: %s", c.Type, c.Status, c.Message)
+		if isPressure(string(c.Type)) {
+			return &health.DecisiveError{Err: err} // it lasts for minutes, and pods are being evicted
+		}
+
+		return err
+	}
+
+	return nil
+}
+
+// checkRoom covers the kubelet's admission, which a pod that is started through the CRI bypasses.
+func (b Baseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
+	for _, name := range essentialResources() {
+		before := b.Allocatable[string(name)]
+		after := allocatable(node, name)
+		exhausted := 10*after < before
+
+		if name == corev1.ResourcePods && after < before {
+			running, err := runningPods()
+			if err != nil {
+				return err
+			}
+
+			exhausted = after <= running
+		}
+
+		if exhausted {
+			return fmt.Errorf("no room for pods: allocatable %s fell from %d to %d", name, before, after)
+		}
+	}
+
+	return nil
+}
+
+func essentialResources() []corev1.ResourceName {
+	return []corev1.ResourceName{
+		corev1.ResourcePods,
+		corev1.ResourceCPU,
+		corev1.ResourceMemory,
+		corev1.ResourceEphemeralStorage,
+	}
+}
+
+func allocatable(node *corev1.Node, name corev1.ResourceName) int64 {
+	quantity := node.Status.Allocatable[name]
+	if name == corev1.ResourceCPU {
+		return quantity.MilliValue()
+	}
+
+	return quantity.Value()
+}
+
+func isPressure(condition string) bool {
+	switch corev1.NodeConditionType(condition) {
+	case corev1.NodeDiskPressure, corev1.NodeMemoryPressure, corev1.NodePIDPressure:
+		return true
+	default:
+		return false
+	}
+}
+
+// isProblem interprets any condition but Ready. The kubelet's and those of node-problem-detector
+// are true if there is a problem; some, such as the KernelReady of EKS, are named for the opposite.
+func isProblem(c corev1.NodeCondition) bool {
+	name := string(c.Type)
+
+	switch {
+	case c.Type == corev1.NodeReady, isNotice(name):
+		return false
+	case isNamedForHealth(name):
+		return c.Status == corev1.ConditionFalse
+	default:
+		return c.Status == corev1.ConditionTrue
+	}
+}
+
+// isNotice reports whether a condition says nothing about health. GKE sets SysctlChanged after any
+// change of a sysctl, and AKS announces maintenance with VMEventScheduled.
+func isNotice(condition string) bool {
+	switch condition {
+	case "SysctlChanged", "Swap", "VMEventScheduled":
+		return true
+	default:
+		return strings.HasPrefix(condition, "Deprecated")
+	}
+}
+
+// isNamedForHealth reports whether a condition is true while all is well.
+func isNamedForHealth(condition string) bool {
+	for _, good := range []string{"Ready", "Healthy", "Available", "IsUp", "IsVoter"} {
+		if subject, ok := strings.CutSuffix(condition, good); ok {
+			return !strings.HasSuffix(subject, "Not")
+		}
+	}
+
+	return false
+}
+
+// leaseCheck notices a silent kubelet long before its Node turns NotReady.
+type leaseCheck struct {
+	client *kubeclient.Client
+	node   string
+	now    func() time.Time
+	first  time.Time // the first renewal time seen after the change
+}
+
+func (c *leaseCheck) run(ctx context.Context, applied bool) error {
+	var lease coordinationv1.Lease
+	err := c.client.Get(ctx, types.NamespacedName{Namespace: corev1.NamespaceNodeLease, Name: c.node}, &lease)
+	if err != nil {
+		return err
+	}
+
+	if lease.Spec.RenewTime == nil || lease.Spec.LeaseDurationSeconds == nil {
+		return errors.New("was never renewed")
+	}
+
+	// The kubelet shares this clock, and renews after a quarter of the duration.
+	renewed := lease.Spec.RenewTime.Time
+	limit := time.Duration(*lease.Spec.LeaseDurationSeconds) * time.Second / 2
+
+	if applied && c.first.IsZero() {
+		c.first = renewed
+	}
+
+	switch {
+	case c.now().Sub(renewed) > limit:
+		return errors.New("the kubelet has stopped renewing it")
+	case applied && renewed.Equal(c.first):
+		return health.ErrUnconfirmed
+	}
+
+	return nil
+}

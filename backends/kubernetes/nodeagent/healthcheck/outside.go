@@ -1,0 +1,197 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// answerTimeout allows for the election of another controller.
+	answerTimeout = 20 * time.Second
+	// observationInterval is the least time between two requests.
+	observationInterval = 5 * time.Second
+	// statusDelay is how long a failed probe may take to show in the status of its Pod.
+	statusDelay = 5 * time.Second
+)
+
+// outside has the checks that need the controller's view of the node.
+type outside struct {
+	observer Observer
+	runtime  podRuntime
+	now      func() time.Time
+	connect  func(ctx context.Context, address string) error
+	before   Baseline
+
+	// asking is held during a request, because a NodeState has room for only one.
+	asking      *semaphore.Weighted
+	request     singleflight.Group
+	lastRequest time.Time
+}
+
+func (g Gate) outside(before Baseline) *outside {
+	return &outside{
+		observer: g.Observer,
+		runtime:  g.runtime(),
+		now:      g.Now,
+		connect:  netprobe.Own.Connect,
+		before:   before,
+		asking:   semaphore.NewWeighted(1),
+	}
+}
+
+// observe returns health.ErrUnconfirmed without an answer: silence is neither failure nor success.
+func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
+	return share(&o.request, func() (*v1alpha1.Observation, error) {
+		if pause := o.lastRequest.Add(observationInterval).Sub(o.now()); pause > 0 {
+			_ = wait.Sleep(ctx, pause) // the request fails if ctx is done
+		}
+
+		o.lastRequest = o.now()
+		request := v1alpha1.ObservationRequest{ID: o.lastRequest.UnixMicro()}
+
+		if dns := o.before.Reach.ClusterDNS; len(dns.Servers) > 0 {
+			request.DNSServer = dns.Servers[0]
+			request.DNSDomain = dns.Domain
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+
+		if o.asking.Acquire(ctx, 1) != nil {
+			return nil, health.ErrUnconfirmed
+		}
+		defer o.asking.Release(1)
+
+		observation, err := o.observer.Observe(ctx, request)
+		if err != nil {
+			return nil, health.ErrUnconfirmed
+		}
+
+		return observation, nil
+	})
+}
+
+func hasBroken(before, after v1alpha1.Outcome) bool {
+	return before == v1alpha1.OutcomePassed && after == v1alpha1.OutcomeFailed
+}
+
+// isDNSDown reports whether cluster DNS has failed for the rest of the cluster too.
+func (o *outside) isDNSDown(ctx context.Context) bool {
+	before := o.before.Observation
+	if before == nil {
+		return false
+	}
+
+	after, err := o.observe(ctx)
+
+	return err == nil && (hasBroken(before.DNSPods, after.DNSPods) || hasBroken(before.DNSQuery, after.DNSQuery))
+}
+
+func hasNewPolicies(before, after *v1alpha1.Observation, uid string) bool {
+	return before.NetworkPolicies[uid] != after.NetworkPolicies[uid]
+}
+
+// haveNewPolicies implements the field of a network.
+func (o *outside) haveNewPolicies(ctx context.Context, uids []string) bool {
+	before := o.before.Observation
+	if before == nil {
+		return false
+	}
+
+	after, err := o.observe(ctx)
+	isUnchanged := func(uid string) bool { return !hasNewPolicies(before, after, uid) }
+
+	return err == nil && !slices.ContainsFunc(uids, isUnchanged)
+}
+
+func (o *outside) checks(minReady time.Duration) []health.Check {
+	before := o.before.Observation
+
+	pods := optional(v1alpha1.CheckReadyPods, before != nil, afterChange(o.podsCheck(minReady)))
+	pods.Optional = false // every cluster has a controller
+	pods.QuotesConfig = false
+
+	hadLogs := before != nil && before.Logs == v1alpha1.OutcomePassed
+
+	return []health.Check{pods, optional(v1alpha1.CheckPodLogs, hadLogs, afterChange(o.checkLogs))}
+}
+
+// afterChange returns a check that passes until the change is complete.
+func afterChange(f func(context.Context) error) func(context.Context, bool) error {
+	return func(ctx context.Context, applied bool) error {
+		if !applied {
+			return nil
+		}
+
+		return f(ctx)
+	}
+}
+
+func (o *outside) checkLogs(ctx context.Context) error {
+	after, err := o.observe(ctx)
+
+	switch {
+	case err != nil, after.Logs == "":
+		return health.ErrUnconfirmed
+	case after.Logs == v1alpha1.OutcomeFailed:
+		return errors.New("the API server gets no logs from the kubelet, so kubectl logs and exec fail")
+	case hasBroken(o.before.Observation.Kubelet, after.Kubelet):
+		return errors.New("another node can no longer connect to the kubelet, as kubectl exec and metrics-server do")
+	default:
+		return nil
+	}
+}
+
+// podsCheck returns a check that passes no sooner than a readiness probe could have failed, unless that
+// takes much longer than minReady.
+func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error {
+	var watch *podWatch
+	var start time.Time
+
+	return func(ctx context.Context) error {
+		if watch == nil {
+			watch = newPodWatch(o.before.Observation, o.connect)
+			start = o.now()
+		}
+
+		after, err := o.observe(ctx)
+		if err != nil {
+			return err
+		}
+
+		uid, problem := watch.firstBroken(ctx, after)
+		elapsed := o.now().Sub(start)
+
+		switch {
+		case errors.Is(problem, errNotReady) && elapsed < time.Duration(watch.pods[uid].before.ProbeSeconds)*time.Second:
+			return health.ErrUnconfirmed // a kubelet that has restarted calls no pod Ready before its next probe
+		case problem != nil:
+			return fmt.Errorf("pod %s %w", o.nameOf(ctx, string(uid)), problem)
+		case elapsed < min(watch.probeTime, minReady+minReady/2):
+			return health.ErrUnconfirmed
+		case watch.hasLostWitness:
+			return health.ErrUnusable
+		default:
+			return nil
+		}
+	}
+}
+
+func (o *outside) nameOf(ctx context.Context, uid string) string {
+	if pods, _ := o.runtime.Sandboxes(ctx, func(other string) bool { return other == uid }); len(pods) > 0 {
+		return pods[0].Name
+	}
+
+	return "with UID " + uid
+}

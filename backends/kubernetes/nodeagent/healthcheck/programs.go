@@ -1,0 +1,310 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/process"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxFileSize limits a configuration file, in bytes.
+const maxFileSize = 1 << 20
+
+// A Program is the kubelet or a container runtime, with the files that it reads only when it starts.
+type Program struct {
+	Name string `json:"name"`
+	Unit string `json:"unit"`
+	// Started tells the process from a later one.
+	Started string `json:"started"`
+	// Patterns are paths, whose last element may have wildcards.
+	Patterns []string `json:"patterns"`
+	// Files has a fingerprint of each file that they matched.
+	Files map[string]string `json:"files"`
+}
+
+// usualFiles returns, by the name of a process, what it reads without being told to. containerd reads its
+// certs.d and the CNI's files while it runs.
+func usualFiles() map[string][]string {
+	rancher := func(name string) []string {
+		return []string{
+			"/etc/rancher/" + name + "/config.yaml",
+			"/etc/rancher/" + name + "/config.yaml.d/*",
+			"/etc/rancher/" + name + "/registries.yaml",
+			"/var/lib/rancher/" + name + "/agent/etc/containerd/*.tmpl",
+		}
+	}
+
+	return map[string][]string{
+		"kubelet":    nil,
+		"containerd": nil,
+		"crio":       {"/etc/crio/crio.conf", "/etc/crio/crio.conf.d/*", "/etc/containers/storage.conf"},
+		"k0s":        {"/etc/k0s/k0s.yaml", "/etc/k0s/containerd.d/*.toml"},
+		"k3s-agent":  rancher("k3s"),
+		"k3s-server": rancher("k3s"),
+		"rke2":       rancher("rke2"),
+	}
+}
+
+// readFiles adds what the checks of effectChecks compare.
+func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
+	view, err := host.OpenView(root)
+	if err != nil {
+		return err
+	}
+	defer view.Close() //nolint:errcheck // only read
+
+	if !spec.Skips(v1alpha1.CheckInEffect) {
+		b.Programs, err = findPrograms(root, view)
+	}
+
+	if err == nil && !spec.Skips(v1alpha1.CheckKernelArguments) {
+		b.KernelArguments, err = declaredArguments(view)
+	}
+
+	return err
+}
+
+// effectChecks returns the checks that a change is in effect. Until it is, all others prove nothing.
+func (b Baseline) effectChecks(root string, now func() time.Time) []health.Check {
+	onHost := func(check func(root string, view *host.View) error) func(context.Context, bool) error {
+		return afterChange(func(context.Context) error {
+			view, err := host.OpenView(root)
+			if err != nil {
+				return err
+			}
+			defer view.Close() //nolint:errcheck // only read
+
+			return check(root, view)
+		})
+	}
+
+	programs := func(root string, view *host.View) error { return b.checkPrograms(root, view, now) }
+
+	return []health.Check{
+		{Name: v1alpha1.CheckInEffect, Run: onHost(programs)},
+		{Name: v1alpha1.CheckKernelArguments, Run: onHost(b.checkKernelArguments), QuotesConfig: true},
+	}
+}
+
+func findPrograms(root string, view *host.View) (programs []Program, err error) {
+	running, err := process.Find(root, slices.Collect(maps.Keys(usualFiles()))...)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, p := range running {
+		program := Program{Name: p.Name, Unit: cmp.Or(p.Unit(), p.Name+".service"), Started: p.Started()}
+		program.Patterns = slices.Concat(usualFiles()[p.Name], namedFiles(view, p), unitFiles(view, program.Unit))
+
+		program.Files, err = fingerprints(view, program.Patterns)
+		if err != nil {
+			return nil, err
+		}
+
+		programs = append(programs, program)
+	}
+
+	return programs, nil
+}
+
+// namedFiles returns the program of a process, and the files that its command line leads to.
+func namedFiles(view *host.View, p process.Process) []string {
+	patterns := []string{p.Args[0]}
+
+	for _, name := range []string{"config", "kubeconfig", "image-credential-provider-config"} {
+		file, _ := p.Flag(name)
+		patterns = append(patterns, file)
+	}
+
+	if dir, _ := p.Flag("config-dir"); dir != "" {
+		patterns = append(patterns, dir+"/*.conf")
+	}
+
+	if p.Name == "containerd" {
+		file, _ := p.Flag("config")
+		patterns = append(patterns, containerdFiles(view, cmp.Or(file, "/etc/containerd/config.toml"))...)
+	}
+
+	return slices.DeleteFunc(patterns, func(pattern string) bool { return !path.IsAbs(pattern) })
+}
+
+func containerdFiles(view *host.View, file string) []string {
+	var config struct {
+		Imports []string `toml:"imports"`
+	}
+
+	text, _ := view.Read(file, maxFileSize) // fingerprints reports the error
+	_ = toml.Unmarshal(text, &config)       // a broken file imports nothing
+
+	patterns := []string{file, path.Dir(file) + "/conf.d/*.toml"} // the default import of containerd 2
+
+	for _, pattern := range config.Imports {
+		if !path.IsAbs(pattern) {
+			pattern = path.Join(path.Dir(file), pattern)
+		}
+
+		patterns = append(patterns, pattern)
+	}
+
+	return patterns
+}
+
+var environmentFile = regexp.MustCompile(`(?m)^\s*EnvironmentFile\s*=\s*-?(/\S+)`)
+
+// unitFiles returns the files of a systemd service, with its drop-ins and environment files.
+func unitFiles(view *host.View, unit string) (patterns []string) {
+	for _, prefix := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
+		file := prefix + "/systemd/system/" + unit
+		patterns = append(patterns, file, file+".d/*.conf")
+	}
+
+	files, _ := expand(view, patterns) // fingerprints reports the errors
+
+	for _, file := range files {
+		text, _ := view.Read(file, maxFileSize)
+		for _, match := range environmentFile.FindAllSubmatch(text, -1) {
+			patterns = append(patterns, string(match[1]))
+		}
+	}
+
+	return patterns
+}
+
+// expand returns the regular files that patterns match.
+func expand(view *host.View, patterns []string) (files []string, _ error) {
+	for _, pattern := range patterns {
+		dir, wanted := path.Split(pattern)
+		names := []string{wanted}
+
+		var err error
+		if strings.ContainsAny(wanted, "*?[") {
+			names, err = view.List(path.Clean(dir))
+		}
+		if err != nil && !host.IsMissing(err) {
+			return nil, err
+		}
+
+		for _, name := range names {
+			if matches, _ := path.Match(wanted, name); !matches {
+				continue
+			}
+
+			info, err := view.Stat(path.Join(dir, name))
+			if err != nil && !host.IsMissing(err) {
+				return nil, err
+			}
+			if err == nil && info.Mode().IsRegular() {
+				files = append(files, path.Join(dir, name))
+			}
+		}
+	}
+
+	return files, nil
+}
+
+func fingerprints(view *host.View, patterns []string) (map[string]string, error) {
+	files, err := expand(view, patterns)
+	if err != nil {
+		return nil, err
+	}
+
+	prints := map[string]string{}
+
+	for _, file := range files {
+		if info, err := view.Stat(file); err == nil && info.Size() > maxFileSize { // a program
+			prints[file] = fmt.Sprint(info.Size(), info.ModTime().UnixNano())
+			continue
+		}
+
+		text, err := view.Read(file, maxFileSize)
+		if err != nil {
+			return nil, err
+		}
+
+		prints[file] = fmt.Sprintf("%x", sha256.Sum256(text))
+	}
+
+	return prints, nil
+}
+
+// changedFiles returns the files that are not as they were.
+func (p Program) changedFiles(view *host.View) ([]string, error) {
+	now, err := fingerprints(view, p.Patterns)
+	all := slices.Concat(slices.Sorted(maps.Keys(now)), slices.Sorted(maps.Keys(p.Files)))
+
+	return slices.DeleteFunc(all, func(file string) bool { return now[file] == p.Files[file] }), err
+}
+
+// unreadFile returns a file that has changed since a process of the program began, or "".
+func (p Program) unreadFile(root string, view *host.View, now func() time.Time) (string, error) {
+	changed, err := p.changedFiles(view)
+	if err != nil || len(changed) == 0 {
+		return "", err
+	}
+
+	running, err := process.Find(root, p.Name)
+	if err != nil {
+		return "", err
+	}
+
+	// A package may have restarted it before a later resource wrote the file.
+	var latestStart time.Time
+
+	for _, current := range running {
+		if current.Started() == p.Started {
+			return changed[0], nil
+		}
+
+		started, err := current.StartTime(now)
+		if err != nil {
+			return "", err
+		}
+
+		if started.After(latestStart) {
+			latestStart = started
+		}
+	}
+
+	for _, file := range changed {
+		info, err := view.Stat(file) // a removed file has no time
+		if err == nil && len(running) > 0 && info.ChangeTime().After(latestStart) {
+			return file, nil
+		}
+	}
+
+	return "", nil
+}
+
+// checkPrograms fails if a program has not restarted since one of its files has changed.
+func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Time) error {
+	if b.Boot != process.Boot(root) {
+		return nil
+	}
+
+	for _, p := range b.Programs {
+		file, err := p.unreadFile(root, view, now)
+		if err != nil {
+			return err
+		}
+
+		if file != "" {
+			const format = `%s has not read the changed %s, so nothing has tested it: add "services: [%s]" to the spec`
+			return &health.DecisiveError{Err: fmt.Errorf(format, p.Name, file, p.Unit)}
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,121 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const (
+	maxRegistries = 16
+	// imagesPerRegistry allows for images that are private, or that the registry has deleted.
+	imagesPerRegistry = 3
+	// surveyTimeout keeps an unreachable registry from delaying every update.
+	surveyTimeout = 5 * time.Second
+	// pullTimeout keeps one from delaying a rollback.
+	pullTimeout = 3 * surveyTimeout
+)
+
+// A Registry is one from which a node has an image.
+type Registry struct {
+	Name  string `json:"name"`
+	Image string `json:"image,omitempty"`
+	// Answer is Refused if it wants credentials, or limits its rate. That still shows that it can be reached.
+	Answer Answer `json:"answer,omitempty"`
+	// ResolvesTags is set if the runtime could ask it for one.
+	ResolvesTags bool `json:"resolvesTags,omitempty"`
+}
+
+// imageRuntime is a cri.Runtime.
+type imageRuntime interface {
+	Images(ctx context.Context) (map[string][]string, error)
+	Pull(ctx context.Context, image string) error
+}
+
+func answerOf(pull error) Answer {
+	switch {
+	case pull == nil:
+		return Served
+	case errors.Is(pull, cri.ErrDenied), errors.Is(pull, cri.ErrRateLimited):
+		return Refused
+	default:
+		return Silent
+	}
+}
+
+// resolveTag asks for a tag that does not exist. A real one may have moved, and would change the node's image.
+func resolveTag(ctx context.Context, runtime imageRuntime, image string) error {
+	repository, _, _ := strings.Cut(image, "@")
+
+	err := runtime.Pull(ctx, repository+":keel-health-check")
+	if answerOf(err) != Silent || errors.Is(err, cri.ErrUnknownImage) {
+		return nil
+	}
+
+	return err
+}
+
+func surveyRegistries(ctx context.Context, runtime imageRuntime) []Registry {
+	images, _ := runtime.Images(ctx) // another check reports the error
+	names := slices.Sorted(maps.Keys(images))
+	registries := make([]Registry, min(len(names), maxRegistries))
+
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+
+	drift.Parallel(len(registries), maxRegistries, func(i int) {
+		best := Registry{Name: names[i]}
+
+		for attempt, image := range images[best.Name] {
+			if best.Answer == Served || attempt == imagesPerRegistry {
+				break
+			}
+
+			if answer := answerOf(runtime.Pull(ctx, image)); answer > best.Answer {
+				best = Registry{Name: best.Name, Image: image, Answer: answer}
+			}
+		}
+
+		best.ResolvesTags = best.Answer != Silent && resolveTag(ctx, runtime, best.Image) == nil
+		registries[i] = best
+	})
+
+	return registries
+}
+
+func pullChecks(runtime imageRuntime, registries []Registry) (checks []health.Check) {
+	if len(registries) == 0 {
+		return []health.Check{optional(v1alpha1.CheckImagePull, false, nil)}
+	}
+
+	for _, before := range registries {
+		run := func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, pullTimeout)
+			defer cancel()
+
+			err := runtime.Pull(ctx, before.Image)
+
+			switch {
+			case answerOf(err) < before.Answer && !errors.Is(err, cri.ErrRateLimited):
+				return err
+			case before.ResolvesTags:
+				return resolveTag(ctx, runtime, before.Image)
+			default:
+				return nil
+			}
+		}
+
+		name := v1alpha1.CheckVariant(v1alpha1.CheckImagePull, before.Name)
+		checks = append(checks, optional(name, before.Answer != Silent, always(run)))
+	}
+
+	return checks
+}

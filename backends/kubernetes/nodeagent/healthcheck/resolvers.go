@@ -1,0 +1,143 @@
+package gate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"regexp"
+	"slices"
+
+	"github.com/miekg/dns"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/host"
+)
+
+// The keys of Reach.NameServers.
+const (
+	hostResolver    = "/etc/resolv.conf"
+	kubeletResolver = "the kubelet's resolvConf"
+)
+
+// resolvers asks the name servers on which image pulls, and cluster DNS itself, depend.
+type resolvers struct {
+	root string
+	port string
+}
+
+func (g Gate) resolvers() resolvers { return resolvers{root: g.Root, port: netprobe.DNSPort} }
+
+// servers returns the addresses of the name servers of hostResolver or kubeletResolver.
+func (r resolvers) servers(resolver string) ([]string, error) {
+	const maxServers = 3 // see resolv.conf(5)
+
+	file := resolver
+	if resolver == kubeletResolver {
+		settings, err := kubelet.Read(r.root)
+		if err != nil || settings.ResolvConf == "" {
+			return nil, err
+		}
+
+		file = settings.ResolvConf
+	}
+
+	view, err := host.OpenView(r.root)
+	if err != nil {
+		return nil, err
+	}
+	defer view.Close() //nolint:errcheck // only read
+
+	if resolver == hostResolver {
+		if err := checkNameServiceSwitch(view); err != nil {
+			return nil, err
+		}
+	}
+
+	text, err := view.Read(file, maxFileSize)
+	if err != nil {
+		return nil, err
+	}
+
+	config, err := dns.ClientConfigFromReader(bytes.NewReader(text))
+	if err != nil {
+		return nil, err
+	}
+
+	return config.Servers[:min(len(config.Servers), maxServers)], nil
+}
+
+var hostSources = regexp.MustCompile(`(?m)^\s*hosts:([^#\n]*)`)
+
+// checkNameServiceSwitch fails if the host's programs would ask no name server. A container runtime may read
+// that file only once, and so go on pulling images until its next start.
+func checkNameServiceSwitch(view *host.View) error {
+	const file = "/etc/nsswitch.conf"
+
+	text, err := view.Read(file, maxFileSize)
+	if err != nil && !host.IsMissing(err) {
+		return err
+	}
+
+	usesDNS := func(source []byte) bool { return string(source) == "dns" || string(source) == "resolve" }
+
+	// The default includes dns; see nsswitch.conf(5).
+	if match := hostSources.FindSubmatch(text); match != nil && !slices.ContainsFunc(bytes.Fields(match[1]), usesDNS) {
+		return fmt.Errorf("it is not used, because %s has neither dns nor resolve for hosts", file)
+	}
+
+	return nil
+}
+
+// ask returns the best answer for the root zone, and why there is no better one.
+func (r resolvers) ask(ctx context.Context, resolver string) (best Answer, err error) {
+	servers, err := r.servers(resolver)
+	if err != nil {
+		return Silent, err
+	}
+
+	err = errors.New("it names no server")
+
+	for _, server := range servers {
+		err = netprobe.Own.Resolve(ctx, net.JoinHostPort(server, r.port), ".")
+		if err == nil {
+			return Served, nil
+		}
+		if errors.Is(err, netprobe.ErrNotResolved) {
+			best = Refused
+		}
+	}
+
+	return best, err
+}
+
+func (r resolvers) survey(ctx context.Context) map[string]Answer {
+	answers := map[string]Answer{}
+
+	for _, resolver := range []string{hostResolver, kubeletResolver} {
+		if answer, _ := r.ask(ctx, resolver); answer != Silent {
+			answers[resolver] = answer
+		}
+	}
+
+	return answers
+}
+
+func (r resolvers) check(before map[string]Answer) health.Check {
+	run := func(ctx context.Context) error {
+		for _, resolver := range slices.Sorted(maps.Keys(before)) {
+			if answer, err := r.ask(ctx, resolver); answer < before[resolver] {
+				return fmt.Errorf("%s: %w", resolver, err)
+			}
+		}
+
+		return nil
+	}
+
+	return optional(v1alpha1.CheckNodeDNS, len(before) > 0, always(run))
+}

@@ -1,0 +1,232 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/restart"
+)
+
+// A Writer adds one entry to the history. The entry gets its number with the first record.
+type Writer struct {
+	Entry
+
+	store  *Store
+	log    *host.UndoLog
+	unlock func()
+}
+
+// Write begins an entry, which has no documents yet. Call Close afterwards.
+func (s *Store) Write(e Entry) *Writer { return &Writer{Entry: e, store: s} }
+
+// Record implements host.Recorder.
+func (w *Writer) Record(ctx context.Context, c host.Change) error {
+	if w.log == nil {
+		if err := w.open(ctx); err != nil {
+			return fmt.Errorf("add a change to the history: %w", err)
+		}
+	}
+
+	return w.log.Record(ctx, c)
+}
+
+func (w *Writer) open(ctx context.Context) error {
+	const incomplete = Dir + "/new"
+
+	s := w.store
+	if err := s.create(); err != nil {
+		return err
+	}
+
+	return s.locked(ctx, func() error {
+		numbers, err := s.numbers()
+		if err != nil {
+			return err
+		}
+
+		e := w.Entry
+		e.Number = slices.Max(append(numbers, 0)) + 1
+
+		if err := format().Save(ctx, s.tree, incomplete+entryFile, e, host.Attr{Parents: 0o700}); err != nil {
+			return err
+		}
+
+		unlock, err := s.tree.LockPath(ctx, incomplete)
+		if err != nil {
+			return err
+		}
+
+		if err := s.tree.Rename(incomplete, dirOf(e.Number)); err != nil {
+			unlock()
+			return err
+		}
+
+		w.Entry = e
+		w.log = s.Log(e.Number)
+		w.unlock = unlock
+
+		return nil
+	})
+}
+
+// Seal is host.UndoLog.Seal.
+func (w *Writer) Seal(ctx context.Context) error {
+	if w.log == nil {
+		return nil
+	}
+
+	return w.log.Seal(ctx)
+}
+
+// Records returns the records so far.
+func (w *Writer) Records() ([]*host.UndoRecord, error) {
+	if w.log == nil {
+		return nil, nil
+	}
+
+	return w.log.Records()
+}
+
+// Close stores the documents that have changed something, and keeps the history within its limits. If there are
+// none, or if they have only failed as before, it leaves no entry, and Number is 0.
+func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
+	if w.log == nil {
+		return nil
+	}
+	defer w.unlock()
+
+	sealErr := w.Seal(ctx)
+
+	records, err := w.store.Records(w.Number)
+	if err != nil && w.log.Len() > 0 {
+		return err
+	}
+
+	effects := Effects(records)
+	w.Documents = slices.DeleteFunc(slices.Clone(documents), func(d *Document) bool { return effects[d.Name] == nil })
+
+	return errors.Join(sealErr, w.store.locked(ctx, func() error {
+		if len(w.Documents) > 0 && !w.countAsRetry(ctx, effects) {
+			w.addFailures(documents, effects)
+			return w.keep(ctx, records)
+		}
+
+		number := w.Number
+		w.Number = 0
+
+		return w.store.remove(number)
+	}))
+}
+
+// addFailures adds the documents that failed before they changed anything, if others have left the host half
+// changed. Their next attempt then continues this change.
+func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.UndoRecord) {
+	if w.Agent || !slices.ContainsFunc(w.Documents, func(d *Document) bool { return d.Result.InEffect() }) {
+		return
+	}
+
+	for _, d := range documents {
+		if effects[d.Name] == nil && d.Result == Failed {
+			d.Units = restart.Units{}
+			d.Trial = nil
+			w.Documents = append(w.Documents, d)
+		}
+	}
+}
+
+func (w *Writer) keep(ctx context.Context, records []*host.UndoRecord) error {
+	s := w.store
+	w.Entry.Records = len(records)
+
+	if err := s.save(ctx, &w.Entry); err != nil {
+		return err
+	}
+
+	i, err := s.loadIndex()
+	if err != nil {
+		return err
+	}
+
+	i.Last = max(i.Last, w.Number)
+	eraseErr := s.eraseSecrets(ctx, &w.Entry, records, &i)
+
+	return errors.Join(eraseErr, format().Save(ctx, s.tree, indexFile, i, host.Attr{}), s.trim())
+}
+
+// countAsRetry adds the entry to the retries of an earlier one, if it has only run the same commands in vain.
+func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.UndoRecord) bool {
+	first, err := w.store.Load(w.Documents[0].RetryOf)
+	if err != nil {
+		return false
+	}
+
+	earlier, _ := w.store.Records(first.Number) // what is unreadable is no repetition
+
+	isNew := func(r *host.UndoRecord) bool {
+		return r.File != nil || r.Account != nil || !slices.ContainsFunc(earlier, func(other *host.UndoRecord) bool {
+			return !other.Void && other.Irreversible == r.Irreversible && slices.Equal(other.Command, r.Command)
+		})
+	}
+
+	for _, d := range w.Documents {
+		if d.RetryOf != first.Number || d.Result != Failed || slices.ContainsFunc(effects[d.Name], isNew) {
+			return false
+		}
+	}
+
+	first.Retries++
+
+	return w.store.save(ctx, first) == nil
+}
+
+// Effects returns the records that stand for a change to the host, by document. It leaves out bookkeeping,
+// and what ended as it began.
+func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
+	first := map[string]*host.UndoRecord{}
+	last := map[string]*host.UndoRecord{}
+
+	for _, r := range records {
+		if key := ObjectOf(r); key != "" {
+			last[key] = r
+
+			if first[key] == nil {
+				first[key] = r
+			}
+		}
+	}
+
+	effects := map[string][]*host.UndoRecord{}
+
+	for _, r := range records {
+		key := ObjectOf(r)
+		isUnchanged := key != "" && isRoundTrip(first[key], last[key])
+
+		isBookkeeping := r.IsOwn() && r.Subject == ""
+		if !r.Void && !isBookkeeping && !isUnchanged {
+			effects[r.Document] = append(effects[r.Document], r)
+		}
+	}
+
+	return effects
+}
+
+// ObjectOf returns the path or the account of a record, or "".
+func ObjectOf(r *host.UndoRecord) string {
+	if r.Account != nil {
+		return r.Account.Kind + " " + r.Account.Name
+	}
+
+	return r.Path()
+}
+
+func isRoundTrip(first, last *host.UndoRecord) bool {
+	if first.Account != nil {
+		return maps.Equal(first.Account.Before, last.Account.After)
+	}
+
+	return last.After != nil && last.After.Equal(first.File.Fingerprint())
+}

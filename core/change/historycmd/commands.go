@@ -1,0 +1,120 @@
+// Package historycmd provides keel history, keel undo and keel confirm, for all kinds of document.
+package historycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+const defaultLockTimeout = 5 * time.Minute
+
+// Backends holds what only the backends know.
+type Backends struct {
+	// Redact returns the text of a file without the values that look like secrets.
+	Redact func(path, text string) []byte
+	// CheckFirewall returns an error if SSH could not be reached with these texts of files.
+	CheckFirewall func(ctx context.Context, env plugin.Env, files map[string]string) error
+	// Needed, if set, returns revert.Options.Needed for the undo of some documents.
+	Needed func(tree *host.Tree, documents []string) func(*host.UndoRecord) string
+	// MergeOwn is revert.Options.MergeOwn.
+	MergeOwn func(path string, earlier, now []byte) []byte
+	// Overwritten, if set, is told that an undo has replaced someone's later version of a file.
+	Overwritten func(ctx context.Context, tree *host.Tree, path string, lost host.Fingerprint) error
+	// IsEnforced reports whether an agent on the host has a document.
+	IsEnforced func(files *host.View, d *history.Document) bool
+}
+
+// Commands returns the commands.
+func Commands(b Backends) []plugin.Command {
+	return []plugin.Command{historyCommand(b), undoCommand(b), confirmCommand()}
+}
+
+// withHost opens the host, whose history only root can read.
+func withHost(env plugin.Env, f func(*host.Tree) error) error {
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return report.Exitf(report.ExitUnreadable, "%w", err)
+	}
+	defer tree.Close() //nolint:errcheck // all writes are synced
+
+	if _, err := tree.List(history.Dir); errors.Is(err, fs.ErrPermission) {
+		return report.Exitf(report.ExitNeedsRoot, "only root can read the history in %s: run keel as root", history.Dir)
+	}
+
+	return f(tree)
+}
+
+// unreadable gives an error of the history its exit code.
+func unreadable(err error) error {
+	if host.IsMissing(err) {
+		return report.Exitf(report.ExitNotFound, "%w; keel history lists the changes", err)
+	}
+
+	return report.Exitf(report.ExitUnreadable, "%w", err)
+}
+
+func printf(env plugin.Env, format string, args ...any) {
+	_, _ = fmt.Fprintln(env.Out, document.Printable(fmt.Sprintf(format, args...)))
+}
+
+func warn(env plugin.Env, text string) {
+	_, _ = fmt.Fprintln(env.Err, "Warning: "+document.Printable(text))
+}
+
+type confirmSettings struct {
+	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+}
+
+// Host implements plugin.HostSettings.
+func (*confirmSettings) Host() (root, execMode string) { return "/", "" }
+
+func confirmCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "confirm",
+		Summary: "keep a change that was made with --confirm-within",
+		Long: `Keep the last change, and stop the watchdog that would revert it.
+
+A connection that was already open proves nothing. Run this command on a
+console, or in an SSH connection from another machine that was opened after the
+change. The exit code is 16 if it is refused, or if it comes too late.`,
+		Example:  "  ssh -o ControlPath=none admin@blog sudo keel confirm",
+		Settings: func() any { return &confirmSettings{LockTimeout: defaultLockTimeout} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			env.LockTimeout = settings.(*confirmSettings).LockTimeout
+			return withHost(env, func(tree *host.Tree) error { return confirm(ctx, env, tree) })
+		},
+	}
+}
+
+func confirm(ctx context.Context, env plugin.Env, tree *host.Tree) error {
+	if env.RequireRoot("root") != nil {
+		return report.Exitf(report.ExitNeedsRoot, "only root can confirm a change: run keel as root")
+	}
+
+	unlock, err := env.Lock(ctx, tree, "keel confirm")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	switch confirmed, err := transaction.Confirm(ctx, env, tree); {
+	case err != nil:
+		return report.Exitf(report.ExitFailed, "not confirmed: %w", err)
+	case confirmed:
+		printf(env, "confirmed: the changes stay")
+	default:
+		printf(env, "nothing to confirm")
+	}
+
+	return nil
+}

@@ -1,0 +1,189 @@
+package historycmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// lastChange returns the newest change that is in effect, and is neither an undo nor the repair of an agent, or 0.
+// For a retry it returns the first attempt, unless other changes lie in between.
+// It never passes over an unreadable entry.
+func lastChange(store *history.Store, only []string) (newest int, _ error) {
+	firstAttempt := 0
+
+	for e, err := range store.All() {
+		if err != nil {
+			return 0, report.Exitf(report.ExitUnreadable, "%w; to take back an earlier change, name its number", err)
+		}
+
+		documents := inEffect(e, only)
+		isRepair := !slices.ContainsFunc(documents, func(d *history.Document) bool { return !d.Repair })
+
+		if e.Undoes != 0 || len(documents) == 0 || (e.Agent && isRepair) {
+			continue
+		}
+
+		if e.Number == firstAttempt {
+			return e.Number, nil
+		}
+
+		if newest == 0 {
+			newest = e.Number
+			firstAttempt = documents[0].RetryOf
+		}
+
+		isOther := func(d *history.Document) bool { return d.RetryOf != firstAttempt }
+		if firstAttempt == 0 || slices.ContainsFunc(documents, isOther) {
+			break
+		}
+	}
+
+	return newest, nil
+}
+
+// inEffect returns the documents of an entry that can be undone. only, unless it is empty, limits their names.
+func inEffect(e *history.Entry, only []string) []*history.Document {
+	return slices.DeleteFunc(slices.Clone(e.Documents), func(d *history.Document) bool {
+		return !d.Result.InEffect() || (len(only) > 0 && !slices.Contains(only, d.Name))
+	})
+}
+
+// A selection is what one keel undo takes back: documents of a change, and their retries.
+type selection struct {
+	store *history.Store
+	entry *history.Entry
+
+	versions []history.Version // oldest first
+	// superseded says for each subject that a later change has set it too.
+	superseded map[string]string
+}
+
+// selectChange selects what is in effect, and with again also what is undone.
+func selectChange(store *history.Store, number int, only []string, again bool) (*selection, error) {
+	entry, err := store.Load(number)
+	if err != nil {
+		return nil, unreadable(err)
+	}
+
+	for _, name := range only {
+		if entry.Document(name) == nil {
+			return nil, report.Exitf(report.ExitUsage, "--document: change %d has no document %s; see keel history %[1]d", number, name)
+		}
+	}
+
+	s := &selection{store: store, entry: entry, superseded: map[string]string{}}
+
+	for e := range store.All() { // the files show what an unreadable entry has changed
+		if e.Number < number {
+			break
+		}
+
+		for _, d := range e.Documents {
+			if again && e.Number == number && d.Result == history.Undone {
+				d.Result = history.Applied
+			}
+		}
+
+		s.add(e, only)
+	}
+
+	return s, nil
+}
+
+// add takes in an entry that is older than all so far.
+func (s *selection) add(e *history.Entry, only []string) {
+	var versions []history.Version
+
+	for _, d := range inEffect(e, only) {
+		if e.Number == s.entry.Number || d.RetryOf == s.entry.Number {
+			versions = append(versions, history.Version{Document: d, Number: e.Number})
+		}
+	}
+
+	s.versions = append(versions, s.versions...)
+
+	if e.Number == s.entry.Number || e.Undoes != 0 {
+		return
+	}
+
+	records, _ := s.store.Records(e.Number) // as many as are readable
+
+	for _, r := range records {
+		if r.Command == nil || r.Subject == "" || r.Done {
+			continue
+		}
+
+		if d := e.Document(r.Document); d != nil && d.Result.InEffect() && !d.Repair && d.RetryOf != s.entry.Number {
+			s.superseded[r.Subject] = fmt.Sprintf("change %d has set it since", e.Number)
+		}
+	}
+}
+
+// records reads what the selection has changed, oldest first. The caller holds the host lock.
+func (s *selection) records() (selected []*host.UndoRecord, errs error) {
+	isSelected := map[history.Part]bool{}
+	var numbers []int
+
+	for _, v := range s.versions {
+		isSelected[history.Part{Number: v.Number, Document: v.Name}] = true
+		numbers = append(numbers, v.Number)
+	}
+
+	for _, number := range slices.Compact(numbers) {
+		records, err := s.store.Records(number)
+		errs = errors.Join(errs, err)
+
+		for _, r := range records {
+			if isSelected[history.Part{Number: number, Document: r.Document}] {
+				selected = append(selected, r)
+			}
+		}
+	}
+
+	return selected, errs
+}
+
+// Document implements transaction.Documented. The way back has the units and the trials of all documents.
+func (s *selection) Document() *history.Document {
+	sum := new(history.Document)
+
+	for _, v := range s.versions {
+		sum.Units = sum.Units.With(v.Units)
+		sum.Sensitive = sum.Sensitive || v.Sensitive
+		sum.QuietUnits = sum.QuietUnits || v.QuietUnits
+		sum.Redacted = sum.Redacted || v.Redacted
+
+		if v.Trial == nil {
+			continue
+		}
+
+		t := cmp.Or(sum.Trial, new(history.Trial))
+		t.Checks = append(t.Checks, v.Trial.Checks...)
+		t.Required = append(t.Required, v.Trial.Required...)
+		t.MinReady = max(t.MinReady, v.Trial.MinReady)
+		t.UnhealthyTimeout = max(t.UnhealthyTimeout, v.Trial.UnhealthyTimeout)
+		t.Deadline = max(t.Deadline, v.Trial.Deadline)
+		sum.Trial = t
+	}
+
+	return sum
+}
+
+// interruptedUnits returns the services of rc.d that a failed change may have left down.
+func (s *selection) interruptedUnits() (units []string) {
+	for _, v := range s.versions {
+		if v.Result != history.Applied {
+			units = append(units, v.Running...)
+		}
+	}
+
+	slices.Sort(units)
+
+	return slices.Compact(units)
+}

@@ -1,0 +1,226 @@
+package historycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type undoSettings struct {
+	Root         string        `flag:"root" usage:"root directory of the host"`
+	ExecMode     string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
+	DryRun       bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	Only         []string      `flag:"document" usage:"take back only this document of the change; may be repeated"`
+	Force        bool          `flag:"force" usage:"also restore what has changed since; the history keeps what is overwritten"`
+	Rerun        bool          `flag:"rerun" usage:"run the onChange commands that have no undo again, on the restored files"`
+	RunRootTools bool          `flag:"run-root-tools" usage:"with --root, allow running the programs of that tree as root"`
+	LockTimeout  time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+	transaction.Settings
+	displaySettings
+}
+
+// Host implements plugin.HostSettings.
+func (s *undoSettings) Host() (root, execMode string) { return s.Root, s.ExecMode }
+
+func undoCommand(b Backends) plugin.Command {
+	return plugin.Command{
+		Name:    "undo",
+		Args:    "[NUMBER]",
+		Summary: "take back a change to this host",
+		Long: `Take back a change from keel history, together with its retries. The default is
+the newest one that is still in effect, so repeating the command goes further
+back. An undo, and a repair by an agent, are taken back only by number.
+
+The plan starts from the host as it is now. What someone has changed since is
+kept and named, as is what cannot be taken back; the exit code is then 16.
+An undo is guarded, checked and recorded like any other change.
+
+It does not edit your documents. Revert them too, or the next apply repeats the
+change.`,
+		Example:  "  keel undo --dry-run\n  keel undo\n  keel undo 12 --document motd",
+		Settings: func() any { return &undoSettings{Root: "/", ExecMode: "auto", LockTimeout: defaultLockTimeout} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			return withHost(env, func(tree *host.Tree) error { return settings.(*undoSettings).run(ctx, env, b, tree) })
+		},
+	}
+}
+
+func (s *undoSettings) run(ctx context.Context, env plugin.Env, b Backends, tree *host.Tree) error {
+	env.LockTimeout = s.LockTimeout
+	env.Note = func(_, text string) { warn(env, text) }
+
+	options, err := s.Options(&tree.View, "keel undo", s.DryRun)
+	if err == nil && !s.DryRun {
+		err = env.RequireRoot("root")
+	}
+	if err != nil {
+		return err
+	}
+
+	store := history.Open(tree)
+
+	number, err := parseNumber(env.Args)
+	if err != nil {
+		return err
+	}
+
+	if !s.DryRun && s.meansUndecided(env, tree, number) {
+		return abort(ctx, env, tree)
+	}
+
+	selected, err := s.selectChange(store, number)
+	if err != nil {
+		return err
+	}
+
+	if selected == nil || len(selected.versions) == 0 {
+		printf(env, "nothing to undo")
+		return nil
+	}
+
+	options.Undoes = selected.entry.Number
+	u := &undo{undoSettings: s, selection: selected, backends: b, env: env, tree: tree}
+	u.transaction = transaction.New(env, tree, options)
+
+	return u.run(ctx)
+}
+
+func parseNumber(args []string) (int, error) {
+	if len(args) == 0 {
+		return 0, nil
+	}
+
+	number, err := strconv.Atoi(args[0])
+	if err != nil || number < 1 || len(args) > 1 {
+		return 0, report.Exitf(report.ExitUsage, "specify the number of one change, as keel history shows it")
+	}
+
+	return number, nil
+}
+
+// meansUndecided reports whether the command is about a change that a watchdog still has. That way back does not
+// need the history.
+func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number int) bool {
+	if transaction.CheckIdle(env, tree) == nil || len(s.Only) > 0 || !transaction.Booted(&tree.View) || !s.mayRunPrograms(env) {
+		return false
+	}
+
+	e, _ := history.Open(tree).Load(number) // it is empty after an error
+
+	return number == 0 || slices.ContainsFunc(e.Documents, func(d *history.Document) bool { return d.Watchdog != "" })
+}
+
+// mayRunPrograms is false for a tree that may come from anywhere.
+func (s *undoSettings) mayRunPrograms(env plugin.Env) bool { return s.RunRootTools || env.Root == "/" }
+
+func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
+	result, err := transaction.Abort(ctx, env, tree, "keel undo was run")
+
+	switch {
+	case err != nil:
+		return report.Exitf(report.ExitFailed, "%w", err)
+	case len(result.Problems) > 0:
+		return report.Exitf(report.ExitFailed, "%s", result)
+	}
+
+	printf(env, "the unconfirmed change is %s", result)
+
+	return nil
+}
+
+// selectChange returns nil if no number is given, and no change is left.
+func (s *undoSettings) selectChange(store *history.Store, number int) (_ *selection, err error) {
+	if number == 0 {
+		number, err = lastChange(store, s.Only)
+	}
+	if number == 0 {
+		return nil, err
+	}
+
+	return selectChange(store, number, s.Only, s.Rerun)
+}
+
+func (u *undo) run(ctx context.Context) error {
+	if err := u.checkDecided(); err != nil {
+		return err
+	}
+
+	u.warnOfAgents()
+
+	res := u.transaction.Ensure(ctx, u)
+	summary, err := u.transaction.Finish(ctx)
+
+	if u.ran && ctx.Err() == nil {
+		err = errors.Join(err, u.recordOutcome(ctx, res, summary.Number))
+	}
+
+	if res.Err != nil && res.Changed && summary.Number != 0 {
+		res.Err = fmt.Errorf("%w; to return to the state before, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
+	}
+
+	_, _ = io.WriteString(u.env.Out, summary.Notice())
+
+	if err := errors.Join(res.Err, err); err != nil {
+		return report.Exitf(report.ExitFailed, "%s is not undone: %w", u.ID(), err)
+	}
+
+	return u.summarize()
+}
+
+// checkDecided refuses a change that its process or a watchdog may still work on.
+func (u *undo) checkDecided() error {
+	for _, v := range u.versions {
+		isWatched := false
+		if v.Watchdog != "" && transaction.Booted(&u.tree.View) {
+			phase, err := rollback.Open(u.tree, u.env, v.Watchdog).Phase()
+			isWatched = err != nil || phase == rollback.Pending || phase == rollback.Aborted
+		}
+
+		if (isWatched || v.Result == history.Running) && !u.DryRun {
+			return report.Exitf(report.ExitFailed, "change %d is still in progress: wait until keel history shows its result", v.Number)
+		}
+	}
+
+	return nil
+}
+
+func (u *undo) warnOfAgents() {
+	for _, d := range inEffect(u.entry, u.Only) {
+		if !u.backends.IsEnforced(&u.tree.View, d) {
+			continue
+		}
+
+		warn(u.env, fmt.Sprintf("an agent has %s, and applies it again unless you revert it at its source, "+
+			"or set spec.suspend: true there first; in a cluster, keel rollout undo reverts all nodes", d.Name))
+	}
+}
+
+func (u *undo) summarize() error {
+	problems := errors.Join(u.plan.Problems()...)
+
+	switch {
+	case problems != nil && u.DryRun:
+		return report.Exitf(report.ExitFailed, "%s would not be undone completely", u.ID())
+	case problems != nil && u.mayForce():
+		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely; --force overwrites what has changed since", problems, u.ID())
+	case problems != nil:
+		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely", problems, u.ID())
+	case u.DryRun:
+		printf(u.env, "dry run: nothing was changed")
+	default:
+		printf(u.env, "%s is undone", u.ID())
+	}
+
+	return nil
+}

@@ -1,0 +1,277 @@
+package historycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// An undo is the target of keel undo. It has one field and one step.
+type undo struct {
+	*undoSettings
+	*selection
+
+	backends    Backends
+	env         plugin.Env
+	tree        *host.Tree
+	transaction *transaction.Transaction
+
+	plan *revert.Plan
+	// units is nil if no unit has anything new to read.
+	units *revert.Units
+	ran   bool
+}
+
+func (u *undo) ID() string { return fmt.Sprint("change ", u.entry.Number) }
+
+func (u *undo) Observe(context.Context) (declared, observed drift.State, err error) {
+	field := drift.Path{"undone"}
+	return drift.State{{Path: field, Value: true}}, drift.State{{Path: field, Value: u.ran}}, nil
+}
+
+// Plan shows the way back, and refuses it before anything changes if it is not safe.
+func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
+	records, err := u.records()
+	if err != nil && (!u.Force || len(records) == 0) {
+		return nil, fmt.Errorf("%w; --force takes back the readable part, if there is one", err)
+	}
+
+	u.prepare(records)
+
+	if err := u.show(); err != nil {
+		return nil, err
+	}
+
+	if err := errors.Join(u.checkPrograms(), u.checkAccess(ctx)); err != nil {
+		return nil, err
+	}
+
+	return []drift.Step{{
+		Text:    "take it back",
+		Writes:  []drift.Path{r[0].Path},
+		Effects: u.effects,
+		Do:      func(ctx context.Context) (bool, error) { return true, errors.Join(u.do(ctx), err) },
+	}}, nil
+}
+
+func (u *undo) prepare(records []*host.UndoRecord) {
+	doc := u.Document()
+	options := revert.Options{
+		Tree:       u.tree,
+		Run:        u.env.Run,
+		Recorder:   u.transaction,
+		Offline:    u.entry.Live && !transaction.Live(u.env, &u.tree.View),
+		Sensitive:  doc.HidesOutput(),
+		MergeOwn:   u.backends.MergeOwn,
+		Superseded: u.superseded,
+	}
+	if u.Force {
+		options.Mode = revert.Overwrite
+	}
+
+	if u.backends.Needed != nil && u.entry.Undoes == 0 {
+		var names []string
+		for _, v := range u.versions {
+			names = append(names, v.Name)
+		}
+
+		options.Needed = u.backends.Needed(u.tree, names)
+	}
+
+	if !u.Rerun {
+		options.NoReruns = "it has no undo; to run it again on the restored files, use " +
+			transaction.UndoCommand(u.env, u.entry.Number) + " --rerun"
+	}
+
+	u.plan = revert.New(options, records)
+
+	// If nothing is left to do, an earlier undo may have been killed before its restarts.
+	onlyKeeps := len(u.plan.Problems()) > 0 && !slices.ContainsFunc(u.plan.Actions(), (*revert.Action).Acts)
+
+	if transaction.RunsServices(u.env, &u.tree.View) && !onlyKeeps {
+		verifier := systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return doc.HidesOutput() }}
+		u.units = &revert.Units{
+			Run:      u.env.Run,
+			Listed:   doc.Units,
+			Active:   u.interruptedUnits(),
+			Verifier: verifier,
+			Strict:   true,
+			Note:     func(text string) { warn(u.env, text) },
+		}
+	}
+}
+
+// show prints the plan. A dry run adds the details.
+func (u *undo) show() error {
+	d, err := u.newDisplay(u.backends, u.tree)
+	if err != nil {
+		return err
+	}
+
+	would := ""
+	if u.DryRun {
+		would = "would "
+	}
+
+	for _, a := range u.plan.Actions() {
+		printf(u.env, "%s", describe(a, would))
+
+		if u.DryRun && a.Acts() {
+			_, _ = io.WriteString(u.env.Out, report.PainterFor(u.env.Out).Diff(u.details(d, a)))
+		}
+	}
+
+	if u.units != nil && len(u.units.Listed.All()) > 0 {
+		printf(u.env, "%s%s", would, u.units.Listed)
+	}
+
+	return nil
+}
+
+func describe(a *revert.Action, would string) string {
+	text := would + string(a.Verb) + " " + a.Object
+	if a.Verb == revert.Impossible || a.Err != nil {
+		text = "cannot take back " + a.Object
+	}
+
+	switch {
+	case a.Err != nil:
+		return text + ": " + report.OneLine(a.Err)
+	case a.Overwrites:
+		return text + ", although it has changed since"
+	case a.Partial:
+		return text + " in part: " + a.Reason
+	case a.Reason != "":
+		return text + ": " + a.Reason
+	default:
+		return text
+	}
+}
+
+func (u *undo) details(d display, a *revert.Action) string {
+	switch f := a.File; {
+	case f != nil:
+		doc := cmp.Or(u.entry.Document(a.Record.Document), u.Document())
+		return d.file(doc, a.Record, version{f.Now, f.NowText}, version{f.Want, f.WantText})
+	case a.Account != nil:
+		return d.account(a.Record, a.Account.Now, a.Account.Want)
+	default:
+		return ""
+	}
+}
+
+// checkPrograms refuses commands that must not run, or that could not be taken back as promised.
+func (u *undo) checkPrograms() error {
+	runsPrograms := u.units != nil
+
+	for _, a := range u.plan.Actions() {
+		runsPrograms = runsPrograms || (a.Acts() && a.File == nil)
+
+		isFinal := a.Verb == revert.Run && !a.Record.Rerun && a.Record.Redo == nil
+		if isFinal && u.transaction.ConfirmWithin > 0 {
+			return fmt.Errorf("--confirm-within could not revert %s: apply the earlier document with that flag instead", a.Object)
+		}
+	}
+
+	if runsPrograms && !u.DryRun && !u.mayRunPrograms(u.env) {
+		return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", u.env.Root)
+	}
+
+	hasOtherInit := u.env.Root == "/" && !transaction.RunsServices(u.env, &u.tree.View)
+	if units := u.Document().Units; hasOtherInit && len(units.All()) > 0 {
+		return fmt.Errorf("without systemd or rc.d, keel undo cannot %s: apply the earlier document instead", units)
+	}
+
+	return nil
+}
+
+// checkAccess judges the final state. Others may have relied on the change since.
+func (u *undo) checkAccess(ctx context.Context) error {
+	err := errors.Join(
+		access.CheckDraft(&u.tree.View, u.plan.Draft(), u.env.Now()),
+		u.backends.CheckFirewall(ctx, u.env, u.plan.Draft().Texts()),
+	)
+
+	switch {
+	case err == nil:
+		return nil
+	case u.transaction.AllowLockout:
+		warn(u.env, report.OneLine(err))
+		return nil
+	default:
+		return u.transaction.WithRemedy(err)
+	}
+}
+
+func (u *undo) effects(context.Context) (effects []drift.Effect) {
+	for _, a := range u.plan.Actions() {
+		if a.Verb == revert.Run {
+			effects = append(effects, drift.Effect{Command: a.Record.Command})
+		}
+	}
+
+	return effects
+}
+
+// do does not fail because something stays. That is no reason to take the rest of an undo back.
+func (u *undo) do(ctx context.Context) error {
+	u.ran = true
+	errs := u.plan.Apply(ctx, u.units)
+
+	for _, a := range u.plan.Actions() {
+		if a.Overwrites && a.File != nil && u.backends.Overwritten != nil {
+			errs = append(errs, u.backends.Overwritten(context.WithoutCancel(ctx), u.tree, a.Object, a.File.Now))
+		}
+	}
+
+	return errors.Join(errs...)
+}
+
+func (u *undo) mayForce() bool {
+	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil })
+}
+
+// recordOutcome tells the history what is left of the change. number is that of the undo.
+func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) (err error) {
+	own, _ := u.store.Load(number) // it is empty if nothing was changed
+	isPartlyBack := len(own.Documents) > 0 && own.Documents[0].Result == history.PartlyUndone
+
+	if wasRolledBack := !res.Changed; wasRolledBack || isPartlyBack {
+		return u.store.Reopen(ctx, u.entry.Number)
+	}
+
+	stays := map[string]bool{}
+	for _, a := range u.plan.Actions() {
+		stays[a.Record.Document] = stays[a.Record.Document] || a.Stays()
+	}
+
+	results := map[history.Part]history.Result{}
+
+	for _, v := range u.versions {
+		result := history.Undone
+
+		if stays[v.Name] || res.Err != nil {
+			result = history.PartlyUndone
+		} else if v.Result != history.Applied {
+			err = errors.Join(err, transaction.RemoveJournals(u.tree, v.Journals))
+		}
+
+		results[history.Part{Number: v.Number, Document: v.Name}] = result
+	}
+
+	return errors.Join(err, u.store.SetResults(ctx, results), u.store.Reopen(ctx, u.entry.Undoes))
+}

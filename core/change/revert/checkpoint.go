@@ -1,0 +1,178 @@
+package revert
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/rcd"
+)
+
+// maxCopy limits a file in a Checkpoint, in bytes.
+const maxCopy = 1 << 20
+
+// A Checkpoint holds what let the administrators log in at one moment, including the hashes of their passwords.
+// A script or a package can change any of that without a record, and the checkpoint then makes up for it.
+type Checkpoint struct {
+	Accounts []host.AccountState `json:"accounts,omitempty"`
+	Files    []FileCopy          `json:"files,omitempty"`
+	// Visited are all paths that had a say, and Listed the directories in which a new file would.
+	Visited []string `json:"visited,omitempty"`
+	Listed  []string `json:"listed,omitempty"`
+	// Active and Enabled are the units that served SSH.
+	Active  []string `json:"active,omitempty"`
+	Enabled []string `json:"enabled,omitempty"`
+}
+
+// A FileCopy is one path of a Checkpoint.
+type FileCopy struct {
+	State   host.FileState `json:"state"`
+	Content []byte         `json:"content,omitempty"`
+}
+
+// NewCheckpoint copies the accounts of the administrators, and the files in /etc and in their homes that
+// access.Read has consulted. What is unreadable gave no access, and is left out.
+func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access.Account, consulted *host.Draft) *Checkpoint {
+	c := new(Checkpoint)
+	places := []string{"/etc/", "/usr/local/etc/"}
+
+	for _, a := range administrators {
+		places = append(places, consulted.Resolve(a.Home, host.Follow)+"/")
+		c.addUser(tree, a.Name)
+	}
+
+	// su needs root's password and shell.
+	if accounts.UsesPW(tree) {
+		c.addUser(tree, "root")
+	}
+
+	c.Visited = consulted.Visited()
+	c.Listed = consulted.Listed()
+
+	for _, name := range c.Visited {
+		isInPlace := slices.ContainsFunc(places, func(place string) bool { return strings.HasPrefix(name+"/", place) })
+		if isInPlace && !tools.IsAccountFile(name) {
+			_ = tree.Preserve(ctx, host.RecorderFunc(c.addFile), host.Replace, name)
+		}
+	}
+
+	return c
+}
+
+func (c *Checkpoint) addUser(tree *host.Tree, name string) {
+	isKnown := slices.ContainsFunc(c.Accounts, func(a host.AccountState) bool { return a.Name == name })
+
+	if state, err := (tools.Account{Kind: tools.User, Name: name}).Read(tree); err == nil && !isKnown {
+		c.Accounts = append(c.Accounts, host.AccountState{Kind: tools.User, Name: name, Before: state})
+	}
+}
+
+func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
+	if change.File == nil || change.Size > maxCopy {
+		return nil
+	}
+
+	content, _, err := change.Texts()
+	if err == nil {
+		c.Files = append(c.Files, FileCopy{State: *change.File, Content: content})
+	}
+
+	return err
+}
+
+// Unrecorded returns the changes to accounts and files since the checkpoint that records do not explain. A Plan
+// takes them back once they are in its log.
+func (c *Checkpoint) Unrecorded(tree *host.Tree, records []*host.UndoRecord, now time.Time) []host.Change {
+	files := slices.Concat(c.Files, c.newFiles(tree, now))
+
+	return slices.Concat(changedFiles(tree, files, records), c.changedAccounts(tree))
+}
+
+// newFiles returns the files that have a say now, such as a new drop-in of sshd.
+func (c *Checkpoint) newFiles(tree *host.Tree, now time.Time) (absent []FileCopy) {
+	consulted := host.NewDraft(&tree.View)
+	_, _ = access.Read(access.Source{Files: consulted, OnlyLogins: true, Now: now}) // a broken file is visited too
+
+	for _, name := range consulted.Visited() {
+		if slices.Contains(c.Listed, path.Dir(name)) && !slices.Contains(c.Visited, name) {
+			absent = append(absent, FileCopy{State: host.FileState{Path: []byte(name), Absent: true}})
+		}
+	}
+
+	return absent
+}
+
+// changedFiles returns its changes in the reverse order of their restoration.
+func changedFiles(tree *host.Tree, files []FileCopy, records []*host.UndoRecord) (changes []host.Change) {
+	for _, file := range slices.Backward(files) {
+		change := file.change()
+		now, err := tree.Fingerprint(change.Path())
+
+		isRecorded := slices.ContainsFunc(records, func(r *host.UndoRecord) bool {
+			return r.Path() == change.Path() && (r.After == nil || r.After.Equal(now))
+		})
+
+		if err == nil && !now.Is(change.File) && !isRecorded {
+			changes = append(changes, change)
+		}
+	}
+
+	return changes
+}
+
+func (f FileCopy) change() host.Change {
+	change := host.Change{UndoRecord: host.UndoRecord{File: &f.State}, Size: int64(len(f.Content))}
+	if f.State.SHA256 != "" {
+		change.Old = bytes.NewReader(f.Content)
+	}
+
+	return change
+}
+
+func (c *Checkpoint) changedAccounts(tree *host.Tree) (changes []host.Change) {
+	for _, account := range c.Accounts {
+		now, err := tools.AccountOf(&account).Read(tree)
+		if err == nil && !maps.Equal(now, account.Before) {
+			account.After = now
+			changes = append(changes, host.Change{UndoRecord: host.UndoRecord{Account: &account}})
+		}
+	}
+
+	return changes
+}
+
+// ServerCommands returns the commands that make the SSH servers read the restored files, and start at the next boot.
+func (c *Checkpoint) ServerCommands(files *host.View) (changes []host.Change) {
+	// There, the files also say what starts.
+	if usesRC, _ := rcd.Installed(files); usesRC {
+		for _, unit := range c.Active {
+			changes = append(changes, host.Change{UndoRecord: host.UndoRecord{Command: rcd.Command("reload", unit), Deferred: true}})
+		}
+
+		return changes
+	}
+
+	for _, unit := range c.Active {
+		if strings.HasSuffix(unit, ".service") {
+			record := host.UndoRecord{Command: []string{"systemctl", "try-reload-or-restart", "--", unit}, Deferred: true}
+			changes = append(changes, host.Change{UndoRecord: record})
+		}
+	}
+
+	for _, unit := range c.Enabled {
+		for _, verb := range []string{"enable", "unmask"} {
+			record := host.UndoRecord{Command: []string{"systemctl", verb, "--", unit}}
+			changes = append(changes, host.Change{UndoRecord: record})
+		}
+	}
+
+	return changes
+}

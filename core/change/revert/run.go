@@ -1,0 +1,215 @@
+package revert
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/rcd"
+)
+
+// Timeout bounds one recorded command, and one job of systemd.
+const Timeout = 90 * time.Second
+
+// ApplyEarly makes only the actions on files and accounts, as is possible early in a boot.
+func (p *Plan) ApplyEarly(ctx context.Context) {
+	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
+}
+
+// Apply makes the actions, and then lets the units read the result. units is nil if no init system runs.
+// It returns what went wrong with those; the actions have their own errors.
+func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
+	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
+
+	if units != nil {
+		units.usesRC, _ = rcd.Installed(&p.Tree.View) // if that is unreadable, systemctl gives the error
+		errs = append(errs, units.reload(ctx))
+	}
+
+	p.pass(ctx, func(*Action) bool { return true }) // also retries failures
+
+	if units != nil {
+		errs = append(errs, units.restore(ctx)...)
+
+		// A service may have run as a new user until now.
+		p.pass(ctx, func(a *Action) bool { return a.Account != nil })
+	}
+
+	return errs
+}
+
+// pass attempts the selected actions that are left. After a failure it skips the older records of the same
+// file, which a retry would otherwise overwrite with newer content, and those of its directories.
+func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
+	failed := map[string]bool{}
+
+	for _, a := range p.actions {
+		if a.finished || !selected(a) || ctx.Err() != nil {
+			continue
+		}
+
+		if failed[a.Record.Path()] {
+			a.Verb = Nothing
+			continue
+		}
+
+		p.attempt(ctx, a)
+
+		for name := a.Record.Path(); a.Err != nil && name != "" && !failed[name]; name = path.Dir(name) {
+			failed[name] = true
+		}
+	}
+}
+
+// attempt decides an action once more, because a command may have changed its object, and makes it.
+func (p *Plan) attempt(ctx context.Context, a *Action) {
+	p.decide(a, host.NewDraft(&p.Tree.View))
+
+	r := a.Record
+	if a.Err != nil || !a.Acts() {
+		return
+	}
+
+	switch {
+	case a.File != nil:
+		a.Err = p.restoreFile(ctx, a)
+	case a.Account != nil:
+		a.Err = p.restoreAccount(ctx, a)
+	default:
+		a.Err = p.runCommand(ctx, a)
+	}
+
+	a.finished = a.Err == nil
+
+	// An account shows by itself that it is restored. A rerun is due after each attempt.
+	if a.finished && a.Account == nil && !r.Rerun && (a.File == nil || a.File.merged == nil) {
+		_ = r.Log().SetDone(context.WithoutCancel(ctx), true, r) // on a full disk, the next plan may repeat it
+	}
+}
+
+// recorder returns where the changes of an action are recorded.
+func (p *Plan) recorder(a *Action) host.Recorder {
+	return host.RecorderFunc(func(ctx context.Context, c host.Change) error {
+		if p.Recorder == nil || (p.OnlyOverwritten && !a.Overwrites) {
+			return nil
+		}
+
+		c.Document = a.Record.Document
+		c.Subject = a.Record.Subject
+		c.Secret = a.Record.Secret
+
+		if err := p.Recorder.Record(ctx, c); !p.OnlyOverwritten {
+			return err
+		}
+
+		return nil
+	})
+}
+
+func (p *Plan) restoreFile(ctx context.Context, a *Action) error {
+	if a.File.merged != nil {
+		err := p.Tree.Preserve(ctx, p.recorder(a), host.Replace, a.Object)
+		if err == nil {
+			_, err = p.Tree.Own().Put(ctx, a.Object, bytes.NewReader(a.File.merged), host.Attr{Private: true})
+		}
+
+		return err
+	}
+
+	if !a.File.merges {
+		return a.Record.Log().Restore(ctx, a.Record, p.recorder(a))
+	}
+
+	tree := p.Tree.Foreign().WithUndo(ctx, p.recorder(a))
+	_, err := tree.Put(ctx, a.Object, bytes.NewReader(a.File.WantText), host.Attr{Base: a.File.NowText})
+
+	return err
+}
+
+func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
+	reversal := a.Account
+
+	if a.mustOwnNothing {
+		a.Reason = reversal.KeepOwner(ctx, p.Run)
+		a.Partial = a.Reason != ""
+	}
+
+	change := host.AccountState{Kind: reversal.Kind, Name: reversal.Name, Before: reversal.Now, After: reversal.Want}
+
+	return tools.Record(ctx, p.Tree, p.recorder(a), change, func() error {
+		for _, c := range reversal.Commands() {
+			if _, err := tools.Native(p.Run, &p.Tree.View).Run(ctx, c); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	})
+}
+
+func (p *Plan) runCommand(ctx context.Context, a *Action) error {
+	r := a.Record
+
+	var back host.UndoRecord
+
+	switch {
+	case r.Rerun:
+		back = host.UndoRecord{Command: r.Command, Deferred: true, Repeat: true, Rerun: true}
+	case r.Redo != nil:
+		back = host.UndoRecord{Command: r.Redo, Redo: r.Command, Deferred: !r.Repeat, Repeat: !r.Repeat}
+	default:
+		back = host.UndoRecord{Irreversible: a.Object}
+	}
+
+	if err := p.recorder(a).Record(ctx, host.Change{UndoRecord: back}); err != nil {
+		return err
+	}
+
+	err := rcd.Replay(ctx, p.Run, command.Cmd{Argv: r.Command, Timeout: Timeout})
+	if err == nil || (!p.Sensitive && !r.Secret) {
+		return err
+	}
+
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
+		return fmt.Errorf("run %s: exit status %d", r.Command[0], exit.Code)
+	}
+
+	return fmt.Errorf("run %s: it did not start, or did not end in time", r.Command[0])
+}
+
+// Problems returns an error for each change that was not taken back.
+func (p *Plan) Problems() (errs []error) {
+	for _, a := range p.Actions() {
+		switch {
+		case a.Err != nil && a.Verb == Nothing:
+			errs = append(errs, fmt.Errorf("restore %s: %w", a.Object, a.Err))
+		case a.Err != nil:
+			errs = append(errs, a.Err)
+		case a.Stays():
+			errs = append(errs, fmt.Errorf("kept %s: %s", a.Object, a.Reason))
+		case a.Verb == Impossible && a.Reason != "":
+			errs = append(errs, fmt.Errorf("cannot be undone: %s: %s", a.Object, a.Reason))
+		case a.Verb == Impossible:
+			errs = append(errs, errors.New("cannot be undone: "+a.Object))
+		}
+	}
+
+	return errs
+}
+
+// Overwritten returns the objects whose later changes the plan replaces.
+func (p *Plan) Overwritten() (objects []string) {
+	for _, a := range p.Actions() {
+		if a.Overwrites {
+			objects = append(objects, a.Object)
+		}
+	}
+
+	return objects
+}

@@ -1,0 +1,172 @@
+package revert
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// Units are the systemd units or rc.d services that depend on the restored files.
+type Units struct {
+	Run command.Runner
+	// Listed are restarted or reloaded, unless they were stopped on purpose.
+	Listed restart.Units
+	// Active must run afterwards. They have their full names.
+	Active   []string
+	Verifier systemd.Verifier
+	// BeforeRestart, if set, is called once everything else is restored.
+	BeforeRestart func(context.Context) error
+	// Strict adds the listed units that were restarted to Active.
+	Strict bool
+
+	// Note, if set, is told about a listed service of rc.d that stays down. It may have crashed.
+	Note func(text string)
+
+	usesRC bool
+	errs   []error
+}
+
+func (u *Units) manager() restart.Manager {
+	if u.usesRC {
+		return rcd.Client{Run: u.Run, Timeout: Timeout}
+	}
+
+	return command.Systemd(u.Run).WithTimeout(Timeout)
+}
+
+func (u *Units) reload(ctx context.Context) error { return u.manager().DaemonReload(ctx) }
+
+func (u *Units) note(err error) {
+	if err != nil {
+		u.errs = append(u.errs, err)
+	}
+}
+
+// restore makes the listed units read the restored files, and then starts those that
+// went down with them.
+func (u *Units) restore(ctx context.Context) []error {
+	if u.BeforeRestart != nil {
+		u.note(u.BeforeRestart(ctx))
+	}
+
+	touched := u.restartListedUnits(ctx)
+	started := u.startActiveUnits(ctx, touched)
+
+	verifier := u.Verifier
+	for _, invocation := range started {
+		if err := verifier.Await(ctx, u.manager(), invocation); err != nil {
+			u.note(fmt.Errorf("%s: %w", invocation.Unit, err))
+		}
+	}
+
+	return u.errs
+}
+
+// restartListedUnits restarts or reloads the listed units, and returns their full names.
+// It leaves out those that were stopped on purpose.
+func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
+	client := u.manager()
+	units := u.Listed
+
+	for i, unit := range units.All() {
+		s, err := client.State(ctx, unit)
+		if err != nil {
+			u.note(err)
+			continue
+		}
+
+		reload := i >= len(units.Restart)
+		nothingToReload := reload && s.Down()
+		if s.LoadState != "loaded" || s.Stopped() || nothingToReload {
+			u.noteStopped(unit, s)
+			continue
+		}
+
+		u.note(client.ResetFailed(ctx, unit))
+		err = u.refresh(ctx, unit, reload)
+
+		touched = append(touched, systemd.FullName(unit))
+		if u.Strict && s.Type != "oneshot" && !slices.Contains(u.Active, systemd.FullName(unit)) {
+			u.Active = append(u.Active, systemd.FullName(unit))
+		}
+
+		if slices.Contains(u.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
+			u.note(err) // any other unit was already broken
+		}
+	}
+
+	return touched
+}
+
+// startActiveUnits starts the units that ran before the update and no longer do. It returns
+// the invocations to verify, which include those of the touched units.
+func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
+	client := u.manager()
+	verifier := u.Verifier
+
+	for _, unit := range u.Active {
+		s, err := client.State(ctx, unit)
+		switch {
+		case err != nil:
+			// Noted below.
+		case !s.Active() || verifier.CrashLooping(s):
+			u.note(client.ResetFailed(ctx, unit))
+			if s.AutoRestarting() { // a start would wait for RestartSec
+				u.note(client.Do(ctx, "stop", unit))
+			}
+
+			s, err = verifier.Start(ctx, client, unit)
+		case !slices.Contains(touched, unit):
+			continue
+		}
+
+		if err != nil {
+			u.note(fmt.Errorf("start %s: %w", unit, err))
+		} else if !s.Skipped() {
+			started = append(started, verifier.Track(unit, s))
+		}
+	}
+
+	return started
+}
+
+func (u *Units) noteStopped(unit string, s systemd.State) {
+	staysDown := s.Stopped() && !slices.Contains(u.Active, systemd.FullName(unit))
+
+	if u.usesRC && staysDown && u.Note != nil {
+		u.Note(fmt.Sprintf("%s is not running, and stays so: if it has crashed, run service %[1]s onestart", rcd.Name(unit)))
+	}
+}
+
+func (u *Units) refresh(ctx context.Context, unit string, reload bool) error {
+	switch {
+	case !reload:
+		return u.restart(ctx, unit)
+	case u.usesRC:
+		return u.manager().Do(ctx, "reload", unit)
+	default:
+		return u.manager().Do(ctx, "reload-or-restart", unit)
+	}
+}
+
+func (u *Units) restart(ctx context.Context, unit string) error {
+	if strings.HasSuffix(unit, ".socket") {
+		service, err := u.manager().SocketService(ctx, unit)
+		if err != nil {
+			return err
+		}
+
+		if service != "" {
+			_, err = u.Run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(unit, service), Timeout: Timeout})
+			return err
+		}
+	}
+
+	return u.manager().Do(ctx, "restart", unit)
+}

@@ -1,0 +1,305 @@
+// Package transaction is the one way in which Keel changes a host: plan, guard, change, check, record.
+//
+// A Transaction is the drift.Supervisor of the runs of a command or an agent, and the host.Recorder of their
+// handlers. So it sees each plan before its first step, and each change before it is made.
+package transaction
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// lockoutPause is how long an agent does not repeat a change that it had to take back.
+const lockoutPause = time.Hour
+
+// Options configure a Transaction.
+type Options struct {
+	// Command is what the history and the host lock show, such as "keel apply".
+	Command string
+	// Agent is set for a command that keeps enforcing its documents.
+	Agent  bool
+	DryRun bool
+	// Undoes is the number of the change that is being taken back, or 0.
+	Undoes int
+	// Watchdog, if set, is armed already, and takes back what fails.
+	Watchdog *rollback.Watchdog
+
+	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can take back.
+	AllowLockout      bool
+	OnlyUntilReverted bool
+	// ConfirmWithin, unless it is 0, has all changes reverted if keel confirm does not follow in that time.
+	ConfirmWithin time.Duration
+	// SkipRollout applies a document without its trial.
+	SkipRollout bool
+}
+
+// A Transaction makes one entry of the history, and after Finish another. It reads and writes nothing until a
+// target has something to change. Use it on one goroutine.
+type Transaction struct {
+	Options
+
+	env   plugin.Env
+	tree  *host.Tree
+	store *history.Store
+
+	pass
+	watchdogLog *host.UndoLog
+	paused      map[string]pausedChange // by the name of the document
+}
+
+// pass is the state of a Transaction until Finish.
+type pass struct {
+	writer       *history.Writer
+	guard        *guard
+	confirmation *confirmation      // nil until it is armed
+	checkpoint   *revert.Checkpoint // the one that the watchdogs have
+
+	changes   map[string]*change // by the ID of the target
+	documents []*history.Document
+	current   *change // nil outside Supervise, and before Admit
+	latest    map[string]history.Version
+}
+
+// A change is the part of one document in a Transaction.
+type change struct {
+	*history.Document
+
+	// described has the recorders that know the document.
+	described map[host.Recorder]bool
+	// preserved has those of Keel's own files that the current part has recorded.
+	preserved map[string]bool
+	refusal   error
+	onTrial   bool
+	// touched is set after a change that is not to Keel's own files, and restarted once its units may have read it.
+	touched   bool
+	restarted bool
+}
+
+// A pausedChange had ended the administrators' access.
+type pausedChange struct {
+	digest string
+	until  time.Time
+	err    error
+}
+
+// New returns a Transaction on the host at env.Root, for which tree is open.
+func New(env plugin.Env, tree *host.Tree, o Options) *Transaction {
+	if env.Note == nil {
+		env.Note = func(string, string) {}
+	}
+
+	t := &Transaction{Options: o, env: env, tree: tree, store: history.Open(tree), paused: map[string]pausedChange{}}
+	t.watchWith(o.Watchdog)
+
+	return t
+}
+
+func (t *Transaction) watchWith(w *rollback.Watchdog) {
+	t.Watchdog = w
+	t.watchdogLog = nil
+
+	if w != nil {
+		t.watchdogLog = w.Log()
+	}
+}
+
+// Env returns the environment from which to build the targets.
+func (t *Transaction) Env(env plugin.Env) plugin.Env {
+	env.Recorder = t
+	env.AllowLockout = t.AllowLockout
+
+	return env
+}
+
+// Lock takes the host lock.
+func (t *Transaction) Lock(ctx context.Context) (unlock func(), err error) {
+	return t.env.Lock(ctx, t.tree, t.Command)
+}
+
+// Booted reports whether systemd runs on a host.
+func Booted(files *host.View) bool {
+	_, err := files.Stat("/run/systemd/system")
+	return err == nil
+}
+
+// Live reports whether a root is that of a running host, and not an image.
+func Live(env plugin.Env, files *host.View) bool { return path.Clean(env.Root) == "/" || Booted(files) }
+
+func (t *Transaction) begin() {
+	entry := history.Entry{
+		Time:    t.env.Now(),
+		User:    t.env.User,
+		Command: t.Command,
+		Agent:   t.Agent,
+		Live:    Live(t.env, &t.tree.View),
+		Undoes:  t.Undoes,
+	}
+
+	t.pass = pass{writer: t.store.Write(entry), guard: newGuard(t.env, t.tree), changes: map[string]*change{}}
+
+	if !t.DryRun {
+		t.latest = t.store.Latest()
+	}
+}
+
+// changeOf returns the change of a target, which it begins if need be.
+func (t *Transaction) changeOf(target drift.Target) *change {
+	if t.writer == nil {
+		t.begin()
+	}
+
+	if c := t.changes[target.ID()]; c != nil {
+		return c
+	}
+
+	d := DocumentOf(target)
+	d.Follow(t.latest[d.Name].Document, t.latest[d.Name].Number)
+
+	if t.SkipRollout {
+		d.Trial = nil
+	}
+
+	d.Journals = slices.DeleteFunc(d.Journals, func(file string) bool {
+		_, err := t.tree.Lstat(file)
+		return !host.IsMissing(err) // its work is older than this change
+	})
+
+	if t.ConfirmWithin > 0 {
+		d.Watchdog = rollback.Confirm
+	} else if t.Watchdog != nil {
+		d.Watchdog = t.Watchdog.Name()
+	}
+
+	c := &change{Document: d, described: map[host.Recorder]bool{}, preserved: map[string]bool{}}
+	t.changes[target.ID()] = c
+	t.documents = append(t.documents, d)
+
+	return c
+}
+
+func (t *Transaction) guards(c *change) bool { return !t.AllowLockout && !c.AllowLockout }
+
+// UndoHint names the command that takes back the changes so far, with those of an attempt that they continue.
+// It is empty if there is nothing to take back.
+func (t *Transaction) UndoHint() string {
+	if t.writer == nil || t.DryRun {
+		return ""
+	}
+
+	for _, d := range t.documents {
+		if d.RetryOf != 0 {
+			return undoHintFor(t.env, d.RetryOf)
+		}
+	}
+
+	return t.undoHint(t.documents...)
+}
+
+func undoHintFor(env plugin.Env, number int) string {
+	return "to take back what was changed, run " + UndoCommand(env, number)
+}
+
+func (t *Transaction) undoHint(documents ...*history.Document) string {
+	isReversible := func(r *host.UndoRecord) bool { return r.Irreversible == "" && !r.Done }
+
+	for _, d := range documents {
+		for _, number := range []int{d.RetryOf, t.writer.Number} {
+			records, _ := t.store.Records(number) // as many as are readable
+
+			if d.Result.InEffect() && slices.ContainsFunc(history.Effects(records)[d.Name], isReversible) {
+				return undoHintFor(t.env, cmp.Or(d.RetryOf, number))
+			}
+		}
+	}
+
+	return ""
+}
+
+// UndoCommand returns the command line that takes a change back.
+func UndoCommand(env plugin.Env, number int) string {
+	argv := []string{"keel", "undo", strconv.Itoa(number)}
+	if path.Clean(env.Root) != "/" {
+		argv = append(argv, "--root", env.Root)
+	}
+
+	return command.Cmd{Argv: argv}.String()
+}
+
+// A Summary is the outcome of a Transaction.
+type Summary struct {
+	// Number is that of the change in the history, or 0 if nothing was changed.
+	Number int `json:"change,omitempty"`
+	// ConfirmWithin is set if the change is reverted without keel confirm, as in "5m0s".
+	ConfirmWithin string `json:"confirm_within,omitempty"`
+}
+
+// Notice returns the lines that ask for a confirmation, or "".
+func (s Summary) Notice() string {
+	if s.ConfirmWithin == "" {
+		return ""
+	}
+
+	return "not confirmed: these changes are reverted in " + s.ConfirmWithin + ", or at the next boot.\n" +
+		"To keep them, run keel confirm in a new SSH connection or on the console.\n"
+}
+
+// Finish completes the entry in the history, and starts the time to confirm it. It does so even if ctx is done.
+func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
+	finished := t.pass
+	t.pass = pass{}
+
+	if finished.writer == nil {
+		return s, nil
+	}
+
+	ctx = context.WithoutCancel(ctx)
+
+	for _, d := range finished.documents {
+		d.Result = cmp.Or(d.Result, history.Interrupted)
+	}
+
+	err = finished.writer.Close(ctx, finished.documents...)
+	if err != nil {
+		err = fmt.Errorf("update the history: %w", err)
+	}
+
+	s.Number = finished.writer.Number
+
+	if finished.confirmation == nil {
+		return s, err
+	}
+
+	inEffect := slices.ContainsFunc(finished.writer.Documents, func(d *history.Document) bool { return d.Result.InEffect() })
+	if !inEffect && err == nil {
+		return s, finished.confirmation.cancel(ctx)
+	}
+
+	s.ConfirmWithin = t.ConfirmWithin.String()
+
+	return s, errors.Join(err, finished.confirmation.start(ctx))
+}
+
+// FinishPass is Finish for an agent, which logs the outcome.
+func (t *Transaction) FinishPass(ctx context.Context) {
+	summary, err := t.Finish(ctx)
+
+	if err != nil {
+		t.env.Log.Error("failed to complete the history", "err", err)
+	} else if summary.Number != 0 {
+		t.env.Log.Info("change recorded", "undo", UndoCommand(t.env, summary.Number))
+	}
+}

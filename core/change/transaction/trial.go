@@ -1,0 +1,309 @@
+package transaction
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// HasTrial reports whether a target must run through Ensure, and not together with others in a pass.
+func (t *Transaction) HasTrial(target drift.Target) bool {
+	return !t.SkipRollout && DocumentOf(target).Trial != nil
+}
+
+// EngineOptions returns the options for the runs of a command.
+func (t *Transaction) EngineOptions() drift.Options {
+	return drift.Options{DryRun: t.DryRun, Lock: t.Lock, Supervisor: t}
+}
+
+// Ensure runs one target of a command. If its document has a trial, the change stays only if it passes that.
+// The caller must not hold the host lock.
+func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Result {
+	if !t.HasTrial(target) {
+		return drift.Ensure(ctx, target, t.EngineOptions())
+	}
+
+	res := drift.Check(ctx, target)
+	if res.Before == nil {
+		return res
+	}
+
+	if res.Before.InSync() {
+		options := t.EngineOptions()
+		options.Hook = func(context.Context, int, drift.Step, *drift.Outcome) error {
+			return errors.New("the host has changed meanwhile: run again")
+		}
+
+		return drift.Ensure(ctx, target, options) // for its bookkeeping
+	}
+
+	r := &trial{Transaction: t, target: target, change: t.changeOf(target)}
+
+	res.Err = r.checkAllowed()
+
+	switch {
+	case res.Err != nil && !t.DryRun:
+		return res
+	case t.DryRun:
+		planned := drift.Ensure(ctx, target, t.EngineOptions())
+		planned.Err = errors.Join(planned.Err, res.Err)
+
+		return planned
+	default:
+		return r.run(ctx, res)
+	}
+}
+
+// A trial applies a document under a watchdog, as an agent does in a rollout.
+type trial struct {
+	*Transaction
+	target drift.Planner
+	change *change
+
+	checks []health.Check
+	listed []string // the units that must stay up, if they run before or after the change
+}
+
+func (r *trial) checkAllowed() error {
+	switch spec := r.change.Trial; {
+	case spec.Paused:
+		return errors.New("the change is held back by spec.rollout.paused: remove that, or use --skip-rollout")
+	case spec.Drains && Live(r.env, &r.tree.View):
+		return report.Invalid(errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --skip-rollout"))
+	default:
+		return nil
+	}
+}
+
+func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
+	unlock, err := r.env.Lock(ctx, r.tree, rollback.TrialLockHolder)
+	if err != nil {
+		res.Err = err
+		return res
+	}
+	defer unlock()
+
+	drift.Forget(r.target)
+
+	res.Err = r.prepare(ctx)
+	if res.Err != nil {
+		return res
+	}
+	defer r.watchWith(nil)
+
+	res = r.apply(ctx)
+
+	cause := res.Err
+	if cause == nil || handler.OnlyNeedsReboot(res) {
+		cause = r.verify(ctx)
+	}
+
+	if r.change.Watchdog == rollback.Trial {
+		r.change.Watchdog = ""
+	}
+
+	if cause == nil {
+		return res
+	}
+
+	res.Err = r.takeBack(context.WithoutCancel(ctx), unlock, cause)
+	r.change.Error = report.OneLine(res.Err)
+	drift.Forget(r.target)
+
+	if r.change.Result == history.RolledBack {
+		res.MarkUndone()
+	}
+
+	return res
+}
+
+// prepare finds the checks that count, and arms the watchdog.
+func (r *trial) prepare(ctx context.Context) (err error) {
+	if err := r.CheckIdle(); err != nil {
+		return err
+	}
+
+	c := r.change
+	spec := c.Trial
+	c.onTrial = true
+
+	if !Live(r.env, &r.tree.View) {
+		spec.MinReady = 0
+		spec.Checks = nil
+
+		return nil // an image has no health, but a failure is taken back
+	}
+
+	if !Booted(&r.tree.View) {
+		return errors.New("the rollback watchdog needs systemd: remove spec.rollout, or use --skip-rollout")
+	}
+
+	r.takeBaseline(ctx)
+	r.listed = spec.Required
+
+	spec.Required, err = health.ActiveUnits(ctx, r.env.Run, r.listed)
+	if err != nil {
+		return err
+	}
+
+	w := rollback.Open(r.tree, r.env, rollback.Trial)
+	update := rollback.Update{
+		UnhealthyTimeout: spec.UnhealthyTimeout,
+		Deadline:         spec.Deadline,
+		Units:            c.Units,
+		Window:           verifier(c.HidesOutput()).Window,
+		Sensitive:        c.HidesOutput(),
+	}
+
+	if err := arm(ctx, w, update); err != nil {
+		return fmt.Errorf("nothing was changed, because the rollback could not be armed: %w", err)
+	}
+
+	r.watchWith(w)
+
+	if c.Watchdog == "" {
+		c.Watchdog = rollback.Trial
+	}
+
+	return nil
+}
+
+// takeBaseline runs the checks before the change. The history gets those that pass: they must after an undo too.
+func (r *trial) takeBaseline(ctx context.Context) {
+	spec := r.change.Trial
+	scripts := health.Scripts(r.env.Run, spec.Checks, r.change.HidesOutput())
+
+	before := health.TakeBaseline(ctx, scripts, nil, r.env.Log.With("target", r.change.Name))
+	if len(before.Skipped) > 0 {
+		r.env.Note(r.change.Name, "skipped checks that failed before the change: "+strings.Join(before.Skipped, ", "))
+	}
+
+	r.checks = before.Select(scripts)
+	spec.Checks = before.PassedScripts(spec.Checks)
+}
+
+// interrupted returns an error once the change must not continue.
+func (r *trial) interrupted(ctx context.Context) error {
+	if r.Watchdog == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	phase, err := r.Watchdog.Check(ctx)
+	if err == nil && phase != rollback.Pending {
+		return errors.New("the change was aborted")
+	}
+
+	return err
+}
+
+func (r *trial) pause(ctx context.Context) error {
+	_ = wait.Sleep(ctx, health.Interval) // interrupted checks ctx
+	return r.interrupted(ctx)
+}
+
+// apply changes the host while the checks run in the background.
+func (r *trial) apply(ctx context.Context) drift.Result {
+	if w := r.Watchdog; w != nil {
+		stop := every(ctx, health.Interval, func(ctx context.Context) {
+			_, _ = health.Probe(ctx, w, r.checks, false) // the watchdog gets the result
+		})
+		defer stop()
+	}
+
+	options := drift.Options{
+		Supervisor: r.Transaction,
+		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+	}
+
+	for {
+		res := drift.Ensure(ctx, r.target, options)
+
+		mustWait := errors.As(res.Err, new(*drift.Wait)) && r.Watchdog != nil // which has a deadline
+		if !mustWait || r.pause(ctx) != nil {
+			return res
+		}
+
+		drift.Forget(r.target)
+	}
+}
+
+// verify waits until the change has proved itself, and commits it.
+func (r *trial) verify(ctx context.Context) error {
+	if r.Watchdog == nil {
+		return nil
+	}
+
+	spec := r.change.Trial
+
+	units, err := health.ActiveUnits(ctx, r.env.Run, r.listed)
+	if err != nil {
+		return err
+	}
+
+	checks := health.Units(r.env.Run, slices.Concat(units, spec.Required), verifier(r.change.HidesOutput()))
+	checks = append(checks, r.checks...)
+
+	if len(checks) > 0 {
+		r.env.Log.Info("checking the change", "target", r.change.Name, "for", spec.MinReady)
+
+		watch := health.Watch{Watchdog: r.Watchdog, MinReady: spec.MinReady, Now: r.env.Now, Pause: r.pause}
+		if err := watch.Until(ctx, checks); err != nil {
+			return err
+		}
+	}
+
+	if err := r.Watchdog.Commit(); err != nil {
+		return err
+	}
+
+	if err := disarm(ctx, r.Watchdog); err != nil {
+		r.env.Note(r.change.Name, "failed to remove the watchdog: "+report.OneLine(err))
+	}
+
+	return nil
+}
+
+// takeBack rolls the change back, and returns the error to report. unlock releases the host lock.
+func (r *trial) takeBack(ctx context.Context, unlock func(), cause error) error {
+	c := r.change
+
+	switch {
+	case len(c.described) == 0 && r.Watchdog != nil:
+		return errors.Join(cause, disarm(ctx, r.Watchdog))
+	case len(c.described) == 0, c.Result == history.RolledBack, c.Result == history.PartlyUndone:
+		return cause
+	case r.Watchdog == nil:
+		_, err := r.rollBack(ctx, c, nil, cause)
+		return err
+	}
+
+	unlock()
+	r.guard.forget()
+
+	c.Result = history.PartlyUndone
+
+	result, err := abort(ctx, r.Watchdog, health.Describe(cause))
+	if err != nil {
+		return fmt.Errorf("rollback incomplete (%w) after: %w", err, cause)
+	}
+
+	if len(result.Problems) == 0 {
+		if err := health.AwaitRecovery(ctx, r.checks, c.Trial.Deadline, r.env.Now, func(context.Context) {}); err != nil {
+			result.Problems = []string{"still failing: " + report.OneLine(err)}
+		}
+	}
+
+	c.Result = result.InHistory()
+
+	return errors.New(result.String())
+}

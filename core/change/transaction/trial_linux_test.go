@@ -1,0 +1,130 @@
+package transaction
+
+import (
+	"context"
+	"io/fs"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func onTrial(checks ...string) history.Document {
+	return history.Document{Trial: &history.Trial{Checks: checks, UnhealthyTimeout: time.Hour, Deadline: time.Hour}}
+}
+
+func TestEnsure_aTrialThatMustNotStart(t *testing.T) {
+	for want, prepare := range map[string]func(fixture){
+		"":              func(f fixture) { f.tx.DryRun = true },
+		"needs systemd": func(f fixture) { f.tx.env.Root = "/" },
+		"not confirmed yet": func(f fixture) {
+			f.Boot()
+			f.Write("/var/lib/keel/watchdog/confirm/pending", "")
+		},
+	} {
+		f := newFixture(t, Options{})
+		prepare(f)
+
+		f.ExpectError(f.run(fake{doc: onTrial()}), want)
+		f.Expect("/etc/motd", "old")
+	}
+}
+
+// drifting is in sync only at the first look.
+type drifting struct{ fake }
+
+func (d *drifting) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	defer func() { d.done = false }()
+	return d.fake.Observe(ctx)
+}
+
+func TestEnsure_makesNoChangeThatHasMissedItsTrial(t *testing.T) {
+	f := newFixture(t, Options{})
+	target := &drifting{fake{doc: onTrial(), done: true, do: func() error { return f.Put(f.tx, "/etc/motd", "new") }}}
+
+	f.ExpectError(f.tx.Ensure(t.Context(), target).Err, "run again")
+	f.Expect("/etc/motd", "old")
+}
+
+func TestEnsure_tellsTheWatchdogOfSecrets(t *testing.T) {
+	f := booted(t, Options{})
+
+	doc := onTrial()
+	doc.Sensitive = true
+
+	var update rollback.Update
+	f.ExpectError(f.run(fake{doc: doc, do: func() error {
+		f.Must(f.tx.Watchdog.Load(string(rollback.Pending), &update))
+
+		if got := history.Open(f.Tree).Latest()["a"]; !got.Sensitive || got.Watchdog != rollback.Trial {
+			t.Errorf("after a crash, the history would have %+v", got.Document)
+		}
+
+		return f.Put(f.tx, hosttest.Keys, "")
+	}}), "rolled back: "+lockout)
+
+	f.Must(CheckIdle(f.Env(), f.Tree))
+
+	if !update.Sensitive {
+		t.Error("it may quote the log of a unit")
+	}
+}
+
+func TestEnsure_reportsAHostThatDoesNotRecover(t *testing.T) {
+	f := booted(t, Options{})
+	f.OnCommand = func(c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "sh" && f.Read("/broken") == "" {
+			return nil, &command.ExitError{Code: 1, Stderr: "hunter2"}
+		}
+
+		return nil, nil
+	}
+
+	doc := onTrial("check")
+	doc.Sensitive = true
+
+	err := f.run(fake{doc: doc, do: func() error {
+		f.Write("/broken", "")
+		f.tx.current.Trial.Deadline = 0
+
+		return fs.ErrInvalid
+	}})
+
+	if f.ExpectError(err, "still failing"); strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAdmit_addsNothingToAChangeThatIsBeingReverted(t *testing.T) {
+	f := booted(t, Options{ConfirmWithin: time.Hour})
+
+	for _, content := range []string{"first", "second"} {
+		f.Must(f.tx.Ensure(t.Context(), &fake{do: func() error { return f.Put(f.tx, "/etc/motd", content) }}).Err)
+	}
+
+	f.Must(f.tx.confirmation.watchdog.Abort(t.Context(), "a test"))
+	f.ExpectError(f.run(fake{}), "the watchdog is reverting")
+	f.Expect("/etc/motd", "second")
+}
+
+func TestAbort_leavesANewerWatchdogAlone(t *testing.T) {
+	f := booted(t, Options{})
+	statetest.PutNewer(t, f.Root+"/var/lib/keel/watchdog/confirm/pending")
+
+	_, err := Abort(t.Context(), f.Env(), f.Tree, "a test")
+	statetest.ExpectNewer(t, err)
+}
+
+func TestConfirm_withoutAChange(t *testing.T) {
+	f := booted(t, Options{})
+
+	if confirmed, err := Confirm(t.Context(), f.Env(), f.Tree); confirmed || err != nil {
+		t.Errorf("got %t, %v", confirmed, err)
+	}
+}

@@ -1,0 +1,67 @@
+package rollback
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// checkpointFile holds a revert.Checkpoint from the start of a script until Keel has reviewed its effects.
+const checkpointFile = "checkpoint"
+
+// SetCheckpoint lets a rollback restore access if the process dies before it can review a script. nil removes
+// the checkpoint.
+func (w *Watchdog) SetCheckpoint(ctx context.Context, c *revert.Checkpoint) error {
+	if c == nil {
+		return w.remove(checkpointFile)
+	}
+
+	return w.Save(ctx, checkpointFile, c)
+}
+
+// isAdministered reports whether the files show that an administrator can log in.
+func (w *Watchdog) isAdministered() bool {
+	who, err := access.Read(access.Source{Files: w.tree, OnlyLogins: true, Now: w.now()})
+	return err == nil && len(who.Administrators()) > 0
+}
+
+// completeLog records what an unreviewed script has done to the administrators' access.
+func completeLog(ctx context.Context, w *Watchdog, log *host.UndoLog) error {
+	var checkpoint revert.Checkpoint
+
+	err := w.Load(checkpointFile, &checkpoint)
+	if statefile.IsMissing(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	records, err := log.Records()
+	if len(records) == 0 {
+		return err // the script has not started
+	}
+
+	missing := checkpoint.ServerCommands(&w.tree.View)
+
+	// As long as someone can log in, a difference may be their work, such as a revoked key.
+	if !w.isAdministered() {
+		missing = slices.Concat(checkpoint.Unrecorded(w.tree, records, w.now()), missing)
+	}
+
+	for _, change := range missing {
+		change.Document = records[len(records)-1].Document
+		err = errors.Join(err, log.Record(ctx, change))
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return w.SetCheckpoint(ctx, nil)
+}

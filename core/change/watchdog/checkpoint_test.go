@@ -1,0 +1,52 @@
+package rollback
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+// duringScript returns an update whose script is running on a host with an administrator.
+func duringScript(t *testing.T) *fixture {
+	f := newFixture(t)
+	hosttest.Administered(t, f.root)
+	f.begin(Update{})
+
+	consulted := host.NewDraft(&f.tx.tree.View)
+	who, err := access.Read(access.Source{Files: consulted})
+	must(t, err)
+
+	f.record(host.UndoRecord{Command: []string{"undo"}})
+	must(t, f.tx.SetCheckpoint(t.Context(), revert.NewCheckpoint(t.Context(), f.tx.tree, who.Administrators(), consulted)))
+
+	return f
+}
+
+func TestRevert_usesTheCheckpointOnlyAgainstALockout(t *testing.T) {
+	for keys, want := range map[string]string{"": hosttest.Key(1), hosttest.Key(3): hosttest.Key(3)} {
+		f := duringScript(t)
+		f.write(hosttest.Keys, keys)
+
+		if problems := f.rollBack(); problems != "" {
+			t.Error(problems)
+		}
+
+		f.expectFile(hosttest.Keys, want)
+		f.expectFile(f.tx.path(checkpointFile), "")
+	}
+}
+
+func TestRevert_reportsADamagedCheckpoint(t *testing.T) {
+	f := duringScript(t)
+	f.write(f.tx.path(checkpointFile), "{")
+
+	if f.rollBack() == "" {
+		t.Error("the rollback claims to be complete")
+	}
+
+	must(t, f.tx.Close(t.Context()))
+	f.expectFile(f.tx.path(checkpointFile), "")
+}

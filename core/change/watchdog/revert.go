@@ -1,0 +1,312 @@
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/systemd"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// AgentLockHolder is the name under which the node agent takes the host lock.
+	AgentLockHolder = "keel node-agent"
+	// TrialLockHolder is that of a command that has a change on trial.
+	TrialLockHolder = "keel, with a change on trial"
+	// watchdogLockHolder is that of a rollback.
+	watchdogLockHolder = "keel rollback-watchdog"
+	// agentGracePeriod is how long either may keep that lock after an abort.
+	agentGracePeriod = 10 * time.Second
+	// rebootTimeout is how long the host may take to begin shutting down.
+	rebootTimeout = 10 * time.Minute
+)
+
+// noteRunningState records the state that a rollback has to restore besides the undo log.
+func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
+	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
+
+	units, err := w.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")
+	if err != nil {
+		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
+	}
+
+	u.Administered = w.isAdministered()
+
+	u.Active = slices.Clone(u.Active)
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		// Other units are started on demand, and may stop by themselves.
+		unit := units[name]
+		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
+		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
+		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
+		isWatchdog := name == Unit || name == ConfirmUnit || name == TrialUnit
+
+		if running && persistent && !isWatchdog && !slices.Contains(u.Active, name) {
+			u.Active = append(u.Active, name)
+		}
+	}
+
+	for _, name := range u.Units.All() { // may be aliases
+		s, err := w.systemd().State(ctx, name)
+		if err != nil {
+			return err
+		}
+
+		healthy := s.Active() && !u.verifier().CrashLooping(s)
+		if healthy && !slices.Contains(u.Active, systemd.FullName(name)) {
+			u.Active = append(u.Active, systemd.FullName(name))
+		}
+	}
+
+	u.Journals = slices.DeleteFunc(slices.Clone(u.Journals), func(file string) bool {
+		_, err := w.tree.Lstat(file)
+		return !host.IsMissing(err) // its work predates the update
+	})
+
+	return nil
+}
+
+func (w *Watchdog) cause() string {
+	record := causeRecord{Cause: "the update was aborted"}
+	_ = w.Load(causeFile, &record) // see Abort
+
+	return record.Cause
+}
+
+// Revert rolls back an aborted update in this process, for when the watchdog cannot run.
+func (w *Watchdog) Revert(ctx context.Context) error { return w.revert(ctx, false) }
+
+// RevertAndClose is Revert, Result and Close. The watchdog may be doing the first at the same time.
+func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
+	if err := w.Revert(ctx); err != nil {
+		return Result{}, err
+	}
+
+	result := w.Result()
+
+	unlock, err := w.tree.Lock(ctx, watchdogLockHolder)
+	if err != nil {
+		return result, err
+	}
+	defer unlock()
+
+	if phase, err := w.Phase(); err != nil || phase != Reverted { // the next update has begun
+		return result, err
+	}
+
+	return result, errors.Join(w.Close(ctx), w.Delete())
+}
+
+// revert restores as much as it can and stores the Result. It can be interrupted and repeated
+// at any point. With early, it stops before the steps that need a booted system.
+func (w *Watchdog) revert(ctx context.Context, early bool) error {
+	unlock, err := w.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	if phase, err := w.Phase(); err != nil || phase != Aborted {
+		return err
+	}
+
+	r := reverter{Watchdog: w, update: Update{Sensitive: true}}
+	r.note(w.Load(string(Aborted), &r.update))
+
+	if !early {
+		r.note(w.awaitTransactions(ctx))
+	}
+
+	result := r.takeBack(ctx, early)
+	if early || ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	groupOf(w, r.update).settle(ctx, result)
+
+	err = w.Save(ctx, string(Reverted), result)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+
+	// This needs no space. Repeating the rollback would restart the units for as long as the disk is full.
+	return w.tree.Rename(w.path(string(Aborted)), w.path(string(Reverted)))
+}
+
+// lock takes the host lock, and kills an agent that does not release it.
+func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
+		unlock, err = w.tree.Lock(attempt, watchdogLockHolder)
+		cancel()
+
+		held, ok := errors.AsType[*host.LockedError](err)
+		if !ok || ctx.Err() != nil {
+			return unlock, err
+		}
+
+		if phase, _ := w.Phase(); phase != Aborted {
+			continue // the holder has another update
+		}
+
+		agent, err := os.FindProcess(held.PID)
+		isSupervised := held.Who == AgentLockHolder
+		if w.name == Trial {
+			isSupervised = held.Who == TrialLockHolder
+		}
+
+		if err == nil && isSupervised && held.PID > 1 {
+			_ = agent.Kill() // the next attempt shows whether it worked
+		}
+	}
+}
+
+// awaitTransactions waits for the package managers and other commands that outlive the agent
+// as transient units. systemd enforces their timeouts.
+func (w *Watchdog) awaitTransactions(ctx context.Context) error {
+	return wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
+		units, err := w.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
+		for _, unit := range units {
+			running := unit["Transient"] == "yes" && unit["ActiveState"] != "failed"
+			if running && unit["RuntimeMaxUSec"] != "infinity" {
+				return false, nil
+			}
+		}
+
+		return true, err
+	})
+}
+
+// reverter is one attempt at a rollback.
+type reverter struct {
+	*Watchdog
+	update   Update
+	problems []string
+}
+
+func (r *reverter) note(errs ...error) {
+	for _, err := range errs {
+		if text := report.OneLine(err); err != nil && !slices.Contains(r.problems, text) {
+			r.problems = append(r.problems, text)
+		}
+	}
+}
+
+// takeBack reverts the log.
+func (r *reverter) takeBack(ctx context.Context, early bool) Result {
+	records, errs := groupOf(r.Watchdog, r.update).records(ctx)
+	r.note(errs...)
+
+	documents := history.DocumentsOf(records)
+	r.update.include(documents)
+
+	entry := r.newEntry(documents)
+	defer entry.close(ctx)
+
+	options := revert.Options{
+		Tree:            r.tree,
+		Run:             r.run,
+		Mode:            revert.Rollback,
+		Recorder:        entry,
+		OnlyOverwritten: !r.update.Late,
+		Sensitive:       r.update.Sensitive,
+	}
+	if r.update.Late {
+		options.Mode = revert.KeepLater
+	}
+
+	plan := revert.New(options, records)
+
+	switch err := r.guard(plan); {
+	case err != nil:
+		r.note(err)
+	case early:
+		plan.ApplyEarly(ctx)
+	default:
+		if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
+			errs := plan.Apply(ctx, r.units())
+			r.note(append(plan.Problems(), errs...)...)
+		}
+
+		r.removeJournals(ctx)
+	}
+
+	result := Result{Cause: r.cause(), Problems: r.problems}
+	if r.update.Late && !early {
+		entry.markUndone(ctx, result)
+	}
+
+	if lost := plan.Overwritten(); lost != nil {
+		result.Cause += "; later edits to " + strings.Join(lost, ", ") + " were overwritten, see keel history"
+	}
+
+	return result
+}
+
+// guard refuses to take back an update if the administrators' access now depends on it.
+func (r *reverter) guard(plan *revert.Plan) error {
+	if !r.update.Administered || r.update.AllowLockout {
+		return nil
+	}
+
+	return access.CheckDraft(&r.tree.View, plan.Draft(), r.now())
+}
+
+func (r *reverter) units() *revert.Units {
+	return &revert.Units{
+		Run:           r.run,
+		Listed:        r.update.Units,
+		Active:        r.update.Active,
+		Verifier:      r.update.verifier(),
+		BeforeRestart: r.undoReboot,
+	}
+}
+
+func (r *reverter) removeJournals(ctx context.Context) {
+	for _, journal := range r.update.Journals {
+		if ctx.Err() == nil {
+			_, err := r.tree.Remove(journal)
+			r.note(err)
+		}
+	}
+}
+
+// undoReboot boots into the restored files if the update booted into the new ones. In that
+// case it blocks until the shutdown, and the rollback continues after the boot.
+func (r *reverter) undoReboot(ctx context.Context) error {
+	marker, err := r.first(rebootDone, rebootUndoing)
+	switch {
+	case err != nil, marker == "", ctx.Err() != nil:
+		return err
+	case !r.update.MayReboot:
+		return errors.New("the host needs a reboot, which spec.rollout.disruption does not allow")
+	case marker == rebootDone:
+		if err := r.startTimer(ctx, true); err != nil {
+			return err
+		}
+		if err := r.tree.Rename(r.path(rebootDone), r.path(rebootUndoing)); err != nil {
+			return err
+		}
+	}
+
+	if _, err := r.tree.Lstat(r.service().heartbeatFile()); host.IsMissing(err) {
+		return nil // this is the next boot
+	}
+
+	err = r.reboot(ctx) // the shutdown may kill the command
+
+	_ = wait.Sleep(ctx, rebootTimeout) // the shutdown cancels ctx
+
+	return cmp.Or(err, errors.New("the host did not reboot"))
+}

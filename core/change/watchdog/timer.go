@@ -1,0 +1,161 @@
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// heartbeat holds readings of CLOCK_MONOTONIC, which is immune to changes of the wall clock.
+type heartbeat struct {
+	Started time.Duration `json:"started"`
+	Healthy time.Duration `json:"healthy"` // 0 after a planned boot
+	Failure string        `json:"failure"` // of the latest checks
+}
+
+func (w *Watchdog) startTimer(ctx context.Context, booting bool) error {
+	h := heartbeat{Started: w.systemd().Monotonic()}
+	if !booting {
+		h.Healthy = h.Started
+	}
+
+	return w.save(ctx, w.service().heartbeatFile(), h)
+}
+
+// Heartbeat reports the result of the health checks. Only nil resets the watchdog's timer.
+func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
+	var h heartbeat
+	if err := w.load(w.service().heartbeatFile(), &h); err != nil {
+		return err
+	}
+
+	h.Failure = report.OneLine(failure)
+
+	// After a boot, services come up one by one, for minutes. Only the deadline limits that.
+	if failure == nil && h.Healthy > 0 {
+		h.Healthy = w.systemd().Monotonic()
+	}
+
+	return w.save(ctx, w.service().heartbeatFile(), h)
+}
+
+// Reboot restarts the host without causing a rollback. It fails if this update has already
+// rebooted it.
+func (w *Watchdog) Reboot(ctx context.Context) error {
+	if done, err := w.first(rebootDone); done != "" {
+		return cmp.Or(err, errors.New("one reboot did not complete the change"))
+	}
+	if err := w.Save(ctx, rebootRequested, struct{}{}); err != nil {
+		return err
+	}
+
+	return w.reboot(ctx)
+}
+
+// Rebooting reports whether Reboot was called during the current boot.
+func (w *Watchdog) Rebooting() (bool, error) {
+	file, err := w.first(rebootRequested)
+	return file != "", err
+}
+
+// Rebooted reports whether the host has booted since Reboot.
+func (w *Watchdog) Rebooted() (bool, error) {
+	file, err := w.first(rebootDone)
+	return file != "", err
+}
+
+func (w *Watchdog) reboot(ctx context.Context) error {
+	return w.systemd().Do(ctx, "start", "reboot.target", "--job-mode=replace-irreversibly", "--no-block")
+}
+
+// Check aborts a pending update that has run out of time or was interrupted by a boot, and
+// returns the resulting phase.
+func (w *Watchdog) Check(ctx context.Context) (Phase, error) {
+	if phase, err := w.Phase(); err != nil || phase != Pending {
+		return phase, err
+	}
+
+	if cause := w.expired(ctx); cause != nil && ctx.Err() == nil {
+		if err := w.Abort(ctx, cause.Error()); err != nil {
+			return Pending, err
+		}
+	}
+
+	return w.Phase()
+}
+
+// expired returns the reason to abort. An update that cannot be supervised is aborted too.
+func (w *Watchdog) expired(ctx context.Context) error {
+	var u Update
+	var h heartbeat
+
+	rebooting, err := w.Rebooting()
+	if err != nil {
+		return err
+	}
+
+	if err := w.Load(string(Pending), &u); err != nil {
+		return err
+	}
+
+	err = w.load(w.service().heartbeatFile(), &h)
+	now := w.systemd().Monotonic()
+	switch {
+	case host.IsMissing(err) && rebooting:
+		if err := w.tree.Rename(w.path(rebootRequested), w.path(rebootDone)); err != nil {
+			return err
+		}
+
+		return w.startTimer(ctx, true)
+	case host.IsMissing(err):
+		return errors.New("the host restarted unexpectedly during the update")
+	case err != nil:
+		return err
+	case now-h.Started > u.Deadline:
+		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "the update was not confirmed")
+		return fmt.Errorf("%s (deadline of %s exceeded)", cause, u.Deadline)
+	case !rebooting && h.Healthy > 0 && now-h.Healthy > u.UnhealthyTimeout:
+		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "Keel or a health check stopped responding")
+		return fmt.Errorf("%s (unhealthy for %s)", cause, u.UnhealthyTimeout)
+	}
+
+	return nil
+}
+
+// diagnose returns the error of a crashed unit, which a dead agent could not report.
+func (w *Watchdog) diagnose(ctx context.Context, u Update) string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+
+	checker := restart.Pending{Run: w.run, Verifier: u.verifier()}
+	for _, unit := range u.Units.All() {
+		if failure, ok := errors.AsType[*systemd.UnitError](checker.CheckUnit(ctx, unit)); ok {
+			return unit + ": " + failure.Error()
+		}
+	}
+
+	return ""
+}
+
+// lists reports whether unit is one of Units.
+func (u Update) lists(unit string) bool {
+	return slices.ContainsFunc(u.Units.All(), func(name string) bool {
+		return systemd.FullName(name) == systemd.FullName(unit)
+	})
+}
+
+// verifier shows only the logs of listed units. Any other may log the Secrets of another NodeConfig.
+func (u Update) verifier() systemd.Verifier {
+	return systemd.Verifier{
+		Window:    u.Window,
+		Sensitive: func(unit string) bool { return u.Sensitive || !u.lists(unit) },
+	}
+}

@@ -1,0 +1,401 @@
+// Package rollback undoes an update of a host unless it is confirmed in time.
+//
+// The agent arms a Watchdog, which installs a copy of the binary as keel-rollback.service.
+// That needs no pod, kubelet or network. The two processes share these files, in one
+// directory per NodeConfig:
+//
+//	pending     the Update; one rename to committed or aborted decides the outcome
+//	undo/       the host.UndoLog, which stays until the next update
+//	checkpoint  what let the administrators log in before a script that is running
+//	cause       why the update was aborted
+//	result      the Result of the rollback
+//	reboot-*    the progress of a reboot
+//
+// The agent's heartbeat is in /run, so its absence reveals a boot.
+//
+// Commands have two more watchdogs, Trial and Confirm, each with a directory and a unit of its own.
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// Dir holds a directory for each NodeConfig that has a rollout.
+const Dir = "/var/lib/keel/rollout"
+
+// The names of the watchdogs of commands. Neither is a valid name for a NodeConfig.
+const (
+	// Trial supervises a document with spec.rollout.
+	Trial = "_trial"
+	// Confirm waits for keel confirm.
+	Confirm = "_confirm"
+
+	commandDir = "/var/lib/keel/watchdog"
+)
+
+// maxFileSize limits the files of a watchdog, in bytes.
+const maxFileSize = 64 << 20
+
+// Format returns the format of the files of a watchdog, and of the heartbeat.
+func Format() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: maxFileSize}
+}
+
+// Phase is the state of a Watchdog. Each value is the name of the file that signals it.
+type Phase string
+
+// The phases of a Watchdog.
+const (
+	Idle      Phase = ""
+	Pending   Phase = "pending"
+	Committed Phase = "committed"
+	Aborted   Phase = "aborted" // the rollback is in progress
+	Reverted  Phase = "result"
+)
+
+// Other files of a Watchdog.
+const (
+	causeFile       = "cause"
+	rebootRequested = "reboot-requested"
+	rebootDone      = "reboot-done"
+	rebootUndoing   = "reboot-undoing"
+)
+
+// Update is what the watchdog needs to know about a change.
+type Update struct {
+	// UnhealthyTimeout is the longest time between two heartbeats that report health.
+	UnhealthyTimeout time.Duration `json:"unhealthyTimeout"`
+	// Deadline limits the update. A planned boot starts it again.
+	Deadline time.Duration `json:"deadline"`
+	// Units read the changed files, and are restarted or reloaded after a rollback.
+	Units restart.Units `json:"units"`
+	// Active are the units that must run again after a rollback, by their full names. Begin adds
+	// those that are running.
+	Active []string `json:"active"`
+	// Window is how long they must stay up.
+	Window time.Duration `json:"window"`
+	// Sensitive keeps the logs of units and the output of commands out of the Result.
+	Sensitive bool `json:"sensitive"`
+	// MayReboot allows a rollback to reboot the host.
+	MayReboot bool `json:"mayReboot"`
+	// Journals are files in which the change leaves unfinished work. A rollback removes them.
+	Journals []string `json:"journals"`
+	// Administered is set by Begin if an administrator could log in. A rollback then never ends that.
+	Administered bool `json:"administered,omitempty"`
+	// Late is set if the update is taken back after its commit. What has changed since then stays.
+	Late bool `json:"late,omitempty"`
+	// AllowLockout overrides Administered.
+	AllowLockout bool `json:"allowLockout,omitempty"`
+	// With names the watchdogs whose changes follow this one's, and share its outcome. They stay Idle, but have
+	// their own logs, so that each can be taken back alone after the commit.
+	With []string `json:"with,omitempty"`
+}
+
+// include adds what the documents in the undo log need.
+func (u *Update) include(documents []*history.Document) {
+	for _, d := range documents {
+		u.Units = u.Units.With(d.Units)
+		u.Sensitive = u.Sensitive || d.HidesOutput()
+
+		if !u.Late {
+			u.Journals = append(u.Journals, d.Journals...)
+		}
+	}
+}
+
+// causeRecord is the content of causeFile.
+type causeRecord struct {
+	Cause string `json:"cause"`
+}
+
+// Result describes a finished rollback.
+type Result struct {
+	Cause string `json:"cause"`
+	// Problems lists what could not be restored.
+	Problems []string `json:"problems,omitempty"`
+}
+
+// InHistory returns the result of the change that was rolled back.
+func (r Result) InHistory() history.Result {
+	if len(r.Problems) > 0 {
+		return history.PartlyUndone
+	}
+
+	return history.RolledBack
+}
+
+func (r Result) String() string {
+	if len(r.Problems) > 0 {
+		return "rollback incomplete (" + strings.Join(r.Problems, "; ") + ") after: " + r.Cause
+	}
+
+	return "rolled back: " + r.Cause
+}
+
+// A Watchdog supervises one update at a time. All its state is on the host.
+type Watchdog struct {
+	tree *host.Tree
+	run  command.Runner
+	now  func() time.Time
+	name string
+}
+
+// Open returns Trial, Confirm, or the watchdog in the subdirectory name of Dir.
+func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
+	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name}
+}
+
+// Name returns the name that Open got.
+func (w *Watchdog) Name() string { return w.name }
+
+func (w *Watchdog) path(file string) string {
+	if w.name == Trial || w.name == Confirm {
+		return path.Join(commandDir, w.name[1:], file)
+	}
+
+	return path.Join(Dir, w.name, file)
+}
+
+func (w *Watchdog) systemd() systemd.Client {
+	return command.Systemd(w.run).WithTimeout(revert.Timeout)
+}
+
+// Log returns the undo log, which the change must write to.
+func (w *Watchdog) Log() *host.UndoLog { return w.tree.UndoLog(w.path("undo")) }
+
+// Load reads a record in the watchdog's directory.
+func (w *Watchdog) Load(file string, into any) error {
+	return w.load(w.path(file), into)
+}
+
+func (w *Watchdog) load(path string, into any) error {
+	return Format().Load(w.tree, path, into)
+}
+
+// Save writes a record, which only root can read, to the watchdog's directory.
+func (w *Watchdog) Save(ctx context.Context, file string, value any) error {
+	return w.save(ctx, w.path(file), value)
+}
+
+func (w *Watchdog) save(ctx context.Context, path string, value any) error {
+	return Format().Save(ctx, w.tree, path, value, host.Attr{Parents: 0o700})
+}
+
+// CheckFormats returns a *statefile.NewerError if a later release wrote a file of any watchdog.
+// Such a watchdog must not be resumed, aborted or removed, so call it before all other functions.
+// Other failures are left to those: an unreadable file must not prevent a rollback.
+func CheckFormats(tree *host.Tree) error {
+	names, _ := tree.List(Dir)
+
+	for _, name := range names {
+		if err := Open(tree, plugin.Env{}, name).CheckFormat(); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// CheckFormat is CheckFormats for one watchdog.
+func (w *Watchdog) CheckFormat() error {
+	paths := []string{w.service().heartbeatFile()}
+
+	files, _ := w.tree.List(w.path(""))
+	for _, file := range files {
+		paths = append(paths, w.path(file))
+	}
+
+	for _, path := range paths {
+		if err := Format().CheckReplaceable(w.tree, path); statefile.IsNewer(err) {
+			return err
+		}
+	}
+
+	_, err := w.Log().Records()
+	if newer, ok := errors.AsType[*statefile.NewerError](err); ok {
+		return newer
+	}
+
+	return nil
+}
+
+// first returns the first of the files that exists, or "".
+func (w *Watchdog) first(files ...string) (string, error) {
+	for _, file := range files {
+		if _, err := w.tree.Lstat(w.path(file)); !host.IsMissing(err) {
+			return file, err
+		}
+	}
+
+	return "", nil
+}
+
+func (w *Watchdog) remove(files ...string) error {
+	for _, file := range files {
+		if _, err := w.tree.Remove(w.path(file)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Phase returns the current phase.
+func (w *Watchdog) Phase() (Phase, error) {
+	// Pending comes first, so that a concurrent rename is not missed.
+	file, err := w.first(string(Pending), string(Committed), string(Reverted), string(Aborted))
+	return Phase(file), err
+}
+
+// Begin discards the previous undo log and starts the watchdog. Change the host only if it
+// succeeds, and call Close in either case.
+func (w *Watchdog) Begin(ctx context.Context, u Update) error {
+	if _, err := w.tree.Stat(rcd.Library); err == nil {
+		return errors.New("the rollback watchdog needs systemd, and this host is FreeBSD: remove spec.rollout")
+	}
+
+	for _, member := range groupOf(w, u) {
+		if err := reset(member); err != nil {
+			return err
+		}
+	}
+
+	if err := w.noteRunningState(ctx, &u); err != nil {
+		return err
+	}
+
+	if err := w.service().install(ctx); err != nil { // before the timer starts, because the copy may be slow
+		return err
+	}
+
+	if err := w.startTimer(ctx, false); err != nil {
+		return err
+	}
+
+	if err := w.Save(ctx, string(Pending), u); err != nil {
+		return err
+	}
+
+	return w.service().start(ctx)
+}
+
+// reset replaces the files of the previous update with an empty log.
+func reset(w *Watchdog) error {
+	if err := w.Log().Clear(); err != nil {
+		return err
+	}
+
+	if err := w.remove(checkpointFile, causeFile, rebootRequested, rebootDone, rebootUndoing); err != nil {
+		return err
+	}
+
+	if _, err := w.tree.Mkdir(path.Dir(Dir), 0o755); err != nil { // keel diff needs no root
+		return err
+	}
+
+	return w.Log().Create()
+}
+
+// BeginRevert aborts the previous update after it was committed.
+func (w *Watchdog) BeginRevert(ctx context.Context, u Update, cause string) error {
+	u.Late = true
+
+	if err := w.noteRunningState(ctx, &u); err != nil {
+		return err
+	}
+
+	// The rollback begins even if its cause cannot be stored.
+	causeErr := w.Save(ctx, causeFile, causeRecord{Cause: cause})
+	abortErr := w.Save(ctx, string(Aborted), u)
+	return cmp.Or(causeErr, abortErr)
+}
+
+// Commit makes the update permanent. It fails with fs.ErrNotExist if it was aborted.
+func (w *Watchdog) Commit() error {
+	return w.tree.Rename(w.path(string(Pending)), w.path(string(Committed)))
+}
+
+// Abort makes the watchdog roll back. It does nothing if the outcome is already decided.
+func (w *Watchdog) Abort(ctx context.Context, cause string) error {
+	if phase, err := w.Phase(); err != nil || phase != Pending {
+		return err
+	}
+
+	_ = w.Save(ctx, causeFile, causeRecord{Cause: cause}) // a full disk must not prevent the rollback
+
+	if err := w.tree.Rename(w.path(string(Pending)), w.path(string(Aborted))); !host.IsMissing(err) {
+		return err
+	}
+
+	return nil
+}
+
+// Result returns the outcome of a watchdog in phase Reverted.
+func (w *Watchdog) Result() (r Result) {
+	if err := w.Load(string(Reverted), &r); err != nil {
+		return Result{Cause: w.cause(), Problems: []string{err.Error()}}
+	}
+
+	if r.Cause == "" { // see revert
+		return Result{
+			Cause:    w.cause(),
+			Problems: []string{"its result could not be stored; check the free space in " + Dir},
+		}
+	}
+
+	return r
+}
+
+// Close removes the watchdog and returns to Idle. Store the outcome first.
+func (w *Watchdog) Close(ctx context.Context) error {
+	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if it has removed itself
+
+	members := storedGroup(w)
+
+	if phase, _ := w.Phase(); phase == Reverted {
+		members.settle(ctx, w.Result())
+	} else {
+		members.release(ctx)
+	}
+
+	// The result goes last, or the rollback would appear unfinished.
+	return errors.Join(
+		members.shareReboot(ctx),
+		members.dropCheckpoints(),
+		w.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
+		w.service().uninstall(ctx),
+	)
+}
+
+// Delete removes the directory of an Idle watchdog.
+func (w *Watchdog) Delete() error {
+	if err := w.CheckFormat(); err != nil {
+		return err
+	}
+
+	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
+}
+
+// Move replaces the directory of one watchdog in Dir with that of another. Both must be Idle.
+func Move(from, to *Watchdog) error {
+	if err := to.Delete(); err != nil {
+		return err
+	}
+
+	return from.tree.Rename(from.path(""), to.path(""))
+}

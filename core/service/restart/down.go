@@ -1,0 +1,66 @@
+package restart
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// IsDown reports whether Keel's own restart or reload took a unit down.
+func (r Record) IsDown(name string) bool {
+	return slices.Contains(r.Down, systemd.FullName(name))
+}
+
+func (r *Record) setDown(name string, down bool) {
+	name = systemd.FullName(name)
+	r.Down = slices.DeleteFunc(slices.Clone(r.Down), func(other string) bool { return other == name })
+	if down {
+		r.Down = append(r.Down, name)
+	}
+}
+
+// recordDown saves whether a unit, now in state s, is down after its restart or reload. A
+// crash-looping unit is not: it becomes inactive only if an operator stops it.
+func (p *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
+	failed := s.ActiveState == "failed"
+	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
+	down := failed || (inactive && !s.HasJob && !s.Succeeded())
+	if !down && !p.rec.IsDown(name) {
+		return nil
+	}
+	if down {
+		p.rec.Units[name] = s.InvocationID
+	}
+
+	// Failed units count because reset-failed makes them look stopped. A Plain journal
+	// cannot store that along with the InvocationID.
+	p.rec.setDown(name, down && (!failed || !p.Plain))
+	return p.save(ctx)
+}
+
+// checkDown calls recordDown with the unit's current state.
+func (p *restarter) checkDown(ctx context.Context, name string) error {
+	s, err := p.manager().State(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	return p.recordDown(ctx, name, s)
+}
+
+// unloaded handles a unit that systemd has unloaded right after its restart, which discards
+// the result. Unless a condition may have prevented the start, the unit has exited.
+func (p *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
+	if !p.Plain {
+		conditional, err := p.manager().HasConditions(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !conditional {
+			return p.track(ctx, name, s, nil)
+		}
+	}
+
+	return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+}

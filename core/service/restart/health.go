@@ -1,0 +1,87 @@
+package restart
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// HealthField is the parent of one field for each listed unit that is failed or
+// crash-looping. Such a unit is reported but never restarted, because nothing has changed
+// that could make another start succeed.
+const HealthField = "units"
+
+// health returns the HealthField entries of the unhealthy units.
+func (p Pending) health(ctx context.Context, units Units) (declared, observed drift.State) {
+	if len(units.All()) == 0 || !booted(p.View) {
+		return nil, nil
+	}
+
+	for _, name := range units.All() {
+		var value any
+		s, err := command.Systemd(p.Query).State(ctx, name)
+		switch {
+		case err != nil:
+			value = drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))
+		case s.ActiveState == "failed":
+			value = "failed"
+		case p.Verifier.CrashLooping(s):
+			value = "crash-looping"
+		default:
+			continue
+		}
+
+		path := drift.Path{HealthField, name}
+		declared = append(declared, drift.Field{Path: path, Value: "active"})
+		observed = append(observed, drift.Field{Path: path, Value: value})
+	}
+
+	return declared, observed
+}
+
+// healthSteps returns the steps that report the unhealthy units in r. They check again at
+// the end of the pass, because another target may be about to repair the unit.
+func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
+	for _, f := range r {
+		if !isHealthField(f) || f.Verdict != drift.Drift {
+			continue
+		}
+
+		check := func(ctx context.Context) error {
+			defer p.Forget()
+			return p.CheckUnit(ctx, f.Path[1])
+		}
+
+		steps = append(steps, drift.Step{
+			Text:     "check " + f.Path[1],
+			Writes:   []drift.Path{f.Path},
+			Deferred: true,
+			DryRun:   check,
+			Verify:   check,
+			Do:       func(context.Context) (bool, error) { return false, nil },
+		})
+	}
+
+	return steps
+}
+
+func isHealthField(f drift.Finding) bool {
+	return len(f.Path) == 2 && f.Path[0] == HealthField
+}
+
+// CheckUnit returns a *systemd.UnitError if a unit is failed or crash-looping.
+func (p Pending) CheckUnit(ctx context.Context, name string) error {
+	s, err := p.manager().State(ctx, name)
+	if p.Plain {
+		s.Restarts = min(s.Restarts, 1) // without reset-failed, the counter includes crashes before a repair
+	}
+
+	crashed := s.ActiveState == "failed" || p.Verifier.CrashLooping(s)
+	if err == nil && crashed {
+		return p.Verifier.Diagnose(ctx, p.manager(), name, s)
+	}
+
+	return err
+}

@@ -1,0 +1,348 @@
+package restart
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// Field names the field that lists units with a pending restart. Its declared value is
+// nil, so a pending restart is drift. Reload (a daemon-reload) and ReloadUnits are its
+// subfields for steps that restart nothing.
+const (
+	Field       = "restart"
+	Reload      = "daemon-reload"
+	ReloadUnits = "reload"
+)
+
+// Pending performs the restarts that changes to one object require. It survives SIGKILL
+// between any two steps, because the next run resumes from the journal.
+type Pending struct {
+	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
+	Journal    Journal
+	Run        command.Runner
+	Query      command.Runner  // caches queries for one pass
+	View       *host.View      // the machine
+	Root       string          // its root directory, for messages
+	Forget     func()          // drops cached observations of the machine
+	OnVerified func(units int) // receives the number of units whose restart or reload was verified
+	Note       func(sentence string)
+	Verifier   systemd.Verifier
+	// Confirm, if set, checks that the restarted units do their job, once they have stayed active.
+	// After an error the restart stays pending, and the next run calls it again without restarting.
+	Confirm func(context.Context) error
+	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
+	// then refuse a start because of the unit's start limit, which is an error.
+	Plain bool
+	// RemoveHint is the remedy that errors suggest to stop restarting a unit, and Reach the
+	// remedy when systemd is unreachable. Both default to advice for NodeConfigs.
+	RemoveHint      string
+	UnreachableHint string
+	// Final marks the final run for a deleted object. Units that do not exist are dropped,
+	// because their names can no longer be corrected.
+	Final bool
+
+	// ordered repeats a restart that another record made ahead of this record's order. It
+	// is not set for retries, which must leave healthy units alone.
+	ordered bool
+}
+
+// resuming returns p for a record that an earlier run left. Unless a unit went down, that run
+// was only interrupted, and the order still applies.
+func (p Pending) resuming(rec Record) Pending {
+	p.ordered = len(rec.Down) == 0
+	return p
+}
+
+// Units are the systemd units that a change requires to restart and to reload, in order.
+type Units struct {
+	Restart []string `json:"restart"`
+	Reload  []string `json:"reload"`
+}
+
+// All returns the units to restart, and then those to reload.
+func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
+
+// With returns u and the units of other that it lacks.
+func (u Units) With(other Units) Units {
+	known := u.All()
+	isKnown := func(unit string) bool { return slices.Contains(known, unit) }
+
+	return Units{
+		Restart: slices.Concat(u.Restart, slices.DeleteFunc(slices.Clone(other.Restart), isKnown)),
+		Reload:  slices.Concat(u.Reload, slices.DeleteFunc(slices.Clone(other.Reload), isKnown)),
+	}
+}
+
+// String is what happens to the units, such as "restart a.service, reload b.service".
+func (u Units) String() string {
+	var out []string
+	if len(u.Restart) > 0 {
+		out = append(out, "restart "+strings.Join(u.Restart, ", "))
+	}
+	if len(u.Reload) > 0 {
+		out = append(out, "reload "+strings.Join(u.Reload, ", "))
+	}
+
+	return strings.Join(out, ", ")
+}
+
+// After returns a target that applies change and then restarts and reloads units. Without
+// units it drops restarts that an earlier change required. paths are the files that
+// change writes: if systemd reads one of them, a change is followed by a daemon-reload,
+// even without units.
+func (p Pending) After(change drift.Planner, units Units, paths []string) drift.Planner {
+	return &target{Planner: change, pending: p, units: units, paths: paths}
+}
+
+// Leftover returns a target for a record whose change is no longer managed: its pending
+// restarts still happen.
+func (p Pending) Leftover(id string) drift.Planner { return leftover{id, p} }
+
+type leftover struct {
+	id      string
+	pending Pending
+}
+
+func (l leftover) ID() string { return l.id }
+
+func (l leftover) Forget() { l.pending.Forget() }
+
+func (l leftover) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	none, units := l.pending.field(ctx)
+	return drift.State{none}, drift.State{units}, nil
+}
+
+func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
+	rec, open, err := l.pending.Journal.Load(ctx)
+	switch {
+	case err != nil:
+		return []drift.Step{l.pending.refuse(r, err)}, nil
+	case open:
+		step := l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)
+		return []drift.Step{step}, nil
+	}
+
+	return nil, nil
+}
+
+// dropUnknownUnits drops units that systemd does not know. An orphaned record cannot be edited, so
+// the restart of a misspelt unit would otherwise stay pending forever.
+func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
+	rec.Down = nil // likewise for a unit that always exits
+	for _, name := range rec.Names() {
+		s, err := l.pending.manager().State(ctx, name)
+		if err != nil {
+			return fmt.Errorf("restart %s: %w", name, err)
+		}
+		if s.LoadState == "not-found" {
+			delete(rec.Units, name)
+		}
+	}
+
+	return nil
+}
+
+// field returns both sides of Field: declared nil, and the units in the journal as
+// observed.
+func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
+	declared.Path = drift.Path{Field}
+	observed.Path = drift.Path{Field}
+
+	rec, open, err := p.Journal.Load(ctx)
+	switch {
+	case err != nil:
+		observed.Value = drift.UnknownFrom(err)
+	case open:
+		observed.Value = slices.Sorted(maps.Keys(rec.Units))
+		if rec.reloads() {
+			observed.Value = []string{Reload}
+		}
+	}
+
+	return declared, observed
+}
+
+// step returns the step that restarts and reloads units and verifies it. First it calls
+// update, which drops from the record what is no longer required.
+func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
+	step := drift.Step{
+		Text:     units.String(),
+		Writes:   []drift.Path{{Field}},
+		Deferred: true, // one restart serves all targets of a pass
+		DryRun: func(ctx context.Context) error {
+			return p.withRemedy(p.dryRun(ctx, units))
+		},
+	}
+
+	none := len(units.All()) == 0
+	switch {
+	case none:
+		step.Text = "reload the systemd configuration"
+		step.Writes = []drift.Path{{Field, Reload}}
+	case len(units.Restart) == 0:
+		step.Writes = []drift.Path{{Field, ReloadUnits}}
+	}
+
+	run := &restartRun{pending: p, update: update, onlyDaemonReload: none}
+	step.Do = run.do
+	step.Verify = run.verify
+
+	return step
+}
+
+// A restartRun carries the state of a restart step from its Do to its Verify.
+type restartRun struct {
+	pending          Pending
+	update           func(context.Context, *Record) error
+	onlyDaemonReload bool
+
+	started *restarter // nil: there is nothing to verify
+	saved   Record     // the journal as do left it
+}
+
+func (r *restartRun) do(ctx context.Context) (changed bool, err error) {
+	p := r.pending
+
+	rec, open, err := load(ctx, p.Journal)
+	if err != nil || !open {
+		return false, err
+	}
+	defer p.Forget()
+
+	if err := r.update(ctx, &rec); err != nil {
+		return false, p.withRemedy(err)
+	}
+
+	if rec.reloads() && !booted(p.View) {
+		p.noteNotBooted()
+		return true, p.Journal.Clear(ctx)
+	}
+
+	r.started, err = p.start(ctx, rec)
+	if err != nil {
+		return false, err
+	}
+
+	r.saved, _, err = load(ctx, p.Journal)
+	if err != nil {
+		return false, err
+	}
+
+	return r.started.count > 0 || r.onlyDaemonReload, nil
+}
+
+func (r *restartRun) verify(ctx context.Context) error {
+	if r.started == nil {
+		return nil
+	}
+
+	p := r.pending
+	defer p.Forget()
+
+	// The host lock was released after do, so another process may have recorded a new change.
+	now, open, err := load(ctx, p.Journal)
+	if err != nil {
+		return err
+	}
+	if open && !reflect.DeepEqual(now, r.saved) {
+		return errors.New("another keel process modified the restart journal; run again")
+	}
+
+	if err := r.started.finish(ctx); err != nil {
+		return err
+	}
+
+	p.OnVerified(r.started.count)
+	return nil
+}
+
+// dryRun checks, for a dry run, that systemd is reachable. It adds a note for each unit
+// that is stopped, masked or missing. Those are not errors, because the change itself may
+// fix them.
+func (p Pending) dryRun(ctx context.Context, units Units) error {
+	if len(units.All()) == 0 && booted(p.View) {
+		_, err := p.manager().UnitsLoadedAt(ctx)
+		return err
+	}
+
+	for i, name := range units.All() {
+		s, err := p.manager().State(ctx, name)
+		if err != nil {
+			return err
+		}
+
+		reload := i >= len(units.Restart)
+		switch {
+		case s.LoadState == "masked" && !s.Down():
+			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
+		case s.LoadState == "not-found":
+			p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
+		case reload && s.Down(), !reload && s.Stopped():
+			p.Note(name + " " + notRunning(reload))
+		}
+	}
+
+	return nil
+}
+
+// withRemedy adds a remedy to a fatal error.
+func (p Pending) withRemedy(err error) error {
+	if isFatal(err) {
+		return p.withDropHint(systemd.WithHint(err, cmp.Or(p.UnreachableHint, systemd.ExecModeHint)))
+	}
+	return err
+}
+
+// removeHint returns the remedy for a unit that should not be restarted.
+func (p Pending) removeHint() string {
+	return cmp.Or(p.RemoveHint, "remove it from services")
+}
+
+// withDropHint appends the command that drops the pending restart to err.
+func (p Pending) withDropHint(err error) error {
+	if p.Name == "" {
+		return err
+	}
+
+	drop := []string{"keel", "node", "restarts", "drop", p.Name}
+	if p.Root != "" && p.Root != "/" {
+		drop = append(drop, "--root", p.Root)
+	}
+
+	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it: %s",
+		err, command.Cmd{Argv: drop})
+}
+
+// notBooted is the note after a change of unit files that needs no reload.
+const notBooted = "skipped daemon-reload because systemd is not running on this root"
+
+func (p Pending) noteNotBooted() {
+	if !p.usesRC() {
+		p.Note(notBooted)
+	}
+}
+
+// refuse returns a step that changes nothing: with an unreadable journal, the pending
+// restarts are unknown.
+func (p Pending) refuse(report drift.Report, err error) drift.Step {
+	step := drift.Step{
+		Text:   "manage " + p.Name,
+		Refuse: "cannot determine pending restarts: " + err.Error(),
+	}
+	for _, f := range report {
+		step.Writes = append(step.Writes, f.Path)
+	}
+
+	return step
+}

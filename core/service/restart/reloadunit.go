@@ -1,0 +1,92 @@
+package restart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// check rejects a unit that is listed for both restart and reload, or that does not
+// support reloading. An unreachable systemd is reported later, when there is something to
+// restart.
+func (p Pending) check(ctx context.Context, units Units) error {
+	if len(units.Reload) == 0 {
+		return nil
+	}
+
+	var errs []error
+	restarted := map[string]bool{}
+	for _, name := range units.Restart {
+		restarted[systemd.FullName(name)] = true
+	}
+
+	for _, name := range units.Reload {
+		if restarted[systemd.FullName(name)] {
+			errs = append(errs, fmt.Errorf(
+				"reload: %s is in services too, and a restart is enough: remove it from one of them",
+				name))
+		}
+	}
+
+	if !booted(p.View) {
+		return errors.Join(errs...)
+	}
+
+	for _, name := range units.Reload {
+		// CanReload is meaningless for a masked unit. The health check reuses this query.
+		s, err := command.Systemd(p.Query).State(ctx, name)
+		inUse := s.ActiveState != "inactive" && s.LoadState != "masked"
+		if err == nil && s.CannotReload && inUse {
+			errs = append(errs, fmt.Errorf(
+				"reload: systemd cannot reload %s (CanReload=no): list it in services to restart it instead",
+				name))
+		}
+	}
+
+	return errors.Join(errs...)
+}
+
+// reloadUnit reloads a unit, unless it was started or reloaded since the change: by a
+// killed run, for another record of the same pass, or by hand. A failed reload stays
+// pending.
+func (p *restarter) reloadUnit(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
+	defer cancel()
+
+	s, err := p.manager().State(ctx, name)
+	if err != nil {
+		return err
+	}
+	if s.Down() {
+		return p.drop(ctx, name, skipReason(notRunning(true)))
+	}
+
+	before := p.rec.ReloadUnits[name]
+	started := s.StartedSince(p.rec.Units[name])
+	reloaded := before != "" && before != s.ActiveSince && s.ReloadResult == "success"
+	if s.ActiveSince != "" && (started || reloaded) {
+		return nil
+	}
+
+	if _, err := p.reload(ctx); err != nil {
+		return err
+	}
+
+	err = p.Verifier.Do(ctx, p.manager(), "reload", name)
+	if why := refused(err); why != "" {
+		return p.withDropHint(errors.New(why + ", or remove it from reload"))
+	}
+
+	if errors.As(err, new(*command.ExitError)) {
+		return errors.Join(err, p.checkDown(ctx, name))
+	}
+	if err != nil {
+		return err
+	}
+
+	p.started = append(p.started, p.Verifier.Track(name, s))
+	return p.drop(ctx, name, nil)
+}

@@ -1,0 +1,322 @@
+// Package restart restarts systemd units and rc.d services after a change and verifies the result. A
+// journal ensures that a crash neither loses a restart nor repeats it.
+package restart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// The phases of a Record.
+const (
+	Ensuring   = "ensuring"
+	Restarting = "restarting"
+)
+
+// Record is the persistent state of pending restarts. Phase is "ensuring" before the
+// change and "restarting" after it. Units maps each unit to its InvocationID between the
+// change and the restart. A restarted unit is removed from Units if its InvocationID
+// cannot show the restart later.
+//
+// ReloadUnits are those in Units to reload and not to restart, each with the time of its
+// last change of state, as systemd printed it after the change.
+type Record struct {
+	Phase  string            `json:"phase"`
+	Units  map[string]string `json:"units"`
+	Order  []string          `json:"order,omitempty"`  // names in Units in restart order; others follow by name
+	Reload bool              `json:"reload,omitempty"` // run daemon-reload before the first restart
+	Loaded string            `json:"loaded,omitempty"` // with Reload: when systemd last read its unit files, as printed after the change
+
+	ReloadUnits map[string]string `json:"reloadUnits,omitempty"`
+	// Dependents were active before the restart and must be active after it.
+	Dependents []string `json:"dependents,omitempty"`
+	// Down lists the units that Keel's own restart or reload took down. Unlike a unit that
+	// an operator stopped, they stay pending and are started by the next attempt.
+	Down []string `json:"down,omitempty"`
+}
+
+// A Journal stores one Record durably: in a synced file, or in annotations of a Node
+// that one PATCH writes.
+type Journal interface {
+	// Load returns ok=false if there is no record. An unreadable record is an error.
+	Load(ctx context.Context) (rec Record, ok bool, err error)
+	Save(ctx context.Context, r Record) error
+	// Clear records that all restarts are verified: a file is removed, kata writes
+	// "done".
+	Clear(ctx context.Context) error
+}
+
+// Verify completes the restarts of a journal, then clears it. In phase "ensuring" the
+// change may have been made, so it reads the InvocationIDs first. Then it runs the
+// daemon-reload, if one is required, and handles each unit within 90 s:
+//
+//	InvocationID as recorded: restart the unit.
+//	InvocationID new, unit active for the stability window, or a successful oneshot:
+//	  the restart is verified.
+//	InvocationID new, unit crash-looping: return an error. systemd does the retrying.
+//	InvocationID new, unit failed: save the new id and return an error. The next
+//	  Verify restarts the unit again; the caller backs off.
+//
+// The restart's exit code is the proof for units that systemd has unloaded, such as a
+// finished oneshot. A note names each unit that is stopped, or that systemd did not start
+// again because of a condition.
+//
+// A unit to reload is reloaded unless it was started or reloaded since the change, and the
+// exit code is the proof. It is left alone if it does not run.
+//
+// After an error with one unit Verify continues with the others; after a failed
+// daemon-reload it stops. A unit stays in the record as long as it may run with its
+// previous configuration, even if systemd refuses to restart it, as for a masked one. A
+// unit that exits at once stays in the record too. If systemctl is missing, or
+// responds as in a chroot, Verify returns an error. Without a record it does nothing.
+func (p Pending) Verify(ctx context.Context) error {
+	rec, ok, err := load(ctx, p.Journal)
+	if err != nil || !ok {
+		return err
+	}
+
+	run, err := p.start(ctx, rec)
+	if err != nil {
+		return err
+	}
+
+	return run.finish(ctx)
+}
+
+// start restarts and reloads the units of a record. Call finish on the result to verify them.
+func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err error) {
+	if rec.Phase == Ensuring {
+		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
+			return nil, err
+		}
+	}
+
+	run = &restarter{Pending: p, rec: &rec}
+	var failed []error
+	for _, name := range rec.Names() {
+		verb := "restart"
+		verify := run.unit
+		if rec.reloadsUnit(name) {
+			verb = "reload"
+			verify = run.reloadUnit
+		}
+
+		err := verify(ctx, name)
+		note := skipReason("")
+		switch {
+		case err == nil:
+			run.count++
+			continue
+		case errors.As(err, &note):
+			p.Note(name + " " + string(note))
+			continue
+		}
+
+		failed = append(failed, fmt.Errorf("%s %s: %w", verb, name, err))
+
+		if isFatal(err) || errors.As(err, new(*drift.Wait)) || ctx.Err() != nil {
+			break
+		}
+	}
+
+	if len(failed) == 0 {
+		_, err = run.reload(ctx)
+		failed = append(failed, err)
+	}
+
+	if err := p.withRemedy(errors.Join(failed...)); err != nil {
+		return nil, run.close(ctx, err)
+	}
+
+	return run, nil
+}
+
+// finish waits for the stability window, starts stopped dependents and clears the journal.
+func (p *restarter) finish(ctx context.Context) error {
+	err := p.Verifier.Await(ctx, p.manager(), p.started...)
+	if err == nil && p.Confirm != nil && len(p.started) > 0 {
+		err = p.Confirm(ctx)
+	}
+
+	if err == nil {
+		return p.close(ctx, p.startDependents(ctx))
+	}
+
+	failure, failed := errors.AsType[*systemd.UnitError](err)
+	if failed {
+		verb := "reload"
+		if _, pending := p.rec.Units[failure.Unit]; pending {
+			verb = "restart"
+		}
+
+		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, p.recordFailure(ctx, failure))
+		for _, other := range p.started {
+			if other.Unit != failure.Unit {
+				err = errors.Join(err, p.checkDown(ctx, other.Unit))
+			}
+		}
+	}
+
+	return p.close(ctx, err)
+}
+
+// close clears the journal unless something is left to retry after err.
+func (p *restarter) close(ctx context.Context, err error) error {
+	if err == nil || p.rec.empty() {
+		return errors.Join(err, p.Journal.Clear(ctx))
+	}
+	return err
+}
+
+// empty reports whether the record requires nothing.
+func (r Record) empty() bool { return !r.Reload && len(r.Units)+len(r.Dependents) == 0 }
+
+// load reads the record and checks it.
+func load(ctx context.Context, j Journal) (Record, bool, error) {
+	rec, ok, err := j.Load(ctx)
+	if err != nil || !ok {
+		return Record{}, false, err
+	}
+
+	if err := rec.valid(); err != nil {
+		return Record{}, false, fmt.Errorf("restart record: %w", err)
+	}
+
+	rec.Units = maps.Clone(rec.Units)
+	rec.ReloadUnits = maps.Clone(rec.ReloadUnits)
+	return rec, true, nil
+}
+
+// Names returns the units in restart order.
+func (r Record) Names() []string {
+	var names []string
+	for _, name := range r.Order {
+		if _, ok := r.Units[name]; ok && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(r.Units)) {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+// name returns the name that the record has, or had, for a unit: "ssh" and "ssh.service"
+// are the same.
+func (r Record) name(unit string) (name string, ok bool) {
+	for _, name := range append(r.Names(), r.Order...) {
+		if systemd.FullName(name) == systemd.FullName(unit) {
+			return name, true
+		}
+	}
+
+	return "", false
+}
+
+// units returns the units that the record requires to restart and to reload.
+func (r Record) units() (u Units) {
+	for _, name := range r.Names() {
+		if r.reloadsUnit(name) {
+			u.Reload = append(u.Reload, name)
+		} else {
+			u.Restart = append(u.Restart, name)
+		}
+	}
+
+	return u
+}
+
+// reloadsUnit reports whether a unit must be reloaded instead of restarted.
+func (r Record) reloadsUnit(name string) bool {
+	_, reload := r.ReloadUnits[name]
+	return reload && !r.IsDown(name)
+}
+
+// reloads reports whether the record requires a daemon-reload and no restart.
+func (r Record) reloads() bool { return r.Reload && len(r.Units) == 0 }
+
+func (r Record) valid() error {
+	if r.Phase != Ensuring && r.Phase != Restarting {
+		return fmt.Errorf("phase %q: want %s or %s", r.Phase, Ensuring, Restarting)
+	}
+
+	for _, name := range append(r.Names(), r.Dependents...) {
+		if err := systemd.ValidUnit(name); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// readable rejects a record whose units are missing. An empty object is valid: the last
+// unit may have left the record.
+func (r Record) readable() error {
+	if r.Phase == Restarting && !r.Reload && r.Units == nil {
+		return errors.New("phase restarting without units")
+	}
+	return r.valid()
+}
+
+// recordChange records that the change was made: it reads the units' InvocationIDs and saves
+// the record as "restarting". It saves nothing if a read fails, because a missing ID
+// would look like a stopped unit. Stopped units are dropped, unless an interrupted
+// restart may have stopped them.
+func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) error {
+	var stopped []string
+	for _, name := range names {
+		s, err := p.manager().State(ctx, name)
+		if err != nil {
+			return p.withRemedy(fmt.Errorf("restart %s: %w", name, err))
+		}
+		if !s.Down() {
+			rec.setDown(name, false)
+		}
+
+		reload := rec.reloadsUnit(name)
+		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && p.restartsInTwoSteps(name))
+		nothingToReload := reload && s.Down()
+		nothingToRestart := !reload && s.Stopped() && !stoppedByKeel
+		if nothingToReload || nothingToRestart {
+			stopped = append(stopped, name+" "+notRunning(reload))
+			delete(rec.Units, name)
+			continue
+		}
+
+		rec.Units[name] = s.InvocationID
+
+		if reload {
+			rec.ReloadUnits[name] = s.ActiveSince
+		}
+	}
+
+	if rec.Reload {
+		at, err := p.manager().UnitsLoadedAt(ctx)
+		if err != nil {
+			return p.withRemedy(err)
+		}
+
+		rec.Loaded = at
+	}
+
+	rec.Phase = Restarting
+	if err := p.Journal.Save(ctx, *rec); err != nil {
+		return err
+	}
+
+	for _, sentence := range stopped {
+		p.Note(sentence)
+	}
+
+	return nil
+}

@@ -1,0 +1,365 @@
+package restart_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// change is a change of one value; do makes it.
+type change struct {
+	value *string
+	do    func() (bool, error)
+}
+
+func (change) ID() string { return "one" }
+
+func (c change) Observe(context.Context) (declared, observed drift.State, err error) {
+	path := drift.Path{"value"}
+	return drift.State{{Path: path, Value: "new"}}, drift.State{{Path: path, Value: *c.value}}, nil
+}
+
+func (c change) Plan(context.Context, drift.Report) ([]drift.Step, error) {
+	return []drift.Step{{
+		Text: "change", Writes: []drift.Path{{"value"}},
+		Do: func(context.Context) (bool, error) { return c.do() },
+	}}, nil
+}
+
+// fixture is a machine with a change that requires restarts.
+type fixture struct {
+	*nodetest.Fixture
+	value    string
+	tree     *host.Tree
+	journal  *restart.File
+	verified int
+	notes    []string
+}
+
+func newFixture(t *testing.T) *fixture {
+	w := nodetest.NewFixture(t)
+	tree, err := host.OpenTree(w.Env.Root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tree.Close() })
+	return &fixture{Fixture: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
+}
+
+// pending returns the restarts that changes of s require, with commands going to run.
+func (s *fixture) pending(run command.Runner) restart.Pending {
+	return restart.Pending{
+		Query: run,
+		Name:  "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
+		OnVerified: func(units int) { s.verified += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
+	}
+}
+
+func (s *fixture) write() (bool, error) {
+	changed := s.value != "new"
+	s.value = "new"
+	return changed, nil
+}
+
+// ensure runs once: a change made by do, then restarts of units.
+func (s *fixture) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
+	t.Helper()
+	return drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
+}
+
+func TestPending_contract(t *testing.T) {
+	s := newFixture(t)
+	if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "1"}}); err != nil {
+		t.Fatal(err)
+	}
+	contract.Target(t, contract.Targets{
+		New: func(_ testing.TB, run command.Runner) []drift.Target {
+			p := s.pending(run)
+			return []drift.Target{p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), p.Leftover("gone")}
+		},
+		Run:  s.Systemd,
+		Root: s.Env.Root,
+	})
+}
+
+// Two targets share one record: after one has verified the restarts, the other has
+// nothing to do.
+func TestPending_verifiesOnce(t *testing.T) {
+	s := newFixture(t)
+	if res := s.ensure(t, s.write, "a.service", "b.service"); res.Err != nil || !res.Changed {
+		t.Fatalf("changed %t, error %v", res.Changed, res.Err)
+	}
+	s.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	if s.verified != 2 {
+		t.Errorf("%d restarts verified, want 2", s.verified)
+	}
+	if res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{}); res.Err != nil || res.Changed {
+		t.Errorf("leftover: changed %t, error %v", res.Changed, res.Err)
+	}
+	s.Restarts(t)
+}
+
+// A leftover record drops units that systemd does not know, unless systemd cannot be
+// reached.
+func TestLeftover_misspelt(t *testing.T) {
+	for name, reached := range map[string]bool{"systemd responds": true, "systemd cannot be reached": false} {
+		s := newFixture(t)
+		if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": fmt.Sprintf("%032x", 1), "shd": ""}}); err != nil {
+			t.Fatal(err)
+		}
+		s.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = !reached })
+		res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{})
+		_, open, err := s.journal.Load(t.Context())
+		if err != nil || (res.Err == nil) != reached || open == reached {
+			t.Errorf("%s: error %v, journal open: %t, %v", name, res.Err, open, err)
+		}
+		if reached {
+			s.Restarts(t, "restart a.service")
+		}
+	}
+}
+
+// A unit that runs although it is masked keeps its previous configuration. The restart or
+// reload stays pending, with an error each time, until the unit is unmasked, stopped, or no
+// longer listed.
+func TestAfter_maskedUnit(t *testing.T) {
+	masks := func(masked bool) func(*contract.SystemdState) {
+		return func(u *contract.SystemdState) { u.Units["a.service"].Masked = masked }
+	}
+	for _, units := range []restart.Units{{Restart: []string{"a.service"}}, {Reload: []string{"a.service"}}} {
+		for _, tt := range []struct {
+			name   string
+			settle func(*contract.SystemdState)
+			units  restart.Units
+			log    []string
+		}{
+			{"unmasked", masks(false), units, []string{units.String()}},
+			{"stopped", func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" }, units, nil},
+			{"no longer listed", masks(true), restart.Units{}, nil},
+		} {
+			t.Run(units.String()+" "+tt.name, func(t *testing.T) {
+				s := newFixture(t)
+				s.boot(t)
+				s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Reloads = true })
+				s.Systemd.Change(t, masks(true))
+				ensure := func(units restart.Units) error {
+					p := s.pending(s.Systemd)
+					p.Query = s.Systemd
+					return drift.Ensure(t.Context(), p.After(change{&s.value, s.write}, units, nil), drift.Options{}).Err
+				}
+				for range 3 {
+					if err := ensure(units); err == nil || !strings.Contains(err.Error(), "it is masked and runs with its previous configuration: unmask or stop it") {
+						t.Errorf("got %v", err)
+					}
+				}
+				s.Restarts(t, "daemon-reload")
+				s.Systemd.Change(t, tt.settle)
+				for range 2 {
+					if err := ensure(tt.units); err != nil {
+						t.Error(err)
+					}
+				}
+				s.Restarts(t, tt.log...)
+			})
+		}
+	}
+}
+
+// Another target of the pass may stop the unit between the change and its restart. It stays
+// stopped.
+func TestAfter_stoppedBeforeItsRestart(t *testing.T) {
+	s := newFixture(t)
+	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" })
+	if res := run.Finish(t.Context()); res.Err != nil || !res.Changed {
+		t.Errorf("changed %t, error %v", res.Changed, res.Err)
+	}
+	if diff := cmp.Diff([]string{"a.service is not running, so it is not restarted"}, s.notes); diff != "" {
+		t.Error(diff)
+	}
+	if res := s.ensure(t, s.write, "a.service"); res.Err != nil || res.Changed {
+		t.Errorf("the next run: changed %t, error %v", res.Changed, res.Err)
+	}
+	s.Restarts(t, "daemon-reload")
+}
+
+// A dry run fails if systemd cannot be reached, and notes stopped and missing units.
+func TestAfter_dryRun(t *testing.T) {
+	const stopped = "a.service is not running, so it is not restarted"
+	const masked = "a.service is masked but still running: unmask or stop it, unless this run does so"
+	const missing = "a.service does not exist on this host: correct the name, unless this run installs it"
+	of := func(a, b string) contract.SystemdState {
+		return contract.SystemdState{Units: map[string]*contract.SystemdUnit{"a.service": {Type: "simple", Active: a}, "b.service": {Type: "simple", Active: b}}}
+	}
+	for _, tt := range []struct {
+		name  string
+		units []string
+		paths []string
+		state contract.SystemdState
+		notes []string
+		fails bool
+	}{
+		{"all well", []string{"a.service"}, nil, of("active", "active"), nil, false},
+		{"a misspelt unit", []string{"a.service"}, nil, contract.SystemdState{}, []string{missing}, false},
+		{"a stopped unit", []string{"a.service", "b.service"}, nil, of("inactive", "failed"), []string{stopped}, false},
+		{"a masked unit", []string{"a.service"}, nil, contract.SystemdState{Units: map[string]*contract.SystemdUnit{"a.service": {Masked: true, Active: "active"}}}, []string{masked}, false},
+		{"no systemd for a restart", []string{"a.service"}, nil, contract.SystemdState{Chroot: true}, nil, true},
+		{"no systemd for a reload", nil, []string{"/etc/systemd/system/a.service"}, contract.SystemdState{Chroot: true}, nil, true},
+	} {
+		s := newFixture(t)
+		s.boot(t)
+		s.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
+		res := drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
+		if (res.Err != nil) != tt.fails || tt.fails && !strings.Contains(res.Err.Error(), "keel node restarts drop one") {
+			t.Errorf("%s: error %v", tt.name, res.Err)
+		}
+		if diff := cmp.Diff(tt.notes, s.notes); diff != "" {
+			t.Errorf("%s: notes (-want +got):\n%s", tt.name, diff)
+		}
+		s.Restarts(t)
+	}
+}
+
+// TestAfter_wait: a change that must wait leaves the journal unchanged in every phase,
+// unless it has changed something.
+func TestAfter_wait(t *testing.T) {
+	ensuring := restart.Record{Phase: restart.Ensuring, Units: map[string]string{"b.service": ""}}
+	restarting := restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "1"}, Order: []string{"a.service"}}
+	again := restart.Record{Phase: restart.Ensuring, Units: map[string]string{"a.service": "1"}, Order: []string{"a.service"}, Reload: true}
+	marked := restart.Record{Phase: restart.Ensuring, Units: map[string]string{"a.service": ""}, Order: []string{"a.service"}, Reload: true}
+	tests := []struct {
+		name    string
+		before  *restart.Record
+		changed bool
+		want    *restart.Record
+	}{
+		{"no journal", nil, false, nil},
+		{"ensuring", &ensuring, false, &ensuring},
+		{"restarting", &restarting, false, &restarting},
+		{"no journal, changed", nil, true, &marked},
+		{"restarting, changed", &restarting, true, &again},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newFixture(t)
+			if tt.before != nil {
+				if err := s.journal.Save(t.Context(), *tt.before); err != nil {
+					t.Fatal(err)
+				}
+			}
+			res := s.ensure(t, func() (bool, error) {
+				return tt.changed, &drift.Wait{Reason: "another program holds the lock", Until: time.Unix(1, 0)}
+			}, "a.service")
+			if wait := new(drift.Wait); !errors.As(res.Err, &wait) {
+				t.Errorf("error %v, want the Wait", res.Err)
+			}
+			s.Restarts(t)
+			var got *restart.Record
+			if rec, open, err := s.journal.Load(t.Context()); err != nil {
+				t.Fatal(err)
+			} else if open {
+				got = &rec
+			}
+			if diff := cmp.Diff(tt.want, got); diff != "" {
+				t.Errorf("journal (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// If the journal cannot be restored, the result is an error, not a Wait: the record
+// stays.
+func TestAfter_waitWithoutRestoring(t *testing.T) {
+	s := newFixture(t)
+	full := errors.New("no space left on device")
+	p := s.pending(s.Systemd)
+	j := &memory{}
+	p.Journal = j
+	res := drift.Ensure(t.Context(), p.After(change{&s.value, func() (bool, error) {
+		j.err = full
+		return false, &drift.Wait{Reason: "another program holds the lock"}
+	}}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	if wait := new(drift.Wait); !errors.Is(res.Err, full) || errors.As(res.Err, &wait) {
+		t.Errorf("error %v, want %v and no Wait", res.Err, full)
+	}
+}
+
+// The lock is released between a restart and its verification. A change that another process
+// records in between must not be cleared.
+func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
+	s := newFixture(t)
+	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	run.RunDeferred(t.Context())
+	if err := s.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {
+		t.Fatal(err)
+	}
+	res := run.Finish(t.Context())
+	if _, open, _ := s.journal.Load(t.Context()); res.Err == nil || !open {
+		t.Errorf("error %v, restart pending: %t", res.Err, open)
+	}
+}
+
+// flakyJournal fails one of its calls of Load and Save.
+type flakyJournal struct {
+	restart.Journal
+
+	callsLeft int
+}
+
+func (j *flakyJournal) Load(ctx context.Context) (restart.Record, bool, error) {
+	j.callsLeft--
+	if j.callsLeft == 0 {
+		return restart.Record{}, false, io.ErrUnexpectedEOF
+	}
+
+	return j.Journal.Load(ctx)
+}
+
+func (j *flakyJournal) Save(ctx context.Context, r restart.Record) error {
+	j.callsLeft--
+	if j.callsLeft == 0 {
+		return io.ErrUnexpectedEOF
+	}
+
+	return j.Journal.Save(ctx, r)
+}
+
+func TestAfter_changesNothingWithoutItsJournal(t *testing.T) {
+	for failingCall, want := range map[int]string{0: "new", 1: "old", 2: "old", 3: "old"} { // none, Observe, Plan, Save
+		s := newFixture(t)
+		p := s.pending(s.Systemd)
+		p.Journal = &flakyJournal{Journal: s.journal, callsLeft: failingCall}
+		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+
+		if res := drift.Ensure(t.Context(), target, drift.Options{}); s.value != want || (res.Err == nil) != (want == "new") {
+			t.Errorf("call %d fails: got %s, %v", failingCall, s.value, res.Err)
+		}
+	}
+}
+
+func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
+	for _, verdict := range []error{nil, io.EOF} {
+		s := newFixture(t)
+		p := s.pending(s.Systemd)
+		p.Confirm = func(context.Context) error { return verdict }
+		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+
+		res := drift.Ensure(t.Context(), target, drift.Options{})
+		if _, open, _ := s.journal.Load(t.Context()); !errors.Is(res.Err, verdict) || open != (verdict != nil) {
+			t.Errorf("after %v: open is %t, with the error %v", verdict, open, res.Err)
+		}
+	}
+}
