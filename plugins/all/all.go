@@ -67,22 +67,22 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Name:     "host",
 		Title:    "Changes to this host",
 		Summary:  "show and take back the changes to a host",
-		Commands: append(historycmd.Commands(ofBackends), rollback.Command()),
+		Commands: append(historycmd.Commands(ofBackends), watchdog.Command()),
 	})
 
 	r.Register("jail", plugin.Backend{
 		Name:     "jail",
 		Title:    "Jails",
 		Summary:  "manage the jails of a host",
-		Kinds:    client.Kinds(),
-		Schemas:  client.Schemas(),
-		Rollouts: client.RolloutKinds(),
+		Kinds:    cli.Kinds(),
+		Schemas:  cli.Schemas(),
+		Rollouts: cli.RolloutKinds(),
 		Commands: slices.Concat(
 			agent.Commands(dns.Providers()),
-			client.Commands(),
+			cli.Commands(),
 			controlplane.Commands(),
 			setup.Commands(),
-			client.OverviewCommands(),
+			cli.OverviewCommands(),
 		),
 		Groups: map[string]string{
 			"cluster": "administer a jail cluster: its nodes, users and backups",
@@ -90,7 +90,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			"image":   "manage the images of jails",
 			"volume":  "manage the volumes of jails",
 		},
-		GroupFlags: map[string]map[string]string{"compose": client.ComposeFlags()},
+		GroupFlags: map[string]map[string]string{"compose": cli.ComposeFlags()},
 	})
 
 	r.Register("kubernetes", plugin.Backend{

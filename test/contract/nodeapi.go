@@ -66,7 +66,7 @@ type apiFixture struct {
 
 func (b *apiFixture) kind(name string) plugin.Kind {
 	b.Helper()
-	kinds := client.Kinds()
+	kinds := cli.Kinds()
 
 	at := slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })
 	if at < 0 {
@@ -183,7 +183,7 @@ func (b *apiFixture) subcommand(ctx context.Context, in, flag, name string, args
 
 func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
 	b.Helper()
-	subcommands := client.Commands()
+	subcommands := cli.Commands()
 
 	at := slices.IndexFunc(subcommands, func(c plugin.Command) bool { return c.Name == name })
 	subcommand := subcommands[at]

@@ -36,7 +36,7 @@ Description=Keel appliance firewall
 DefaultDependencies=no
 Wants=network-pre.target
 Before=network-pre.target
-After=local-fs.target nftables.service ` + rollback.ConfirmUnit + `
+After=local-fs.target nftables.service ` + watchdog.ConfirmUnit + `
 ConditionPathExists=` + File + `
 
 [Service]
@@ -51,7 +51,7 @@ WantedBy=sysinit.target
 // DropIn loads the ruleset again whenever nftables.service has flushed all tables.
 const DropIn = UnitHeader + `
 [Unit]
-After=` + rollback.ConfirmUnit + `
+After=` + watchdog.ConfirmUnit + `
 
 [Service]
 ExecStartPost=-/usr/sbin/nft -f ` + File + `

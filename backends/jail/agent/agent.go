@@ -44,7 +44,7 @@ type agent struct {
 	env     plugin.Env
 	log     *slog.Logger
 	drv     driver.Driver
-	manager *jail.Manager
+	manager *manager.Manager
 	runs    *supervisor.Supervisor
 	images  *image.Store
 	health  daemon.Health
@@ -224,9 +224,9 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
-	options := jail.Options{
+	options := manager.Options{
 		Driver:      a.drv,
-		Store:       jail.NewStore(state),
+		Store:       manager.NewStore(state),
 		Pool:        s.Pool,
 		Node:        node,
 		Now:         a.env.Now,
@@ -237,7 +237,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		HostsDir:    dir + hostsDir,
 		MinReady:    s.MinReady,
 		LastLines:   a.runs.LastLines,
-		ResolvConfs: naming.HostResolvers(),
+		ResolvConfs: dnsconfig.HostResolvers(),
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
 
@@ -254,7 +254,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		options.Driver.Isolate = a.isolateNode
 	}
 
-	a.manager, err = jail.NewManager(ctx, options)
+	a.manager, err = manager.NewManager(ctx, options)
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ import (
 // An api serves an agent's part of [jailapi.Endpoints].
 type api struct {
 	log      *slog.Logger
-	manager  *jail.Manager
+	manager  *manager.Manager
 	member   *member.Member // nil on a standalone host
 	drv      driver.Driver
 	runs     *supervisor.Supervisor

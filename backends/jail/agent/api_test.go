@@ -66,8 +66,8 @@ func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	b.must(b.machine.AddImage(t.Context(), "tank/keel/base/x"))
 	files, err := host.OpenTree(b.dir)
 	b.must(err)
-	manager, err := jail.NewManager(t.Context(), jail.Options{
-		Driver: drv, Store: jail.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
+	manager, err := manager.NewManager(t.Context(), manager.Options{
+		Driver: drv, Store: manager.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
 	})
 	b.must(err)
 	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: func() time.Time { return b.now() }, timeout: time.Minute}

@@ -18,7 +18,7 @@ import (
 
 // imageHandlers serve the images of the host.
 type imageHandlers struct {
-	manager *jail.Manager
+	manager *manager.Manager
 	images  *image.Store
 	drv     driver.Driver
 }

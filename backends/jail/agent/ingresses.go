@@ -21,7 +21,7 @@ import (
 // ingressHandlers change and describe the Ingresses of a single host.
 type ingressHandlers struct {
 	stored    *ingress.Standalone
-	manager   *jail.Manager
+	manager   *manager.Manager
 	nginx     *ingress.Controller
 	inCluster bool
 	now       func() time.Time

@@ -20,7 +20,7 @@ import (
 
 // jailHandlers change and describe jails.
 type jailHandlers struct {
-	manager *jail.Manager
+	manager *manager.Manager
 	member  *member.Member // nil on a standalone host
 	now     func() time.Time
 }
@@ -59,7 +59,7 @@ func (h jailHandlers) put(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, jailapi.Invalid.Errorf("the time to stop %v", err)
 	}
 
-	res, err := h.manager.ApplyWith(ctx, j, jail.ApplyOptions{
+	res, err := h.manager.ApplyWith(ctx, j, manager.ApplyOptions{
 		Recreate:  r.recreate,
 		Start:     r.start,
 		NoStart:   r.noStart,
@@ -112,7 +112,7 @@ func (h jailHandlers) applied(ctx context.Context, name string, res drift.Result
 		return 0, nil, unlessBusy(ctx, err)
 	}
 
-	applied := jailapi.Applied{Changed: res.Changed, Steps: jail.Steps(res, false)}
+	applied := jailapi.Applied{Changed: res.Changed, Steps: manager.Steps(res, false)}
 	if now := h.find(name); now != nil {
 		applied.JailStatus = *now
 	}

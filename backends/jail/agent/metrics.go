@@ -13,14 +13,14 @@ import (
 
 // metrics are what the last runs know, computed at each scrape.
 type metrics struct {
-	manager *jail.Manager
+	manager *manager.Manager
 	jails   *prometheus.Desc
 	failing *prometheus.Desc
 	restart *prometheus.Desc
 	checked prometheus.Gauge
 }
 
-func newMetrics(k *jail.Manager) *metrics {
+func newMetrics(k *manager.Manager) *metrics {
 	return &metrics{
 		manager: k,
 		jails:   prometheus.NewDesc("keel_jails", "Jails by phase.", []string{"phase"}, nil),
@@ -94,7 +94,7 @@ type usageMetrics struct {
 	volumes *prometheus.Desc
 }
 
-func newUsageMetrics(ctx context.Context, manager *jail.Manager) *usageMetrics {
+func newUsageMetrics(ctx context.Context, manager *manager.Manager) *usageMetrics {
 	perJail := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, []string{"jail"}, nil)
 	}

@@ -12,7 +12,7 @@ import (
 
 // secretHandlers serve the Secrets of the host.
 type secretHandlers struct {
-	secrets *jail.Secrets
+	secrets *manager.Secrets
 }
 
 // readSecret reads the document of the named Secret.

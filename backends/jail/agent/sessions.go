@@ -19,7 +19,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
-	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -61,7 +60,7 @@ func (h sessionHandlers) logs(ctx context.Context, w http.ResponseWriter, r *htt
 	defer context.AfterFunc(ctx, cancel)()
 
 	if err == nil {
-		err = h.runs.CopyOutput(reading, jail.HostName(name), out, selection)
+		err = h.runs.CopyOutput(reading, driver.JailName(name), out, selection)
 	}
 	if err != nil && r.Context().Err() == nil {
 		h.log.Warn("cannot send the output of a jail", "target", name, "err", err)
@@ -226,7 +225,7 @@ func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, nam
 		keepAlive(ctx, frames)
 	}()
 
-	return h.drv.Jails.Exec(ctx, jail.HostName(name), cmd, streams)
+	return h.drv.Jails.Exec(ctx, driver.JailName(name), cmd, streams)
 }
 
 // receive passes on what the client sends, until it closes the connection.

@@ -19,7 +19,7 @@ import (
 
 // setHandlers prepare a change of several documents.
 type setHandlers struct {
-	manager *jail.Manager
+	manager *manager.Manager
 	images  *image.Store
 	nginx   *ingress.Controller
 }
@@ -132,7 +132,7 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 type setPull struct {
 	set       *jailapi.Set
 	nginx     *apijail.Jail // nil unless the set needs it
-	rehearsal *jail.Rehearsal
+	rehearsal *manager.Rehearsal
 	images    *image.Store
 	present   []image.Entry
 	report    func(jailapi.Progress)

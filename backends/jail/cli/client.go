@@ -1,6 +1,6 @@
-// Package client implements the jail kinds and commands of the CLI on top of the node
+// Package cli implements the jail kinds and commands of the CLI on top of the node
 // API.
-package client
+package cli
 
 import (
 	"bytes"

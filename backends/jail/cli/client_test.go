@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"bytes"
@@ -111,8 +111,8 @@ func TestApplyAndDelete_agentErrors(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel() // they wait
-			kind := client.Kinds()[0]
-			s, _ := kind.Settings().(*client.Settings)
+			kind := cli.Kinds()[0]
+			s, _ := kind.Settings().(*cli.Settings)
 			s.Socket, s.Wait = listen(t, handler(tt.responses...)), tt.wait
 			if tt.timeout != 0 {
 				s.Timeout = tt.timeout
@@ -153,8 +153,8 @@ func TestGet_withoutAnAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, socket := range []string{filepath.Join(dir, "none"), left} {
-		kind := client.Kinds()[0]
-		_, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: socket}}, "")
+		kind := cli.Kinds()[0]
+		_, err := kind.Get(t.Context(), plugin.Env{Settings: &cli.Settings{Socket: socket}}, "")
 		want := "jail agent at " + socket + ": not running: start its service (keel-jail-agent with systemd), " +
 			"or specify its socket with --socket"
 		if code(err) != 32 || err.Error() != want {
@@ -166,8 +166,8 @@ func TestGet_withoutAnAgent(t *testing.T) {
 // TestDelete_nameOfADirectory: in a URL it would be another path.
 func TestDelete_nameOfADirectory(t *testing.T) {
 	for _, name := range []string{"", ".", ".."} {
-		kind := client.Kinds()[0]
-		err := kind.Delete(t.Context(), plugin.Env{Settings: &client.Settings{Socket: "none", Timeout: time.Minute}}, name)
+		kind := cli.Kinds()[0]
+		err := kind.Delete(t.Context(), plugin.Env{Settings: &cli.Settings{Socket: "none", Timeout: time.Minute}}, name)
 		if code(err) != 30 || !strings.Contains(err.Error(), "no object is named ") {
 			t.Errorf("%q: exit %d: %v", name, code(err), err)
 		}
@@ -177,8 +177,8 @@ func TestDelete_nameOfADirectory(t *testing.T) {
 // An interrupted command reports that the agent continues.
 func TestApply_interrupted(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	kind := client.Kinds()[0]
-	s, _ := kind.Settings().(*client.Settings)
+	kind := cli.Kinds()[0]
+	s, _ := kind.Settings().(*cli.Settings)
 	s.Wait = true
 	s.Socket = listen(t, handler(respond(http.StatusAccepted, jailapi.Applied{JailStatus: phase(jailapi.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
 		response(w, http.StatusOK, phase(jailapi.Pending, ""))
@@ -199,8 +199,8 @@ func TestGet_columns(t *testing.T) {
 	again := jailapi.JailStatus{Name: "db", Phase: jailapi.Running, LastExit: &jailapi.Exit{Code: &two}}
 	unknownExit := phase(jailapi.Unknown, "record web.yaml: is empty")
 	unknownExit.LastExit = &jailapi.Exit{}
-	kind := client.Kinds()[0]
-	found, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: listen(t, handler(respond(200, []jailapi.JailStatus{status, unknownExit, done, again})))}}, "")
+	kind := cli.Kinds()[0]
+	found, err := kind.Get(t.Context(), plugin.Env{Settings: &cli.Settings{Socket: listen(t, handler(respond(200, []jailapi.JailStatus{status, unknownExit, done, again})))}}, "")
 	if err != nil {
 		t.Fatal(err)
 	}

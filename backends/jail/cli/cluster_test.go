@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"encoding/json"
@@ -49,10 +49,10 @@ func fakeControlPlane(t *testing.T, responses map[string]any) string {
 }
 
 func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
-	kinds := client.Kinds()
+	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
 	for want, steps := range map[string][]jailapi.Step{"<nil>": nil, "has replaced the spec": {{Text: "store the document"}}} {
-		s := kind.Settings().(*client.Settings)
+		s := kind.Settings().(*cli.Settings)
 		s.Wait, s.Context = true, fakeControlPlane(t, map[string]any{
 			jailapi.PutService:  clusterapi.Change{Changed: true},
 			jailapi.GetService:  clusterapi.Service{Converged: true},
@@ -67,7 +67,7 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 
 func TestDrain_cordonsAllNodesFirst(t *testing.T) {
 	var cordoned atomic.Int32
-	commands := client.Commands()
+	commands := cli.Commands()
 	drain := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "cluster drain" })]
 	s := drain.Settings()
 	reflect.ValueOf(s).Elem().FieldByName("Context").SetString(fakeControlPlane(t, map[string]any{
@@ -86,8 +86,8 @@ func TestDrain_cordonsAllNodesFirst(t *testing.T) {
 }
 
 func TestGet_listsALargeCluster(t *testing.T) {
-	jails := client.Kinds()[0]
-	s := jails.Settings().(*client.Settings)
+	jails := cli.Kinds()[0]
+	s := jails.Settings().(*cli.Settings)
 	s.Context = fakeControlPlane(t, map[string]any{jailapi.GetJails: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `[{"name": "web"}]`+strings.Repeat(" ", 17<<20))
 	})})
@@ -97,10 +97,10 @@ func TestGet_listsALargeCluster(t *testing.T) {
 }
 
 func TestTimeout_zeroMeansNoLimit(t *testing.T) {
-	kinds := client.Kinds()
+	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
 
-	s := kind.Settings().(*client.Settings)
+	s := kind.Settings().(*cli.Settings)
 	s.Timeout = 0
 	s.Context = fakeControlPlane(t, map[string]any{
 		jailapi.DeleteService: clusterapi.Change{Changed: true},

@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"crypto/x509"
@@ -84,7 +84,7 @@ func runCompose(t *testing.T, agent http.Handler, file, line string) (string, er
 	}
 
 	words := strings.Fields(line)
-	commands := client.Commands()
+	commands := cli.Commands()
 	command := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "compose "+words[0] })]
 
 	settings := command.Settings()
@@ -208,9 +208,9 @@ func TestApply_storesNoPartOfASet(t *testing.T) {
 		"it permits itself a mount": {second: doc("shop-web", "projectDir: /srv/shop")},
 	} {
 		agent := &shopAgent{}
-		kind := client.Kinds()[0]
+		kind := cli.Kinds()[0]
 
-		s, _ := kind.Settings().(*client.Settings)
+		s, _ := kind.Settings().(*cli.Settings)
 		s.Socket = listen(t, agent)
 
 		env := plugin.Env{Settings: s, Err: io.Discard, ReadErr: tt.readErr}
@@ -272,8 +272,8 @@ func TestApply_warnsThatOneDocumentDropsABackup(t *testing.T) {
 	agent := agentWith(db)
 	agent.answers["GET /jails/shop-db"] = db
 
-	kind := client.Kinds()[0]
-	s, _ := kind.Settings().(*client.Settings)
+	kind := cli.Kinds()[0]
+	s, _ := kind.Settings().(*cli.Settings)
 	s.Socket = listen(t, agent)
 
 	var warnings strings.Builder

@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"errors"
@@ -43,7 +43,7 @@ func read(t *testing.T, source, text string) plugin.Doc {
 }
 
 func TestKinds_validate(t *testing.T) {
-	for _, kind := range client.Kinds() {
+	for _, kind := range cli.Kinds() {
 		if kind.Validate == nil {
 			continue
 		}
@@ -83,7 +83,7 @@ func TestKinds_validate(t *testing.T) {
 // Apply describes what a Service and an Ingress need.
 func TestKinds_needAControlPlane(t *testing.T) {
 	for name, want := range map[string]string{"Service": "needs the control plane", "Ingress": "jail agent at"} {
-		kinds := client.Kinds()
+		kinds := cli.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })]
 		doc := read(t, "a.yaml", examples(t)[name])
 		var env plugin.Env

@@ -1,4 +1,4 @@
-package client
+package cli
 
 import (
 	"bytes"
@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
-	"github.com/tlspu/keel/backends/jail/volume/choice"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -110,13 +110,13 @@ func (s *repositorySettings) chooseForApplication(ctx context.Context, applicati
 		return nil, err
 	}
 
-	var wanted []choice.Volume
+	var wanted []backup.Volume
 
 	for _, volume := range slices.Sorted(maps.Keys(byVolume)) {
 		backups := byVolume[volume]
 
 		if last := backups[len(backups)-1]; last.Application == application {
-			wanted = append(wanted, choice.Volume{Name: volume, Schedule: last.Schedule})
+			wanted = append(wanted, backup.Volume{Name: volume, Schedule: last.Schedule})
 		}
 	}
 
@@ -124,5 +124,5 @@ func (s *repositorySettings) chooseForApplication(ctx context.Context, applicati
 		return nil, fmt.Errorf("the repository has no volume of application %q: keel volume backups lists what it has", application)
 	}
 
-	return choice.Backups(wanted, byVolume, ids)
+	return backup.Select(wanted, byVolume, ids)
 }

@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ import (
 // runOn runs a command of two words with its arguments. Flags are named like their fields, as in --Yes.
 func runOn(t *testing.T, contextFile, line string) error {
 	words := strings.Fields(line)
-	commands := client.Commands()
+	commands := cli.Commands()
 	command := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == words[0]+" "+words[1] })]
 
 	settings := command.Settings()
@@ -89,10 +89,10 @@ func TestCommands_loseDataOnlyIfConfirmed(t *testing.T) {
 func TestDeleteToken_keepsTheTokenOutOfTheURL(t *testing.T) {
 	contextFile, take := recordRequests(t)
 
-	kinds := client.Kinds()
+	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Token" })]
 
-	s := kind.Settings().(*client.Settings)
+	s := kind.Settings().(*cli.Settings)
 	s.Context = contextFile
 
 	for id, want := range map[string]bool{"abc": true, "abc.hunter2": false} {

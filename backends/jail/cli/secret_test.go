@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"io"
@@ -38,10 +38,10 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		settled := phase(jailapi.Running, "")
 		settled.FailedUpdate = tt.after
 
-		kinds := client.Kinds()
+		kinds := cli.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
 
-		s, _ := kind.Settings().(*client.Settings)
+		s, _ := kind.Settings().(*cli.Settings)
 		s.Socket = listen(t, handler(
 			respond(http.StatusOK, jailapi.SecretStatus{}),
 			respond(http.StatusOK, jailapi.SecretChange{Updated: []string{"jail/web"}}),

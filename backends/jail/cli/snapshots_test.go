@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"io"
@@ -15,7 +15,7 @@ import (
 )
 
 func TestRestore_suggestsFromBackup(t *testing.T) {
-	commands := client.Commands()
+	commands := cli.Commands()
 	restore := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "volume restore" })]
 
 	contextFile := fakeControlPlane(t, map[string]any{

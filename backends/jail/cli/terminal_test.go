@@ -1,4 +1,4 @@
-package client_test
+package cli_test
 
 import (
 	"bytes"
@@ -71,7 +71,7 @@ func execInTerminal(t *testing.T, socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	subcommands := client.Commands()
+	subcommands := cli.Commands()
 	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool { return r.Name == "exec" })]
 	settings := subcommand.Settings()
 	s := reflect.ValueOf(settings).Elem()

@@ -30,7 +30,7 @@ type idleProxy struct{}
 func (idleProxy) Update(context.Context, proxy.Config) (proxy.Problems, error) { return nil, nil }
 
 // runMember runs the node x, with a real member and jail manager on a simulated host.
-func (f *fixture) runMember() *jail.Manager {
+func (f *fixture) runMember() *manager.Manager {
 	ctx := f.Context()
 	log := slog.New(slog.DiscardHandler)
 	tempTree := func() *host.Tree {
@@ -48,9 +48,9 @@ func (f *fixture) runMember() *jail.Manager {
 	images := must(image.Open(image.Options{Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
 	f.Cleanup(func() { _ = images.Close() })
 
-	manager := must(jail.NewManager(ctx, jail.Options{
+	manager := must(manager.NewManager(ctx, manager.Options{
 		Driver: machine.Driver(),
-		Store:  jail.NewStore(tempTree()),
+		Store:  manager.NewStore(tempTree()),
 		Images: images,
 		Pool:   "zroot",
 		Node:   "x",

@@ -395,3 +395,6 @@ func (n Net) UnusedGateways(bridge string) []netip.Prefix {
 		return used[p] || p != apijail.Gateway(p)
 	})
 }
+
+// JailName returns the name under which a driver knows the jail of a document: "web" becomes "keel-web".
+func JailName(name string) string { return "keel-" + name }

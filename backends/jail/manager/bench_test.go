@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"fmt"
@@ -25,8 +25,8 @@ func BenchmarkManager_pass(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer func() { _ = files.Close() }()
-			k, err := jail.NewManager(b.Context(), jail.Options{
-				Driver: m.Driver(), Store: jail.NewStore(files), Pool: pool, Now: func() time.Time { return now },
+			k, err := manager.NewManager(b.Context(), manager.Options{
+				Driver: m.Driver(), Store: manager.NewStore(files), Pool: pool, Now: func() time.Time { return now },
 				Done: func(r drift.Result) {
 					if r.Err != nil {
 						b.Error(r.Err)

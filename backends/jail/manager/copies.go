@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/tlspu/keel/backends/jail/manager/scratch"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -48,7 +46,7 @@ func (c jailCopies) Prepare(name string) (volume.Copy, error) {
 	options := *c.options
 	options.HostsDir = ""
 
-	record := Record{Phase: Creating, Spec: scratch.Document(original.Spec), Image: original.Image, Secrets: original.Secrets}
+	record := Record{Phase: Creating, Spec: scratchDocument(original.Spec), Image: original.Image, Secrets: original.Secrets}
 	t := &target{Options: &options, hostsFiles: &hostsFiles{options: &options}, rec: record}
 
 	return jailCopy{original: original, target: t, all: c}, nil
@@ -161,7 +159,7 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 
 		// An exec probe also runs without the command.
 		jails, err := t.Driver.Jails.List(ctx)
-		if state := jails[HostName(t.name())]; err == nil && exited(state) {
+		if state := jails[driver.JailName(t.name())]; err == nil && exited(state) {
 			exit := jailapi.Exit{Code: state.Exit, Output: t.lastLines()}
 			return false, errors.New(exit.String())
 		}
@@ -177,7 +175,7 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 
 func (c jailCopy) Remove(ctx context.Context) error { return c.all.remove(ctx, c.target.name()) }
 
-func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, scratch.Prefix) }
+func (c jailCopies) RemoveAll(ctx context.Context) error { return c.remove(ctx, scratchPrefix) }
 
 func (c jailCopies) remove(ctx context.Context, prefix string) error {
 	defer c.host.forget()
@@ -185,6 +183,6 @@ func (c jailCopies) remove(ctx context.Context, prefix string) error {
 	return c.options.scratch().Remove(ctx, prefix)
 }
 
-func (o *Options) scratch() scratch.Host {
-	return scratch.Host{Driver: o.Driver, RootPrefix: rootDataset(o.Pool, ""), NamePrefix: HostName("")}
+func (o *Options) scratch() scratchRunner {
+	return scratchRunner{Driver: o.Driver, RootPrefix: rootDataset(o.Pool, ""), NamePrefix: driver.JailName("")}
 }

@@ -1,10 +1,8 @@
-package jail
+package manager
 
 import (
 	"context"
 	"testing"
-
-	"github.com/tlspu/keel/backends/jail/manager/scratch"
 
 	apijail "github.com/tlspu/keel/api/jail"
 )
@@ -14,7 +12,7 @@ func TestTemporaryCopy_getsNeitherTheLiveDirectoryNorAResolver(t *testing.T) {
 	options.Driver.Maintain = func(context.Context) error { return nil }
 	original.Spec.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", HostPath: "/srv", Managed: true}}
 
-	copied := &target{Options: options, rec: Record{Spec: scratch.Document(original.Spec)}}
+	copied := &target{Options: options, rec: Record{Spec: scratchDocument(original.Spec)}}
 	if v := copied.rec.Spec.Spec.Volumes[0]; v.HostPath != "" || v.ReadOnly {
 		t.Errorf("it mounts %v", v)
 	}

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -50,15 +50,15 @@ func (s crashHost) run(ctx context.Context, hook drift.Hook) (res drift.Result) 
 	return res
 }
 
-func (s crashHost) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
+func (s crashHost) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *manager.Manager {
 	s.Helper()
 	records := filepath.Join(s.dir, "records")
 	s.do(os.MkdirAll(records, 0o700))
 	tree, err := host.OpenTree(records)
 	s.do(err)
 	s.Cleanup(func() { _ = tree.Close() })
-	k, err := jail.NewManager(ctx, jail.Options{
-		Driver: s.machine.Driver(), Store: jail.NewStore(tree), Pool: pool,
+	k, err := manager.NewManager(ctx, manager.Options{
+		Driver: s.machine.Driver(), Store: manager.NewStore(tree), Pool: pool,
 		Options: drift.Options{Hook: hook}, Now: time.Now, Done: func(r drift.Result) { *res = r },
 	})
 	s.do(err)

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"testing"
@@ -53,7 +53,7 @@ func TestDependsOn_ready(t *testing.T) {
 	b.running("web", true)
 
 	// A restart does not wait.
-	b.do(b.manager.RecordPhase(t.Context(), "db", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "db", manager.Stopped))
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
 
 	for range 3 {

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -61,11 +61,11 @@ func TestHostPath_isOnlyCreatedForANewRoot(t *testing.T) {
 	b := newFixture(t)
 	b.up("web", b.binding("data", "data", false))
 
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
 	b.settle()
 	b.do(os.Remove(b.dir + "/allowed/data"))
 
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Restarting))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Restarting))
 	b.settle()
 	b.says(errors.New(b.first().LastError), "must be an existing directory")
 }

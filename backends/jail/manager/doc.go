@@ -1,4 +1,4 @@
-// Package jail manages the jails of one host: their records, roots, volumes, network
+// Package manager manages the jails of one host: their records, roots, volumes, network
 // and limits. A Driver has the parts that depend on the operating system.
 //
 // A spec passes through three stages, and never back:
@@ -12,4 +12,4 @@
 // Workers run concurrently. What they share is in listing.go, throttle.go and driver.Share.
 //
 // The data of the jails belongs to package volume. volumes.go and copies.go give that its view of them.
-package jail
+package manager

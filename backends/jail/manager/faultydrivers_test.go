@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"fmt"
@@ -40,7 +40,7 @@ type fixture struct {
 	hostsDir   string
 	images     *jailimage.Store // nil: only base images
 	now        time.Time
-	manager    *jail.Manager
+	manager    *manager.Manager
 	results    map[string]drift.Result // of the last pass, by target
 }
 
@@ -55,12 +55,12 @@ func newFixture(t *testing.T) *fixture {
 // start starts or restarts the agent, and keeps the host and the records.
 func (b *fixture) start() {
 	b.Helper()
-	k, err := jail.NewManager(b.Context(), b.options())
+	k, err := manager.NewManager(b.Context(), b.options())
 	b.do(err)
 	b.manager = k
 }
 
-func (b *fixture) options() jail.Options {
+func (b *fixture) options() manager.Options {
 	drv := b.machine.Driver()
 	if b.wrap != nil {
 		b.wrap(&drv)
@@ -71,7 +71,7 @@ func (b *fixture) options() jail.Options {
 		b.allowed(&allowed)
 	}
 
-	return jail.Options{
+	return manager.Options{
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
 		Images: b.images, Allowed: allowed,
 		Options:   b.runOptions,
@@ -82,12 +82,12 @@ func (b *fixture) options() jail.Options {
 	}
 }
 
-func (b *fixture) store() *jail.Store {
+func (b *fixture) store() *manager.Store {
 	b.Helper()
 	tree, err := host.OpenTree(b.dir)
 	b.do(err)
 	b.Cleanup(func() { _ = tree.Close() })
-	return jail.NewStore(tree)
+	return manager.NewStore(tree)
 }
 
 func (b *fixture) do(err error) {
@@ -141,7 +141,7 @@ func (b *fixture) running(name string, want bool) {
 	b.Helper()
 	list, err := b.machine.Driver().Jails.List(b.Context())
 	b.do(err)
-	if got := list[jail.HostName(name)].Alive; got != want {
+	if got := list[driver.JailName(name)].Alive; got != want {
 		b.Fatalf("%s: running is %v, want %v", name, got, want)
 	}
 }

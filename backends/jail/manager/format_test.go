@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"flag"
@@ -37,8 +37,8 @@ func TestState_keepsItsKeys(t *testing.T) {
 	// The tests of package api/jail guard the keys of fields that a spec has gained since.
 	spec := reflect.TypeFor[apijail.Spec]()
 
-	statetest.CheckFiles[jail.StoredRecord](t, jail.RecordFormat(), "testdata/state-*/*.jail.json", spec)
-	statetest.CheckFiles[jail.RetiredRoot](t, jail.RetiredFormat(), "testdata/state-*/*.retired.json")
+	statetest.CheckFiles[manager.StoredRecord](t, manager.RecordFormat(), "testdata/state-*/*.jail.json", spec)
+	statetest.CheckFiles[manager.RetiredRoot](t, manager.RetiredFormat(), "testdata/state-*/*.retired.json")
 }
 
 // openState opens a state directory as the agent does, with the simulated host in it.
@@ -149,7 +149,7 @@ func TestState_write(t *testing.T) {
 	b.up("deleting", at("10.0.60.17/24"))
 	b.up("reused", at("10.0.60.18/24"))
 
-	b.do(b.manager.RecordPhase(ctx, "stopped", jail.Stopped))
+	b.do(b.manager.RecordPhase(ctx, "stopped", manager.Stopped))
 	b.do(b.manager.RecordUnhealthy(ctx, "failed", "liveness probe failed: HTTP status 500"))
 	b.do(b.machine.MarkExited(ctx, "keel-finished", 3))
 	b.settle()
@@ -164,7 +164,7 @@ func TestState_write(t *testing.T) {
 	b.settle()
 
 	b.do(b.manager.Record(ctx, spec("creating", at("10.0.60.11/24"))))
-	b.do(b.manager.RecordPhase(ctx, "restarting", jail.Restarting))
+	b.do(b.manager.RecordPhase(ctx, "restarting", manager.Restarting))
 	b.do(b.manager.RecordDelete(ctx, "deleting"))
 	b.do(b.machine.Driver().ConfigureCluster(ctx, driver.Cluster{
 		Jails:    netip.MustParsePrefix("10.77.0.0/16"),
@@ -175,7 +175,7 @@ func TestState_write(t *testing.T) {
 	}, nil))
 
 	for name, record := range b.load() {
-		if want := strings.ToLower(string(record.Phase)); name != want && record.Phase != jail.Started {
+		if want := strings.ToLower(string(record.Phase)); name != want && record.Phase != manager.Started {
 			t.Errorf("%s is %s", name, record.Phase)
 		}
 	}

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"fmt"
@@ -25,10 +25,10 @@ type hostsFiles struct {
 	written uint64 // the version of the registry that the files have
 }
 
-func namesOf(r Record) naming.Jail {
+func namesOf(r Record) dnsconfig.Jail {
 	address := netip.MustParsePrefix(r.address()) // records are valid
 
-	return naming.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
+	return dnsconfig.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
 }
 
 // fileOf returns the /etc/hosts of a jail that is about to be created. It reports false if the jail
@@ -73,7 +73,7 @@ func (h *hostsFiles) update() (outdated bool, err error) {
 		return false, nil
 	}
 
-	var jails []naming.Jail
+	var jails []dnsconfig.Jail
 	complete := true
 
 	for _, s := range h.registry.all() {
@@ -85,7 +85,7 @@ func (h *hostsFiles) update() (outdated bool, err error) {
 		}
 	}
 
-	if err := naming.WriteHosts(h.options.HostsDir, jails, complete); err != nil {
+	if err := dnsconfig.WriteHosts(h.options.HostsDir, jails, complete); err != nil {
 		return true, fmt.Errorf("update the names of the jails: %w", err)
 	}
 

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/manager"
 )
 
 // hostsRecorder keeps the /etc/hosts of each jail open, as a mount does.
@@ -43,7 +42,7 @@ func (r hostsRecorder) Create(ctx context.Context, c driver.Config) error {
 // lookup returns the addresses that a jail finds for a name.
 func (r hostsRecorder) lookup(from, name string) string {
 	content := make([]byte, 4096)
-	n, _ := r.files[jail.HostName(from)].ReadAt(content, 0)
+	n, _ := r.files[driver.JailName(from)].ReadAt(content, 0)
 
 	var addresses []string
 	for line := range strings.Lines(string(content[:n])) {

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -234,7 +234,7 @@ func TestApply_patchedBaseImage(t *testing.T) {
 
 // The root may only be away, as during a restore. A replacement would destroy it when it is back.
 func TestApply_aMissingRootIsNoConsentToRecreate(t *testing.T) {
-	for _, phase := range []jail.Phase{jail.Started, jail.Stopped} {
+	for _, phase := range []manager.Phase{manager.Started, manager.Stopped} {
 		b := newFixture(t)
 		b.up("web", func(s *apijail.Spec) { s.Volumes = nil })
 		b.do(b.manager.RecordPhase(t.Context(), "web", phase))
@@ -249,7 +249,7 @@ func TestApply_aMissingRootIsNoConsentToRecreate(t *testing.T) {
 func TestApply_recreateForgetsAVolumeThatItDrops(t *testing.T) {
 	b := newFixture(t)
 	b.up("web", nil)
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
 	b.settle()
 
@@ -258,7 +258,7 @@ func TestApply_recreateForgetsAVolumeThatItDrops(t *testing.T) {
 	b.do(os.Remove(b.dir + "/web-data.volume.json"))
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
 	b.settle()
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Restarting))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Restarting))
 	b.settle()
 	b.ok("web")
 	b.running("web", true)
@@ -303,7 +303,7 @@ func TestReboot_stoppedAndFinishedJailsStayDown(t *testing.T) {
 	b.up("job", func(s *apijail.Spec) { s.RestartPolicy, s.Network.Address = apijail.OnFailure, "" })
 	b.up("web", nil)
 	b.do(b.machine.MarkExited(t.Context(), "keel-job", 0))
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
 	b.settle()
 	b.running("web", false)
 	b.do(b.machine.Reboot(t.Context()))
@@ -343,7 +343,7 @@ func TestResolvConf_skipsUnreachableServers(t *testing.T) {
 	b := newFixture(t)
 	b.write("stub", "nameserver 127.0.0.53\nnameserver ::1\n")
 	b.write("upstream", "search example.org\nnameserver 192.0.2.53\n")
-	got, err := naming.ResolvConf(nil, []string{b.dir + "/none", b.dir + "/stub", b.dir + "/upstream"})
+	got, err := dnsconfig.ResolvConf(nil, []string{b.dir + "/none", b.dir + "/stub", b.dir + "/upstream"})
 	b.do(err)
 	b.equal("content", got, "nameserver 192.0.2.53\nsearch example.org\n")
 }

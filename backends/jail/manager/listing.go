@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/manager/mounting"
 )
 
 // A listing is the state of a host at one moment. Each part is complete or an error.
@@ -86,7 +85,7 @@ func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Reco
 	}
 
 	name := records[0].name()
-	scope := driver.Scope{Jail: HostName(name), Link: linkName(name), AllMounts: allMounts}
+	scope := driver.Scope{Jail: driver.JailName(name), Link: linkName(name), AllMounts: allMounts}
 
 	pool := c.options.Pool
 	scope.Root = c.options.Driver.Datasets.Path(rootDataset(pool, records[0].rootName()))
@@ -167,7 +166,7 @@ func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listin
 	l.hasStrays = l.network.err != nil
 
 	for _, jail := range l.addresses {
-		owner, _ := c.registry.get(strings.TrimPrefix(jail, HostName("")))
+		owner, _ := c.registry.get(strings.TrimPrefix(jail, driver.JailName("")))
 		l.hasStrays = l.hasStrays || owner.record.Spec == nil
 	}
 
@@ -183,7 +182,7 @@ func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, 
 	l.network = query(ctx, list.Network)
 
 	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) {
-		return mounting.Table(ctx, list.Mounts)
+		return mountSources(ctx, list.Mounts)
 	})
 
 	if err := ctx.Err(); err != nil {

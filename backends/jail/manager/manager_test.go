@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -89,8 +89,8 @@ func TestManager_hangingHost(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = tree.Close() }()
-		k, err := jail.NewManager(t.Context(), jail.Options{
-			Driver: m.Driver(), Store: jail.NewStore(tree), Pool: pool, Now: time.Now, Done: func(drift.Result) {},
+		k, err := manager.NewManager(t.Context(), manager.Options{
+			Driver: m.Driver(), Store: manager.NewStore(tree), Pool: pool, Now: time.Now, Done: func(drift.Result) {},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -155,8 +155,8 @@ func TestManager_run(t *testing.T) {
 		}
 		defer func() { _ = tree.Close() }()
 		var runs []error
-		k, err := jail.NewManager(t.Context(), jail.Options{
-			Driver: m.Driver(), Store: jail.NewStore(tree), Pool: pool, Now: time.Now,
+		k, err := manager.NewManager(t.Context(), manager.Options{
+			Driver: m.Driver(), Store: manager.NewStore(tree), Pool: pool, Now: time.Now,
 			Done: func(r drift.Result) { runs = append(runs, r.Err) },
 		})
 		if err != nil {
@@ -242,7 +242,7 @@ func TestTarget_contract(t *testing.T) {
 			prepare(b)
 			contract.Target(t, contract.Targets{
 				New: func(testing.TB, command.Runner) []drift.Target {
-					k, err := jail.NewManager(t.Context(), b.options())
+					k, err := manager.NewManager(t.Context(), b.options())
 					b.do(err)
 					return k.Targets()
 				},
@@ -260,7 +260,7 @@ func TestTarget_freshUnderTheLock(t *testing.T) {
 	b.pass(0)
 	b.do(b.machine.Reboot(t.Context()))
 	fresh := func() []drift.Target {
-		k, err := jail.NewManager(t.Context(), b.options())
+		k, err := manager.NewManager(t.Context(), b.options())
 		b.do(err)
 		return k.Targets()
 	}

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"cmp"
@@ -25,9 +25,6 @@ func rootName(name string, instance int) string {
 	}
 	return fmt.Sprintf("%s.%d", name, instance)
 }
-
-// HostName returns the name of a jail on its host.
-func HostName(name string) string { return "keel-" + name }
 
 // linkName returns the name of a jail's link: 14 characters, because an interface's name
 // has at most 15.
@@ -61,7 +58,7 @@ func addressingOf(r *Record) driver.Link {
 
 	return driver.Link{
 		Name:    linkName(name),
-		Jail:    HostName(name),
+		Jail:    driver.JailName(name),
 		Bridge:  cmp.Or(r.Spec.Spec.Network.Bridge, apijail.DefaultBridge),
 		Address: address,
 		Gateway: apijail.Gateway(address),

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -36,7 +36,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	t.observing.Lock()
 	defer t.observing.Unlock()
 
-	running, err := l.command(HostName(t.name()))
+	running, err := l.command(driver.JailName(t.name()))
 	if err == nil {
 		t.backoff = backoff().Seen(t.backoff, running.Alive, t.Now())
 		t.history.observe(running, l.began, t.lastLines)
@@ -143,7 +143,7 @@ func (o observer) unlessDeleting(want string) *string {
 }
 
 func (o observer) root(want *string) *property[string] {
-	have := o.host.jails.value[HostName(o.jail.name())].Root
+	have := o.host.jails.value[driver.JailName(o.jail.name())].Root
 
 	return &property[string]{want: want, have: nilIfZero(have), err: o.host.jails.err}
 }
@@ -324,7 +324,7 @@ func macsText(l driver.Link) []string {
 
 func (o observer) limits() limitsObservation {
 	t := o.jail
-	have := o.host.limits.value[HostName(t.name())]
+	have := o.host.limits.value[driver.JailName(t.name())]
 	err := o.host.limits.err
 
 	var want driver.Limits
@@ -371,7 +371,7 @@ func (o observer) command() commandObservation {
 	t := o.jail
 	isLeaving := t.tearsDown() || t.halted()
 
-	have, err := o.host.command(HostName(t.name()))
+	have, err := o.host.command(driver.JailName(t.name()))
 	if err != nil {
 		return commandObservation{running: &property[bool]{want: new(!isLeaving), err: err}}
 	}

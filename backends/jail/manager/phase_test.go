@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
-func (b *fixture) phase(want jail.Phase) {
+func (b *fixture) phase(want manager.Phase) {
 	b.Helper()
 	b.equal("phase", b.load()["web"].Phase, want)
 }
@@ -18,24 +18,24 @@ func (b *fixture) phase(want jail.Phase) {
 func TestPhase_followsTheJailsLife(t *testing.T) {
 	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("web", policy(apijail.Never))))
-	b.phase(jail.Creating)
+	b.phase(manager.Creating)
 	b.settle()
-	b.phase(jail.Started)
+	b.phase(manager.Started)
 
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 	b.settle()
-	b.phase(jail.Finished)
+	b.phase(manager.Finished)
 
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.phase(jail.Started)
+	b.phase(manager.Started)
 
 	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Args = []string{"new"} })))
-	b.phase(jail.Restarting)
+	b.phase(manager.Restarting)
 	b.settle()
-	b.phase(jail.Started)
+	b.phase(manager.Started)
 
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.phase(jail.Deleting)
+	b.phase(manager.Deleting)
 }
 
 func TestPhase_anUndocumentedTransitionIsNotStored(t *testing.T) {
@@ -43,29 +43,29 @@ func TestPhase_anUndocumentedTransitionIsNotStored(t *testing.T) {
 	b.up("web", nil)
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
 
-	err := b.manager.RecordPhase(t.Context(), "web", jail.Started)
+	err := b.manager.RecordPhase(t.Context(), "web", manager.Started)
 	if !strings.Contains(fmt.Sprint(err), "cannot go from Deleting to Started") {
 		t.Errorf("got %v", err)
 	}
-	b.phase(jail.Deleting)
+	b.phase(manager.Deleting)
 }
 
 func TestPhase_aStoppedJailStaysStoppedWhenItIsReplacedTwice(t *testing.T) {
 	b := newFixture(t)
 	b.up("web", nil)
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
 	b.settle()
 
 	b.machine.Fail("destroy dataset", "tank/keel/jails/web", errFault)
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", at("10.0.60.6/24"))))
 	b.settle()
-	b.phase(jail.Replacing)
+	b.phase(manager.Replacing)
 
 	b.machine.Fail("destroy dataset", "tank/keel/jails/web", nil)
 	b.do(b.manager.Record(t.Context(), spec("web", at("10.0.60.7/24"))))
 	b.pass(time.Minute)
 	b.settle()
-	b.phase(jail.Stopped)
+	b.phase(manager.Stopped)
 	b.running("web", false)
 	b.equal("address", b.first().Address, "10.0.60.7")
 }

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		return nil, err
 	}
 
-	p := &plan{t: t, seen: t.seen, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
+	p := &plan{t: t, seen: t.seen, spec: &t.rec.Spec.Spec, host: driver.JailName(t.name())}
 	root := p.seen.root
 	hasSuccessor := p.seen.successor != nil
 	hasNextImage := hasSuccessor && p.seen.successor.hasImage

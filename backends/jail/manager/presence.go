@@ -1,10 +1,11 @@
-package jail
+package manager
 
 import (
 	"context"
 	"slices"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -44,7 +45,7 @@ func (c *presenceCheck) check(ctx context.Context) {
 	}
 
 	for _, s := range overdue {
-		current := jails[HostName(s.status.Name)]
+		current := jails[driver.JailName(s.status.Name)]
 		if current.Alive && current.Unknown == "" && current.Started.Equal(s.watch.started) {
 			s.watch.seen.Store(&began)
 		}

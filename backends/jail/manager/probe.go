@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/manager/probe"
 	"github.com/tlspu/keel/core/command"
@@ -319,7 +320,7 @@ func (o *Options) exec(ctx context.Context, record Record, argv []string, stream
 	cmd := record.workload().Command()
 	cmd.Argv = record.workload().WithSecretsIn(argv)
 
-	status, err := o.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, streams)
+	status, err := o.Driver.Jails.Exec(ctx, driver.JailName(record.name()), cmd, streams)
 	if err == nil && status != 0 {
 		return fmt.Errorf("%s exited with status %d", argv[0], status)
 	}

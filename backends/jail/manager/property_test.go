@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -39,7 +39,7 @@ type chaos struct {
 	calm   bool // no more faults
 
 	// The agent.
-	manager *jail.Manager
+	manager *manager.Manager
 	files   *host.Tree
 	stop    context.CancelFunc
 	ended   chan struct{}
@@ -177,8 +177,8 @@ func (c *chaos) start() {
 		c.Fatal(err)
 	}
 	c.dead, c.life, c.files = false, c.n(300), files
-	c.manager, err = jail.NewManager(c.Context(), jail.Options{
-		Driver: c.machine.Driver(), Store: jail.NewStore(files), Pool: pool, Now: time.Now,
+	c.manager, err = manager.NewManager(c.Context(), manager.Options{
+		Driver: c.machine.Driver(), Store: manager.NewStore(files), Pool: pool, Now: time.Now,
 		Done: func(r drift.Result) {
 			if r.Err != nil {
 				c.say("%s: %v", r.Target, r.Err)
@@ -191,7 +191,7 @@ func (c *chaos) start() {
 	ctx, stop := context.WithCancel(c.Context())
 	ended := make(chan struct{})
 	c.stop, c.ended = stop, ended
-	go func(k *jail.Manager) {
+	go func(k *manager.Manager) {
 		_ = k.Run(ctx)
 		close(ended)
 	}(c.manager)
@@ -226,7 +226,7 @@ func (c *chaos) happen() {
 	case 5, 6:
 		status := c.n(2)
 		c.say("the command of %s ends with %d", name, status)
-		c.undisturbed(func() error { return c.machine.MarkExited(c.Context(), jail.HostName(name), status) })
+		c.undisturbed(func() error { return c.machine.MarkExited(c.Context(), driver.JailName(name), status) })
 	case 7:
 		if c.n(3) == 0 {
 			c.say("the host reboots")
@@ -330,6 +330,6 @@ func (c *chaos) contents(s jailapi.JailStatus) []string {
 		fmt.Sprintf("limits keel-%s cpu=%d memory=536870912", s.Name, percent),
 		fmt.Sprintf("dataset tank/keel/jails/%s quota=17179869184", s.Name),
 		fmt.Sprintf("mount /%s on /tank/keel/jails/%s/var/db", volume, s.Name),
-		fmt.Sprintf("link %s of keel-%s on %s address=%s", jail.LinkName(s.Name), s.Name, bridge, spec.Network.Address),
+		fmt.Sprintf("link %s of keel-%s on %s address=%s", manager.LinkName(s.Name), s.Name, bridge, spec.Network.Address),
 	}
 }

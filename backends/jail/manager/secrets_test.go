@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"errors"
@@ -52,7 +52,7 @@ func TestSecret_changeSurvivesTheAgent(t *testing.T) {
 
 func TestSecret_changeLeavesAStoppedJailStopped(t *testing.T) {
 	b, _ := withSecret(t)
-	b.do(b.manager.RecordPhase(t.Context(), "web", jail.Stopped))
+	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
 	b.do(b.manager.RecordSecret(t.Context(), secretDoc(map[string]string{"password": "second-hunter2"})))
 	b.settle()
 

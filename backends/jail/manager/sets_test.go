@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -88,7 +88,7 @@ func TestRecreateOnChange_replacesOnlyTheRootsThatAskForIt(t *testing.T) {
 		next := spec("web", tt.edit)
 		next.Spec.RecreateOnChange = tt.asks
 
-		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{NewRoot: tt.newRoot}))
+		b.do(b.manager.RecordWith(b.Context(), next, manager.ApplyOptions{NewRoot: tt.newRoot}))
 		b.equal(name, strings.Contains(b.read("web.jail.json"), `"next"`), tt.want)
 	}
 }
@@ -106,13 +106,13 @@ func TestStart_runsOnlyTheSuccessorOfAStoppedJail(t *testing.T) {
 
 		b.do(b.manager.Record(b.Context(), publishing("web")))
 		b.pass(0)
-		b.do(b.manager.RecordPhase(b.Context(), "web", jail.Stopped))
+		b.do(b.manager.RecordPhase(b.Context(), "web", manager.Stopped))
 		settle()
 
 		next := publishing("web", 81)
 		next.Spec.DependsOn = []apijail.Dependency{{Name: "db"}}
 
-		b.do(b.manager.RecordWith(b.Context(), next, jail.ApplyOptions{Start: start}))
+		b.do(b.manager.RecordWith(b.Context(), next, manager.ApplyOptions{Start: start}))
 		b.start()
 		settle()
 		b.running("web", false)
@@ -133,7 +133,7 @@ func TestStart_noticesThatAJobHasJustExited(t *testing.T) {
 	b.pass(0)
 	b.do(b.machine.MarkExited(b.Context(), "keel-job", 1))
 
-	b.do(b.manager.RecordWith(b.Context(), job, jail.ApplyOptions{Start: true}))
+	b.do(b.manager.RecordWith(b.Context(), job, manager.ApplyOptions{Start: true}))
 	b.settle()
 	b.running("job", true)
 }
@@ -232,7 +232,7 @@ func TestOneOff_doesNotRunAgainAfterAReboot(t *testing.T) {
 	b.settle()
 	b.running("job", false)
 
-	b.do(b.manager.RecordPhase(b.Context(), "job", jail.Restarting))
+	b.do(b.manager.RecordPhase(b.Context(), "job", manager.Restarting))
 	b.settle()
 	b.running("job", true)
 }

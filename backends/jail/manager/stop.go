@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -181,7 +181,7 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 }
 
 // Reserve returns the space that is set aside in its directory.
-func (s *Store) Reserve() reserve.Space { return reserve.Space{Files: s.files} }
+func (s *Store) Reserve() storage.Space { return storage.Space{Files: s.files} }
 
 // Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
 func (s *Store) Remove(name string) error {

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"bytes"
@@ -21,35 +21,35 @@ import (
 func TestStore_roundTrip(t *testing.T) {
 	b := newFixture(t)
 	s := b.store()
-	first := jail.Record{Spec: spec("a", nil), Phase: jail.Creating}
-	second := jail.Record{Spec: spec("b", nil), Phase: jail.Deleting}
+	first := manager.Record{Spec: spec("a", nil), Phase: manager.Creating}
+	second := manager.Record{Spec: spec("b", nil), Phase: manager.Deleting}
 	b.do(s.Save(t.Context(), &first))
 	b.do(s.Save(t.Context(), &second))
 	b.do(s.Save(t.Context(), &second))
 	for _, other := range []string{"notes.txt", "a.jail.json.tmp", ".hidden.jail.json", "memory.json"} {
 		b.do(os.WriteFile(filepath.Join(b.dir, other), []byte("{"), 0o600))
 	}
-	b.equal("records", b.load(), map[string]jail.Record{"a": first, "b": second})
+	b.equal("records", b.load(), map[string]manager.Record{"a": first, "b": second})
 	info, err := os.Stat(filepath.Join(b.dir, "a.jail.json"))
 	b.do(err)
 	b.equal("mode", info.Mode().String(), "-rw-------")
 
 	b.do(s.Remove("a"))
 	b.do(s.Remove("a"))
-	b.equal("records", b.load(), map[string]jail.Record{"b": second})
+	b.equal("records", b.load(), map[string]manager.Record{"b": second})
 }
 
 func TestStore_optionalFieldsMayBeMissing(t *testing.T) {
 	b := newFixture(t)
-	b.do(b.store().Save(t.Context(), &jail.Record{Spec: spec("a", nil), Phase: jail.Started}))
+	b.do(b.store().Save(t.Context(), &manager.Record{Spec: spec("a", nil), Phase: manager.Started}))
 	if text := b.read("a.jail.json"); strings.Contains(text, "next") || strings.Contains(text, "usedVolumes") {
 		t.Fatalf("the file has optional keys:\n%s", text)
 	}
-	b.equal("records", b.load(), map[string]jail.Record{"a": {Spec: spec("a", nil), Phase: jail.Started}})
+	b.equal("records", b.load(), map[string]manager.Record{"a": {Spec: spec("a", nil), Phase: manager.Started}})
 }
 
 // load returns the records, all of which must be readable.
-func (b *fixture) load() map[string]jail.Record {
+func (b *fixture) load() map[string]manager.Record {
 	b.Helper()
 	records, unreadable, err := b.store().Load(b.Context())
 	b.do(err)
@@ -87,7 +87,7 @@ func TestStore_unreadable(t *testing.T) {
 			b.do(b.machine.MarkExited(t.Context(), "keel-a", 1))
 			b.do(b.machine.MarkExited(t.Context(), "keel-b", 1))
 			for _, err := range []error{b.manager.Record(t.Context(), spec("a", nil)), b.manager.RecordDelete(t.Context(), "a")} {
-				if !errors.Is(err, jail.ErrUnreadable) {
+				if !errors.Is(err, manager.ErrUnreadable) {
 					t.Errorf("got %v", err)
 				}
 			}
@@ -184,7 +184,7 @@ func TestCollect_leavesARootWithANewerMark(t *testing.T) {
 // FuzzRecord: an accepted record is valid, and stays the same when saved and read
 // again.
 func FuzzRecord(f *testing.F) {
-	text, err := statefile.Format{Version: 1}.Encode(jail.Record{Spec: spec("a", nil), Phase: jail.Deleting})
+	text, err := statefile.Format{Version: 1}.Encode(manager.Record{Spec: spec("a", nil), Phase: manager.Deleting})
 	if err != nil {
 		f.Fatal(err)
 	}

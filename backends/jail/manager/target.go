@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/manager/mounting"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -115,8 +114,8 @@ func (t *target) rootPath() string {
 	return t.Driver.Datasets.Path(t.rootDataset())
 }
 
-func (t *target) mounts() mounting.Root {
-	return mounting.Root{Driver: &t.Driver, Pool: t.Pool, Allowed: t.Allowed, Jail: t.rec.Spec, Path: t.rootPath()}
+func (t *target) mounts() rootMounts {
+	return rootMounts{Driver: &t.Driver, Pool: t.Pool, Allowed: t.Allowed, Jail: t.rec.Spec, Path: t.rootPath()}
 }
 
 // lastLines returns the end of the output, unless the command may have printed a secret.
@@ -124,7 +123,7 @@ func (t *target) lastLines() string {
 	if t.LastLines == nil || t.rec.HadSecrets || t.rec.Spec.Spec.Sensitive() {
 		return ""
 	}
-	return t.LastLines(HostName(t.name()))
+	return t.LastLines(driver.JailName(t.name()))
 }
 
 // ran records the result of a run, and returns its error in terms of the jail.

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -151,7 +151,7 @@ func (h *trialHost) startAgent() {
 	options.Now = time.Now
 	options.Done = func(drift.Result) {}
 
-	manager, err := jail.NewManager(h.Context(), options)
+	manager, err := manager.NewManager(h.Context(), options)
 	h.do(err)
 
 	ctx, cancel := context.WithCancel(h.Context())

@@ -1,6 +1,7 @@
-package jail
+package manager
 
 import (
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/manager/usage"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -8,7 +9,7 @@ import (
 // metered describes the jails to a usage.Meter.
 func (r *registry) metered(pool string) (jails []usage.Jail) {
 	for _, s := range r.all() {
-		jail := usage.Jail{Name: s.status.Name, HostName: HostName(s.status.Name)}
+		jail := usage.Jail{Name: s.status.Name, HostName: driver.JailName(s.status.Name)}
 
 		if s.readErr == nil {
 			jail.Root = rootDataset(pool, s.record.rootName())

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"cmp"
@@ -89,11 +89,11 @@ func (r Record) backups() (backups []volume.DeclaredBackup) {
 }
 
 func (r Record) useOf(v apijail.Volume) volume.Use {
-	metadata := r.Spec.Metadata
-	application := cmp.Or(metadata.Application(), metadata.Labels[clusterapi.ServiceLabel], r.name())
+	meta := r.Spec.Metadata
+	application := cmp.Or(meta.Application(), meta.Labels[clusterapi.ServiceLabel], r.name())
 
 	return volume.Use{HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
-		Plan:     label.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
+		Plan:     metadata.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
 		Volume:   v.Name,
 		HostPath: v.HostPath,
 		Values:   r.Secrets.Values[v.Backup.Secret],
@@ -190,7 +190,7 @@ func (u volumeUsers) Hold(
 			}
 		}
 
-		hostNames = append(hostNames, HostName(name))
+		hostNames = append(hostNames, driver.JailName(name))
 
 		if w.watch != nil {
 			watches = append(watches, w.watch)

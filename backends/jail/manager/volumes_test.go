@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -147,8 +147,8 @@ func withImageVolume(t *testing.T, written func(*fixture) bool, edits ...func(*a
 		}
 	}
 
-	record := jail.Record{
-		Phase: jail.Creating,
+	record := manager.Record{
+		Phase: manager.Creating,
 		Spec:  spec("web", func(s *apijail.Spec) { s.Image = "example.org/app:1" }),
 		Image: &jailimage.Image{Digest: "sha256:1", Volumes: []string{"/cache"}},
 	}
@@ -210,7 +210,7 @@ func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
 
 func TestVolumeInDoubt_stopsNothingAndStartsNothing(t *testing.T) {
 	for name, change := range map[string]func(*fixture) error{
-		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", jail.Restarting) },
+		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", manager.Restarting) },
 		"a new root": func(b *fixture) error {
 			return b.manager.RecordRecreate(b.Context(), spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/other" }))
 		},

@@ -1,4 +1,4 @@
-package jail_test
+package manager_test
 
 import (
 	"context"
@@ -56,7 +56,7 @@ func runLiveAfter(t *testing.T, prepare func(*fixture), test func(*live)) {
 		b.do(err)
 		defer func() { b.do(options.Images.Close()) }()
 
-		b.manager, err = jail.NewManager(t.Context(), options)
+		b.manager, err = manager.NewManager(t.Context(), options)
 		b.do(err)
 
 		ctx, cancel := context.WithCancel(t.Context())

@@ -1,4 +1,4 @@
-package jail
+package manager
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ func (o *Options) sandboxOf(r Record) driver.Sandbox {
 func (t *target) config() (driver.Config, error) {
 	spec := t.rec.workload().EffectiveSpec()
 	c := driver.Config{
-		Name:       HostName(t.name()),
+		Name:       driver.JailName(t.name()),
 		Hostname:   cmp.Or(spec.Hostname, t.name()),
 		Root:       t.rootPath(),
 		Parameters: spec.Parameters,
@@ -81,12 +81,12 @@ func (t *target) config() (driver.Config, error) {
 	return c, err
 }
 
-func (t *target) dns() (naming.DNS, error) {
+func (t *target) dns() (dnsconfig.DNS, error) {
 	switch {
 	case t.Driver.Maintain == nil, t.HostsDir == "": // a temporary copy must reach nothing
-		content, err := naming.ResolvConf(t.rec.Spec.Spec.DNSConfig, t.ResolvConfs)
+		content, err := dnsconfig.ResolvConf(t.rec.Spec.Spec.DNSConfig, t.ResolvConfs)
 
-		return naming.DNS{ResolvConf: content}, err
+		return dnsconfig.DNS{ResolvConf: content}, err
 	case t.rec.isStandalone():
 		return namesOf(t.rec).DNS(t.HostsDir, t.ResolvConfs)
 	default:

@@ -83,7 +83,7 @@ func (a *Archives) Import(ctx context.Context, volume string, replace bool, from
 	}
 
 	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = a.snapshots.importVolume(ctx, claim, label.New(a.options.Now()), replace, extract)
+		restored.Kept, err = a.snapshots.importVolume(ctx, claim, metadata.New(a.options.Now()), replace, extract)
 		return err
 	}
 

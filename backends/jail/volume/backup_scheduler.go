@@ -31,10 +31,10 @@ type backupScheduler struct {
 	snapshots *snapshotter
 	parents   *backupParents
 
-	writer   string // see series.History
+	writer   string // see backup.History
 	attempts attempts
 	reviewed sync.Map // the volumes whose repository this agent has searched for rivals
-	unsaved  sync.Map // the series.History that a full disk has not taken, by jailapi.VolumeIdentity
+	unsaved  sync.Map // the backup.History that a full disk has not taken, by jailapi.VolumeIdentity
 }
 
 func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backupScheduler {
@@ -51,7 +51,7 @@ func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backu
 func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	history := plan.label.History
 	if unsaved, exists := b.unsaved.Load(plan.label.VolumeIdentity); exists {
-		history = unsaved.(series.History)
+		history = unsaved.(backup.History)
 	}
 
 	status := jailapi.BackupStatus{Secret: plan.Secret, Every: plan.Every, Due: cmp.Or(history.Last, history.Since, plan.label.Since)}

@@ -206,7 +206,7 @@ func (r *backupRun) date(ctx context.Context) {
 
 		// A later copy on this host may not descend from all of these.
 		writer := fmt.Sprint(r.writer, ".", u.label.Epoch)
-		claim := func(h *series.History) { h.Add(writer, dated) }
+		claim := func(h *backup.History) { h.Add(writer, dated) }
 
 		if u.err == nil && r.options.updateHistory(ctx, u.backupPlan, claim) == nil {
 			u.backup.Writer = writer
@@ -336,7 +336,7 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 
 // remember records a backup that is stored.
 func (r *backupRun) remember(ctx context.Context, u *upload) error {
-	note := func(h *series.History) {
+	note := func(h *backup.History) {
 		h.Repository = u.repository.fingerprint
 		h.Last = r.taken
 		h.Epoch = u.label.Epoch
@@ -357,8 +357,8 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 }
 
 // updateHistory leaves a copy alone that has taken the place of the plan's.
-func (o *Options) updateHistory(ctx context.Context, plan backupPlan, change func(*series.History)) error {
-	_, err := o.labels.Update(ctx, plan.Volume, func(l *label.Label) {
+func (o *Options) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
+	_, err := o.labels.Update(ctx, plan.Volume, func(l *metadata.Label) {
 		if l.VolumeIdentity == plan.label.VolumeIdentity {
 			change(&l.History)
 		}

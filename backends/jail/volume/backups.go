@@ -93,7 +93,7 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted st
 }
 
 // describe takes the label of the volume that the host has, or the zero value.
-func (s backupSource) describe(own label.Label) []jailapi.Backup {
+func (s backupSource) describe(own metadata.Label) []jailapi.Backup {
 	list := []jailapi.Backup{}
 	for _, backup := range s.backups {
 		list = append(list, describeBackup(backup, own.ID))
@@ -258,7 +258,7 @@ func (b *Backups) restore(ctx context.Context, op operation, declared DeclaredBa
 			return err
 		}
 
-		restored.Kept, err = b.snapshots.importVolume(ctx, claim, label.New(b.options.Now()), true, extract)
+		restored.Kept, err = b.snapshots.importVolume(ctx, claim, metadata.New(b.options.Now()), true, extract)
 
 		if err == nil && op == loading() {
 			b.snapshots.destroyIfEmpty(ctx, restored.Kept, declared.Volume)

@@ -39,10 +39,10 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 
 		fenced := c.options.store().checkUnfenced(volume) != nil
 
-		_, updateErr := c.options.labels.Update(ctx, volume, func(l *label.Label) {
+		_, updateErr := c.options.labels.Update(ctx, volume, func(l *metadata.Label) {
 			*l = l.Following(assigned, c.options.Node, fenced)
 		})
-		if !errors.Is(updateErr, label.ErrDamaged) { // the volume reports that
+		if !errors.Is(updateErr, metadata.ErrDamaged) { // the volume reports that
 			err = errors.Join(err, updateErr)
 		}
 	}

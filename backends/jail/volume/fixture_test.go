@@ -183,7 +183,7 @@ func (f *fixture) declare(volumes ...string) *volume.Jail {
 	hourly := apijail.Backup{Secret: "backups", Every: "1h", Keep: apijail.Retention{Last: 1}}
 
 	for _, name := range volumes {
-		db.Backups = append(db.Backups, volume.DeclaredBackup{Plan: label.Plan{Backup: hourly, Jail: "db", Local: true}, Volume: name, Values: f.secret})
+		db.Backups = append(db.Backups, volume.DeclaredBackup{Plan: metadata.Plan{Backup: hourly, Jail: "db", Local: true}, Volume: name, Values: f.secret})
 	}
 
 	f.jails.all = []volume.Jail{db}

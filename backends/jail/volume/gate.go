@@ -128,9 +128,9 @@ func (g *Gate) AdmitNew(use Use) error {
 	return err
 }
 
-func (g *Gate) labelForNew(use Use) (label.Label, error) {
+func (g *Gate) labelForNew(use Use) (metadata.Label, error) {
 	volume := use.Volume
-	fresh := label.New(g.options.Now())
+	fresh := metadata.New(g.options.Now())
 
 	// A permission that was used is none to replace the volume again.
 	if assigned := g.options.cluster.assignment(volume); assigned.StartsEmpty {
@@ -197,7 +197,7 @@ func (g *Gate) Create(ctx context.Context, use Use, quota int64, fill func(dir s
 	case use.HostPath != "":
 		err = g.options.adopt(ctx, use.Volume, use.HostPath, fresh)
 	default:
-		_, err = g.options.create(ctx, use.Volume, quota, func(dir string) (label.Label, error) { return fresh, fill(dir) })
+		_, err = g.options.create(ctx, use.Volume, quota, func(dir string) (metadata.Label, error) { return fresh, fill(dir) })
 	}
 
 	if err == nil {

@@ -16,9 +16,9 @@ import (
 
 // create makes a claimed volume with its label, unless there is one. It reports whether it did.
 func (o *Options) create(
-	ctx context.Context, volume string, quota int64, fill func(dir string) (label.Label, error),
+	ctx context.Context, volume string, quota int64, fill func(dir string) (metadata.Label, error),
 ) (created bool, err error) {
-	var arriving label.Label
+	var arriving metadata.Label
 
 	err = o.Driver.Datasets.Create(ctx, Dataset(o.Pool, volume), quota, func(dir string) (err error) {
 		arriving, err = fill(dir)
@@ -40,7 +40,7 @@ func (o *Options) create(
 }
 
 // adopt is create for a directory of the host.
-func (o *Options) adopt(ctx context.Context, volume, dir string, arriving label.Label) error {
+func (o *Options) adopt(ctx context.Context, volume, dir string, arriving metadata.Label) error {
 	if exists, err := o.hasVolume(ctx, volume); exists || err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (o *Options) adopt(ctx context.Context, volume, dir string, arriving label.
 }
 
 // relabel gives an existing, claimed volume another identity, and frees it from a move that has failed.
-func (o *Options) relabel(ctx context.Context, volume string, next label.Label) error {
+func (o *Options) relabel(ctx context.Context, volume string, next metadata.Label) error {
 	if err := o.labels.Announce(ctx, volume, next); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (o *Options) relabel(ctx context.Context, volume string, next label.Label) 
 
 // identify returns the label of an existing volume, unless the content is not where it was. A volume that an
 // operator has put there gets its first one.
-func (o *Options) identify(ctx context.Context, volume string) (label.Label, error) {
+func (o *Options) identify(ctx context.Context, volume string) (metadata.Label, error) {
 	before, err := o.labels.Get(volume)
 	if err != nil {
 		return before, err
@@ -84,9 +84,9 @@ func (o *Options) identify(ctx context.Context, volume string) (label.Label, err
 		return before, err
 	}
 
-	after, err := o.labels.Update(ctx, volume, func(l *label.Label) {
+	after, err := o.labels.Update(ctx, volume, func(l *metadata.Label) {
 		if l.ID == "" {
-			*l = label.New(o.Now())
+			*l = metadata.New(o.Now())
 		}
 
 		l.Place = place
@@ -136,7 +136,7 @@ func (o *Options) locate(ctx context.Context, volume string, was volumefs.Place)
 		return place, nil
 	}
 
-	return place, label.ErrDamaged.Withf("the data of volume %s is missing: %v: mount its disk, go back with "+
+	return place, metadata.ErrDamaged.Withf("the data of volume %s is missing: %v: mount its disk, go back with "+
 		"keel volume restore, or give the data up with keel volume choose %[1]s", volume, err)
 }
 
@@ -150,7 +150,7 @@ func (o *Options) locateDataset(ctx context.Context, volume string, was volumefs
 	}
 
 	if was.Serial != "" && was.Serial != serial {
-		return was, label.ErrDamaged.Withf("another dataset has taken the place of %s: bring the earlier one back with "+
+		return was, metadata.ErrDamaged.Withf("another dataset has taken the place of %s: bring the earlier one back with "+
 			"zfs rename, or use this one with keel volume choose %s", dataset, volume)
 	}
 
@@ -168,7 +168,7 @@ func (o *Options) hasContent(ctx context.Context, volume string) (has bool) {
 }
 
 // checkComplete fails for a copy that has yet to be put to use.
-func checkComplete(volume string, l label.Label) error {
+func checkComplete(volume string, l metadata.Label) error {
 	switch {
 	case l.Pending:
 		return driver.ErrBusy.Withf("this copy of volume %s is from a move or a recovery that the control plane has not "+
@@ -203,23 +203,23 @@ func (b *Backups) Choose(ctx context.Context, volume string, lowest uint64) (cho
 		}
 
 		current, err := b.options.labels.Get(volume)
-		if err != nil && !errors.Is(err, label.ErrDamaged) {
+		if err != nil && !errors.Is(err, metadata.ErrDamaged) {
 			return err
 		}
 
 		// The backups so far may have more than this data, so they must not be counted with its own.
 		if err != nil {
-			current.History = series.History{}
+			current.History = backup.History{}
 		}
 
-		if _, err := b.options.locate(ctx, volume, current.Place); errors.Is(err, label.ErrDamaged) {
-			current.History = series.History{}
+		if _, err := b.options.locate(ctx, volume, current.Place); errors.Is(err, metadata.ErrDamaged) {
+			current.History = backup.History{}
 		} else if err != nil {
 			return err
 		}
 
 		if current.ID == "" {
-			current = label.New(b.options.Now())
+			current = metadata.New(b.options.Now())
 		}
 
 		next := current.Successor(lowest, b.options.Now())

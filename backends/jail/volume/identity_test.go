@@ -293,7 +293,7 @@ func TestGate_existingVolumes(t *testing.T) {
 			content, err := filepath.EvalSymlinks(f.path("data"))
 			f.do(errors.Join(err, os.Rename(content, f.TempDir()+"/old"), os.Mkdir(content, 0o700)))
 
-			f.is(f.admit(), label.ErrDamaged)
+			f.is(f.admit(), metadata.ErrDamaged)
 			f.hasMade(1, time.Hour)
 
 			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
@@ -315,7 +315,7 @@ func TestGate_existingVolumes(t *testing.T) {
 
 			locked = nil
 			serial = "second"
-			f.is(f.admit(), label.ErrDamaged)
+			f.is(f.admit(), metadata.ErrDamaged)
 
 			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
 			f.do(f.admit())
@@ -351,7 +351,7 @@ func TestGate_existingVolumes(t *testing.T) {
 			before := f.copyOf("data")
 
 			f.do(os.WriteFile(dir+"/identity.json", nil, 0o600))
-			f.is(f.admit(), label.ErrDamaged)
+			f.is(f.admit(), metadata.ErrDamaged)
 			f.equal("problem", f.copyOf("data").Problem, f.admit().Error())
 			f.do(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard))
 

@@ -13,7 +13,7 @@ type extractor func(ctx context.Context, dir string, budget int64) error
 
 // importVolume creates a claimed volume with foreign content, or restores it from that. Only a new one gets the label.
 func (s *snapshotter) importVolume(
-	ctx context.Context, claim *volumeClaim, fresh label.Label, replace bool, fill extractor,
+	ctx context.Context, claim *volumeClaim, fresh metadata.Label, replace bool, fill extractor,
 ) (kept string, err error) {
 	drv := s.options.Driver
 	volume := claim.volumes[0]
@@ -39,7 +39,7 @@ func (s *snapshotter) importVolume(
 		defer s.options.Jails.DatasetsChanged()
 
 		// A jail may have created it since the listing.
-		created, err := s.options.create(ctx, volume, 0, func(dir string) (label.Label, error) { return fresh, extract(dir) })
+		created, err := s.options.create(ctx, volume, 0, func(dir string) (metadata.Label, error) { return fresh, extract(dir) })
 		if err != nil || created {
 			return "", err
 		}

@@ -63,7 +63,7 @@ type Jail struct {
 
 // A DeclaredBackup is the backup that a jail asks for.
 type DeclaredBackup struct {
-	label.Plan
+	metadata.Plan
 
 	Volume   string
 	HostPath string

@@ -150,7 +150,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 		return fmt.Errorf("the transfer has broken off: %w", err)
 	}
 
-	var sent label.Label
+	var sent metadata.Label
 	if json.Unmarshal(line, &sent) != nil || !sent.IsValid() || sent.Epoch >= move.Epoch {
 		return fmt.Errorf("node %s has sent no identity below epoch %d: see keel volume copies %s", move.Peer, move.Epoch, volume)
 	}
@@ -160,7 +160,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 	next.Plan.Local = false // another node must not choose a Secret of this host
 
 	// The start of its jail sets the quota.
-	received, err := m.options.create(ctx, volume, 0, func(dir string) (label.Label, error) {
+	received, err := m.options.create(ctx, volume, 0, func(dir string) (metadata.Label, error) {
 		return next, filework.Receive(ctx, buffered, dir, free-driver.ReservedSpace, caughtUp)
 	})
 	if err != nil {

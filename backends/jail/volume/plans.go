@@ -14,8 +14,8 @@ import (
 type backupPlan struct {
 	DeclaredBackup
 
-	jail  Jail        // the zero value if it is gone
-	label label.Label // as last seen
+	jail  Jail           // the zero value if it is gone
+	label metadata.Label // as last seen
 }
 
 func (d DeclaredBackup) secret() BackupSecret {
@@ -100,7 +100,7 @@ func (o *Options) planOf(volume string) (backupPlan, error) {
 func (o *Options) savePlans(ctx context.Context) {
 	labels := o.labels.Known()
 
-	current := map[string]label.Plan{}
+	current := map[string]metadata.Plan{}
 	for _, plan := range o.plans() {
 		current[plan.Volume] = plan.Plan
 	}
@@ -113,8 +113,8 @@ func (o *Options) savePlans(ctx context.Context) {
 }
 
 // savePlan leaves a failure to the next round.
-func (o *Options) savePlan(ctx context.Context, volume string, plan label.Plan) {
-	_, _ = o.labels.Update(ctx, volume, func(l *label.Label) {
+func (o *Options) savePlan(ctx context.Context, volume string, plan metadata.Plan) {
+	_, _ = o.labels.Update(ctx, volume, func(l *metadata.Label) {
 		if !l.Plan.IsSet() {
 			l.History.Since = o.Now().UTC()
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume/backup"
-	"github.com/tlspu/keel/backends/jail/volume/choice"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
@@ -63,7 +62,7 @@ func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) 
 
 	source, err := b.foreignSource(ctx, volume, secret)
 
-	return source.describe(label.Label{}), err
+	return source.describe(metadata.Label{}), err
 }
 
 // A Recovery is a request to create a volume from a backup.
@@ -128,7 +127,7 @@ func (b *Backups) Recover(ctx context.Context, r Recovery) (recovered jailapi.Re
 }
 
 func (b *Backups) recoverContent(
-	ctx context.Context, claim *volumeClaim, source backupSource, backup restic.Backup, next label.Label,
+	ctx context.Context, claim *volumeClaim, source backupSource, backup restic.Backup, next metadata.Label,
 ) (kept string, err error) {
 	volume := backup.Volume
 
@@ -143,7 +142,7 @@ func (b *Backups) recoverContent(
 
 	if backup.Dump {
 		next.Unloaded = backup.ShortID()
-		_, err = b.options.create(ctx, volume, 0, func(string) (label.Label, error) { return next, nil })
+		_, err = b.options.create(ctx, volume, 0, func(string) (metadata.Label, error) { return next, nil })
 
 		b.options.Jails.DatasetsChanged()
 	} else {
@@ -158,7 +157,7 @@ func (b *Backups) recoverContent(
 }
 
 // recoverDirectory leaves the content to the start of the jail, because only that says where it belongs.
-func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup, backup restic.Backup, next label.Label) error {
+func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup, backup restic.Backup, next metadata.Label) error {
 	if declared.Jail == "" {
 		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, which then waits for this",
 			backup.Volume)
@@ -172,13 +171,13 @@ func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup,
 		return b.options.adopt(ctx, backup.Volume, declared.HostPath, next)
 	}
 
-	_, err := b.options.create(ctx, backup.Volume, 0, func(string) (label.Label, error) { return next, nil })
+	_, err := b.options.create(ctx, backup.Volume, 0, func(string) (metadata.Label, error) { return next, nil })
 
 	return err
 }
 
 // successor returns the label of a copy that is made from a backup. See Recovery for epoch.
-func (s backupSource) successor(from restic.Backup, epoch uint64) label.Label {
+func (s backupSource) successor(from restic.Backup, epoch uint64) metadata.Label {
 	now := s.options.Now()
 
 	last := s.options.labels.Known()[from.Volume]
@@ -188,13 +187,13 @@ func (s backupSource) successor(from restic.Backup, epoch uint64) label.Label {
 		highest = jailapi.HigherEpoch(highest, backup.Epoch)
 	}
 
-	next := label.Label{Since: now.UTC(), Pending: epoch != 0, Plan: last.Plan, History: series.Inherit(from, s.backups)}
+	next := metadata.Label{Since: now.UTC(), Pending: epoch != 0, Plan: last.Plan, History: backup.Inherit(from, s.backups)}
 	next.ID = from.Series
 	next.Epoch = max(epoch, highest+1)
 	next.History.Repository = s.repository.fingerprint
 
 	// Its replica may not start for a long time. Until then, nothing is removed.
-	tagged := label.Plan{Backup: apijail.Backup{Secret: s.declared.Secret}, Application: from.Application}
+	tagged := metadata.Plan{Backup: apijail.Backup{Secret: s.declared.Secret}, Application: from.Application}
 	tagged.Jail, tagged.Every, _ = strings.Cut(from.Schedule, "/")
 
 	if _, err := tagged.Interval(); err == nil && next.Pending && !next.Plan.IsSet() {
@@ -202,7 +201,7 @@ func (s backupSource) successor(from restic.Backup, epoch uint64) label.Label {
 	}
 
 	if !next.IsValid() {
-		next.ID = label.New(now).ID
+		next.ID = metadata.New(now).ID
 	}
 
 	return next
@@ -225,7 +224,7 @@ func (b *Backups) checkRecoverable(ctx context.Context, volume string) error {
 	_, isAsking := b.errands.declared(volume)
 
 	isRefused := (current.Unasked && isAsking) ||
-		errors.Is(err, label.ErrDamaged) || current.Rival.Epoch != 0 || checkComplete(volume, current) != nil
+		errors.Is(err, metadata.ErrDamaged) || current.Rival.Epoch != 0 || checkComplete(volume, current) != nil
 
 	switch {
 	case !isRefused:
@@ -252,7 +251,7 @@ func (s backupSource) choose(id string) (restic.Backup, error) {
 			"the repository has no backup of a volume named %s: check the name and the Secret", volume)
 	}
 
-	line, err := choice.Line(choice.Volume{Name: volume}, s.describe(label.Label{}))
+	line, err := backup.Lineage(backup.Volume{Name: volume}, s.describe(metadata.Label{}))
 	if err != nil {
 		return restic.Backup{}, err
 	}

@@ -42,7 +42,7 @@ func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) er
 
 	b.reviewed.Store(plan.Volume, true)
 
-	plan.label, err = b.options.labels.Update(ctx, plan.Volume, func(l *label.Label) { l.History.Trim(listed) })
+	plan.label, err = b.options.labels.Update(ctx, plan.Volume, func(l *metadata.Label) { l.History.Trim(listed) })
 	if err != nil {
 		return err
 	}
@@ -81,16 +81,16 @@ func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repositor
 
 	repository.turns.pruned = now
 
-	return b.options.updateHistory(ctx, plan, func(h *series.History) { h.Pruned = now })
+	return b.options.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
 }
 
 // noteRival marks a copy if the backups of its volume show another.
 func (o *Options) noteRival(ctx context.Context, volume string, listed []restic.Backup) error {
 	const maxHostName = 100
 
-	_, err := o.labels.Update(ctx, volume, func(l *label.Label) {
+	_, err := o.labels.Update(ctx, volume, func(l *metadata.Label) {
 		if rival, found := l.History.Rival(l.VolumeIdentity, listed); found && rival.Epoch > l.Rival.Epoch {
-			l.Rival = label.Rival{Epoch: rival.Epoch, Host: document.Cut(rival.Host, maxHostName)}
+			l.Rival = metadata.Rival{Epoch: rival.Epoch, Host: document.Cut(rival.Host, maxHostName)}
 		}
 	})
 

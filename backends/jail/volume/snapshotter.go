@@ -269,7 +269,7 @@ func (s *snapshotter) replaceContent(
 	for _, volume := range volumes {
 		place, _ := s.options.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
 
-		_, labelErr := s.options.labels.Update(context.WithoutCancel(ctx), volume, func(l *label.Label) {
+		_, labelErr := s.options.labels.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Label) {
 			l.Unloaded = ""
 			l.Unasked = false
 			l.Place = place

@@ -36,7 +36,7 @@ func (s store) loadFence(volume string) (fence, error) {
 }
 
 func (s store) saveFence(ctx context.Context, volume string, record fence) error {
-	return reserve.Space{Files: s.files}.Use(func() error {
+	return storage.Space{Files: s.files}.Use(func() error {
 		return fenceFormat().Save(ctx, s.files, volume+fenceSuffix, record, host.Attr{Private: true})
 	})
 }
@@ -65,6 +65,6 @@ func (o *Options) fillReserve(ctx context.Context) {
 	}
 
 	if free, _ := o.Driver.Datasets.Free(ctx); free > driver.ReservedSpace {
-		_ = reserve.Space{Files: o.Files}.Fill(ctx) // the next round tries again
+		_ = storage.Space{Files: o.Files}.Fill(ctx) // the next round tries again
 	}
 }

@@ -150,7 +150,7 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	}
 
 	for _, backup := range used {
-		_, saveErr := v.options.labels.Update(ctx, backup.Volume, func(l *label.Label) {
+		_, saveErr := v.options.labels.Update(ctx, backup.Volume, func(l *metadata.Label) {
 			l.History.Trusted = []string{backup.ID}
 			l.History.Verified = v.options.Now().UTC()
 		})

@@ -27,7 +27,7 @@ func (t *Trials) Remember(ctx context.Context, volumes []string, version string)
 	}
 
 	for _, name := range volumes {
-		_, _ = t.options.labels.Update(ctx, name, func(l *label.Label) { l.Used = t.options.Now().UTC() }) // only people need it
+		_, _ = t.options.labels.Update(ctx, name, func(l *metadata.Label) { l.Used = t.options.Now().UTC() }) // only people need it
 
 		err := versionFormat().Save(ctx, t.options.Files, name+versionSuffix, record, host.Attr{Private: true})
 		if host.IsNoSpace(err) {

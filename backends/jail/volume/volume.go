@@ -65,7 +65,7 @@ type Options struct {
 	Now func() time.Time
 
 	// NewHost adds what all parts share.
-	labels      *label.Store
+	labels      *metadata.Store
 	cluster     *Cluster
 	turns       *sync.Map     // the *repositoryTurns by fingerprint
 	copiesInUse *sync.RWMutex // has a reader for each copy of a jail that is needed
@@ -99,7 +99,7 @@ func NewHost(o Options) *Host {
 		beside = func(volume string) string { return o.Driver.Beside(Dataset(o.Pool, volume)) }
 	}
 
-	o.labels = label.NewStore(o.Files, beside)
+	o.labels = metadata.NewStore(o.Files, beside)
 	o.cluster = &Cluster{options: &o}
 	o.turns = new(sync.Map)
 	o.copiesInUse = new(sync.RWMutex)

@@ -66,7 +66,7 @@ type staged struct {
 
 // hasRecords reports whether an earlier agent has left a rollout on the host.
 func (s *stager) hasRecords() bool {
-	found, _ := filepath.Glob(filepath.Join(s.env.Root, rollback.Dir, v1alpha1.KataRolloutPrefix+"*"))
+	found, _ := filepath.Glob(filepath.Join(s.env.Root, watchdog.Dir, v1alpha1.KataRolloutPrefix+"*"))
 	return len(found) > 0
 }
 
@@ -96,11 +96,11 @@ func (s *stager) open() error {
 		Env:         s.env,
 		Catalog:     s,
 		Coordinator: store,
-		Gate:        gate.Gate{Client: s.api.client, Observer: store, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
+		Gate:        healthcheck.Gate{Client: s.api.client, Observer: store, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
 		Kata:        true,
 	}
 
-	err = rollback.CheckFormats(h.Tree)
+	err = watchdog.CheckFormats(h.Tree)
 	if err == nil {
 		err = updates.Open(h)
 	}

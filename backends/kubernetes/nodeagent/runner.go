@@ -77,7 +77,7 @@ func (r *runner) openHost(ctx context.Context) error {
 
 	r.closeHost(ctx)
 
-	options := transaction.Options{Command: rollback.AgentLockHolder, Agent: true, DryRun: r.dryRun}
+	options := transaction.Options{Command: watchdog.AgentLockHolder, Agent: true, DryRun: r.dryRun}
 	r.transaction = transaction.New(r.env, h.Tree, options)
 
 	h = h.Recording(r.transaction)
@@ -105,7 +105,7 @@ func (r *runner) loadState(h *nodeconfig.Host) error {
 		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
 	}
 
-	return rollback.CheckFormats(h.Tree)
+	return watchdog.CheckFormats(h.Tree)
 }
 
 func (r *runner) closeHost(ctx context.Context) {
@@ -161,7 +161,7 @@ func (r *runner) lock(ctx context.Context) (func(), error) {
 		r.env.Log.Warn("warning while locking the host", "note", note)
 	})
 
-	return r.env.Lock(ctx, tree, rollback.AgentLockHolder)
+	return r.env.Lock(ctx, tree, watchdog.AgentLockHolder)
 }
 
 // note logs a warning from a run and attaches it to the outcome.

@@ -69,7 +69,7 @@ func TestAgent_opensAStoredStateDirectory(t *testing.T) {
 }
 
 func TestAgent_doesNotStartOnNewerState(t *testing.T) {
-	for _, path := range []string{claims.File, rollback.Dir + "/a/state"} {
+	for _, path := range []string{claims.File, watchdog.Dir + "/a/state"} {
 		t.Run(path, func(t *testing.T) {
 			w := newDirFixture(t)
 			w.settings.Once = true

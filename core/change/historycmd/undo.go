@@ -183,8 +183,8 @@ func (u *undo) checkDecided() error {
 	for _, v := range u.versions {
 		isWatched := false
 		if v.Watchdog != "" && transaction.Booted(&u.tree.View) {
-			phase, err := rollback.Open(u.tree, u.env, v.Watchdog).Phase()
-			isWatched = err != nil || phase == rollback.Pending || phase == rollback.Aborted
+			phase, err := watchdog.Open(u.tree, u.env, v.Watchdog).Phase()
+			isWatched = err != nil || phase == watchdog.Pending || phase == watchdog.Aborted
 		}
 
 		if (isWatched || v.Result == history.Running) && !u.DryRun {

@@ -150,9 +150,9 @@ func TestUndo_abortsAnUnconfirmedChangeOnlyIfThatIsMeant(t *testing.T) {
 	f.Boot()
 	f.add(applied, "/etc/b", "1")
 
-	w := rollback.Open(f.Tree, f.Env(), rollback.Confirm)
+	w := watchdog.Open(f.Tree, f.Env(), watchdog.Confirm)
 	f.Must(errors.Join(
-		w.Save(t.Context(), string(rollback.Pending), rollback.Update{}),
+		w.Save(t.Context(), string(watchdog.Pending), watchdog.Update{}),
 		f.Put(w.Log(), "/etc/a", "1"),
 		w.Log().Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Irreversible: "package a"}}),
 	))

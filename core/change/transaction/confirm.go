@@ -31,20 +31,20 @@ type finishedRecord struct {
 
 // CheckIdle returns an error while the change of a command is undecided, or is being reverted.
 func CheckIdle(env plugin.Env, tree *host.Tree) error {
-	if err := checkDecided(rollback.Open(tree, env, rollback.Confirm)); err != nil {
+	if err := checkDecided(watchdog.Open(tree, env, watchdog.Confirm)); err != nil {
 		return err
 	}
 
-	return checkDecided(rollback.Open(tree, env, rollback.Trial))
+	return checkDecided(watchdog.Open(tree, env, watchdog.Trial))
 }
 
-func checkDecided(w *rollback.Watchdog) error {
+func checkDecided(w *watchdog.Watchdog) error {
 	switch phase, err := w.Phase(); {
 	case err != nil:
 		return err
-	case phase == rollback.Pending && w.Name() == rollback.Confirm:
+	case phase == watchdog.Pending && w.Name() == watchdog.Confirm:
 		return errors.New("the last change is not confirmed yet: run keel confirm or keel undo first")
-	case phase == rollback.Pending, phase == rollback.Aborted:
+	case phase == watchdog.Pending, phase == watchdog.Aborted:
 		return errors.New("the last change is being reverted: wait for that, or run keel undo")
 	default:
 		return nil
@@ -52,7 +52,7 @@ func checkDecided(w *rollback.Watchdog) error {
 }
 
 // arm starts a watchdog whose last update is decided. The caller holds the host lock.
-func arm(ctx context.Context, w *rollback.Watchdog, u rollback.Update) error {
+func arm(ctx context.Context, w *watchdog.Watchdog, u watchdog.Update) error {
 	if err := errors.Join(w.CheckFormat(), checkDecided(w)); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func arm(ctx context.Context, w *rollback.Watchdog, u rollback.Update) error {
 }
 
 // disarm removes a watchdog with its copies of files.
-func disarm(ctx context.Context, w *rollback.Watchdog) error {
+func disarm(ctx context.Context, w *watchdog.Watchdog) error {
 	if err := w.Close(context.WithoutCancel(ctx)); err != nil {
 		return err
 	}
@@ -98,15 +98,15 @@ func every(ctx context.Context, interval time.Duration, f func(context.Context))
 // A confirmation has the changes of a command reverted unless someone runs keel confirm.
 type confirmation struct {
 	env           plugin.Env
-	watchdog      *rollback.Watchdog
+	watchdog      *watchdog.Watchdog
 	log           *host.UndoLog
 	stopHeartbeat func()
 }
 
 func armConfirmation(ctx context.Context, env plugin.Env, tree *host.Tree, within time.Duration) (*confirmation, error) {
-	w := rollback.Open(tree, env, rollback.Confirm)
+	w := watchdog.Open(tree, env, watchdog.Confirm)
 
-	if err := arm(ctx, w, rollback.Update{UnhealthyTimeout: within, Deadline: within + longestChange}); err != nil {
+	if err := arm(ctx, w, watchdog.Update{UnhealthyTimeout: within, Deadline: within + longestChange}); err != nil {
 		return nil, err
 	}
 
@@ -132,7 +132,7 @@ func (c *confirmation) beat(ctx context.Context) error {
 }
 
 func (c *confirmation) checkPending() error {
-	if phase, err := c.watchdog.Phase(); err != nil || phase != rollback.Pending {
+	if phase, err := c.watchdog.Phase(); err != nil || phase != watchdog.Pending {
 		return errors.Join(err, errors.New("the watchdog is reverting the changes, because the command stalled or was undone"))
 	}
 
@@ -164,19 +164,19 @@ func (c *confirmation) cancel(ctx context.Context) error {
 // Confirm keeps the changes of the last command, if the caller's login proves that the host can still be
 // reached. It reports whether there was something to confirm. The caller holds the host lock.
 func Confirm(ctx context.Context, env plugin.Env, tree *host.Tree) (confirmed bool, err error) {
-	w := rollback.Open(tree, env, rollback.Confirm)
+	w := watchdog.Open(tree, env, watchdog.Confirm)
 	if err := w.CheckFormat(); err != nil {
 		return false, err
 	}
 
 	switch phase, err := w.Check(ctx); {
-	case err != nil, phase == rollback.Idle:
+	case err != nil, phase == watchdog.Idle:
 		return false, err
-	case phase == rollback.Aborted:
+	case phase == watchdog.Aborted:
 		return false, errTooLate
-	case phase == rollback.Reverted:
+	case phase == watchdog.Reverted:
 		return false, errors.Join(fmt.Errorf("too late: %s", w.Result()), disarm(ctx, w))
-	case phase == rollback.Pending:
+	case phase == watchdog.Pending:
 		if err := commit(tree, w); err != nil {
 			return false, err
 		}
@@ -185,7 +185,7 @@ func Confirm(ctx context.Context, env plugin.Env, tree *host.Tree) (confirmed bo
 	return true, disarm(ctx, w)
 }
 
-func commit(tree *host.Tree, w *rollback.Watchdog) error {
+func commit(tree *host.Tree, w *watchdog.Watchdog) error {
 	var finished finishedRecord
 	if err := w.Load(finishedFile, &finished); err != nil {
 		return err
@@ -213,11 +213,11 @@ func commit(tree *host.Tree, w *rollback.Watchdog) error {
 }
 
 // Abort reverts the undecided change of a command at once. The caller must not hold the host lock.
-func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (result rollback.Result, err error) {
+func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (result watchdog.Result, err error) {
 	result.Cause = cause
 
-	for _, name := range []string{rollback.Trial, rollback.Confirm} {
-		w := rollback.Open(tree, env, name)
+	for _, name := range []string{watchdog.Trial, watchdog.Confirm} {
+		w := watchdog.Open(tree, env, name)
 		if checkDecided(w) == nil {
 			continue
 		}
@@ -239,11 +239,11 @@ func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (
 }
 
 // abort rolls an update back. This process and the watchdog both try; the one that gets the lock does it.
-func abort(ctx context.Context, w *rollback.Watchdog, cause string) (rollback.Result, error) {
+func abort(ctx context.Context, w *watchdog.Watchdog, cause string) (watchdog.Result, error) {
 	ctx = context.WithoutCancel(ctx)
 
 	if err := w.Abort(ctx, cause); err != nil {
-		return rollback.Result{}, err
+		return watchdog.Result{}, err
 	}
 
 	return w.RevertAndClose(ctx)

@@ -100,7 +100,7 @@ func (t *Transaction) CheckIdle() error {
 	case t.confirmation != nil:
 		return t.confirmation.checkPending()
 	case t.Watchdog != nil:
-		return checkDecided(rollback.Open(t.tree, t.env, rollback.Confirm))
+		return checkDecided(watchdog.Open(t.tree, t.env, watchdog.Confirm))
 	default:
 		return CheckIdle(t.env, t.tree)
 	}

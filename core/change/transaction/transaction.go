@@ -36,7 +36,7 @@ type Options struct {
 	// Undoes is the number of the change that is being taken back, or 0.
 	Undoes int
 	// Watchdog, if set, is armed already, and takes back what fails.
-	Watchdog *rollback.Watchdog
+	Watchdog *watchdog.Watchdog
 
 	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can take back.
 	AllowLockout      bool
@@ -108,7 +108,7 @@ func New(env plugin.Env, tree *host.Tree, o Options) *Transaction {
 	return t
 }
 
-func (t *Transaction) watchWith(w *rollback.Watchdog) {
+func (t *Transaction) watchWith(w *watchdog.Watchdog) {
 	t.Watchdog = w
 	t.watchdogLog = nil
 
@@ -179,7 +179,7 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 	})
 
 	if t.ConfirmWithin > 0 {
-		d.Watchdog = rollback.Confirm
+		d.Watchdog = watchdog.Confirm
 	} else if t.Watchdog != nil {
 		d.Watchdog = t.Watchdog.Name()
 	}

@@ -86,7 +86,7 @@ func (r *trial) checkAllowed() error {
 }
 
 func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
-	unlock, err := r.env.Lock(ctx, r.tree, rollback.TrialLockHolder)
+	unlock, err := r.env.Lock(ctx, r.tree, watchdog.TrialLockHolder)
 	if err != nil {
 		res.Err = err
 		return res
@@ -108,7 +108,7 @@ func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
 		cause = r.verify(ctx)
 	}
 
-	if r.change.Watchdog == rollback.Trial {
+	if r.change.Watchdog == watchdog.Trial {
 		r.change.Watchdog = ""
 	}
 
@@ -156,8 +156,8 @@ func (r *trial) prepare(ctx context.Context) (err error) {
 		return err
 	}
 
-	w := rollback.Open(r.tree, r.env, rollback.Trial)
-	update := rollback.Update{
+	w := watchdog.Open(r.tree, r.env, watchdog.Trial)
+	update := watchdog.Update{
 		UnhealthyTimeout: spec.UnhealthyTimeout,
 		Deadline:         spec.Deadline,
 		Units:            c.Units,
@@ -172,7 +172,7 @@ func (r *trial) prepare(ctx context.Context) (err error) {
 	r.watchWith(w)
 
 	if c.Watchdog == "" {
-		c.Watchdog = rollback.Trial
+		c.Watchdog = watchdog.Trial
 	}
 
 	return nil
@@ -199,7 +199,7 @@ func (r *trial) interrupted(ctx context.Context) error {
 	}
 
 	phase, err := r.Watchdog.Check(ctx)
-	if err == nil && phase != rollback.Pending {
+	if err == nil && phase != watchdog.Pending {
 		return errors.New("the change was aborted")
 	}
 

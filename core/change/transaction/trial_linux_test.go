@@ -58,11 +58,11 @@ func TestEnsure_tellsTheWatchdogOfSecrets(t *testing.T) {
 	doc := onTrial()
 	doc.Sensitive = true
 
-	var update rollback.Update
+	var update watchdog.Update
 	f.ExpectError(f.run(fake{doc: doc, do: func() error {
-		f.Must(f.tx.Watchdog.Load(string(rollback.Pending), &update))
+		f.Must(f.tx.Watchdog.Load(string(watchdog.Pending), &update))
 
-		if got := history.Open(f.Tree).Latest()["a"]; !got.Sensitive || got.Watchdog != rollback.Trial {
+		if got := history.Open(f.Tree).Latest()["a"]; !got.Sensitive || got.Watchdog != watchdog.Trial {
 			t.Errorf("after a crash, the history would have %+v", got.Document)
 		}
 

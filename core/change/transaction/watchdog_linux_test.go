@@ -26,8 +26,8 @@ func booted(t *testing.T, o Options) fixture {
 	f := newFixture(t, o)
 	f.Boot()
 	f.Write("/etc/systemd/system/.keep", "")
-	f.Systemd.Add(t, rollback.ConfirmUnit, contract.SystemdUnit{})
-	f.Systemd.Add(t, rollback.TrialUnit, contract.SystemdUnit{})
+	f.Systemd.Add(t, watchdog.ConfirmUnit, contract.SystemdUnit{})
+	f.Systemd.Add(t, watchdog.TrialUnit, contract.SystemdUnit{})
 
 	f.OnCommand = func(c command.Cmd) ([]byte, error) {
 		if c.Argv[0] == "sh" && f.Read("/etc/motd") != "old" {
@@ -81,7 +81,7 @@ func TestConfirm_needsALoginFromAfterTheChange(t *testing.T) {
 
 func TestConfirm_tooLate(t *testing.T) {
 	f := booted(t, Options{ConfirmWithin: time.Hour})
-	w := rollback.Open(f.Tree, f.Env(), rollback.Confirm)
+	w := watchdog.Open(f.Tree, f.Env(), watchdog.Confirm)
 
 	f.ExpectError(f.run(fake{do: func() error { return w.Abort(t.Context(), "a test") }}), "the watchdog is reverting")
 	f.ExpectError(CheckIdle(f.Env(), f.Tree), "is being reverted")
@@ -141,7 +141,7 @@ func TestEnsure_aTrialDecidesByItsChecks(t *testing.T) {
 }
 
 func TestFinishedRecord_storedFormat(t *testing.T) {
-	statetest.Check(t, "appliance", "/var/lib/keel/watchdog/confirm/"+finishedFile, rollback.Format(), finishedRecord{At: 360000})
+	statetest.Check(t, "appliance", "/var/lib/keel/watchdog/confirm/"+finishedFile, watchdog.Format(), finishedRecord{At: 360000})
 }
 
 func TestConfirm_keepsItsPromiseOrRefuses(t *testing.T) {

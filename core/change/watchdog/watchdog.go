@@ -1,4 +1,4 @@
-// Package rollback undoes an update of a host unless it is confirmed in time.
+// Package watchdog undoes an update of a host unless it is confirmed in time.
 //
 // The agent arms a Watchdog, which installs a copy of the binary as keel-rollback.service.
 // That needs no pod, kubelet or network. The two processes share these files, in one
@@ -14,7 +14,7 @@
 // The agent's heartbeat is in /run, so its absence reveals a boot.
 //
 // Commands have two more watchdogs, Trial and Confirm, each with a directory and a unit of its own.
-package rollback
+package watchdog
 
 import (
 	"cmp"

@@ -31,7 +31,7 @@ import (
 type Options struct {
 	Jail         *apijail.Jail // from JailSpec
 	Files        *host.Tree    // the directory that Jail mounts
-	Manager      *jail.Manager
+	Manager      *manager.Manager
 	Jails        driver.Jails
 	Isolate      isolation.Enforce
 	Certificates *acme.Manager

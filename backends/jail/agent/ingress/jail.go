@@ -16,7 +16,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -147,7 +146,7 @@ func (j *jailServer) run(ctx context.Context, file string, args ...string) error
 	var stderr tail
 	cmd := driver.Command{Argv: nginxCommand(j.Jail.Spec.Command[0], file, args...)}
 
-	status, err := j.Jails.Exec(ctx, jail.HostName(apijail.IngressJail), cmd, command.Streams{
+	status, err := j.Jails.Exec(ctx, driver.JailName(apijail.IngressJail), cmd, command.Streams{
 		Out: io.Discard,
 		Err: &stderr,
 	})

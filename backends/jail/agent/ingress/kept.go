@@ -15,7 +15,7 @@ import (
 
 // KeepServing makes the Controller of a node also serve the Ingresses that its host had before it joined the
 // cluster. Call it before the Controller runs.
-func (s *Standalone) KeepServing(manager *jail.Manager, c *Controller) {
+func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 	s.node = c
 	c.kept = func() (*desired, error) {
 		record, err := s.load()

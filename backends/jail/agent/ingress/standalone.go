@@ -221,7 +221,7 @@ func (r standaloneRecord) status(name string, served clusterapi.IngressReport) c
 func (s *Standalone) JailsChanged() { s.wake.Notify() }
 
 // Run runs a Controller until ctx is done.
-func (s *Standalone) Run(ctx context.Context, manager *jail.Manager, c *Controller) {
+func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Controller) {
 	var controller sync.WaitGroup
 	defer controller.Wait()
 

@@ -34,14 +34,14 @@ type Options struct {
 	Capacity clusterapi.Resources
 	// StateFile keeps the last update, so that services work after a restart without a control plane.
 	StateFile string
-	Reserve   reserve.Space
+	Reserve   storage.Space
 	TunnelKey clusterclient.TunnelKey
 	NoTunnel  string // see clusterapi.Host
 	// RequireTunnel is that of the driver, and may be nil.
 	RequireTunnel func(context.Context, []netip.Prefix) error
 
 	Proxy   Proxy
-	Manager *jail.Manager
+	Manager *manager.Manager
 	Images  *image.Store
 	Ingress *ingress.Controller
 	Log     *slog.Logger

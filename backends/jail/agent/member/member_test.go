@@ -71,12 +71,12 @@ func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 }
 
 // simulatedHost returns the options of a Manager whose host has the image base/app.
-func simulatedHost(t *testing.T) jail.Options {
+func simulatedHost(t *testing.T) manager.Options {
 	machine, tree := memory.New(t.TempDir(), time.Now), must(host.OpenTree(t.TempDir()))
 	t.Cleanup(func() { _ = tree.Close() })
 	must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
-	return jail.Options{
-		Driver: machine.Driver(), Store: jail.NewStore(tree), Pool: "zroot", Node: "a", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Now: time.Now, Done: func(drift.Result) {},
+	return manager.Options{
+		Driver: machine.Driver(), Store: manager.NewStore(tree), Pool: "zroot", Node: "a", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Now: time.Now, Done: func(drift.Result) {},
 	}
 }
 
@@ -104,12 +104,12 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o, simulated, web := options(t), simulatedHost(t), doc("web")
 			web.Spec.ReadinessProbe = &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}, InitialDelaySeconds: 3}
-			previous := must(jail.NewManager(t.Context(), simulated))
+			previous := must(manager.NewManager(t.Context(), simulated))
 			stop := background(t, func(ctx context.Context) { _ = previous.Run(ctx) })
 			must(previous.Apply(t.Context(), web, false))
 			stop()
 
-			o.Manager = must(jail.NewManager(t.Context(), simulated))
+			o.Manager = must(manager.NewManager(t.Context(), simulated))
 			background(t, func(ctx context.Context) {
 				if wait.Sleep(ctx, observedAfter) == nil {
 					_ = o.Manager.Run(ctx)
@@ -129,7 +129,7 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 
 func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 	o, ctx := options(t), t.Context()
-	o.Manager = must(jail.NewManager(ctx, simulatedHost(t)))
+	o.Manager = must(manager.NewManager(ctx, simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 	assign := func(name string) string {
 		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newHandover())[name]
@@ -189,7 +189,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 		defer func() { must(0, simulated.Images.Close()) }()
 
 		o := options(t)
-		o.Manager = must(jail.NewManager(t.Context(), simulated))
+		o.Manager = must(manager.NewManager(t.Context(), simulated))
 		m := must(New(o))
 		defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
 		defer background(t, m.syncJails)()
@@ -258,7 +258,7 @@ func TestHandover_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
 
 func TestApply_startsNoJailWhoseVolumeIsLost(t *testing.T) {
 	o := options(t)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 
 	db := doc("db")
 	db.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", Size: "1G"}}

@@ -93,7 +93,7 @@ func TestClone_getsNoPeers(t *testing.T) {
 
 func TestHold_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 	m, peer := inAMesh(t)
-	m.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	m.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	m.NoTunnel = "it lacks it"
 
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -104,7 +104,7 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 	o := options(t)
 	o.Name = "a"
 	o.Now = time.Now
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	o.Client = clusterclient.New(clusterclient.Context{
 		Servers:     []string{server.Listener.Addr().String()},
 		Credentials: must(ca.Issue(clusterapi.RoleNode, "a", time.Now())),

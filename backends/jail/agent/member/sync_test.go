@@ -13,7 +13,7 @@ import (
 
 func TestConverge_destroysNoJailUnlessTold(t *testing.T) {
 	o := options(t)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
 	m := must(New(o))
@@ -74,7 +74,7 @@ func TestIsPeer_comparesTheName(t *testing.T) {
 
 func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 	o := options(t)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
 	problems := must(New(o)).converge(t.Context(), map[string]clusterapi.Assignment{
@@ -88,7 +88,7 @@ func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 
 func TestApply_letsNoDocumentChooseItsOwner(t *testing.T) {
 	o := options(t)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
 	m := must(New(o))

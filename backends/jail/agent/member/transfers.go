@@ -264,7 +264,7 @@ func (t *transfers) awaitFinish(task *transferTask) error {
 
 // A Stream sends one volume to the target of a move.
 type Stream struct {
-	manager *jail.Manager
+	manager *manager.Manager
 	task    *transferTask
 	volume  string
 }

@@ -33,7 +33,7 @@ func newMovingNode(t *testing.T, ca pki.Credentials, name string) movingNode {
 	o := options(t)
 	o.Now = time.Now
 	o.Client = clusterclient.New(clusterclient.Context{Credentials: credentials}, "", 0)
-	o.Manager = must(jail.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
 	m := must(New(o))

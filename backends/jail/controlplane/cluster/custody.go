@@ -19,7 +19,7 @@ func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 		return
 	}
 
-	evidence := custody.Gather(cluster, nodeTimeout)
+	evidence := primary.Gather(cluster, nodeTimeout)
 
 	for _, name := range unsettled {
 		before := cluster.Volumes.Record(name)
@@ -79,7 +79,7 @@ func (v Volumes) CheckChoice(name, node string) (chosen string, epoch uint64, er
 		err = errMayWrite(home, name)
 	}
 
-	return node, custody.NextEpoch(v.state, name), err
+	return node, primary.NextEpoch(v.state, name), err
 }
 
 func errMayWrite(home *state.Node, volume string) error {
@@ -144,5 +144,5 @@ func (v Volumes) ChooseEmpty(name string) (jailapi.VolumeIdentity, error) {
 func newIdentity(cluster *state.State, volume string) jailapi.VolumeIdentity {
 	sum := sha256.Sum256(fmt.Append(nil, volume, cluster.Position()))
 
-	return jailapi.VolumeIdentity{ID: fmt.Sprintf("%x", sum[:13]), Epoch: custody.NextEpoch(cluster, volume)}
+	return jailapi.VolumeIdentity{ID: fmt.Sprintf("%x", sum[:13]), Epoch: primary.NextEpoch(cluster, volume)}
 }

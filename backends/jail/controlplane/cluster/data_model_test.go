@@ -35,15 +35,15 @@ type dataModel struct {
 	t        rapid.TB
 	replicas int
 
-	contents [][]int                // a copy or a backup has an index of this
-	labels   map[string]label.Label // by host
-	backups  []restic.Backup        // Data is the content
+	contents [][]int                   // a copy or a backup has an index of this
+	labels   map[string]metadata.Label // by host
+	backups  []restic.Backup           // Data is the content
 	made     int
 	store    map[string][]byte
 }
 
 func newDataModel(t rapid.TB, s *simulation) *dataModel {
-	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]label.Label{}}
+	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]metadata.Label{}}
 
 	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: "hunter2"}
 	must(s.Secrets().Apply(secretDoc("backups", values)))
@@ -100,7 +100,7 @@ func (d *dataModel) act(h *mover) {
 		l = d.labels[transfer.Peer.Name].Successor(transfer.Epoch, d.clock)
 		l.Pending = true
 	default:
-		l = label.New(d.clock)
+		l = metadata.New(d.clock)
 	}
 
 	d.labels[h.name] = l
@@ -212,7 +212,7 @@ func (d *dataModel) backUp(h *mover, b restic.Backup) string {
 	d.backups = append(d.backups, b)
 
 	if rival, found := l.History.Rival(l.VolumeIdentity, d.backups); found {
-		l.Rival = label.Rival{Epoch: rival.Epoch, Host: rival.Host}
+		l.Rival = metadata.Rival{Epoch: rival.Epoch, Host: rival.Host}
 	} else {
 		expired := l.History.Expired(l.ID, d.backups, apijail.Retention{Last: 1})
 		d.backups = slices.DeleteFunc(d.backups, func(b restic.Backup) bool { return slices.Contains(expired, b) })
@@ -316,7 +316,7 @@ func (d *dataModel) Recover() string {
 
 	h.machine.volumes[dbVolume] = true
 	h.rows[dbVolume] = int(from.Data)
-	d.labels[h.name] = label.Label{VolumeIdentity: identity, Pending: true, History: series.Inherit(from, d.backups)}
+	d.labels[h.name] = metadata.Label{VolumeIdentity: identity, Pending: true, History: backup.Inherit(from, d.backups)}
 
 	d.run(d.made % 3)
 

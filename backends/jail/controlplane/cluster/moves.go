@@ -125,7 +125,7 @@ func (m Moves) add(from, to string, volumes []string, jails []*state.Jail, disca
 		To:      to,
 		ToKey:   target.Key,
 
-		Epoch:            custody.NextEpoch(m.state, volumes...),
+		Epoch:            primary.NextEpoch(m.state, volumes...),
 		DiscardSnapshots: discardSnapshots,
 	}
 

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/primary"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/backends/jail/volume/choice"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
 )
 
 // Recoveries brings volumes back from their backups. The caller has a node restore what [Recoveries.Plan]
@@ -55,20 +55,20 @@ type BackupSource struct {
 	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
 	Schedule string
 
-	identity jailapi.VolumeIdentity // see choice.Volume
+	identity jailapi.VolumeIdentity // see backup.Volume
 	optional bool                   // it is new, and only recovered if it has backups
 }
 
-// Choose is [choice.Backups] for the Sources. It first drops those that turn out to be really new.
+// Choose is [backup.Select] for the Sources. It first drops those that turn out to be really new.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.Volume]) == 0 })
 
-	var wanted []choice.Volume
+	var wanted []backup.Volume
 	for _, source := range p.Sources {
-		wanted = append(wanted, choice.Volume{Name: source.Volume, Identity: source.identity, Schedule: source.Schedule})
+		wanted = append(wanted, backup.Volume{Name: source.Volume, Identity: source.identity, Schedule: source.Schedule})
 	}
 
-	return choice.Backups(wanted, available, ids)
+	return backup.Select(wanted, available, ids)
 }
 
 // tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
@@ -105,7 +105,7 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	volumes, jails := r.tiedTo(request.Volume)
 
 	plan := RecoveryPlan{request: request, jails: jails, Identities: map[string]jailapi.VolumeIdentity{}}
-	plan.Epoch = custody.NextEpoch(r.state, volumes...)
+	plan.Epoch = primary.NextEpoch(r.state, volumes...)
 
 	if err := checkUndisputed(r.state, volumes...); err != nil {
 		return plan, err

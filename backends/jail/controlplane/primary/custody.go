@@ -1,8 +1,8 @@
-// Package custody decides which copy of a volume counts. Its functions are pure.
+// Package primary decides which copy of a volume counts. Its functions are pure.
 //
 // The record of a volume normally decides, because only the control plane gives out epochs. After its restore, the
 // record is unconfirmed, and what the nodes hold decides. Whatever fits neither is left to an operator.
-package custody
+package primary
 
 import (
 	"fmt"

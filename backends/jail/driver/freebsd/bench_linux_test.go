@@ -40,8 +40,8 @@ func BenchmarkManager_apply(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer func() { _ = store.Close() }()
-	k, err := jail.NewManager(b.Context(), jail.Options{
-		Driver: New(o), Store: jail.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
+	k, err := manager.NewManager(b.Context(), manager.Options{
+		Driver: New(o), Store: manager.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
 	})
 	if err != nil {
 		b.Fatal(err)

@@ -40,11 +40,11 @@ func (u unseeded) Create(ctx context.Context, name string, quota int64, _ func(s
 }
 
 // keep runs an agent's Manager until stop is called.
-func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, stop func()) {
+func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *manager.Manager, stop func()) {
 	t.Helper()
 	d.Datasets = unseeded{d.Datasets}
-	k, err := jail.NewManager(t.Context(), jail.Options{
-		Driver: d, Store: jail.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
+	k, err := manager.NewManager(t.Context(), manager.Options{
+		Driver: d, Store: manager.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
-	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -87,11 +86,11 @@ func (d *Disk) Crash(name string) error {
 		return err
 	}
 
-	c, ok := s.Jails[jail.HostName(name)]
+	c, ok := s.Jails[driver.JailName(name)]
 	if !ok {
 		var known []string
 		for _, other := range slices.Sorted(maps.Keys(s.Jails)) {
-			known = append(known, strings.TrimPrefix(other, jail.HostName("")))
+			known = append(known, strings.TrimPrefix(other, driver.JailName("")))
 		}
 
 		return fmt.Errorf("crash %s: %w: the simulated host has the jails [%s]",
@@ -136,11 +135,11 @@ func (d *Disk) events(s *state) (happened bool, err error) {
 	s.Events = next - int64(len(data)-whole)
 	for line := range strings.Lines(string(data[:whole])) {
 		event, name, _ := strings.Cut(strings.TrimSpace(line), " ")
-		switch c := s.Jails[jail.HostName(name)]; event {
+		switch c := s.Jails[driver.JailName(name)]; event {
 		case "crash":
 			if c != nil && c.Alive {
 				c.end(1)
-				d.print(jail.HostName(name), "it crashed with status 1")
+				d.print(driver.JailName(name), "it crashed with status 1")
 			}
 		case "image":
 			if image := d.Pool + "/keel/" + name; s.Datasets[image] == nil {

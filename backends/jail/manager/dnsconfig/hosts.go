@@ -1,5 +1,5 @@
-// Package naming makes the files through which a jail resolves names: /etc/hosts and /etc/resolv.conf.
-package naming
+// Package dnsconfig makes the files through which a jail resolves names: /etc/hosts and /etc/resolv.conf.
+package dnsconfig
 
 import (
 	"cmp"

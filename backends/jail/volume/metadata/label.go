@@ -1,8 +1,8 @@
-// Package label keeps the identity of each volume on a host, as a label on a disk does.
+// Package metadata keeps the identity of each volume on a host, as a label on a disk does.
 //
 // The label is stored beside the data, and the host keeps a duplicate in its state directory. A disk that is missing,
 // or is not the one that the host had, shows as a difference between the two.
-package label
+package metadata
 
 import (
 	"crypto/rand"
@@ -39,7 +39,7 @@ type Label struct {
 	Rival   Rival          `json:"rival,omitzero"`
 	Place   volumefs.Place `json:"place,omitzero"` // of the content, when it was last used
 	Plan    Plan           `json:"plan,omitzero"`
-	History series.History `json:"history,omitzero"`
+	History backup.History `json:"history,omitzero"`
 }
 
 // A Rival is another copy, whose epoch is at least as high.

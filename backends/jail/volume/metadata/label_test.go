@@ -1,4 +1,4 @@
-package label
+package metadata
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package label
+package metadata
 
 import (
 	"bytes"
@@ -211,7 +211,7 @@ func (s *Store) write(ctx context.Context, volume string, label Label) error {
 	if s.beside != nil {
 		save := func() error { return format().SaveFile(ctx, s.beside(volume)+labelFile, label) }
 
-		if err := (reserve.Space{Files: s.files}).Use(save); err != nil {
+		if err := (storage.Space{Files: s.files}).Use(save); err != nil {
 			return err
 		}
 	}
@@ -226,7 +226,7 @@ func (s *Store) write(ctx context.Context, volume string, label Label) error {
 }
 
 func (s *Store) saveRecord(ctx context.Context, volume string, stored record) error {
-	return reserve.Space{Files: s.files}.Use(func() error {
+	return storage.Space{Files: s.files}.Use(func() error {
 		return format().Save(ctx, s.files, volume+recordSuffix, stored, host.Attr{Private: true})
 	})
 }

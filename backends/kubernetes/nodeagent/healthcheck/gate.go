@@ -1,8 +1,8 @@
-// Package gate has the built-in health checks of a Kubernetes node. They ask what the users of a cluster
+// Package healthcheck has the built-in health checks of a Kubernetes node. They ask what the users of a cluster
 // would: whether pods start, stay Ready, reach a Service, resolve names and get their images.
 //
 // Each compares the node with a Baseline from before the update, and requires only what worked then.
-package gate
+package healthcheck
 
 import (
 	"context"

@@ -190,7 +190,7 @@ func TestPassingChecksDoNotHideAnIncompleteRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	result := rollback.Result{Cause: "kubelet crashed", Problems: []string{"/etc/two was not restored"}}
+	result := watchdog.Result{Cause: "kubelet crashed", Problems: []string{"/etc/two was not restored"}}
 
 	s := n.manager.store.stateOf(c)
 	s.Attempt = &attempt{Revision: revision}

@@ -84,9 +84,9 @@ func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Conf
 }
 
 // describe returns what the watchdog needs to know about a turn.
-func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) rollback.Update {
+func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) watchdog.Update {
 	a := t.first()
-	u := rollback.Update{
+	u := watchdog.Update{
 		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
 		Deadline:         a.Rollout.ProgressDeadline(),
 		Window:           m.host.Verifier.Window,
@@ -109,7 +109,7 @@ func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) rollback.Updat
 }
 
 // beginUndo has the watchdog take back a committed revision.
-func (m *Manager) beginUndo(ctx context.Context, t *turn, u rollback.Update) error {
+func (m *Manager) beginUndo(ctx context.Context, t *turn, u watchdog.Update) error {
 	s := t.members[0]
 	if s.GrantID == 0 {
 		return errors.New("this revision has no undo log")
@@ -140,11 +140,11 @@ func (m *Manager) complete(ctx context.Context, t *turn) {
 		switch {
 		case err != nil:
 			// Logged below, and retried.
-		case phase == rollback.Pending:
+		case phase == watchdog.Pending:
 			if cause := (&run{manager: m, turn: t}).attempt(ctx); cause != nil && ctx.Err() == nil {
 				err = t.watchdog.Abort(ctx, t.blame(cause))
 			}
-		case phase == rollback.Aborted:
+		case phase == watchdog.Aborted:
 			m.Catalog.Sync(ctx)
 			if t.watchdog.EnsureWatchdog(ctx) != nil {
 				err = t.watchdog.Revert(ctx)
@@ -159,16 +159,16 @@ func (m *Manager) complete(ctx context.Context, t *turn) {
 			lastErr = text
 		}
 
-		_ = wait.Sleep(ctx, rollback.PollInterval) // the loop checks ctx
+		_ = wait.Sleep(ctx, watchdog.PollInterval) // the loop checks ctx
 	}
 }
 
 // finish ends a turn that is decided. After a rollback, the checks that passed before the update must pass again.
-func (m *Manager) finish(ctx context.Context, t *turn, phase rollback.Phase) {
+func (m *Manager) finish(ctx context.Context, t *turn, phase watchdog.Phase) {
 	var unhealthy error
 
 	open := &turn{members: t.open()}
-	if phase == rollback.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
+	if phase == watchdog.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
 		limit := open.first().Rollout.ProgressDeadline()
 
 		unhealthy = health.AwaitRecovery(ctx, m.health.checksOfTurn(open), limit, m.Env.Now, m.Catalog.Sync)
@@ -186,12 +186,12 @@ func (m *Manager) finish(ctx context.Context, t *turn, phase rollback.Phase) {
 
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(ctx context.Context, t *turn, s *state, phase rollback.Phase, unhealthy error) {
-	if phase == rollback.Idle { // never begun
+func (m *Manager) record(ctx context.Context, t *turn, s *state, phase watchdog.Phase, unhealthy error) {
+	if phase == watchdog.Idle { // never begun
 		return
 	}
 
-	if phase != rollback.Committed {
+	if phase != watchdog.Committed {
 		result := t.watchdog.Result()
 		if suspects := t.suspects(); len(suspects) > 1 {
 			result.Cause += "; these were applied together: " + handler.Listed(suspects)
@@ -220,7 +220,7 @@ func (m *Manager) record(ctx context.Context, t *turn, s *state, phase rollback.
 }
 
 // discardUndoLog gives up the way back from a committed update, because it holds copies of a Secret's files.
-func (m *Manager) discardUndoLog(ctx context.Context, watchdog *rollback.Watchdog) {
+func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdog) {
 	err := watchdog.Log().Clear()
 	if err == nil {
 		record := host.UndoRecord{Irreversible: "the whole update, because it removed a Secret's file"}
@@ -233,7 +233,7 @@ func (m *Manager) discardUndoLog(ctx context.Context, watchdog *rollback.Watchdo
 }
 
 // irreversibleChanges names what a rollback of a committed transaction would leave in place.
-func irreversibleChanges(watchdog *rollback.Watchdog) (changes []string) {
+func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 	records, err := watchdog.Log().Records()
 	if err != nil {
 		return []string{"unknown, because the undo log is unreadable"}
@@ -249,7 +249,7 @@ func irreversibleChanges(watchdog *rollback.Watchdog) (changes []string) {
 }
 
 // recordRollback records how the attempt was undone. unhealthy is the check that still fails, if any.
-func (s *state) recordRollback(now time.Time, result rollback.Result, unhealthy error) {
+func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy error) {
 	if s.Attempt.Grant.Rollback {
 		s.Current = s.Previous
 		s.Previous = nil

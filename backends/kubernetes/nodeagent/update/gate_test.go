@@ -30,7 +30,7 @@ func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
 	tests := []struct {
 		name   string
 		check  health.Check
-		before gate.Baseline
+		before healthcheck.Baseline
 		want   bool
 	}{
 		{name: "no pods", check: health.Check{Name: "new pod", Run: broken, Slow: true}, want: true},
@@ -38,7 +38,7 @@ func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
 		{
 			name:   "pressure",
 			check:  health.Check{Name: "Node", Run: func(context.Context, bool) error { return nil }},
-			before: gate.Baseline{Problems: []string{"DiskPressure"}},
+			before: healthcheck.Baseline{Problems: []string{"DiskPressure"}},
 			want:   true,
 		},
 	}
@@ -139,7 +139,7 @@ func TestLateRecoveryCorrectsTheReport(t *testing.T) {
 
 	s := n.manager.store.stateOf(c)
 	s.Attempt = &attempt{Revision: revision}
-	s.recordRollback(now, rollback.Result{Cause: "kubelet crashed"}, outage)
+	s.recordRollback(now, watchdog.Result{Cause: "kubelet crashed"}, outage)
 	s.Attempt = nil
 
 	if err := n.manager.store.save(t.Context(), s); err != nil {

@@ -135,12 +135,12 @@ func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 	s := n.attemptAtDesired()
 	_ = n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
-	watchdog := n.manager.store.watchdog("one")
-	must(t, n.manager.host.Tree.Preserve(t.Context(), watchdog.Log(), host.Follow, "/etc/one"))
+	w := n.manager.store.watchdog("one")
+	must(t, n.manager.host.Tree.Preserve(t.Context(), w.Log(), host.Follow, "/etc/one"))
 
-	n.manager.record(t.Context(), n.turnOf(s), s, rollback.Committed, nil)
+	n.manager.record(t.Context(), n.turnOf(s), s, watchdog.Committed, nil)
 
-	records, err := watchdog.Log().Records()
+	records, err := w.Log().Records()
 	must(t, err)
 
 	hasCopy := slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File != nil })
@@ -160,7 +160,7 @@ func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
 		n := waitingNode(t)
 		r := &run{manager: n.manager, turn: n.turnOf(n.attemptAtDesired())}
 
-		must(t, r.watchdog.Save(t.Context(), string(rollback.Aborted), rollback.Update{}))
+		must(t, r.watchdog.Save(t.Context(), string(watchdog.Aborted), watchdog.Update{}))
 		tt.change(r)
 
 		if _, err := r.lock(t.Context()); !strings.Contains(fmt.Sprint(err), tt.wantErr) {
@@ -229,7 +229,7 @@ func TestRecordRollback_remembersEarlierDamage(t *testing.T) {
 
 	s := n.attemptAtDesired()
 	s.Damage = &baseline{}
-	s.recordRollback(n.Env.Now(), rollback.Result{Cause: "a test"}, nil)
+	s.recordRollback(n.Env.Now(), watchdog.Result{Cause: "a test"}, nil)
 	s.Attempt = nil
 
 	must(t, n.manager.store.save(t.Context(), s))

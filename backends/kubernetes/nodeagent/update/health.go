@@ -21,9 +21,9 @@ type Gate interface {
 	// PodPorts returns the ports on which pods listen.
 	PodPorts(ctx context.Context) []int
 	// Baseline describes the node before an update.
-	Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (gate.Baseline, error)
+	Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (healthcheck.Baseline, error)
 	// Checks returns the checks for one update.
-	Checks(before gate.Baseline, spec *v1alpha1.Rollout) []health.Check
+	Checks(before healthcheck.Baseline, spec *v1alpha1.Rollout) []health.Check
 }
 
 // A healthChecker judges a node before, during and after an update.
@@ -100,7 +100,7 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 }
 
 // nodeBaseline retries, so that one lost request does not fail an update.
-func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout, ports []int) (b gate.Baseline, err error) {
+func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout, ports []int) (b healthcheck.Baseline, err error) {
 	for attempt := 1; h.gate != nil; attempt++ {
 		b, err = h.gate.Baseline(ctx, spec, ports)
 		if err == nil || attempt == health.BaselineAttempts {

@@ -122,7 +122,7 @@ func (m *Manager) command() string {
 		return "keel kata-agent"
 	}
 
-	return rollback.AgentLockHolder
+	return watchdog.AgentLockHolder
 }
 
 // owns reports whether a rollout is this agent's business.

@@ -38,7 +38,7 @@ type node struct {
 	deleted   string
 	tombstone *nodeconfig.Config
 	checks    []health.Check
-	before    gate.Baseline
+	before    healthcheck.Baseline
 	journal   string // what journalctl prints during runUpdate
 	// occupied keeps the controller from confirming a reboot, and ends the update at that point.
 	occupied  bool
@@ -66,10 +66,10 @@ func newNode(t *testing.T, rollout string) *node {
 
 // Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
 func (n *node) Sync(ctx context.Context) {
-	watchdog := n.manager.store.watchdog(cmp.Or(n.grant.NodeConfig, "one"))
+	w := n.manager.store.watchdog(cmp.Or(n.grant.NodeConfig, "one"))
 
-	if phase, _ := watchdog.Phase(); phase == rollback.Aborted && n.stopAgent != nil {
-		must(n.t, watchdog.Revert(ctx))
+	if phase, _ := w.Phase(); phase == watchdog.Aborted && n.stopAgent != nil {
+		must(n.t, w.Revert(ctx))
 	}
 }
 
@@ -82,13 +82,15 @@ func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
 func (n *node) PodPorts(context.Context) []int { return n.podPorts }
 
-func (n *node) Baseline(_ context.Context, _ *v1alpha1.Rollout, formerPorts []int) (gate.Baseline, error) {
+func (n *node) Baseline(_ context.Context, _ *v1alpha1.Rollout, formerPorts []int) (healthcheck.Baseline, error) {
 	n.probedPorts = formerPorts
 
 	return n.before, nil
 }
 
-func (n *node) Checks(gate.Baseline, *v1alpha1.Rollout) []health.Check { return slices.Clone(n.checks) }
+func (n *node) Checks(healthcheck.Baseline, *v1alpha1.Rollout) []health.Check {
+	return slices.Clone(n.checks)
+}
 
 func (n *node) RebootConfirmed(request int64) bool {
 	if n.occupied {
@@ -208,7 +210,7 @@ func TestReportDoesNotDependOnSecretData(t *testing.T) {
 	if first, second := report("2", "first"), report("2", "the second"); first != second || second == report("3", "the second") {
 		t.Errorf("only the Secret's version may change the report:\n%s\n%s", first, second)
 	}
-	if info, err := os.Stat(n.Env.Root + rollback.Dir + "/one/" + stateFile); err != nil || info.Mode() != 0o600 {
+	if info, err := os.Stat(n.Env.Root + watchdog.Dir + "/one/" + stateFile); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the stored revision is not private: %v, %v", info, err)
 	}
 }
@@ -224,7 +226,7 @@ func (n *node) runTurn(g v1alpha1.Grant) (rebooted bool) {
 	ctx, shutdown := context.WithCancel(n.t.Context())
 	defer shutdown()
 	n.stopAgent = shutdown
-	n.Systemd.Add(n.t, rollback.Unit, contract.SystemdUnit{Type: "simple"})
+	n.Systemd.Add(n.t, watchdog.Unit, contract.SystemdUnit{Type: "simple"})
 	n.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		switch {
 		case slices.Contains(c.Argv, "reboot.target"):
@@ -325,7 +327,7 @@ func TestRepairWaitsForADrain(t *testing.T) {
 
 func TestMissingRevisionIsReported(t *testing.T) {
 	n := newNode(t, "rollout: {}")
-	if err := os.RemoveAll(n.Env.Root + rollback.Dir); err != nil {
+	if err := os.RemoveAll(n.Env.Root + watchdog.Dir); err != nil {
 		t.Fatal(err)
 	}
 	n.restart()

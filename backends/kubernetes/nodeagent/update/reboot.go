@@ -58,7 +58,7 @@ func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 
 	spec, _ := c.Unpack() // a run reports the error
 
-	return gate.MissingArguments(m.Env.Root, &spec)
+	return healthcheck.MissingArguments(m.Env.Root, &spec)
 }
 
 // requireArguments makes a turn boot into those arguments, and verify them as if it had added them.

@@ -83,7 +83,7 @@ func (st *store) replace(ctx context.Context, deleted string, heir *state) error
 		return err
 	}
 
-	if err := rollback.Move(from, st.watchdog(heir.Name)); err != nil {
+	if err := watchdog.Move(from, st.watchdog(heir.Name)); err != nil {
 		return err
 	}
 

@@ -82,7 +82,7 @@ func (r *run) interrupted(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if phase != rollback.Pending {
+	if phase != watchdog.Pending {
 		return errDecided
 	}
 
@@ -99,7 +99,7 @@ func (r *run) pause(ctx context.Context) error {
 // lock takes the host lock unless the watchdog has taken over, so that the agent never
 // writes after a rollback.
 func (r *run) lock(ctx context.Context) (func(), error) {
-	unlock, err := r.manager.Env.Lock(ctx, r.manager.host.Tree, rollback.AgentLockHolder)
+	unlock, err := r.manager.Env.Lock(ctx, r.manager.host.Tree, watchdog.AgentLockHolder)
 	if err != nil {
 		return nil, err
 	}

@@ -124,8 +124,8 @@ func (a *attempt) isJoin() bool { return a.Grant.Purpose == v1alpha1.PurposeJoin
 type baseline struct {
 	health.Baseline
 	// Running are the listed units that must stay active.
-	Running []string      `json:"running,omitempty"`
-	Node    gate.Baseline `json:"node,omitzero"`
+	Running []string             `json:"running,omitempty"`
+	Node    healthcheck.Baseline `json:"node,omitzero"`
 }
 
 // owes reports whether a check passed before the damage. b may be nil.
@@ -317,7 +317,7 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		storedProbations: map[string]*probationRecord{},
 	}
 
-	dirs, err := tree.List(rollback.Dir)
+	dirs, err := tree.List(watchdog.Dir)
 	if host.IsMissing(err) {
 		return st, nil
 	}
@@ -327,21 +327,21 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 			continue
 		}
 
-		watchdog := rollback.Open(tree, env, dir)
+		w := watchdog.Open(tree, env, dir)
 		s := new(state)
-		if err := watchdog.Load(stateFile, s); err != nil || s.Name == "" {
+		if err := w.Load(stateFile, s); err != nil || s.Name == "" {
 			s = &state{Name: dir, lost: err}
 		}
 
 		st.add(s)
-		st.podPorts = gate.MergePorts(st.podPorts, s.PodPorts)
+		st.podPorts = healthcheck.MergePorts(st.podPorts, s.PodPorts)
 
 		if s.Probation != nil {
 			st.storedProbations[s.Name] = s.Probation
 		}
 
-		phase, err := watchdog.Phase()
-		if err != nil || phase != rollback.Idle || s.Attempt != nil {
+		phase, err := w.Phase()
+		if err != nil || phase != watchdog.Idle || s.Attempt != nil {
 			st.interrupted = append(st.interrupted, s)
 		}
 	}
@@ -360,7 +360,7 @@ func (st *store) add(s *state) {
 
 // notePodPorts keeps ports for the checks of all later updates, because evicted pods need not return soon.
 func (st *store) notePodPorts(ctx context.Context, s *state, ports []int) {
-	st.podPorts = gate.MergePorts(ports, st.podPorts)
+	st.podPorts = healthcheck.MergePorts(ports, st.podPorts)
 
 	if !slices.Equal(s.PodPorts, st.podPorts) && s.lost == nil {
 		s.PodPorts = st.podPorts
@@ -376,12 +376,12 @@ func (st *store) takeInterrupted() (turns []*turn) {
 			leader = cmp.Or(s.Attempt.Grant.NodeConfig, leader)
 		}
 
-		watchdog := st.watchdog(leader)
+		w := st.watchdog(leader)
 
-		i := slices.IndexFunc(turns, func(t *turn) bool { return t.watchdog.Name() == watchdog.Name() })
+		i := slices.IndexFunc(turns, func(t *turn) bool { return t.watchdog.Name() == w.Name() })
 		if i < 0 {
 			i = len(turns)
-			turns = append(turns, &turn{watchdog: watchdog})
+			turns = append(turns, &turn{watchdog: w})
 		}
 
 		turns[i].add(s)
@@ -392,8 +392,8 @@ func (st *store) takeInterrupted() (turns []*turn) {
 	return turns
 }
 
-func (st *store) watchdog(name string) *rollback.Watchdog {
-	return rollback.Open(st.tree, st.env, strings.TrimSuffix(nodeconfig.FileName(name), nodeconfig.Suffix))
+func (st *store) watchdog(name string) *watchdog.Watchdog {
+	return watchdog.Open(st.tree, st.env, strings.TrimSuffix(nodeconfig.FileName(name), nodeconfig.Suffix))
 }
 
 func (st *store) has(name string) bool { return st.known[name] }

@@ -24,7 +24,7 @@ func storedRevision(t *testing.T) *nodeconfig.Revision {
 	}
 
 	revision := new(nodeconfig.Revision)
-	if err := rollback.Format().LoadFile(files[len(files)-1], revision); err != nil {
+	if err := watchdog.Format().LoadFile(files[len(files)-1], revision); err != nil {
 		t.Fatal(err)
 	}
 
@@ -36,20 +36,20 @@ func TestState_storedFormat(t *testing.T) {
 	health := baseline{
 		Baseline: health.Baseline{Skipped: []string{"healthChecks[0]"}, Deferred: []string{"healthChecks[1]"}},
 		Running:  []string{"a.service"},
-		Node: gate.Baseline{
+		Node: healthcheck.Baseline{
 			Problems:    []string{"DiskPressure"},
 			Allocatable: map[string]int64{"pods": 110},
 			Boot:        "0f/12",
-			Programs: []gate.Program{
+			Programs: []healthcheck.Program{
 				{Name: "kubelet", Unit: "kubelet.service", Started: "7", Patterns: []string{"/etc/k*"}, Files: map[string]string{"/etc/k": "3f"}},
 			},
 			KernelArguments: []string{"quiet"},
-			Reach: gate.Reach{
-				ClusterDNS:  gate.ClusterDNS{Servers: []string{"10.0.0.10"}, Domain: "cluster.local"},
-				Paths:       []gate.Path{{Check: v1alpha1.CheckPodPorts, From: "running pod", Pod: "uid", Port: 80}},
+			Reach: healthcheck.Reach{
+				ClusterDNS:  healthcheck.ClusterDNS{Servers: []string{"10.0.0.10"}, Domain: "cluster.local"},
+				Paths:       []healthcheck.Path{{Check: v1alpha1.CheckPodPorts, From: "running pod", Pod: "uid", Port: 80}},
 				Inbound:     map[int]bool{80: true},
-				NameServers: map[string]gate.Answer{"/etc/resolv.conf": gate.Served},
-				Registries:  []gate.Registry{{Name: "example.com", Image: "example.com/a@sha256:4f", Answer: gate.Refused, ResolvesTags: true}},
+				NameServers: map[string]healthcheck.Answer{"/etc/resolv.conf": healthcheck.Served},
+				Registries:  []healthcheck.Registry{{Name: "example.com", Image: "example.com/a@sha256:4f", Answer: healthcheck.Refused, ResolvesTags: true}},
 			},
 			Observation: &v1alpha1.Observation{
 				RequestID:       1,
@@ -144,7 +144,7 @@ func TestState_storedFormat(t *testing.T) {
 		Failure:   "a.service: unit is inactive",
 	}
 
-	statetest.Check(t, "node-agent", rollback.Dir+"/motd/"+stateFile, rollback.Format(), example)
+	statetest.Check(t, "node-agent", watchdog.Dir+"/motd/"+stateFile, watchdog.Format(), example)
 }
 
 func TestStore_findsAStoredUpdate(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 type turn struct {
 	// members are in the order of the grant. After a crash, some may have no Attempt any more.
 	members  []*state
-	watchdog *rollback.Watchdog
+	watchdog *watchdog.Watchdog
 }
 
 // add inserts a member at its place.

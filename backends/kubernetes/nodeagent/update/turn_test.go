@@ -200,7 +200,7 @@ func TestSkipChecks(t *testing.T) {
 
 func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
 	s := &state{Attempt: &attempt{}, Damage: &baseline{}}
-	s.Damage.Node.Reach.Paths = []gate.Path{{Check: v1alpha1.CheckService}}
+	s.Damage.Node.Reach.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
 
 	h := healthChecker{env: nodetest.NewFixture(t).Env}
 	must(t, h.takeBaseline(t.Context(), &turn{members: []*state{s}}, nil))
@@ -286,7 +286,7 @@ func TestDrain_keepsThePortsOfEvictedPods(t *testing.T) {
 
 func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
 	s := &state{Attempt: &attempt{Grant: v1alpha1.Grant{Purpose: v1alpha1.PurposeJoin}}}
-	s.recordRollback(time.Now(), rollback.Result{}, errors.New("no pod starts"))
+	s.recordRollback(time.Now(), watchdog.Result{}, errors.New("no pod starts"))
 
 	if !s.report(1, "", v1alpha1.PhaseWaiting, "").Unhealthy {
 		t.Error("it counts as available")

@@ -1,5 +1,4 @@
-// Package mounting gives the root of a jail its volumes.
-package mounting
+package manager
 
 import (
 	"context"
@@ -16,9 +15,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A Root finds, makes and removes the mounts below the root of one jail. Where a method takes a
+// A rootMounts finds, makes and removes the mounts below the root of one jail. Where a method takes a
 // table, that has the source of each mount by its target.
-type Root struct {
+type rootMounts struct {
 	Driver  *driver.Driver
 	Pool    string
 	Allowed permission.Policy
@@ -27,16 +26,16 @@ type Root struct {
 }
 
 // table has at least the mounts of this jail.
-func (m Root) table(ctx context.Context) (map[string]string, error) {
+func (m rootMounts) table(ctx context.Context) (map[string]string, error) {
 	if m.Driver.Narrow == nil {
-		return Table(ctx, m.Driver.Mounts.List)
+		return mountSources(ctx, m.Driver.Mounts.List)
 	}
 
-	return Table(ctx, m.Driver.Narrow(driver.Scope{Root: m.Path}).Mounts)
+	return mountSources(ctx, m.Driver.Narrow(driver.Scope{Root: m.Path}).Mounts)
 }
 
 // source returns the directory of a volume on the host.
-func (m Root) source(v apijail.Volume) string {
+func (m rootMounts) source(v apijail.Volume) string {
 	if v.HostPath != "" {
 		return m.Allowed.HostSource(v.HostPath)
 	}
@@ -45,7 +44,7 @@ func (m Root) source(v apijail.Volume) string {
 }
 
 // Places returns where a volume is mounted in the jail.
-func (m Root) Places(table map[string]string, v apijail.Volume) (places []string) {
+func (m rootMounts) Places(table map[string]string, v apijail.Volume) (places []string) {
 	volume := m.source(v)
 
 	for place, source := range table {
@@ -58,7 +57,7 @@ func (m Root) Places(table map[string]string, v apijail.Volume) (places []string
 }
 
 // IsMounted reports whether a volume is mounted where its path leads.
-func (m Root) IsMounted(table map[string]string, v apijail.Volume) (bool, error) {
+func (m rootMounts) IsMounted(table map[string]string, v apijail.Volume) (bool, error) {
 	if table[m.Path+v.MountPath] == m.source(v) {
 		return true, nil
 	}
@@ -74,7 +73,7 @@ func (m Root) IsMounted(table map[string]string, v apijail.Volume) (bool, error)
 }
 
 // IsOutdated reports whether a volume is mounted from what its path led to earlier.
-func (m Root) IsOutdated(table map[string]string, v apijail.Volume) bool {
+func (m rootMounts) IsOutdated(table map[string]string, v apijail.Volume) bool {
 	place, err := m.Driver.Mounts.Place(m.Path, v.MountPath)
 	source, inUse := table[place]
 	isSymlink := v.HostPath != "" && v.HostPath != m.source(v)
@@ -85,7 +84,7 @@ func (m Root) IsOutdated(table map[string]string, v apijail.Volume) bool {
 
 // CheckDirectories fails if one of the named volumes is a host path that no longer leads to what the jail has
 // mounted. A snapshot goes by the path, so it would lack the jail's data.
-func (m Root) CheckDirectories(ctx context.Context, volumes []string) error {
+func (m rootMounts) CheckDirectories(ctx context.Context, volumes []string) error {
 	for _, v := range m.Jail.Spec.Volumes {
 		if !v.Managed || !slices.Contains(volumes, v.Name) {
 			continue
@@ -106,7 +105,7 @@ func (m Root) CheckDirectories(ctx context.Context, volumes []string) error {
 }
 
 // HasOthers reports whether anything but /dev, /proc and the volumes is mounted below the root.
-func (m Root) HasOthers(table map[string]string) bool {
+func (m rootMounts) HasOthers(table map[string]string) bool {
 	root := m.Path + "/"
 	for place, source := range table {
 		ofTheDriver := strings.HasPrefix(place+"/", root+"dev/") || (place == root+"proc" && !filepath.IsAbs(source))
@@ -124,7 +123,7 @@ func (m Root) HasOthers(table map[string]string) bool {
 }
 
 // CreateHostPaths creates the missing directories that the spec asks for.
-func (m Root) CreateHostPaths() error {
+func (m rootMounts) CreateHostPaths() error {
 	for _, v := range m.Jail.Spec.Volumes {
 		if !v.Create {
 			continue
@@ -143,7 +142,7 @@ func (m Root) CreateHostPaths() error {
 }
 
 // Mount mounts a volume, unless the operator has withdrawn the permission for its host path.
-func (m Root) Mount(ctx context.Context, v apijail.Volume) error {
+func (m rootMounts) Mount(ctx context.Context, v apijail.Volume) error {
 	v.Create = false // it must exist by now
 
 	if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil {
@@ -155,7 +154,7 @@ func (m Root) Mount(ctx context.Context, v apijail.Volume) error {
 
 // Unmount removes the mounts of a volume in the jail. There is another one than usual if a
 // symlink in its path was changed.
-func (m Root) Unmount(ctx context.Context, v apijail.Volume) error {
+func (m rootMounts) Unmount(ctx context.Context, v apijail.Volume) error {
 	drv := m.Driver.Mounts
 
 	table, err := m.table(ctx)
@@ -167,7 +166,7 @@ func (m Root) Unmount(ctx context.Context, v apijail.Volume) error {
 }
 
 // UnmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
-func (m Root) UnmountVolumes(ctx context.Context) {
+func (m rootMounts) UnmountVolumes(ctx context.Context) {
 	for _, v := range slices.Backward(m.Jail.Spec.Volumes) {
 		_ = m.Unmount(ctx, v)
 	}
@@ -175,12 +174,12 @@ func (m Root) UnmountVolumes(ctx context.Context) {
 
 // UnmountAll also unmounts what the jail or an operator has mounted, which would keep the volumes or
 // the root busy.
-func (m Root) UnmountAll(ctx context.Context) error {
-	return UnmountBelow(ctx, m.Driver.Mounts, m.Path)
+func (m rootMounts) UnmountAll(ctx context.Context) error {
+	return unmountBelow(ctx, m.Driver.Mounts, m.Path)
 }
 
-// UnmountBelow unmounts everything below root, deepest first.
-func UnmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
+// unmountBelow unmounts everything below root, deepest first.
+func unmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
 	mounts, err := drv.List(ctx)
 	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
 
@@ -193,8 +192,8 @@ func UnmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
 	return err
 }
 
-// Table returns the source of the topmost mount at each target.
-func Table(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
+// mountSources returns the source of the topmost mount at each target.
+func mountSources(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
 	list, err := mounts(ctx)
 	sources := make(map[string]string, len(list))
 	for _, m := range list {

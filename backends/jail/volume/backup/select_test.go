@@ -1,4 +1,4 @@
-package choice
+package backup
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ func parseBackups(volume, list string) (backups []jailapi.Backup) {
 	return backups
 }
 
-func TestBackups(t *testing.T) {
+func TestSelect(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		data, wal string
@@ -64,7 +64,7 @@ func TestBackups(t *testing.T) {
 				"wal":  parseBackups("wal", tt.wal),
 			}
 
-			chosen, err := Backups(volumes, available, strings.Fields(tt.ids))
+			chosen, err := Select(volumes, available, strings.Fields(tt.ids))
 
 			var ids []string
 			for _, backup := range chosen {
@@ -78,7 +78,7 @@ func TestBackups(t *testing.T) {
 	}
 }
 
-func TestLine_ofSeveralCopies(t *testing.T) {
+func TestLineage_ofSeveralCopies(t *testing.T) {
 	backup := func(host string, epoch uint64, hour int64) jailapi.Backup {
 		return jailapi.Backup{Series: "id", Host: host, Epoch: epoch, Created: time.Unix(3600*hour, 0)}
 	}
@@ -94,7 +94,7 @@ func TestLine_ofSeveralCopies(t *testing.T) {
 		"one that is known as cut off":    {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 2}, isCertain: true},
 		"the one in use, and an exercise": {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 1}},
 	} {
-		line, err := Line(Volume{Identity: tt.known}, []jailapi.Backup{backup("b", 2, 5), tt.other})
+		line, err := Lineage(Volume{Identity: tt.known}, []jailapi.Backup{backup("b", 2, 5), tt.other})
 		if (err == nil) != tt.isCertain || (err == nil && line[1].Host != "b") {
 			t.Errorf("%s: %v, %v", name, line, err)
 		}

@@ -1,4 +1,4 @@
-package scratch_test
+package manager
 
 import (
 	"errors"
@@ -8,7 +8,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
-	"github.com/tlspu/keel/backends/jail/manager/scratch"
 )
 
 func TestDocument_canChangeNothingOfTheOriginal(t *testing.T) {
@@ -17,14 +16,14 @@ func TestDocument_canChangeNothingOfTheOriginal(t *testing.T) {
 		Volumes: []apijail.Volume{{Name: "data"}, {HostPath: "/srv"}, {HostPath: "/data", Managed: true}},
 	}}
 
-	spec := scratch.Document(original).Spec
+	spec := scratchDocument(original).Spec
 
-	isApart := strings.HasPrefix(spec.Volumes[0].Name, scratch.Prefix) && spec.Volumes[1].ReadOnly && spec.Volumes[2].HostPath == ""
+	isApart := strings.HasPrefix(spec.Volumes[0].Name, scratchPrefix) && spec.Volumes[1].ReadOnly && spec.Volumes[2].HostPath == ""
 	if !isApart || spec.Devices != nil || original.Spec.Volumes[0].Name != "data" {
 		t.Errorf("%+v", spec)
 	}
 
-	if apijail.CheckName(scratch.Prefix+"a") == nil {
+	if apijail.CheckName(scratchPrefix+"a") == nil {
 		t.Error("a volume could be taken for a copy, and be removed")
 	}
 }
@@ -32,12 +31,12 @@ func TestDocument_canChangeNothingOfTheOriginal(t *testing.T) {
 func TestRemove_leavesOtherVolumes(t *testing.T) {
 	const kept = "tank/keel/volumes/data"
 
-	h := scratch.Host{Driver: memory.New(t.TempDir(), time.Now).Driver(), RootPrefix: "tank/keel/jails/"}
+	h := scratchRunner{Driver: memory.New(t.TempDir(), time.Now).Driver(), RootPrefix: "tank/keel/jails/"}
 
 	err := errors.Join(
 		h.Driver.Datasets.Create(t.Context(), kept, 0, nil),
-		h.Driver.Datasets.Create(t.Context(), "tank/keel/volumes/"+scratch.Prefix+"a", 0, nil),
-		h.Remove(t.Context(), scratch.Prefix),
+		h.Driver.Datasets.Create(t.Context(), "tank/keel/volumes/"+scratchPrefix+"a", 0, nil),
+		h.Remove(t.Context(), scratchPrefix),
 	)
 
 	left, _ := h.Driver.Datasets.List(t.Context())

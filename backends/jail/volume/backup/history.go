@@ -1,6 +1,6 @@
-// Package series decides which backups in a repository are the past of one copy of a volume, and which of those a
+// Package backup decides which backups in a repository are the past of one copy of a volume, and which of those a
 // retention may remove. It does no I/O.
-package series
+package backup
 
 import (
 	"cmp"

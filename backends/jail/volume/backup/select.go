@@ -1,5 +1,4 @@
-// Package choice decides from which backups volumes are recovered. It does no I/O.
-package choice
+package backup
 
 import (
 	"cmp"
@@ -20,9 +19,9 @@ type Volume struct {
 	Schedule string
 }
 
-// Line returns the backups of a volume among those with its name, the one to recover last. It fails if that may be from
+// Lineage returns the backups of a volume among those with its name, the one to recover last. It fails if that may be from
 // an empty successor, or from one of two copies that were both in use.
-func Line(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
+func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	line := slices.DeleteFunc(slices.Clone(backups), func(b jailapi.Backup) bool {
 		return v.Identity.ID != "" && b.Series != v.Identity.ID
 	})
@@ -57,12 +56,12 @@ func Line(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	return line, nil
 }
 
-// Backups returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
+// Select returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
 // ids are those that the operator has named.
 //
 // A volume gets the backup that is named, or else its latest. Volumes that are backed up together get backups
 // of one instant, even if the node was lost before it had stored the last one of all.
-func Backups(volumes []Volume, available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
+func Select(volumes []Volume, available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	choice := backupChoice{volumes: volumes, available: available, chosen: map[string]jailapi.Backup{}}
 
 	for _, id := range ids {
@@ -133,7 +132,7 @@ func (c backupChoice) complete(source Volume) error {
 		}
 	}
 
-	backups, err := Line(source, backups)
+	backups, err := Lineage(source, backups)
 	if err != nil {
 		return err
 	}

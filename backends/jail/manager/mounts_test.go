@@ -1,4 +1,4 @@
-package mounting
+package manager
 
 import (
 	"context"
@@ -38,10 +38,10 @@ func (m mountTable) Unmount(_ context.Context, target string) error {
 }
 
 // webMounts returns the mounts of a jail at /web, and its only volume.
-func webMounts(table mountTable) (Root, apijail.Volume) {
+func webMounts(table mountTable) (rootMounts, apijail.Volume) {
 	data := apijail.Volume{HostPath: "/usr", MountPath: "/data"}
 
-	return Root{
+	return rootMounts{
 		Driver: &driver.Driver{Mounts: table},
 		Jail:   &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{data}}},
 		Path:   "/web",
