@@ -193,3 +193,26 @@ func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volu
 		c.check(BadMemory, at.Key("size"), string(v.Size), err)
 	}
 }
+
+// MountPaths returns the paths in a jail whose content does not come from its root.
+func (s *Spec) MountPaths() []string {
+	paths := VolumePaths(s.Volumes)
+	for _, tmpfs := range s.Tmpfs {
+		paths = append(paths, tmpfs.MountPath)
+	}
+
+	for _, file := range s.Files {
+		paths = append(paths, file.Path)
+	}
+
+	return paths
+}
+
+// VolumePaths returns where volumes are mounted in their jail.
+func VolumePaths(volumes []Volume) (paths []string) {
+	for _, v := range volumes {
+		paths = append(paths, v.MountPath)
+	}
+
+	return paths
+}

@@ -63,8 +63,10 @@ var rules = []rule{
 		from: in("backends"), may: func(from, to string, _ bool) bool {
 			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme", "backends/nodeconfig")
 		}},
-	{name: "volumes see jails only through an interface",
-		from: in("backends/jail/volume"), may: func(_, to string, _ bool) bool { return to != "backends/jail" }},
+	{name: "the folders of backends/jail import only those below them",
+		from: in("backends/jail"), may: followsJailLayers, direct: true},
+	{name: "core/change builds on the rest of core, not the other way round",
+		from: func(p string) bool { return under(p, "core") && !under(p, "core/change") }, may: never("core/change")},
 	{name: "NodeConfigs work on any host, without a Kubernetes client",
 		from: in("backends/nodeconfig"), may: never("k8s.io/client-go", "k8s.io/kubectl", "sigs.k8s.io/controller-runtime")},
 	{name: "only plugins/all imports backends and plugins",
@@ -82,6 +84,57 @@ var rules = []rule{
 	{name: "api is imported by others and stays light",
 		from: in("api"), may: never("cmd", "core", "backends", "plugins", "test", "github.com/spf13", "k8s.io/client-go",
 			"sigs.k8s.io/controller-runtime", "github.com/google/nftables", "google.golang.org/grpc")},
+}
+
+// jailImports lists the folders of backends/jail from top to bottom, each with the others that it may import.
+// docs/develop/architecture.md draws them.
+var jailImports = map[string][]string{
+	"cli":          {"controlplane", "agent", "volume/backup", "driver", "internal", "storage"},
+	"controlplane": {"volume/backup", "internal", "storage"},
+	"agent":        {"controlplane/clusterclient", "manager", "volume", "image", "driver", "internal", "storage"},
+	"manager":      {"volume", "image", "driver", "internal", "storage"},
+	"volume":       {"driver", "internal", "storage"},
+	"image":        {"driver", "internal", "storage"},
+	"driver":       {"internal", "storage"},
+	"internal":     {"storage"},
+	"storage":      {},
+}
+
+// followsJailLayers allows no import at all to a package outside the folders of jailImports.
+func followsJailLayers(from, to string, _ bool) bool {
+	folder, _, _ := strings.Cut(strings.TrimPrefix(from, "backends/jail/"), "/")
+
+	allowed, isListed := jailImports[folder]
+	if !isListed {
+		return false
+	}
+
+	target, isOfJails := strings.CutPrefix(to, "backends/jail/")
+
+	return !isOfJails || under(target, folder) || under(target, allowed...)
+}
+
+func TestFollowsJailLayers(t *testing.T) {
+	tests := []struct {
+		from string
+		to   string
+		want bool
+	}{
+		{"backends/jail/driver/linux", "backends/jail/storage/rootfs", true},
+		{"backends/jail/driver/linux", "backends/jail/driver", true},
+		{"backends/jail/storage/rootfs", "core/host", true},
+		{"backends/jail/storage/rootfs", "backends/jail/driver", false},
+		{"backends/jail/volume", "backends/jail/manager", false},
+		{"backends/jail/agent/member", "backends/jail/controlplane/clusterclient", true},
+		{"backends/jail/agent/member", "backends/jail/controlplane/state", false},
+		{"backends/jail", "fmt", false},
+		{"backends/jail/tenth", "fmt", false},
+	}
+	for _, tt := range tests {
+		if got := followsJailLayers(tt.from, tt.to, false); got != tt.want {
+			t.Errorf("%s may import %s: %t, want %t", tt.from, tt.to, got, tt.want)
+		}
+	}
 }
 
 // backend returns the directory below backends that contains a package.

@@ -9,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 func TestCheckMount(t *testing.T) {
@@ -32,9 +33,9 @@ func TestCheckMount(t *testing.T) {
 		{name: "in a tmpfs", mounts: [][2]string{{driver.Tmpfs, "/jails/a/data"}, {driver.Tmpfs, "/jails/b/x"}}},
 	}
 	for _, tt := range tests {
-		var list []driver.Mounted
+		var list []storage.Mount
 		for _, mount := range tt.mounts {
-			list = append(list, driver.Mounted{Source: mount[0], Target: mount[1]})
+			list = append(list, storage.Mount{Source: mount[0], Target: mount[1]})
 		}
 
 		there, err := driver.CheckMount(list, source, "/jails/a", target)

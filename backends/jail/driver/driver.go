@@ -5,15 +5,18 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -22,9 +25,9 @@ import (
 var (
 	ErrNotFound   = jailapi.NewError(jailapi.NotFound, "not found")
 	ErrExists     = jailapi.NewError(jailapi.Conflict, "exists already")
-	ErrBusy       = jailapi.NewError(jailapi.Conflict, "busy")
+	ErrBusy       = storage.ErrBusy
 	ErrNotMounted = errors.New("not mounted")
-	ErrNoSpace    = jailapi.NewError(jailapi.NoCapacity, "not enough space")
+	ErrNoSpace    = storage.ErrNoSpace
 	// ErrHeld means that a root or a temporary dataset can only be destroyed later. On FreeBSD, a removed jail holds
 	// it for over a minute if it had a TCP connection, and a process or a backup job of the host for any time.
 	ErrHeld = errors.New("still held")
@@ -202,6 +205,27 @@ type Command struct {
 	Apart bool
 }
 
+// Environment returns the complete environment of the command: defaults for PATH and HOME, overridden by Env.
+func (c Command) Environment(home string) []string {
+	all := append([]string{
+		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		"HOME=" + home,
+	}, c.Env...)
+
+	if c.Terminal != "" {
+		all = append(all, "TERM="+c.Terminal)
+	}
+
+	byName := map[string]string{}
+	for _, pair := range all {
+		if name, _, ok := strings.Cut(pair, "="); ok {
+			byName[name] = pair
+		}
+	}
+
+	return slices.Sorted(maps.Values(byName))
+}
+
 // Running is the state of a jail on its host.
 type Running struct {
 	Root string
@@ -291,7 +315,7 @@ type Directories interface {
 type Mounts interface {
 	// List returns the mounts of the host. A target with several mounts is listed
 	// several times, the topmost last.
-	List(ctx context.Context) ([]Mounted, error)
+	List(ctx context.Context) ([]storage.Mount, error)
 	// Place returns the target of a mount: root joined with path, without the symlinks in
 	// path. They lead where a process of the jail sees them lead. If a parent is missing,
 	// path stays as it is.
@@ -308,12 +332,6 @@ type Mounts interface {
 	// Unmount removes the mount at target. ErrNotMounted: there is none. ErrBusy: it is
 	// in use.
 	Unmount(ctx context.Context, target string) error
-}
-
-// Mounted is one mount of the host.
-type Mounted struct {
-	Source string `json:"source"`
-	Target string `json:"target"`
 }
 
 // Network connects jails to bridges.

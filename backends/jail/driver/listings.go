@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // Listings are the calls that tell the state of a host.
@@ -14,7 +15,7 @@ type Listings struct {
 	Jails    func(context.Context) (map[string]Running, error)
 	Limits   func(context.Context) (map[string]Limits, error)
 	Datasets func(context.Context) (map[string]Dataset, error)
-	Mounts   func(context.Context) ([]Mounted, error)
+	Mounts   func(context.Context) ([]storage.Mount, error)
 	Network  func(context.Context) (Net, error)
 }
 

@@ -3,6 +3,8 @@ package driver
 import (
 	"fmt"
 	"strings"
+
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // Sources of a Mounted that are no path.
@@ -15,7 +17,7 @@ const (
 
 // CheckMount reports whether source is mounted at target, or why it cannot be. The processes of
 // other jails could change a path in a volume that they share.
-func CheckMount(list []Mounted, source, root, target string) (there bool, err error) {
+func CheckMount(list []storage.Mount, source, root, target string) (there bool, err error) {
 	top := ""
 	for _, one := range list {
 		if one.Target == target {

@@ -7,9 +7,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// ReservedSpace is the number of bytes that images and snapshots leave for running jails and their records.
-const ReservedSpace = 256 << 20
-
 // SnapshotRemedies are those for Driver.CopiesForSnapshots.
 const SnapshotRemedies = "declare a backup.dump, or put --state-dir on XFS or btrfs"
 

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/go-archive/compression"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // entryCost is charged for each archive entry, so that the size limit also bounds inodes.
@@ -48,10 +49,10 @@ func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) 
 
 // leaveFree lowers the budget, so that the reserve is left after these bytes were written elsewhere.
 func (u *unpacker) leaveFree(bytes int64) {
-	if available := u.free - driver.ReservedSpace - bytes; available < u.budget {
+	if available := u.free - storage.MinFreeSpace - bytes; available < u.budget {
 		u.budget = available
 		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: run keel image prune, or remove volumes",
-			driver.ErrNoSpace, u.free>>20, driver.ReservedSpace>>20)
+			driver.ErrNoSpace, u.free>>20, storage.MinFreeSpace>>20)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
-	"github.com/tlspu/keel/backends/jail/manager/workload"
+	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -59,7 +59,9 @@ func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes
 
 func (r request) withImage(found *image.Image) request {
 	r.image = found
-	r.jail = workload.WithImageVolumes(r.jail, found)
+	if found != nil {
+		r.jail = application.WithImageVolumes(r.jail, found.Volumes)
+	}
 
 	return r
 }

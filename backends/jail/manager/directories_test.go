@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // adoptions are driver.Directories that only keep the books.
@@ -120,7 +121,7 @@ type replaceableMounts struct {
 	unreadable atomic.Bool
 }
 
-func (m *replaceableMounts) List(ctx context.Context) ([]driver.Mounted, error) {
+func (m *replaceableMounts) List(ctx context.Context) ([]storage.Mount, error) {
 	if m.unreadable.Load() {
 		return nil, errors.New("no mount table")
 	}

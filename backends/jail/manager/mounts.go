@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -181,7 +182,7 @@ func (m rootMounts) UnmountAll(ctx context.Context) error {
 // unmountBelow unmounts everything below root, deepest first.
 func unmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
 	mounts, err := drv.List(ctx)
-	slices.SortStableFunc(mounts, func(a, b driver.Mounted) int { return len(b.Target) - len(a.Target) })
+	slices.SortStableFunc(mounts, func(a, b storage.Mount) int { return len(b.Target) - len(a.Target) })
 
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Target, root+"/") {
@@ -193,7 +194,7 @@ func unmountBelow(ctx context.Context, drv driver.Mounts, root string) error {
 }
 
 // mountSources returns the source of the topmost mount at each target.
-func mountSources(ctx context.Context, mounts func(context.Context) ([]driver.Mounted, error)) (map[string]string, error) {
+func mountSources(ctx context.Context, mounts func(context.Context) ([]storage.Mount, error)) (map[string]string, error) {
 	list, err := mounts(ctx)
 	sources := make(map[string]string, len(list))
 	for _, m := range list {

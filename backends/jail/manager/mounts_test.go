@@ -12,14 +12,15 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // mountTable is a driver for a host without symlinks. It has the source of each mount by its target.
 type mountTable map[string]string
 
-func (m mountTable) List(context.Context) (list []driver.Mounted, _ error) {
+func (m mountTable) List(context.Context) (list []storage.Mount, _ error) {
 	for target, source := range m {
-		list = append(list, driver.Mounted{Source: source, Target: target})
+		list = append(list, storage.Mount{Source: source, Target: target})
 	}
 
 	return list, nil

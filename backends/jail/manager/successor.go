@@ -10,7 +10,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/manager/workload"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -63,7 +62,7 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 			"and create the Service again with a volume there"
 	}
 
-	handled := workload.VolumePaths(receivers)
+	handled := apijail.VolumePaths(receivers)
 	for _, tmpfs := range next.Spec.Spec.Tmpfs {
 		handled = append(handled, tmpfs.MountPath)
 	}
@@ -88,7 +87,7 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 // directories in except.
 func (o *Options) findWritten(ctx context.Context, r Record, dir string, except []string) (string, error) {
 	dataset := rootDataset(o.Pool, r.rootName())
-	skip := slices.Concat(workload.MountPaths(&r.Spec.Spec), except)
+	skip := slices.Concat(r.Spec.Spec.MountPaths(), except)
 
 	if rootfs.CoveredBy(dir, skip) {
 		return "", nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
 	"github.com/tlspu/keel/backends/jail/manager/workload"
@@ -46,7 +47,7 @@ func (t *target) config() (driver.Config, error) {
 	needsDefault := func(path string) bool {
 		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
 
-		return !declared && !rootfs.CoveredBy(path, workload.VolumePaths(spec.Volumes))
+		return !declared && !rootfs.CoveredBy(path, apijail.VolumePaths(spec.Volumes))
 	}
 
 	if needsDefault(hostsPath) {

@@ -1,5 +1,3 @@
-// Package storage sets disk space aside for the small records that it takes to get out of a full disk: to stop or
-// delete a jail, and to back up or move a volume.
 package storage
 
 import (

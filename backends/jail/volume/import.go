@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
@@ -28,7 +29,7 @@ func (s *snapshotter) importVolume(
 
 	existing, exists := all[dataset]
 
-	budget := free - driver.ReservedSpace
+	budget := free - storage.MinFreeSpace
 	if existing.Quota > 0 && drv.QuotaNotEnforced == "" {
 		budget = min(budget, existing.Quota)
 	}

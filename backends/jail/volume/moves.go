@@ -11,6 +11,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/statefile"
@@ -161,7 +162,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 
 	// The start of its jail sets the quota.
 	received, err := m.options.create(ctx, volume, 0, func(dir string) (metadata.Label, error) {
-		return next, filework.Receive(ctx, buffered, dir, free-driver.ReservedSpace, caughtUp)
+		return next, filework.Receive(ctx, buffered, dir, free-storage.MinFreeSpace, caughtUp)
 	})
 	if err != nil {
 		return err

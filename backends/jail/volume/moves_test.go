@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -118,7 +119,7 @@ func TestMoves(t *testing.T) {
 
 		"the reserved space stays free": func(f *fixture) {
 			f.lose("data")
-			f.do(f.machine.SetSpace(f.ctx, driver.ReservedSpace))
+			f.do(f.machine.SetSpace(f.ctx, storage.MinFreeSpace))
 			f.is(f.receive(f.stream("wal")), driver.ErrNoSpace)
 		},
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -191,7 +192,7 @@ func TestArchives(t *testing.T) {
 			f.do(f.options.Driver.Datasets.SetQuota(f.ctx, dataset("data"), 1))
 			f.is(errorOf(f.Archives.Import(f.ctx, "data", true, f.archive("wal"))), driver.ErrNoSpace)
 
-			f.do(f.machine.SetSpace(f.ctx, driver.ReservedSpace))
+			f.do(f.machine.SetSpace(f.ctx, storage.MinFreeSpace))
 			f.is(errorOf(f.Archives.Import(f.ctx, "new", false, f.archive("wal"))), driver.ErrNoSpace)
 		},
 	}.run(t)

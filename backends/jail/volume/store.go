@@ -64,7 +64,7 @@ func (o *Options) fillReserve(ctx context.Context) {
 		return
 	}
 
-	if free, _ := o.Driver.Datasets.Free(ctx); free > driver.ReservedSpace {
+	if free, _ := o.Driver.Datasets.Free(ctx); free > storage.MinFreeSpace {
 		_ = storage.Space{Files: o.Files}.Fill(ctx) // the next round tries again
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
@@ -43,9 +44,9 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 
 	// A restore costs as much as the snapshot has.
 	free, err := drv.Datasets.Free(ctx)
-	if cost := max(0, freeBefore-free); err == nil && free-cost < driver.ReservedSpace {
+	if cost := max(0, freeBefore-free); err == nil && free-cost < storage.MinFreeSpace {
 		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
-			driver.ErrNoSpace, cost>>20, free>>20, driver.ReservedSpace>>20))
+			driver.ErrNoSpace, cost>>20, free>>20, storage.MinFreeSpace>>20))
 	}
 
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -196,7 +197,7 @@ func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *
 	latest := own[len(own)-1]
 	source.repository.Repository = repository.uncached // a new host would have no cache
 
-	return describeBackup(latest, current.ID), source.extract(ctx, latest, dir, free-driver.ReservedSpace)
+	return describeBackup(latest, current.ID), source.extract(ctx, latest, dir, free-storage.MinFreeSpace)
 }
 
 // verifyDue returns when a backup should be verified next, or the zero value.

@@ -45,7 +45,7 @@ func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.C
 	p := processSpec{
 		JailID:     in.id,
 		Argv:       c.Argv,
-		Env:        rootfs.Environment(c, u),
+		Env:        c.Environment(u.Home),
 		Dir:        cmp.Or(c.Dir, "/"),
 		UID:        u.Uid,
 		GID:        u.Gid,

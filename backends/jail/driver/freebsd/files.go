@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -139,7 +140,7 @@ func (m *system) unmountRuntime(ctx context.Context, root string) error {
 }
 
 // isRuntimeMount includes what an operator has mounted below /dev, which would keep that busy.
-func (m *system) isRuntimeMount(mount driver.Mounted, root string) bool {
+func (m *system) isRuntimeMount(mount storage.Mount, root string) bool {
 	isFile := strings.HasPrefix(mount.Source, m.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
 	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")
 	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // a volume has a path

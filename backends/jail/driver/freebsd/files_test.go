@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 func TestFiles_arePrivate(t *testing.T) {
@@ -36,7 +37,7 @@ func TestFiles_arePrivate(t *testing.T) {
 func TestIsRuntimeMount_isNoVolumeAndOfNoOtherJail(t *testing.T) {
 	m := new(system)
 
-	for mount, want := range map[driver.Mounted]bool{
+	for mount, want := range map[storage.Mount]bool{
 		{Source: "devfs", Target: "/web/dev"}:         true,
 		{Source: "/volume", Target: "/web/devices"}:   false,
 		{Source: "/volume", Target: "/web/proc"}:      false,

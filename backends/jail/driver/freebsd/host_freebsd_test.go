@@ -18,6 +18,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
@@ -242,7 +243,7 @@ func TestHost_jail(t *testing.T) {
 			t.Fatal(err)
 		}
 		mounts, err := d.Mounts.List(ctx)
-		if err != nil || slices.ContainsFunc(mounts, func(m driver.Mounted) bool { return m.Target == root+"/dev" }) {
+		if err != nil || slices.ContainsFunc(mounts, func(m storage.Mount) bool { return m.Target == root+"/dev" }) {
 			t.Errorf("%v, %v", mounts, err)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -18,12 +19,12 @@ type mounts struct{ *system }
 
 // A mountEntry is a line of mount -p.
 type mountEntry struct {
-	driver.Mounted
+	storage.Mount
 
 	options string // with commas between them
 }
 
-func (m mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
+func (m mounts) List(ctx context.Context) (list []storage.Mount, err error) {
 	table, err := m.table(ctx)
 
 	for i, one := range table {
@@ -32,7 +33,7 @@ func (m mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
 			one.Source = driver.Replaced
 		}
 
-		list = append(list, one.Mounted)
+		list = append(list, one.Mount)
 	}
 
 	return list, err
@@ -69,8 +70,8 @@ func parseMounts(out string) ([]mountEntry, error) {
 			return nil, fmt.Errorf("list mounts: mount -p prints %q", line)
 		}
 
-		mounted := driver.Mounted{Source: unescape(f[1]), Target: unescape(f[2])}
-		list = append(list, mountEntry{Mounted: mounted, options: f[3]})
+		mounted := storage.Mount{Source: unescape(f[1]), Target: unescape(f[2])}
+		list = append(list, mountEntry{Mount: mounted, options: f[3]})
 	}
 
 	return list, nil
@@ -249,7 +250,7 @@ func (m mounts) nullfs(ctx context.Context, source, root, path, options string, 
 // lead to a file system of the host.
 func (m mounts) Unmount(ctx context.Context, target string) error {
 	list, err := m.List(ctx)
-	listed := slices.ContainsFunc(list, func(one driver.Mounted) bool { return one.Target == target })
+	listed := slices.ContainsFunc(list, func(one storage.Mount) bool { return one.Target == target })
 	if err == nil && !listed {
 		err = driver.ErrNotMounted
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // A shape is an output of a FreeBSD command, and what the driver reads from it.
@@ -79,23 +80,23 @@ func TestParseProperties(t *testing.T) {
 }
 
 func TestParseMounts(t *testing.T) {
-	list := func(out string) (list []driver.Mounted, err error) {
+	list := func(out string) (list []storage.Mount, err error) {
 		table, err := parseMounts(out)
 		for _, one := range table {
-			list = append(list, one.Mounted)
+			list = append(list, one.Mount)
 		}
 
 		return list, err
 	}
 
-	parses(t, list, []shape[[]driver.Mounted]{
+	parses(t, list, []shape[[]storage.Mount]{
 		{name: "any number of tabs", out: "zroot/ROOT/default\t/\t\t\tzfs\trw,noatime,nfsv4acls \t0 0\ndevfs\t\t\t/dev\t\t\tdevfs\trw\t\t0 0\n/zroot/keel/volumes/data\t/zroot/keel/jails/web-0/data\tnullfs\trw\t0 0\n",
-			want: []driver.Mounted{{Source: "zroot/ROOT/default", Target: "/"}, {Source: "devfs", Target: "/dev"}, {Source: "/zroot/keel/volumes/data", Target: "/zroot/keel/jails/web-0/data"}}},
+			want: []storage.Mount{{Source: "zroot/ROOT/default", Target: "/"}, {Source: "devfs", Target: "/dev"}, {Source: "/zroot/keel/volumes/data", Target: "/zroot/keel/jails/web-0/data"}}},
 		{name: "a space after a long path", out: "/zroot/keel/volumes/data-of-web /zroot/keel/jails/web-0/data nullfs\trw\t\t0 0\n",
-			want: []driver.Mounted{{Source: "/zroot/keel/volumes/data-of-web", Target: "/zroot/keel/jails/web-0/data"}}},
-		{name: "escaped spaces", out: `/a\040b /c\011d\ nullfs rw 0 0`, want: []driver.Mounted{{Source: "/a b", Target: "/c\td\\"}}},
-		{name: "unescaped spaces", out: "/a b\t/c  d nullfs\trw\t0 0\nmap -hosts\t/net\tautofs\trw\t0 0\n", want: []driver.Mounted{{Source: "/a b", Target: "/c  d"}, {Source: "map -hosts", Target: "/net"}}},
-		{name: "two on one target", out: "/a /t nullfs rw 0 0\n/b /t nullfs rw 0 0\n", want: []driver.Mounted{{Source: "/a", Target: "/t"}, {Source: "/b", Target: "/t"}}},
+			want: []storage.Mount{{Source: "/zroot/keel/volumes/data-of-web", Target: "/zroot/keel/jails/web-0/data"}}},
+		{name: "escaped spaces", out: `/a\040b /c\011d\ nullfs rw 0 0`, want: []storage.Mount{{Source: "/a b", Target: "/c\td\\"}}},
+		{name: "unescaped spaces", out: "/a b\t/c  d nullfs\trw\t0 0\nmap -hosts\t/net\tautofs\trw\t0 0\n", want: []storage.Mount{{Source: "/a b", Target: "/c  d"}, {Source: "map -hosts", Target: "/net"}}},
+		{name: "two on one target", out: "/a /t nullfs rw 0 0\n/b /t nullfs rw 0 0\n", want: []storage.Mount{{Source: "/a", Target: "/t"}, {Source: "/b", Target: "/t"}}},
 		{name: "cut", out: "/a /t\n", wantErr: `mount -p prints "/a /t\n"`},
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -231,7 +232,7 @@ func (p pool) mountUnlessItCovers(ctx context.Context, dataset, mountpoint strin
 	}
 
 	// The operator's zfs mount -a may be running too.
-	if slices.Contains(list, driver.Mounted{Source: dataset, Target: mountpoint}) {
+	if slices.Contains(list, storage.Mount{Source: dataset, Target: mountpoint}) {
 		return nil
 	}
 

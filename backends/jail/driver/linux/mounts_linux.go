@@ -18,6 +18,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
@@ -54,21 +55,21 @@ func loadTable(file string) (table volumeTable, err error) {
 	return table, nil
 }
 
-func (t volumeTable) list() (list []driver.Mounted) {
+func (t volumeTable) list() (list []storage.Mount) {
 	for _, v := range t.Volumes {
 		var st unix.Stat_t
 		if unix.Lstat(v.Source, &st) != nil || st.Dev != v.Device || st.Ino != v.Inode {
 			v.Source = driver.Replaced
 		}
 
-		list = append(list, driver.Mounted{Source: v.Source, Target: t.Root + v.Path})
+		list = append(list, storage.Mount{Source: v.Source, Target: t.Root + v.Path})
 	}
 
 	return list
 }
 
 // List also has the overlays, and what an operator has mounted in the datasets.
-func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
+func (m mounts) List(context.Context) (list []storage.Mount, err error) {
 	defer wrap(&err, "list", "mounts")
 
 	ofHost, err := mountsBelow(m.DataDir)
@@ -77,7 +78,7 @@ func (m mounts) List(context.Context) (list []driver.Mounted, err error) {
 	}
 
 	for _, info := range ofHost {
-		list = append(list, driver.Mounted{Source: info.Source, Target: info.Mountpoint})
+		list = append(list, storage.Mount{Source: info.Source, Target: info.Mountpoint})
 	}
 
 	files, err := listDir(m.RunDir + "/mounts")
@@ -110,9 +111,9 @@ func (m mounts) lookupUser(root, name string) (*user.ExecUser, error) {
 		return nil, err
 	}
 
-	var volumes []driver.Mounted
+	var volumes []storage.Mount
 	for _, v := range table.Volumes {
-		volumes = append(volumes, driver.Mounted{Source: v.Source, Target: root + v.Path})
+		volumes = append(volumes, storage.Mount{Source: v.Source, Target: root + v.Path})
 	}
 
 	return rootfs.LookupUser(root, name, volumes...)
@@ -135,7 +136,7 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 	defer unix.Close(fd) //nolint:errcheck // O_PATH
 
 	table, err := loadTable(m.tableFile(root))
-	if err != nil || slices.Contains(table.list(), driver.Mounted{Source: source, Target: root + path}) {
+	if err != nil || slices.Contains(table.list(), storage.Mount{Source: source, Target: root + path}) {
 		return err
 	}
 

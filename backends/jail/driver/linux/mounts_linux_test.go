@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -63,7 +64,7 @@ func testVolumes(t *testing.T, image string) {
 
 	shell(t, "cd /srv; mv data moved; ln -s /etc data")
 
-	if list, _ := d.Mounts.List(ctx); !slices.Contains(list, driver.Mounted{Source: driver.Replaced, Target: root + "/a/data"}) {
+	if list, _ := d.Mounts.List(ctx); !slices.Contains(list, storage.Mount{Source: driver.Replaced, Target: root + "/a/data"}) {
 		t.Errorf("got %v", list)
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // narrowListings lists what concerns one jail, at a cost that does not depend on the others.
@@ -59,7 +60,7 @@ func (n narrowListings) datasets(context.Context) (map[string]driver.Dataset, er
 	return list, nil
 }
 
-func (n narrowListings) mounts(ctx context.Context) ([]driver.Mounted, error) {
+func (n narrowListings) mounts(ctx context.Context) ([]storage.Mount, error) {
 	if n.scope.AllMounts {
 		return mounts{n.system}.List(ctx)
 	}

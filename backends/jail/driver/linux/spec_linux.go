@@ -10,7 +10,6 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
-	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 // initPath is where catatonit is mounted. /dev is a tmpfs, so the image cannot replace it.
@@ -53,7 +52,7 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 	p := &specs.Process{
 		Terminal:        terminal,
 		Args:            c.Argv,
-		Env:             rootfs.Environment(c, u),
+		Env:             c.Environment(u.Home),
 		Cwd:             path.Join("/", c.Dir),
 		User:            specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: new(uint32(0o022))},
 		Capabilities:    capabilities(b.Sandbox.Capabilities),

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 type datasets struct{ m *Host }
@@ -134,5 +135,5 @@ func (s *state) used(path string) bool {
 	}
 
 	return s.mountedBelow(path) ||
-		slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return m.Source == path })
+		slices.ContainsFunc(s.Mounts, func(m storage.Mount) bool { return m.Source == path })
 }

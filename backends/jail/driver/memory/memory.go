@@ -15,6 +15,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 // A Host is a host in memory. All its Drivers share one state, so a restarted agent
@@ -40,7 +41,7 @@ type state struct {
 	Jails     map[string]*jailState     `json:"jails"`
 	Limits    map[string]driver.Limits  `json:"limits"`
 	Datasets  map[string]*dataset       `json:"datasets"`
-	Mounts    []driver.Mounted          `json:"mounts"`
+	Mounts    []storage.Mount           `json:"mounts"`
 	Bridges   map[string][]netip.Prefix `json:"bridges"`
 	Links     map[string]driver.Link    `json:"links"`
 	Ports     map[string][]apijail.Port `json:"ports"`

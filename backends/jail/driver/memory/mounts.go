@@ -7,11 +7,12 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 type mounts struct{ m *Host }
 
-func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
+func (n mounts) List(ctx context.Context) (list []storage.Mount, err error) {
 	err = n.m.read(ctx, "list mounts", func(s *state) error {
 		list = slices.Clone(s.Mounts)
 		for i := range list {
@@ -54,14 +55,14 @@ func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) er
 			}
 		}
 
-		s.Mounts = append(s.Mounts, driver.Mounted{Source: source, Target: target})
+		s.Mounts = append(s.Mounts, storage.Mount{Source: source, Target: target})
 		return nil
 	})
 }
 
 func (n mounts) Unmount(ctx context.Context, target string) error {
 	return n.m.change(ctx, "unmount", target, func(s *state) error {
-		i := slices.IndexFunc(s.Mounts, func(m driver.Mounted) bool { return m.Target == target })
+		i := slices.IndexFunc(s.Mounts, func(m storage.Mount) bool { return m.Target == target })
 		switch {
 		case i < 0:
 			return driver.ErrNotMounted
@@ -76,7 +77,7 @@ func (n mounts) Unmount(ctx context.Context, target string) error {
 
 // mountedBelow reports whether something is mounted inside path.
 func (s *state) mountedBelow(path string) bool {
-	return slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool {
+	return slices.ContainsFunc(s.Mounts, func(m storage.Mount) bool {
 		return strings.HasPrefix(m.Target, path+"/")
 	})
 }

@@ -7,9 +7,43 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/image"
-	"github.com/tlspu/keel/backends/jail/manager/workload"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
+
+// WithImageVolumes returns a valid jail with the volumes that spec.imageVolumes asks for. paths are the sorted VOLUMEs
+// of its image. It does not change j, and adds nothing to its own result.
+//
+// A VOLUME at which nothing can be mounted stays in the root.
+func WithImageVolumes(j *apijail.Jail, paths []string) *apijail.Jail {
+	if !j.Spec.ImageVolumes {
+		return j
+	}
+
+	declared := j.Spec.MountPaths()
+
+	for _, dir := range paths {
+		if rootfs.CoveredBy(dir, declared) {
+			continue
+		}
+
+		added := apijail.Volume{Name: j.Metadata.ImageVolumeName(dir), MountPath: dir}
+
+		// It must be mounted before what lies in it.
+		at := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return rootfs.Within(v.MountPath, dir) })
+		if at < 0 {
+			at = len(j.Spec.Volumes)
+		}
+
+		extended := *j
+		extended.Spec.Volumes = slices.Insert(slices.Clone(j.Spec.Volumes), at, added)
+
+		if extended.Validate().Err() == nil {
+			j = &extended
+		}
+	}
+
+	return j
+}
 
 // DeclareImageVolumes adds a volume to the document of a workload for each of these VOLUMEs of its image that no
 // mount covers. On a host the agent does that, but a control plane must know of data to keep its jail in place.
@@ -17,7 +51,7 @@ func (o Object) DeclareImageVolumes(paths []string) {
 	jail := &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: o.Metadata, Spec: *o.Spec}
 	jail.Spec.ImageVolumes = true
 
-	volumes := workload.WithImageVolumes(jail, &image.Image{Volumes: slices.Sorted(slices.Values(paths))}).Spec.Volumes
+	volumes := WithImageVolumes(jail, slices.Sorted(slices.Values(paths))).Spec.Volumes
 
 	for i, v := range volumes {
 		// A shared one is declared, and has the data from a single host.

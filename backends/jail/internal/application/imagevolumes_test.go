@@ -1,6 +1,7 @@
 package application
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -49,5 +50,29 @@ func TestDeclareImageVolumes_keepsTheVolumeOfASingleHost(t *testing.T) {
 
 	if got := service.Replica(0).Spec.Volumes[0].Name; got != name {
 		t.Errorf("got %s, want %s", got, name)
+	}
+}
+
+func TestWithImageVolumes(t *testing.T) {
+	paths := []string{"/app", "/app/cache", "/data", "/data/inner", "/dev/x", "/tmp"}
+
+	declared := &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind}
+	declared.Metadata.Name = strings.Repeat("a", 50)
+	declared.Spec = apijail.Spec{
+		Image:   "app",
+		Volumes: []apijail.Volume{{Name: "data", MountPath: "/data"}, {Name: "uploads", MountPath: "/app/uploads"}},
+		Tmpfs:   []apijail.Tmpfs{{MountPath: "/tmp"}},
+	}
+
+	if WithImageVolumes(declared, paths) != declared {
+		t.Error("volumes were added unasked")
+	}
+
+	declared.Spec.ImageVolumes = true
+	extended := WithImageVolumes(WithImageVolumes(declared, paths), paths)
+
+	want := []string{"/data", "/app", "/app/uploads", "/app/cache"}
+	if diff := cmp.Diff(want, apijail.VolumePaths(extended.Spec.Volumes)); diff != "" || len(declared.Spec.Volumes) != 2 {
+		t.Errorf("declared: %v; extended:\n%s", declared.Spec.Volumes, diff)
 	}
 }

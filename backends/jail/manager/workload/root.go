@@ -24,18 +24,18 @@ func (w Workload) CheckImage(image string) error {
 	}
 
 	for _, file := range spec.Files {
-		if !rootfs.CoveredBy(file.Path, VolumePaths(spec.Volumes)) && rootfs.IsDirectory(image, file.Path) {
+		if !rootfs.CoveredBy(file.Path, apijail.VolumePaths(spec.Volumes)) && rootfs.IsDirectory(image, file.Path) {
 			return fmt.Errorf("file %s is a directory in the image", file.Path)
 		}
 	}
 
-	return rootfs.FindProgram(image, cmd, MountPaths(spec))
+	return rootfs.FindProgram(image, cmd.Argv[0], cmd.Dir, cmd.Environment(""), spec.MountPaths())
 }
 
 // CheckAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
 func (w Workload) CheckAccounts(root string) error {
 	// The accounts may come from a volume.
-	if rootfs.CoveredBy("/etc/passwd", VolumePaths(w.Spec.Volumes)) {
+	if rootfs.CoveredBy("/etc/passwd", apijail.VolumePaths(w.Spec.Volumes)) {
 		return nil
 	}
 
@@ -55,28 +55,5 @@ func (w Workload) CheckAccounts(root string) error {
 
 // InRoot returns those of the directories that no mount of the jail covers.
 func (w Workload) InRoot(dirs []string) []string {
-	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, MountPaths(w.Spec)) })
-}
-
-// MountPaths returns the paths in a jail whose content does not come from its root.
-func MountPaths(spec *apijail.Spec) []string {
-	paths := VolumePaths(spec.Volumes)
-	for _, tmpfs := range spec.Tmpfs {
-		paths = append(paths, tmpfs.MountPath)
-	}
-
-	for _, file := range spec.Files {
-		paths = append(paths, file.Path)
-	}
-
-	return paths
-}
-
-// VolumePaths returns where volumes are mounted in their jail.
-func VolumePaths(volumes []apijail.Volume) (paths []string) {
-	for _, v := range volumes {
-		paths = append(paths, v.MountPath)
-	}
-
-	return paths
+	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, w.Spec.MountPaths()) })
 }

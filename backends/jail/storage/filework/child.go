@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
@@ -98,7 +98,7 @@ type failure struct {
 // sentinels returns the errors that callers look for.
 func sentinels() []error {
 	return []error{
-		volumefs.ErrBadArchive, driver.ErrNoSpace, driver.ErrBusy, volumefs.ErrOverLimit, syscall.ENOSPC, syscall.EDQUOT,
+		volumefs.ErrBadArchive, storage.ErrNoSpace, storage.ErrBusy, volumefs.ErrOverLimit, syscall.ENOSPC, syscall.EDQUOT,
 	}
 }
 

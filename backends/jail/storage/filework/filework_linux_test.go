@@ -14,7 +14,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
@@ -150,12 +150,12 @@ func TestJobs_keepToTheirBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := Import(ctx, &archive, t.TempDir(), 1); !errors.Is(err, driver.ErrNoSpace) {
+	if err := Import(ctx, &archive, t.TempDir(), 1); !errors.Is(err, storage.ErrNoSpace) {
 		t.Errorf("import: got %v", err)
 	}
 
 	// This budget grows with what others delete meanwhile.
-	if err := Receive(ctx, &stream, t.TempDir(), -1<<50, func() {}); !errors.Is(err, driver.ErrNoSpace) {
+	if err := Receive(ctx, &stream, t.TempDir(), -1<<50, func() {}); !errors.Is(err, storage.ErrNoSpace) {
 		t.Errorf("receive: got %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
@@ -18,7 +18,7 @@ func systemJobs() []job { return []job{mirrorJob{}, refillJob{}} }
 // A Pause calls finish while nothing changes the originals of a copy.
 type Pause func(finish func(context.Context) error) error
 
-// Mirror copies directories with a [volumefs.Mirror], and leaves [driver.ReservedSpace] free. pause is nil if the
+// Mirror copies directories with a [volumefs.Mirror], and leaves [storage.MinFreeSpace] free. pause is nil if the
 // originals do not change anyway.
 func Mirror(ctx context.Context, trees []volumefs.Pair, pause Pause) error {
 	var c child
@@ -79,7 +79,7 @@ type mirrorJob struct {
 }
 
 func (j mirrorJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
-	mirror, err := volumefs.NewMirror(ctx, j.Trees, driver.ReservedSpace)
+	mirror, err := volumefs.NewMirror(ctx, j.Trees, storage.MinFreeSpace)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
@@ -50,7 +50,7 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 	refuse := volumefs.ErrOverLimit.Withf
 
 	// Data must be able to leave a full disk, and will be restored on another.
-	holesFit := survey.Holes <= max(free, survey.Data, fewHoles) || free < driver.ReservedSpace
+	holesFit := survey.Holes <= max(free, survey.Data, fewHoles) || free < storage.MinFreeSpace
 
 	switch {
 	case survey.ManyLinks != "":
@@ -69,7 +69,7 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 }
 
 // Restore fills an empty private directory with a backup that List has returned. It writes nothing outside that. It
-// returns driver.ErrNoSpace if the content needs more than budget bytes.
+// returns storage.ErrNoSpace if the content needs more than budget bytes.
 func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget int64) error {
 	if err := r.restoreFiles(ctx, b, dir, budget); err != nil {
 		return err
@@ -109,10 +109,10 @@ func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budg
 }
 
 func errNoSpace(budget int64) error {
-	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", driver.ErrNoSpace, max(0, budget)>>20)
+	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", storage.ErrNoSpace, max(0, budget)>>20)
 }
 
-// WithinBudget cancels fill, and returns driver.ErrNoSpace, once the disk of a directory has lost budget bytes.
+// WithinBudget cancels fill, and returns storage.ErrNoSpace, once the disk of a directory has lost budget bytes.
 func WithinBudget(ctx context.Context, dir string, budget int64, fill func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

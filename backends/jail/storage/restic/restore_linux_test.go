@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/test/parts"
@@ -99,7 +99,7 @@ func TestRestore_keepsToItsBudget(t *testing.T) {
 		{}:               "yes | head -c 2M >large; exec sleep 20",
 	} {
 		r, _ := scripted(t, script)
-		if err := r.Restore(t.Context(), backup, dir, 1<<20); !errors.Is(err, driver.ErrNoSpace) {
+		if err := r.Restore(t.Context(), backup, dir, 1<<20); !errors.Is(err, storage.ErrNoSpace) {
 			t.Errorf("%+v: got %v", backup, err)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/command"
@@ -133,7 +133,7 @@ func (r Repository) cacheOption(box *confined.Sandbox) string {
 
 	_ = os.MkdirAll(r.Cache, 0o700) //nolint:forbidigo // as restic would; a failure shows below
 
-	if free, err := volumefs.Available(r.Cache); err != nil || free < 2*driver.ReservedSpace {
+	if free, err := volumefs.Available(r.Cache); err != nil || free < 2*storage.MinFreeSpace {
 		return "--no-cache"
 	}
 

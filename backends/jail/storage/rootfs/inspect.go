@@ -11,9 +11,7 @@ import (
 	"strings"
 
 	securejoin "github.com/cyphar/filepath-securejoin"
-	"github.com/moby/sys/user"
 
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
 )
@@ -52,21 +50,20 @@ func IsDirectory(image, name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// FindProgram returns an error if an image has no executable file for a command. It accepts a program
-// that may be at or below one of the paths in mounted.
-func FindProgram(image string, c driver.Command, mounted []string) error {
-	program := c.Argv[0]
+// FindProgram returns an error if an image has no executable file for a program that starts in workDir, with the PATH
+// of env. It accepts a program that may be at or below one of the paths in mounted.
+func FindProgram(image, program, workDir string, env, mounted []string) error {
 	mounted = resolveAll(image, mounted)
 
 	dirs := []string{"."}
 	if !strings.Contains(program, "/") {
-		dirs = searchPath(c)
+		dirs = searchPath(env)
 	}
 
 	for _, dir := range dirs {
 		candidate := path.Join(dir, program)
 		if !path.IsAbs(candidate) {
-			candidate = path.Join("/", c.Dir, candidate)
+			candidate = path.Join("/", workDir, candidate)
 		}
 
 		resolved, err := resolve(image, candidate)
@@ -87,8 +84,8 @@ func FindProgram(image string, c driver.Command, mounted []string) error {
 	return fmt.Errorf("the image has no program %s", program)
 }
 
-func searchPath(c driver.Command) []string {
-	for _, pair := range Environment(c, &user.ExecUser{}) {
+func searchPath(env []string) []string {
+	for _, pair := range env {
 		if value, ok := strings.CutPrefix(pair, "PATH="); ok {
 			return strings.Split(value, ":")
 		}

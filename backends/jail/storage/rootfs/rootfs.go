@@ -7,18 +7,16 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 	"github.com/moby/sys/user"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -32,7 +30,7 @@ const (
 // LookupUser resolves USER[:GROUP] with the account files of a root, as container runtimes
 // do. Numeric IDs need no entry, and an empty name means root.
 // volumes may cover those files. Their targets include root.
-func LookupUser(root, name string, volumes ...driver.Mounted) (*user.ExecUser, error) {
+func LookupUser(root, name string, volumes ...storage.Mount) (*user.ExecUser, error) {
 	var files [2]io.Reader
 	for i, path := range []string{"/etc/passwd", "/etc/group"} {
 		data, err := readAccountFile(root, path, volumes)
@@ -95,7 +93,7 @@ func markMalformedIDs(content, path string) string {
 	return marked.String()
 }
 
-func readAccountFile(root, path string, volumes []driver.Mounted) ([]byte, error) {
+func readAccountFile(root, path string, volumes []storage.Mount) ([]byte, error) {
 	file := root + path
 
 	for _, v := range volumes {
@@ -114,27 +112,6 @@ func readAccountFile(root, path string, volumes []driver.Mounted) ([]byte, error
 	defer view.Close() //nolint:errcheck // read-only
 
 	return view.Read(path, maxAccountFile)
-}
-
-// Environment returns the complete environment of a command. Later values override earlier ones.
-func Environment(c driver.Command, u *user.ExecUser) []string {
-	all := append([]string{
-		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-		"HOME=" + u.Home,
-	}, c.Env...)
-
-	if c.Terminal != "" {
-		all = append(all, "TERM="+c.Terminal)
-	}
-
-	byName := map[string]string{}
-	for _, pair := range all {
-		if name, _, ok := strings.Cut(pair, "="); ok {
-			byName[name] = pair
-		}
-	}
-
-	return slices.Sorted(maps.Values(byName))
 }
 
 // CopyDirectory finds a directory of a root, which copyFrom then copies to the directory to. If the root has no such

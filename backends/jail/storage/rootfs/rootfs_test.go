@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
@@ -94,7 +94,7 @@ func TestFindProgram(t *testing.T) {
 	image := scratch(t, "mkdir -p bin/dir; touch bin/app bin/text; chmod +x bin/app; ln -s /bin/sh bin/host")
 
 	for program, want := range map[string]bool{"app": true, "/data/run": true, "text": false, "dir": false, "host": false} {
-		err := rootfs.FindProgram(image, driver.Command{Argv: []string{program}}, []string{"/data"})
+		err := rootfs.FindProgram(image, program, "", []string{"PATH=/usr/local/bin:/usr/bin:/bin"}, []string{"/data"})
 		if (err == nil) != want {
 			t.Errorf("%s: got %v", program, err)
 		}
@@ -117,7 +117,7 @@ ln -s "$PWD/volume/passwd" planted/passwd`)
 		{"/volume", "/et", 1},
 		{"/planted", "/etc", 0},
 	} {
-		u, err := rootfs.LookupUser(dir+"/root", "app", driver.Mounted{Source: dir + tt.source, Target: dir + "/root" + tt.target})
+		u, err := rootfs.LookupUser(dir+"/root", "app", storage.Mount{Source: dir + tt.source, Target: dir + "/root" + tt.target})
 		if (err != nil) != (tt.want == 0) || (err == nil && u.Uid != tt.want) {
 			t.Errorf("%+v: got %+v, %v", tt, u, err)
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/moby/go-archive/compression"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -49,7 +49,7 @@ const (
 // outside that, and nothing through a symlink. Blocks of zeros become holes. After an error, the caller
 // removes the directory.
 //
-// It returns driver.ErrNoSpace if the content needs more than budget bytes.
+// It returns storage.ErrNoSpace if the content needs more than budget bytes.
 func Import(ctx context.Context, from io.Reader, dir string, budget int64) error {
 	plain, err := compression.DecompressStream(from)
 	if err != nil {
@@ -67,7 +67,7 @@ func Import(ctx context.Context, from io.Reader, dir string, budget int64) error
 
 	err = i.extract(ctx)
 	if host.IsNoSpace(err) {
-		return fmt.Errorf("%w: %w", driver.ErrNoSpace, err)
+		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
 	}
 
 	if err != nil {
@@ -176,7 +176,7 @@ func (i *importer) charge(bytes int64) error {
 
 func (i *importer) tooLarge() error {
 	return fmt.Errorf("%w: the content needs more than the %d MiB that are available",
-		driver.ErrNoSpace, max(0, i.budget)>>20)
+		storage.ErrNoSpace, max(0, i.budget)>>20)
 }
 
 // localName cleans the name of an entry.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 func TestImport_limitsWhatDirectoriesCost(t *testing.T) {
@@ -25,10 +25,10 @@ func TestImport_limitsWhatDirectoriesCost(t *testing.T) {
 		want   error
 	}{
 		{tar.Header{Name: "a", PAXRecords: large}, 0, 1 << 30, nil},
-		{tar.Header{Name: "a", PAXRecords: large}, 0, 1 << 16, driver.ErrNoSpace},
+		{tar.Header{Name: "a", PAXRecords: large}, 0, 1 << 16, storage.ErrNoSpace},
 		{tar.Header{Name: "a", PAXRecords: large}, maxDirectoryMemory - 1024, 1 << 30, ErrBadArchive},
 		{tar.Header{Name: "a"}, maxDirectoryMemory, 1 << 30, ErrBadArchive},
-		{tar.Header{Name: "a/b/c/d"}, 0, 2 * entryCost, driver.ErrNoSpace},
+		{tar.Header{Name: "a/b/c/d"}, 0, 2 * entryCost, storage.ErrNoSpace},
 		{tar.Header{Name: strings.Repeat("a/", 2100)}, 0, 1 << 30, ErrBadArchive},
 	} {
 		i := importer{dir: t.TempDir(), memory: tt.memory, budget: tt.budget, directories: map[string]*tar.Header{".": nil}}

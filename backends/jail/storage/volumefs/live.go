@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 const (
@@ -49,7 +49,7 @@ func isTransient(err error) bool {
 }
 
 func errMountPoint(name string) error {
-	return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, driver.ErrBusy)
+	return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, storage.ErrBusy)
 }
 
 // open opens the entry that st describes.

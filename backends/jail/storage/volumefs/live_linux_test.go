@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 )
 
 func check(t *testing.T, errs ...error) {
@@ -120,7 +120,7 @@ func TestRounds_stayOnTheirFileSystem(t *testing.T) {
 		(&sendRound{device: 1}).sendDirectory(t.Context(), place{}, mounted),
 		(&round{device: 1}).updateDirectory(t.Context(), -1, "", "", mounted),
 	} {
-		if !errors.Is(err, driver.ErrBusy) {
+		if !errors.Is(err, storage.ErrBusy) {
 			t.Errorf("got %v", err)
 		}
 	}
@@ -159,7 +159,7 @@ func TestMirror_leavesItsReserve(t *testing.T) {
 	m, err := NewMirror(t.Context(), []Pair{{From: dir, To: dir + ".copy"}}, 1<<62)
 	later := (&round{Mirror: m}).charge(chunkSize)
 
-	if !errors.Is(err, driver.ErrNoSpace) || !errors.Is(later, driver.ErrNoSpace) {
+	if !errors.Is(err, storage.ErrNoSpace) || !errors.Is(later, storage.ErrNoSpace) {
 		t.Errorf("got %v at the start, and %v later", err, later)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -42,7 +42,7 @@ type Mirror struct {
 }
 
 // NewMirror creates the parents of the copies. reserve is the number of bytes that must stay free. It
-// returns driver.ErrNoSpace if the copies would not fit, and the other methods do once they no longer fit.
+// returns storage.ErrNoSpace if the copies would not fit, and the other methods do once they no longer fit.
 func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error) {
 	m := &Mirror{trees: trees, reserve: reserve, stamps: map[string]stamp{}}
 
@@ -134,7 +134,7 @@ func (m *Mirror) checkSpace(needed int64) error {
 
 	if free-needed < m.reserve {
 		return fmt.Errorf("%w: the copy needs %d MiB, %d MiB are free, and %d MiB must stay free",
-			driver.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.reserve>>20)
+			storage.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.reserve>>20)
 	}
 
 	return nil

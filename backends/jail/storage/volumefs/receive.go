@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -35,7 +35,7 @@ type Reception struct {
 }
 
 // Receive reads what Send writes, until the copy is exact. It does not sync that. Like Import, it writes nothing
-// outside the directory and nothing through a symlink. It may return ErrBadArchive and driver.ErrNoSpace.
+// outside the directory and nothing through a symlink. It may return ErrBadArchive and storage.ErrNoSpace.
 func Receive(ctx context.Context, from io.Reader, reception Reception) error {
 	r := &receiver{
 		Reception:   reception,
@@ -46,7 +46,7 @@ func Receive(ctx context.Context, from io.Reader, reception Reception) error {
 
 	err := errors.Join(r.run(ctx), r.closeFile())
 	if host.IsNoSpace(err) {
-		return fmt.Errorf("%w: %w", driver.ErrNoSpace, err)
+		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
 	}
 
 	return err
@@ -127,7 +127,7 @@ func (r *receiver) charge(bytes int64) error {
 
 		if free < bytes {
 			return fmt.Errorf("%w: the volume does not fit, because %d MiB must stay free",
-				driver.ErrNoSpace, driver.ReservedSpace>>20)
+				storage.ErrNoSpace, storage.MinFreeSpace>>20)
 		}
 
 		r.allowance = min(free, spaceCheckInterval)

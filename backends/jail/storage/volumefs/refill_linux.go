@@ -13,7 +13,7 @@ import (
 // PathOf returns a path that leads to an open directory, even if that is renamed or replaced by a symlink.
 func PathOf(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()) }
 
-// CheckRefill returns driver.ErrNoSpace if Refill would not fit.
+// CheckRefill returns storage.ErrNoSpace if Refill would not fit.
 func CheckRefill(ctx context.Context, dir, from string) error {
 	m := &Mirror{trees: []Pair{{From: from, To: dir + "/any"}}}
 

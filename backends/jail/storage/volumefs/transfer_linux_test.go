@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
@@ -143,7 +143,7 @@ func TestReceive_refusesAnIncompleteOrOversizedStream(t *testing.T) {
 	small := reception(t.TempDir())
 	small.Free = func() (int64, error) { return 50 << 10, nil }
 
-	if err := volumefs.Receive(t.Context(), &stream, small); !errors.Is(err, driver.ErrNoSpace) {
+	if err := volumefs.Receive(t.Context(), &stream, small); !errors.Is(err, storage.ErrNoSpace) {
 		t.Errorf("without the space: %v", err)
 	}
 }
@@ -213,7 +213,7 @@ func TestReceive_checksEachBlock(t *testing.T) {
 	}{
 		{"before the file", op('W', "-1", 1), volumefs.ErrBadArchive},
 		{"too large", op('W', "0", 1<<20), volumefs.ErrBadArchive},
-		{"without the space", op('W', "0", 100<<10), driver.ErrNoSpace},
+		{"without the space", op('W', "0", 100<<10), storage.ErrNoSpace},
 	} {
 		small := reception(t.TempDir())
 		small.Free = func() (int64, error) { return 50 << 10, nil }

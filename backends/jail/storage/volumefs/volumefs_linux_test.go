@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
@@ -357,9 +357,9 @@ func TestImport_refusesBadArchives(t *testing.T) {
 		{"hard link to the host", archiveOf(t, link(tar.TypeLink, "in", "../host/file")), bad},
 		{"hard link through a symlink", archiveOf(t, toHost, link(tar.TypeLink, "in", "out/file")), bad},
 		{"device", archiveOf(t, tar.Header{Typeflag: tar.TypeBlock, Name: "disk", Devmajor: 8}), bad},
-		{"too large", archiveOf(t, tar.Header{Typeflag: tar.TypeReg, Name: "a", Size: 2 << 20}), driver.ErrNoSpace},
-		{"too many files", archiveOf(t, many...), driver.ErrNoSpace},
-		{"endless hole", []byte(shell(t, t.TempDir(), "truncate -s 1T a; tar -cSf - a")), driver.ErrNoSpace},
+		{"too large", archiveOf(t, tar.Header{Typeflag: tar.TypeReg, Name: "a", Size: 2 << 20}), storage.ErrNoSpace},
+		{"too many files", archiveOf(t, many...), storage.ErrNoSpace},
+		{"endless hole", []byte(shell(t, t.TempDir(), "truncate -s 1T a; tar -cSf - a")), storage.ErrNoSpace},
 	}
 
 	for _, tt := range tests {
