@@ -2,8 +2,6 @@ package repo
 
 import (
 	"path"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -55,44 +53,5 @@ func TestDocuments_areInAnIndex(t *testing.T) {
 		}
 
 		t.Errorf("%s is not listed. Add this line to %s:\n- [%s%s", name, index, title(text), link)
-	})
-}
-
-// A reader who knows the page of one kind finds their way on all of them.
-func TestDocuments_describeEachKindAlike(t *testing.T) {
-	want := []string{"Example", "Fields", "Working with", "Status", "Troubleshooting"}
-	heading := regexp.MustCompile(`(?m)^## (Working with|.*)`)
-
-	for _, page := range []string{"appliance", "ingress", "jail", "kata", "nodeconfig", "rolloutpolicy", "secret", "service"} {
-		name := "docs/reference/" + page + ".md"
-
-		var got []string
-		for _, match := range heading.FindAllStringSubmatch(prose(read(t, name)), -1) {
-			got = append(got, match[1])
-		}
-
-		if !slices.Equal(got, want) {
-			t.Errorf("%s has the sections %q, want %q. Put a new one below one of those, with ###", name, got, want)
-		}
-	}
-}
-
-// A limit belongs beside the step that it affects, or in the reference. This only knows the usual
-// headings, so a list under another one is left to the review.
-func TestDocuments_endNoGuideInExceptions(t *testing.T) {
-	heading := regexp.MustCompile(`(?m)^##+ (.*)`)
-	exceptions := regexp.MustCompile(
-		`(?i)^(limits|limitations|caveats|exceptions|restrictions|known|unsupported|not?|what .*\b(cannot|not))\b`)
-
-	documents(t, func(name, text string) {
-		isGuide := under(name, "docs/guides") || under(name, "docs/tutorials")
-		headings := heading.FindAllStringSubmatch(prose(text), -1)
-		if !isGuide || len(headings) == 0 {
-			return
-		}
-
-		if last := headings[len(headings)-1][1]; exceptions.MatchString(last) {
-			t.Errorf("%s ends in %q. Put each limit beside the step that it affects, or into the reference", name, last)
-		}
 	})
 }

@@ -201,7 +201,7 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 		left := slices.Concat(node.Jails, node.Unmanaged)
 
 		if done {
-			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return hasOtherNodes(ctx, s, ingress) })
+			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return s.hasOtherNodes(ctx, ingress) })
 		}
 
 		switch {

@@ -124,7 +124,7 @@ type lsSettings struct {
 }
 
 func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
-	listing, err := listApplications(ctx, &s.Settings, func(summary application.Summary) bool {
+	listing, err := s.listApplications(ctx, func(summary application.Summary) bool {
 		return s.All || summary.Stopped < summary.Jails
 	})
 	if err != nil {
@@ -135,7 +135,7 @@ func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
 }
 
 func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	listing, err := listApplications(ctx, settingsOf(env).withoutNode(), func(summary application.Summary) bool {
+	listing, err := settingsOf(env).withoutNode().listApplications(ctx, func(summary application.Summary) bool {
 		return name == "" || summary.Name == name
 	})
 	if err != nil || name == "" {
@@ -152,7 +152,7 @@ func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.L
 	return listing, nil
 }
 
-func listApplications(ctx context.Context, s *Settings, shows func(application.Summary) bool) (plugin.Listing, error) {
+func (s *Settings) listApplications(ctx context.Context, shows func(application.Summary) bool) (plugin.Listing, error) {
 	all, err := s.workloads(ctx)
 
 	summaries := slices.DeleteFunc(all.Summaries(), func(summary application.Summary) bool { return !shows(summary) })

@@ -149,7 +149,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 		case !o.IsDeclared():
 			all[o.ID()] = verdict{unchanged: true}
 		case o.Kind == apijail.SecretKind:
-			all[o.ID()] = checkDocument(ctx, d.forSecret(ctx, o), jailapi.DiffSecret, o)
+			all[o.ID()] = d.forSecret(ctx, o).checkDocument(ctx, jailapi.DiffSecret, o)
 		case o.Kind == apijail.IngressKind:
 			all[o.ID()] = d.checkIngress(ctx, o)
 		case o.Kind == apijail.ServiceKind && d.server.Context == "":
@@ -189,7 +189,7 @@ func (d *deployment) declareImageVolumes(all verdicts) {
 	}
 }
 
-func checkDocument(ctx context.Context, s *Settings, endpoint string, o application.Object) verdict {
+func (s *Settings) checkDocument(ctx context.Context, endpoint string, o application.Object) verdict {
 	comparison, err := fetch[jailapi.Comparison](ctx, s, endpoint, o.Name, o.Document)
 	if comparison.Conflict != "" {
 		err = exitErrorOf(jailapi.Conflict, comparison.Conflict)

@@ -37,7 +37,8 @@ func (d *deployment) checkIngress(ctx context.Context, o application.Object) ver
 	spec := &o.Document.(*apijail.Ingress).Spec
 
 	replaced := slices.Concat(d.plan.Remove.OfKind(apijail.IngressKind), d.plan.Store.OfKind(apijail.ServiceKind))
-	v := checkDocument(ctx, d.server.withQuery(url.Values{jailapi.Replacing: replaced.IDs()}), jailapi.DiffIngress, o)
+	server := d.server.withQuery(url.Values{jailapi.Replacing: replaced.IDs()})
+	v := server.checkDocument(ctx, jailapi.DiffIngress, o)
 
 	for _, route := range spec.Routes() {
 		if v.refusal == nil {
@@ -113,7 +114,7 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 }
 
 // hasOtherNodes reports whether an Ingress is known to work on all of several nodes.
-func hasOtherNodes(ctx context.Context, s *Settings, name string) bool {
+func (s *Settings) hasOtherNodes(ctx context.Context, name string) bool {
 	ingress, err := fetch[clusterapi.Ingress](ctx, s, jailapi.GetIngress, name, nil)
 
 	return err == nil && ingress.Ready && ingress.Message == "" && len(ingress.Others) > 0

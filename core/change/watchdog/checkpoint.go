@@ -31,7 +31,7 @@ func (w *Watchdog) isAdministered() bool {
 }
 
 // completeLog records what an unreviewed script has done to the administrators' access.
-func completeLog(ctx context.Context, w *Watchdog, log *host.UndoLog) error {
+func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 
 	err := w.Load(checkpointFile, &checkpoint)

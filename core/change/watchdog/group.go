@@ -10,7 +10,7 @@ import (
 // A group is a watchdog, followed by those of its Update.With.
 type group []*Watchdog
 
-func groupOf(w *Watchdog, u Update) group {
+func (w *Watchdog) group(u Update) group {
 	members := group{w}
 
 	for _, name := range u.With {
@@ -23,20 +23,20 @@ func groupOf(w *Watchdog, u Update) group {
 }
 
 // storedGroup returns the group of an update that is decided.
-func storedGroup(w *Watchdog) group {
+func (w *Watchdog) storedGroup() group {
 	var u Update
 	if file, _ := w.first(string(Committed), string(Aborted)); file != "" {
 		_ = w.Load(file, &u) // a rollback has reported the error
 	}
 
-	return groupOf(w, u)
+	return w.group(u)
 }
 
 // records completes all logs, and returns their readable records.
 func (g group) records(ctx context.Context) (all []*host.UndoRecord, errs []error) {
 	for _, w := range g {
 		log := w.Log()
-		errs = append(errs, completeLog(ctx, w, log))
+		errs = append(errs, w.completeLog(ctx, log))
 
 		records, err := log.Records()
 

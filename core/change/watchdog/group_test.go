@@ -10,7 +10,7 @@ import (
 func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
 	f := newFixture(t)
 	u := Update{With: []string{"other"}}
-	other := groupOf(f.tx, u)[1]
+	other := f.tx.group(u)[1]
 
 	change := func(content string) {
 		must(t, f.tx.tree.Preserve(t.Context(), other.Log(), host.Follow, "/etc/other"))

@@ -133,7 +133,7 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 		return ctx.Err()
 	}
 
-	groupOf(w, r.update).settle(ctx, result)
+	w.group(r.update).settle(ctx, result)
 
 	err = w.Save(ctx, string(Reverted), result)
 	if err == nil || ctx.Err() != nil {
@@ -205,7 +205,7 @@ func (r *reverter) note(errs ...error) {
 
 // takeBack reverts the log.
 func (r *reverter) takeBack(ctx context.Context, early bool) Result {
-	records, errs := groupOf(r.Watchdog, r.update).records(ctx)
+	records, errs := r.Watchdog.group(r.update).records(ctx)
 	r.note(errs...)
 
 	documents := history.DocumentsOf(records)

@@ -247,7 +247,7 @@ func (w *Watchdog) watch(ctx context.Context, early bool, log *slog.Logger) erro
 		case phase == Reverted:
 			log.Info("rollback finished", "target", w.name, "problems", w.Result().Problems)
 		default:
-			storedGroup(w).release(ctx)
+			w.storedGroup().release(ctx)
 		}
 
 		return true, w.service().uninstall(ctx)

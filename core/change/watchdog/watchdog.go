@@ -269,8 +269,8 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 		return errors.New("the rollback watchdog needs systemd, and this host is FreeBSD: remove spec.rollout")
 	}
 
-	for _, member := range groupOf(w, u) {
-		if err := reset(member); err != nil {
+	for _, member := range w.group(u) {
+		if err := member.reset(); err != nil {
 			return err
 		}
 	}
@@ -295,7 +295,7 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 }
 
 // reset replaces the files of the previous update with an empty log.
-func reset(w *Watchdog) error {
+func (w *Watchdog) reset() error {
 	if err := w.Log().Clear(); err != nil {
 		return err
 	}
@@ -365,7 +365,7 @@ func (w *Watchdog) Result() (r Result) {
 func (w *Watchdog) Close(ctx context.Context) error {
 	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if it has removed itself
 
-	members := storedGroup(w)
+	members := w.storedGroup()
 
 	if phase, _ := w.Phase(); phase == Reverted {
 		members.settle(ctx, w.Result())
@@ -391,11 +391,11 @@ func (w *Watchdog) Delete() error {
 	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
 }
 
-// Move replaces the directory of one watchdog in Dir with that of another. Both must be Idle.
-func Move(from, to *Watchdog) error {
-	if err := to.Delete(); err != nil {
+// MoveTo replaces the directory of another watchdog in Dir with that of w. Both must be Idle.
+func (w *Watchdog) MoveTo(other *Watchdog) error {
+	if err := other.Delete(); err != nil {
 		return err
 	}
 
-	return from.tree.Rename(from.path(""), to.path(""))
+	return w.tree.Rename(w.path(""), other.path(""))
 }

@@ -183,7 +183,7 @@ func TestAbort_needsNoRoomForItsCause(t *testing.T) {
 }
 
 func TestWatchdog_leavesNoCopiesBehind(t *testing.T) {
-	for _, clean := range []func(*Watchdog) error{reset, (*Watchdog).Delete} {
+	for _, clean := range []func(*Watchdog) error{(*Watchdog).reset, (*Watchdog).Delete} {
 		f := newFixture(t)
 		f.change("/etc/a", "new")
 		f.write(f.tx.path(checkpointFile), "keys")

@@ -133,7 +133,7 @@ func (s *service) addService() {
 		},
 	}
 
-	if timeout := startupSeconds(s.spec.ReadinessProbe); timeout > apijail.DefaultProgressDeadlineSeconds {
+	if timeout := s.startupSeconds(); timeout > apijail.DefaultProgressDeadlineSeconds {
 		doc.Spec.ProgressDeadlineSeconds = min(timeout, maxSeconds)
 	}
 
@@ -370,7 +370,8 @@ func (s *service) convertHealthcheck() {
 }
 
 // startupSeconds returns how long Compose would wait for the service to become healthy.
-func startupSeconds(probe *apijail.Probe) int {
+func (s *service) startupSeconds() int {
+	probe := s.spec.ReadinessProbe
 	if probe == nil {
 		return 0
 	}

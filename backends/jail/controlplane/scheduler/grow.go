@@ -8,9 +8,9 @@ import (
 
 // grow gives a further replica the last good template while the current one has yet to prove itself. It then has
 // its turn in the update.
-func grow(d *serviceDraft, index int) {
+func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
-	if good != nil && mayStartGood(d, good) {
+	if good != nil && d.mayStartGood(good) {
 		good.Node, _ = d.pick(good, d.siblings)
 	}
 
@@ -24,7 +24,7 @@ func grow(d *serviceDraft, index int) {
 }
 
 // mayStartGood requires that the last good template still serves, and gets no data that a later one may have changed.
-func mayStartGood(d *serviceDraft, good *state.Jail) bool {
+func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
 	isExtra := good.Index >= d.service.Document.Spec.Replicas
 	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {
 		return len(d.cluster.Volumes.Nodes(volume)) > 0

@@ -324,7 +324,7 @@ func TestGrow_givesNoDataToAnEarlierTemplate(t *testing.T) {
 		}
 
 		d := newServiceDraft(newDraft(s.State), Input{State: s.State}, service)
-		grow(d, 1)
+		d.grow(1)
 
 		if got := d.service.Replicas[1].Template; got != want {
 			t.Errorf("with data: %t: got template %d, want %d", hasData, got, want)

@@ -226,7 +226,7 @@ func (d *serviceDraft) placeMissing(wanted int) {
 
 		switch {
 		case replica == nil:
-			grow(d, index)
+			d.grow(index)
 		case replica.Node == "" && replica.Template != d.service.Template:
 			d.placeOutdated(replica)
 		case replica.Deleting:

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
-	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -83,7 +82,7 @@ func (st *store) replace(ctx context.Context, deleted string, heir *state) error
 		return err
 	}
 
-	if err := watchdog.Move(from, st.watchdog(heir.Name)); err != nil {
+	if err := from.MoveTo(st.watchdog(heir.Name)); err != nil {
 		return err
 	}
 
