@@ -17,7 +17,7 @@ import (
 func updateFields() map[int][]string {
 	return map[int][]string{1: strings.Fields(`
 		Update.interval Update.needReport Update.store Update.assignments Update.servers Update.network
-		Update.hold Hold.reason Hold.cutOff
+		Update.pendingApproval PendingApproval.reason PendingApproval.fenced
 		Position.term Position.revision
 		Delta.removed Delta.removedRoutes Delta.removedReplicas
 		Assignments.delta Assignments.position Assignments.jails Assignments.ingresses

@@ -55,7 +55,7 @@ type Token struct {
 
 // A JoinRequest exchanges a token for a certificate. Only nodes set Host and TunnelKey.
 type JoinRequest struct {
-	Host
+	NodeInfo
 
 	Secret    string       `json:"secret"`
 	Name      string       `json:"name"`
@@ -64,8 +64,8 @@ type JoinRequest struct {
 	Subnet    netip.Prefix `json:"subnet"` // of a node that joins again
 }
 
-// A Grant is the response to Join and Renew.
-type Grant struct {
+// An IssuedCertificate is the response to Join and Renew.
+type IssuedCertificate struct {
 	Certificate []byte       `json:"certificate"`
 	Subnet      netip.Prefix `json:"subnet"`
 }
@@ -162,15 +162,15 @@ type Update struct {
 	Servers     []string      `json:"servers,omitempty"` // with Assignments: all control planes, if there are several
 	Network     *Network      `json:"network,omitempty"`
 
-	// Hold takes the place of all other sections.
-	Hold *Hold `json:"hold,omitempty"`
+	// PendingApproval takes the place of all other sections.
+	PendingApproval *PendingApproval `json:"pendingApproval,omitempty"`
 }
 
-// A Hold is all that a [Held] node takes from an older store.
-type Hold struct {
+// A PendingApproval is all that a node in the state [AwaitingApproval] takes from an older store.
+type PendingApproval struct {
 	Reason string `json:"reason"`
-	// CutOff are the subnets of the nodes that were revoked, removed or declared lost since the restore.
-	CutOff []netip.Prefix `json:"cutOff,omitempty"`
+	// Fenced are the subnets of the nodes that were revoked, removed or declared lost since the restore.
+	Fenced []netip.Prefix `json:"fenced,omitempty"`
 }
 
 // Assignments lists the cluster jails that a node must have.
@@ -237,7 +237,7 @@ type Endpoints struct {
 	OtherPorts []Port `json:"otherPorts,omitempty"`
 	// Replicas are the ready ones. While there is none, those that would be Standby take their place.
 	Replicas []netip.AddrPort `json:"replicas"`
-	// Standby replicas may still work, such as those of a silent node. They keep their connections,
+	// Standby replicas may still work, such as those of an unreachable node. They keep their connections,
 	// and get new ones while none of the Replicas can be reached.
 	Standby []netip.AddrPort `json:"standby,omitempty"`
 	// Kernel is true if the service's dataPath is [jail.Kernel].
@@ -302,10 +302,10 @@ type ResolvedImage struct {
 
 // States of a node.
 const (
-	Alive   = "Alive"
-	Dead    = "Dead"    // it is silent or revoked; its jails may still run
-	Unknown = "Unknown" // the control plane is waiting for its first heartbeat
-	Held    = "Held"    // it has seen a newer store than the current one
+	Alive            = "Alive"
+	Dead             = "Dead"             // it is unreachable or revoked; its jails may still run
+	Unknown          = "Unknown"          // the control plane is waiting for its first heartbeat
+	AwaitingApproval = "AwaitingApproval" // it has seen a newer store than the current one
 )
 
 // A Node is the status of a host.

@@ -35,8 +35,8 @@ func (k TunnelKey) IsValid() bool {
 // MaxHostNetworks keeps a [JoinRequest] small.
 const MaxHostNetworks = 128
 
-// A Host is what a node says about itself when it joins. It is the zero value for a user.
-type Host struct {
+// A NodeInfo is what a node says about itself when it joins. It is the zero value for a user.
+type NodeInfo struct {
 	Address netip.AddrPort `json:"address"`
 	// Networks are those that it has routes to, besides Keel's.
 	Networks []netip.Prefix `json:"networks,omitempty"`

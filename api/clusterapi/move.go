@@ -52,7 +52,7 @@ type Move struct {
 	To      string    `json:"to"`
 	Phase   MovePhase `json:"phase"`
 	Bytes   int64     `json:"bytes,omitempty"`   // received so far, while the transfer lasts
-	Failure string    `json:"failure,omitempty"` // why it was given up
+	Failure string    `json:"failure,omitempty"` // why it was aborted
 	// Obstacle is why a node cannot do its part at present. The move continues once it can.
 	Obstacle string `json:"obstacle,omitempty"`
 }

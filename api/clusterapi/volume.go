@@ -7,19 +7,19 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// The reasons of the events about which copy of a volume counts.
+// The reasons of the events about which copy of a volume is the primary.
 const (
-	VolumeInDoubt = "VolumeInDoubt"
-	VolumeFound   = "VolumeFound"
-	VolumeChosen  = "VolumeChosen"
+	VolumeBlocked  = "VolumeBlocked"
+	VolumeFound    = "VolumeFound"
+	VolumePromoted = "VolumePromoted"
 )
 
-// A VolumeAssignment tells a node that has or needs a volume which copy counts.
+// A VolumeAssignment tells a node that has or needs a volume which copy is the primary.
 type VolumeAssignment struct {
 	Node     string                 `json:"node"`
-	Identity jailapi.VolumeIdentity `json:"identity,omitzero"` // zero while it is unknown or in doubt
+	Identity jailapi.VolumeIdentity `json:"identity,omitzero"` // zero while it is unknown, and during a split brain
 
-	// StartsEmpty lets Node create the volume, because an operator has given up its data.
+	// StartsEmpty lets Node create the volume, because an operator has discarded its data.
 	StartsEmpty bool `json:"startsEmpty,omitempty"`
 
 	// Repository is the Secret of its backups. Only Node gets that.

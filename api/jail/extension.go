@@ -43,7 +43,7 @@ func (ServiceExtension) fields() []field {
 	return []field{
 		{
 			Key: "updateTrial",
-			Description: "Takes an update back, with its data, unless it passes the service's healthcheck. " +
+			Description: "Rolls an update back, with its data, unless it passes the service's healthcheck. " +
 				"{} selects the defaults.",
 		},
 		{Key: "ingress", Description: "Publishes the service over HTTPS."},

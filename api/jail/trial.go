@@ -85,7 +85,7 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 		"must be longer than minReadySeconds and the probe's initialDelaySeconds together")
 }
 
-// sharedTrial rejects replicas that would take back each other's writes. An agent does so for other jails.
+// sharedTrial rejects replicas that would roll back each other's writes. An agent does so for other jails.
 func (c serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
 	sharesVolume := s.Replicas > 1 && slices.ContainsFunc(s.Template.Volumes, isShared)

@@ -11,7 +11,7 @@ const (
 	CordonNode    = "POST /nodes/{name}/cordon"
 	UncordonNode  = "POST /nodes/{name}/uncordon"
 	DrainNode     = "POST /nodes/{name}/drain"
-	AcceptNode    = "POST /nodes/{name}/accept"
+	ApproveNode   = "POST /nodes/{name}/approve"
 	DeclareLost   = "POST /nodes/{name}/lost"
 	LabelNode     = "POST /nodes/{name}/labels"
 	GetServices   = "GET /services"

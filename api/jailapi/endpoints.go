@@ -61,7 +61,7 @@ func Endpoints() []Endpoint {
 		{Pattern: VerifyBackup, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: FindBackups, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: RecoverVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
-		{Pattern: ChooseVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
+		{Pattern: PromoteVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 
 		{Pattern: GetMoves, Callers: readers},
 		{Pattern: GetMove, Callers: readers},
@@ -90,7 +90,7 @@ func Endpoints() []Endpoint {
 		{Pattern: CordonNode, Callers: Operator},
 		{Pattern: UncordonNode, Callers: Operator},
 		{Pattern: DrainNode, Callers: Operator},
-		{Pattern: AcceptNode, Callers: Operator},
+		{Pattern: ApproveNode, Callers: Operator},
 		{Pattern: LabelNode, Callers: Operator},
 		{Pattern: DeclareLost, Callers: Operator},
 		{Pattern: DeleteNode, Callers: Operator},

@@ -10,7 +10,7 @@ import (
 // This states the policy a second time, so that a slip in the table grants nothing.
 func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
-		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|choose|backups.*))?)?`
+		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|promote|backups.*))?)?`
 		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart)`
 		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/(check|pull)|POST /applications/{name}/lock`
 	)
@@ -27,7 +27,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 			`|GET /(nodes|services|ingresses|jails|secrets|volumes|images)(/{name})?`,
 		Operator: onNodes + `|` + documents + `|.*/moves?` +
 			`|\w+ /(renew|services|ingresses|tokens|identities|events|snapshot).*` +
-			`|\w+ /nodes(/{name}(/(cordon|uncordon|drain|accept|labels|lost))?)?`,
+			`|\w+ /nodes(/{name}(/(cordon|uncordon|drain|approve|labels|lost))?)?`,
 	}
 
 	for caller, patterns := range policy {

@@ -10,7 +10,7 @@ const (
 	//
 	// A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the
 	// volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated,
-	// and each ?startEmpty= names a volume that is given up. It sends the node the lowest ?epoch=.
+	// and each ?startEmpty= names a volume whose data is discarded. It sends the node the lowest ?epoch=.
 	RecoverVolume = "POST /volumes/{name}/backups/recover"
 )
 

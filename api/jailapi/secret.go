@@ -20,7 +20,7 @@ const (
 // as jail/db, whose document the client is about to send. The object is not updated before that, and may
 // lose a key.
 //
-// For PutJail on a host, the object gives up the ports that this jail needs. DiffIngress ignores its hosts or ports.
+// For PutJail on a host, the object releases the ports that this jail needs. DiffIngress ignores its hosts or ports.
 const Replacing = "replacing"
 
 // A SecretStatus describes a Secret without its values.

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// ChooseVolume says which data counts for a volume: the copy that the host has, or with ?empty=true a new and empty
+// PromoteVolume sets the primary of a volume: the copy that the host has, or with ?empty=true a new and empty
 // one. No copy is deleted. A control plane adds the lowest ?epoch= that the copy may get. The response is a
 // VolumeIdentity.
-const ChooseVolume = "POST /volumes/{name}/choose"
+const PromoteVolume = "POST /volumes/{name}/promote"
 
 // A VolumeIdentity tells apart the copies of a volume, and volumes with the same name.
 type VolumeIdentity struct {
@@ -37,7 +37,7 @@ type VolumeCopy struct {
 	VolumeIdentity `yaml:",inline"`
 
 	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when it got its epoch
-	Used  time.Time `json:"used,omitzero" yaml:"used,omitempty"`   // when a jail last gave it up
+	Used  time.Time `json:"used,omitzero" yaml:"used,omitempty"`   // when a jail last released it
 
 	// Cluster is set once a control plane has assigned it.
 	Cluster bool `json:"cluster,omitempty" yaml:"cluster,omitempty"`

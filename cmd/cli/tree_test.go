@@ -44,9 +44,9 @@ func TestTree_visibleCommands(t *testing.T) {
 	root := Describe(all.Set())
 
 	for path, want := range map[string]string{
-		"cluster":    "accept backup backups cordon declare-lost drain init join label login recover remove-node restore revoke token uncordon",
+		"cluster":    "approve backups cordon declare-lost drain export import init join label login remove-node restore revoke token uncordon",
 		"node":       "facts prune restarts",
-		"volume":     "backup backups choose copies export import list move recover restore rm snapshot snapshots verify",
+		"volume":     "backup backups copies export import list move promote recover restore rm snapshot snapshots verify",
 		"jail-agent": "memory preflight shutdown",
 	} {
 		parent, _, err := root.Find([]string{path})
@@ -161,8 +161,8 @@ func TestDash_isNeverTheNameOfAFile(t *testing.T) {
 		"spec apply --conf -",
 		"get jails --context-file -",
 		"rollout status a --kubeconfig -",
-		"cluster backup -",
-		"cluster restore -",
+		"cluster export -",
+		"cluster import -",
 		"manifest validate -",
 	} {
 		code, _, errs := newFixture(t).runReal(strings.Fields(line)...)

@@ -81,7 +81,7 @@ groups:
           summary: No control plane leads the jail cluster
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
       - alert: KeelClusterNodeDown
-        expr: keel_cluster_nodes{status=~"Dead|Held"} > 0
+        expr: keel_cluster_nodes{status=~"Dead|AwaitingApproval"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -106,7 +106,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Many nodes of the jail cluster are silent
+          summary: Many nodes of the jail cluster are unreachable
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
       - alert: KeelServiceUpdateFailed
         expr: keel_cluster_services_failed > 0

@@ -2398,7 +2398,7 @@ paths:
             summary: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes
     /volumes/{name}/backups/recover:
         post:
-            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume that is given up. It sends the node the lowest ?epoch=.
+            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume whose data is discarded. It sends the node the lowest ?epoch=.
             parameters:
                 - in: path
                   name: name
@@ -2487,7 +2487,7 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
-    /volumes/{name}/choose:
+    /volumes/{name}/promote:
         post:
             description: ""
             parameters:

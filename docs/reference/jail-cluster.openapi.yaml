@@ -1578,7 +1578,7 @@ paths:
               required: true
               schema:
                 type: string
-    /nodes/{name}/accept:
+    /nodes/{name}/approve:
         parameters:
             - in: path
               name: name
@@ -2504,7 +2504,7 @@ paths:
             security:
                 - certificate:
                     - operator
-    /nodes/{node}/volumes/{name}/choose:
+    /nodes/{node}/volumes/{name}/promote:
         parameters:
             - in: path
               name: node
@@ -3425,7 +3425,7 @@ paths:
             security:
                 - certificate:
                     - operator
-    /volumes/{name}/choose:
+    /volumes/{name}/promote:
         parameters:
             - in: path
               name: name

@@ -23,7 +23,7 @@ const (
 	NeighbourAddress = "198.18.0.2"
 )
 
-// Traffic lets the contract judge a real host's network by who gets which answer. The image must
+// Traffic lets the contract evaluate a real host's network by who gets which answer. The image must
 // have sh and nc.
 type Traffic struct {
 	// Serve is a script that answers each connection to TCP port 80 with the jail's host name.

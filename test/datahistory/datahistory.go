@@ -1,4 +1,4 @@
-// Package datahistory draws what may happen to a database on three nodes, and judges it by numbered rows. A model of
+// Package datahistory draws what may happen to a database on three nodes, and evaluates it by numbered rows. A model of
 // a cluster and a real one get the same histories.
 //
 // An acknowledged row may only be lost by a command that says it goes back, or with its node since the last backup.

@@ -71,8 +71,8 @@ func newShop(base *story) *shopStory {
 
 func (s *shopStory) save() { s.write("compose.yaml", fmt.Appendf(nil, shopFile, s.database, s.text)) }
 
-// judge asks the site, which adds a row and lists all.
-func (s *shopStory) judge() {
+// check asks the site, which adds a row and lists all.
+func (s *shopStory) check() {
 	const fromWeb = "jexec keel-shop-web /bin/workload get http://database"
 
 	s.eventually(fromWeb + "; ./workload get http://" + s.address() + ":8080 | grep -w " + s.text)
@@ -92,7 +92,7 @@ func (s *shopStory) leavingAlone(argument string, step func()) {
 
 func TestCompose(t *testing.T) {
 	s := newShop(&story{host: hosts(t, 1)[0]})
-	s.judge()
+	s.check()
 
 	s.run("keel compose exec -T db workload sysv")
 	s.fails("keel compose exec -T web workload sysv", syscall.ENOSYS.Error())
@@ -117,7 +117,7 @@ func TestCompose(t *testing.T) {
 func TestHistories_ofAnApplication(t *testing.T) {
 	tellStories(t, func(base *story) {
 		s := newShop(base)
-		s.judge()
+		s.check()
 
 		s.unfold(map[string]func(){
 			"up":           func() { s.leavingAlone("", func() { s.run(composeUp) }) },
@@ -130,7 +130,7 @@ func TestHistories_ofAnApplication(t *testing.T) {
 			"run":          func() { s.leavingAlone("", func() { s.run("keel compose run --rm -T web get http://database") }) },
 			"crash":        func() { s.run("pkill -KILL -f '^/bin/workload " + s.pick("rows", "serve") + "'") },
 			"reboot":       func() { s.restart(s.pick("shutdown -r now", "reboot -nq")) },
-		}, s.judge)
+		}, s.check)
 	})
 }
 

@@ -48,12 +48,12 @@ func TestHistories_ofData(t *testing.T) {
 			"delete and apply": func() { s.run("keel delete jail keeper --wait; " + applyKeeper) },
 			"kill the agent":   func() { s.run("pkill -KILL -P $(cat /var/run/keel_jail_agent.pid)") },
 			"cut the power":    func() { s.restart("reboot -nq") },
-		}, s.judge)
+		}, s.check)
 	})
 }
 
-// judge adds a row, and lists all.
-func (s *dataStory) judge() {
+// check adds a row, and lists all.
+func (s *dataStory) check() {
 	row := s.next()
 	s.rows += fmt.Sprint("\n", row)
 

@@ -44,7 +44,7 @@ func (o rowObserver) check() {
 	o.prints("awk 'FILENAME == \"found\" { found[$1]; next } !($1 in found)' found expected", `\A\z`)
 }
 
-// expectOnly gives up the rows that were acknowledged after those in a file.
+// expectOnly discards the rows that were acknowledged after those in a file.
 func (o rowObserver) expectOnly(file string) { o.run("cp " + file + " acknowledged") }
 
 // rowStore returns the fields of a jail that stores rows. Its probe notices damage.
@@ -94,7 +94,7 @@ func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
 
 	t.Log("an update that damages the data, and then accepts rows")
 	declare(`[sh, -c, "rm /data/rows; touch /data/damaged; exec /bin/workload rows v2"]`)
-	h.fails("keel apply -f store.yaml --wait --timeout 10m", "taken back with its data")
+	h.fails("keel apply -f store.yaml --wait --timeout 10m", "rolled back with its data")
 	observer.check()
 
 	t.Log("a good update")

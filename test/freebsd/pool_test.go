@@ -51,7 +51,7 @@ func (h host) failUpdate(script string) {
 	bad := fmt.Sprintf("command: [/bin/sh, -c, %q], %s", script+"; exit 1", trial)
 	h.write("bad.yaml", []byte(strings.Replace(h.run("cat keeper.yaml"), keeperCommand, bad, 1)))
 
-	h.fails("keel apply -f bad.yaml --wait --timeout 10m", "taken back with its data")
+	h.fails("keel apply -f bad.yaml --wait --timeout 10m", "rolled back with its data")
 	h.run(applyKeeper)
 }
 

@@ -34,14 +34,14 @@ func (s *story) next() int {
 	return s.serial
 }
 
-// unfold takes each step once, in a random order, and has each result judged.
-func (s *story) unfold(steps map[string]func(), judge func()) {
+// unfold takes each step once, in a random order, and has each result evaluated.
+func (s *story) unfold(steps map[string]func(), check func()) {
 	names := slices.Sorted(maps.Keys(steps))
 
 	for _, i := range s.random.Perm(len(names)) {
 		s.Log("step:", names[i])
 		steps[names[i]]()
-		judge()
+		check()
 
 		if s.Failed() {
 			s.FailNow()

@@ -163,7 +163,7 @@ func TestCluster_logsNoToken(t *testing.T) {
 }
 
 // These faults last longer than the default node timeout.
-func TestCluster_silenceFailsNoRequest(t *testing.T) {
+func TestCluster_lostHeartbeatsFailNoRequest(t *testing.T) {
 	first, second := cluster(t)
 	first.startService("Relay")
 	stop := first.observe(first.client("node-0"), "http://web")
@@ -198,7 +198,7 @@ func TestCluster_olderStoreRemovesNoJail(t *testing.T) {
 	first.client("node-1")
 
 	first.run(whileStopped("mv keel-controlplane newer; mv older keel-controlplane"))
-	first.eventually(operator + "keel get nodes | grep 'node-1 .*Held'")
+	first.eventually(operator + "keel get nodes | grep 'node-1 .*AwaitingApproval'")
 	second.run("jls -j keel-client-node-1")
 
 	first.run(whileStopped("rm -r keel-controlplane; mv newer keel-controlplane"))

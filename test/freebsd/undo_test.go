@@ -177,7 +177,7 @@ func TestHistories_ofAHost(t *testing.T) {
 			"rotate":     s.rotateKey,
 			"by hand":    s.editByHand,
 			"reboot":     func() { s.restart("shutdown -r now") },
-		}, s.judge)
+		}, s.check)
 	})
 }
 
@@ -245,7 +245,7 @@ func (s *hostStory) editByHand() {
 	s.kept = append(s.kept, "grep manual /etc/hosts")
 }
 
-func (s *hostStory) judge() {
+func (s *hostStory) check() {
 	script := becomesRoot + "set -x; becomes_root admin || becomes_root dana; pwd_mkdb -C /etc/master.passwd\n"
 
 	for _, key := range s.revoked {

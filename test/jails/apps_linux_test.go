@@ -247,7 +247,7 @@ func (d deployment) liveThroughChanges() {
 	d.store("note-2")
 
 	d.Log("a failed migration")
-	d.fails("export DB_VERSION=broken; "+upAndWait, "taken back with its data")
+	d.fails("export DB_VERSION=broken; "+upAndWait, "rolled back with its data")
 	d.has("note-1 note-2")
 
 	d.Log("a reboot")

@@ -96,7 +96,7 @@ func faults() []fault {
 func silently(inject func(*observed, int) (heal func())) func(*observed, int) {
 	return func(o *observed, node int) {
 		heal := inject(o, node)
-		o.pause(o.silence)
+		o.pause(o.deadAfter)
 		heal()
 
 		o.settle()
@@ -211,7 +211,7 @@ func (o *observed) disrupt(excused excuse, inject func(), heal func()) {
 	inject()
 	began := time.Now()
 
-	o.pause(o.silence)
+	o.pause(o.deadAfter)
 	o.expectRecovery("during the fault", began, excused)
 
 	heal()

@@ -53,7 +53,7 @@ func TestUpdateTrial_thatFillsTheDisk(t *testing.T) {
 	for _, migration := range []string{"dd if=/dev/zero bs=1M count=200", "cat /dev/zero"} {
 		node.fails(declare("rm /data/rows; "+migration+" >/data/migrated; exit 1")+" --wait --timeout 40s", "")
 		node.eventually("keel exec app -- grep precious /data/rows")
-		node.prints("keel exec app -- ls /data; keel get jails app", "(?s)^rows\n.*taken back.*discarded")
+		node.prints("keel exec app -- ls /data; keel get jails app", "(?s)^rows\n.*rolled back.*discarded")
 	}
 }
 

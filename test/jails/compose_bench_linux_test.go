@@ -10,7 +10,7 @@ import (
 func BenchmarkComposeUp(b *testing.B) {
 	const rounds = 7
 
-	hosts := bootRivals(b)
+	hosts := bootHostPair(b)
 	steps := []string{"first", "unchanged", "changed"}
 
 	measure := func(h host, address string, milliseconds map[string][]float64) {
@@ -55,7 +55,7 @@ func BenchmarkComposeUp(b *testing.B) {
 func BenchmarkIdleMemory(b *testing.B) {
 	const further = 30
 
-	hosts := bootRivals(b)
+	hosts := bootHostPair(b)
 
 	measure := func(h host) float64 {
 		p := h.newProject("idle", "")

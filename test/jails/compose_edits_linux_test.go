@@ -237,7 +237,7 @@ func testComposeTrial(p project) {
 	p.shows("db", "config=good.* volume=2")
 
 	p.compose("down", "")
-	p.refuses("up -d", "taken back with its data")
+	p.refuses("up -d", "rolled back with its data")
 
 	p.edit(fmt.Sprintf(db, "good"))
 	p.compose("up --wait", "")

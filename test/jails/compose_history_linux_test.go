@@ -39,7 +39,7 @@ func TestSoakCompose(t *testing.T) {
 		last = 200
 	}
 
-	hosts := bootRivals(t)
+	hosts := bootHostPair(t)
 	hosts.keel.must(errors.Join(flag.Set("rapid.checks", "1"), flag.Set("rapid.nofailfile", "true")))
 
 	// Docker's down removes a network that only stopped containers have, and those then never start again.
@@ -149,7 +149,7 @@ type siteConfig struct {
 
 // A composeHistory has the application db, a job that needs it, web that needs the job, and an extra service.
 type composeHistory struct {
-	rivals
+	hostPair
 
 	t        *rapid.T
 	dir      string
@@ -158,14 +158,14 @@ type composeHistory struct {
 	pages    map[int]string // by port, after the last step
 }
 
-func newComposeHistory(t *rapid.T, hosts rivals) *composeHistory {
+func newComposeHistory(t *rapid.T, hosts hostPair) *composeHistory {
 	const (
 		isChecked = "healthcheck: {test: [CMD, wget, -qO-, 127.0.0.1], interval: 5s, retries: 50}"
 		needsJob  = "depends_on: {job: {condition: service_completed_successfully}}"
 	)
 
 	h := &composeHistory{
-		rivals:   hosts,
+		hostPair: hosts,
 		t:        t,
 		dir:      "/root/h" + strings.ToLower(rand.Text()[:8]),
 		hasExtra: true,

@@ -22,7 +22,7 @@ import (
 func TestSoakNetworks(t *testing.T) {
 	t.Parallel()
 
-	hosts := bootRivals(t)
+	hosts := bootHostPair(t)
 
 	first, err := strconv.Atoi(cmp.Or(os.Getenv("KEEL_SEED"), "1"))
 	hosts.keel.must(err)

@@ -193,10 +193,10 @@ func (d *database) Recover() string {
 	return strings.Fields(d.retry(strings.Join(attempts, " || keel ")))[3]
 }
 
-func (d *database) BackUpStore() { d.sh(asOperator + "rm -f store; keel cluster backup store") }
+func (d *database) BackUpStore() { d.sh(asOperator + "rm -f store; keel cluster export store") }
 
 func (d *database) RestoreStore(away string) {
-	d.sh(`systemctl stop keel-controlplane; rm /var/db/keel-controlplane/*.db; keel cluster restore store
+	d.sh(`systemctl stop keel-controlplane; rm /var/db/keel-controlplane/*.db; keel cluster import store
 		systemctl reset-failed; systemctl start keel-controlplane`)
 	d.retry("get nodes >nodes && ! grep Unknown nodes")
 
@@ -204,14 +204,14 @@ func (d *database) RestoreStore(away string) {
 		d.DeclareLost(away)
 	}
 
-	// It cannot converge while nodes are held.
+	// It cannot converge while nodes await approval.
 	d.retry(fmt.Sprintf("apply -f db.yaml --timeout 2s || keel get services db | grep -E ' [01]/%d '", d.replicas))
 
-	d.accept(slices.DeleteFunc(datahistory.Nodes(), func(node string) bool { return node == away })...)
+	d.approve(slices.DeleteFunc(datahistory.Nodes(), func(node string) bool { return node == away })...)
 }
 
-func (d *database) accept(nodes ...string) {
-	d.retry("cluster accept " + strings.Join(nodes, " "))
+func (d *database) approve(nodes ...string) {
+	d.retry("cluster approve " + strings.Join(nodes, " "))
 	d.retry(fmt.Sprintf("get nodes | grep -Ec '^(%s) +Alive' | grep %d", strings.Join(nodes, "|"), len(nodes)))
 }
 
@@ -233,7 +233,7 @@ func (d *database) Return(node string) {
 	d.away = ""
 	d.heal()
 	d.node(node).sh("systemctl reset-failed; systemctl start keel-jail-agent")
-	d.accept(node)
+	d.approve(node)
 }
 
 func (d *database) FillDisk(name string) func() {

@@ -125,7 +125,7 @@ func (o *observed) openStream(through *http.Transport, url string) *bufio.Reader
 	return lines
 }
 
-// streams checks that connections outlast a change of the endpoints, and the silence of their node.
+// streams checks that connections outlast a change of the endpoints, and an outage of their agent.
 func (o *observed) streams() {
 	o.operate("keel cluster cordon node-1 node-3; " + o.applying(o.eventService("events", 1)) + " --wait")
 	o.operate("keel cluster uncordon node-1 node-3")
@@ -155,7 +155,7 @@ func (o *observed) streams() {
 	select {
 	case err := <-ended:
 		o.Errorf("a stream has ended: %v", err)
-	case <-time.After(o.silence + recoveryTime):
+	case <-time.After(o.deadAfter + recoveryTime):
 	}
 
 	heal()
@@ -176,7 +176,7 @@ func (o *observed) limitsOfAnIngress() {
 	o.editIngress(eventsPath)
 }
 
-// lostReplica cuts off a node while clients wait for it to say something.
+// lostReplica partitions a node while clients wait for it to say something.
 func (o *observed) lostReplica() {
 	streams := map[string]*bufio.Reader{
 		"the Ingress": o.openStream(o.fromOutside(), "https://shop.example.net/events/quiet"),

@@ -101,14 +101,14 @@ func bootWithSites(t testing.TB) (host, siteRegistry) {
 	return node, startSiteRegistry(peer, network)
 }
 
-// rivals are a host with Docker and one with Keel. On both, the command compose stands for theirs.
-type rivals struct {
+// A hostPair is a host with Docker and one with Keel. On both, the command compose stands for theirs.
+type hostPair struct {
 	docker   host
 	keel     host
 	registry siteRegistry
 }
 
-func bootRivals(t testing.TB) (r rivals) {
+func bootHostPair(t testing.TB) (r hostPair) {
 	r.docker = bootWithDocker(t)
 	r.keel, r.registry = bootWithSites(t)
 	r.registry.network.Attach(t, r.docker.Host, "192.0.2.3/24")

@@ -34,7 +34,7 @@ func TestVolumeIdentity(t *testing.T) {
 		{"mv $d /root/disk", "mv /root/disk $d", "had data, and is missing"},
 		{"mount -t tmpfs none $d", "umount $d", "identity.json is missing"},
 		{"mv $d/fs $d/old; mkdir $d/fs", "rmdir $d/fs; mv $d/old $d/fs", "an empty directory has taken its place"},
-		{"echo { >$d/identity.json", "keel volume choose data --yes", "identity.json is damaged"},
+		{"echo { >$d/identity.json", "keel volume promote data --yes", "identity.json is damaged"},
 	} {
 		node.sh("d=" + dataset + "; keel delete jail/app --wait; " + fault.do)
 		node.fails(apply, fault.want)
@@ -55,7 +55,7 @@ func TestVolumeIdentity(t *testing.T) {
 	node.eventually("keel get volumes | grep 'as a cloned disk would'")
 	node.fails("keel restart app", "cloned disk")
 	node.prints(read, "precious")
-	node.sh("keel volume choose data --yes; keel volume backup data")
+	node.sh("keel volume promote data --yes; keel volume backup data")
 
 	t.Log("only the repository is left")
 
@@ -70,7 +70,7 @@ func TestVolumeIdentity(t *testing.T) {
 	t.Log("an empty start")
 	node.sh(forget)
 	node.fails(apply, "is new here, but has backups")
-	node.sh("keel volume choose data --empty --yes; keel volume recover log --yes; " + apply)
+	node.sh("keel volume promote data --empty --yes; keel volume recover log --yes; " + apply)
 	node.prints("keel exec app -- ls /data", "^$")
 }
 
@@ -96,11 +96,11 @@ func TestVolumeCopies(t *testing.T) {
 	t.Log("a cloned disk")
 	d.nodes[2].sh("mkdir /var/db/keel/data/volumes+db-0-data /var/db/keel/data/volumes+db-0-data/fs")
 	d.nodes[2].write("/var/db/keel/data/volumes+db-0-data/identity.json", d.nodes[0].sh("cat /var/db/keel/data/volumes+db-0-data/identity.json"))
-	d.retry("get volumes | grep 'is in doubt'")
+	d.retry("get volumes | grep 'split brain'")
 	d.Append("node-1", 2)
 
-	d.prints(asOperator+d.commands(lostNodeGuide, "Compare the copies"), `node-1 +\w{8} +1 .*in use +in doubt\nnode-3 +\w{8} +1 `)
-	d.prints(asOperator+d.commands(lostNodeGuide, "Choose one"), "counts, at epoch 2")
+	d.prints(asOperator+d.commands(lostNodeGuide, "Compare the copies"), `node-1 +\w{8} +1 .*in use +blocked\nnode-3 +\w{8} +1 `)
+	d.prints(asOperator+d.commands(lostNodeGuide, "Promote one"), "counts, at epoch 2")
 	d.Append("node-1", 3)
 	d.BackUp()
 

@@ -263,7 +263,7 @@ func (w website) renewUnderLoad() {
 		clients.Go(func() {
 			defer transport.CloseIdleConnections()
 			for renewed := 0; renewed < 50; requests.Add(1) {
-				<-time.After(20 * time.Millisecond) // several requests fit into the 100 ms of a handover
+				<-time.After(20 * time.Millisecond) // several requests fit into the 100 ms of a reload
 				if serial, err := fetchSerial(ctx, transport); err != nil {
 					w.Errorf("client %d: %v", i, err)
 					return

@@ -99,19 +99,19 @@ func TestMesh(t *testing.T) {
 	m.revokeAfterRestore()
 }
 
-// revokeAfterRestore expects even nodes that are held to drop their peer.
+// revokeAfterRestore expects even nodes that await approval to drop their peer.
 func (m mesh) revokeAfterRestore() {
-	m.sh(asOperator + `keel cluster backup old; keel delete jail/chatter --wait
+	m.sh(asOperator + `keel cluster export old; keel delete jail/chatter --wait
 		systemctl stop keel-controlplane; rm /var/db/keel-controlplane/cluster.db
-		keel cluster restore old; systemctl start keel-controlplane`)
-	m.awaitMessage("node-1", "Held")
+		keel cluster import old; systemctl start keel-controlplane`)
+	m.awaitMessage("node-1", "AwaitingApproval")
 
 	ping := "busybox ping -c 1 -W 1 " + m.nodes[0].addressOfJail("client")
 	m.nodes[2].sh(ping)
 	m.sh(asOperator + "keel cluster revoke node-3")
 	m.nodes[2].eventually("! " + ping)
 
-	m.eventually(asOperator + "keel cluster declare-lost node-3; keel cluster accept node-1 node-2")
+	m.eventually(asOperator + "keel cluster declare-lost node-3; keel cluster approve node-1 node-2")
 	m.awaitMessage("node-1", "Alive")
 	m.nodes[2].fails(ping, "100% packet loss")
 }
@@ -226,7 +226,7 @@ func TestMesh_replacesRoutesThatTheNetworkDrops(t *testing.T) {
 	m.awaitHealth()
 
 	if _, err := m.try("ip link add test type wireguard"); err != nil {
-		m.fails("systemctl stop keel-controlplane; timeout 20 keel controlplane --network wireguard", "node-1 would be cut off.*install")
+		m.fails("systemctl stop keel-controlplane; timeout 20 keel controlplane --network wireguard", "node-1 would be partitioned.*install")
 		m.sh("systemctl start keel-controlplane")
 	}
 

@@ -171,7 +171,7 @@ func TestIsolation_inACluster(t *testing.T) {
 	node.sh("systemctl start keel-jail-agent")
 	c.eventually(asOperator + "keel exec shop -- true </dev/null")
 
-	t.Log("a new leader knows the jails of a silent node")
+	t.Log("a new leader knows the jails of an unreachable node")
 	c.nodes[1].sh("systemctl stop keel-jail-agent; nft flush ruleset")
 	o.operate("keel cluster cordon node-1; systemctl restart keel-controlplane")
 	c.eventually(asOperator + "keel get nodes node-2 | grep Dead")

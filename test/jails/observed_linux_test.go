@@ -14,18 +14,18 @@ import (
 type timings struct {
 	controlPlane string        // settings in keel.yaml
 	service      object        // fields of each Service's spec
-	silence      time.Duration // after which a node has certainly been declared dead
+	deadAfter    time.Duration // after which a node has certainly been declared dead
 }
 
 func shortTimings() timings {
 	return timings{
 		controlPlane: "heartbeat-interval: 500ms, node-timeout: 3s, outage-timeout: 15s",
 		service:      object{"minReadySeconds": 0, "progressDeadlineSeconds": 30},
-		silence:      5 * time.Second,
+		deadAfter:    5 * time.Second,
 	}
 }
 
-func defaultTimings() timings { return timings{silence: 26 * time.Second} }
+func defaultTimings() timings { return timings{deadAfter: 26 * time.Second} }
 
 type object = map[string]any
 

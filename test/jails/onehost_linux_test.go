@@ -69,7 +69,7 @@ func TestOneHost(t *testing.T) {
 
 	node.fails("cd notes; "+node.commands(oneHostTutorial, "Make a mistake"), "nginx:1.72")
 	internet.sh(readNote)
-	node.prints("cd notes; "+node.commands(oneHostTutorial, "Take it back"), "(?s)unchanged ingress.*no problems")
+	node.prints("cd notes; "+node.commands(oneHostTutorial, "Undo it"), "(?s)unchanged ingress.*no problems")
 
 	node.fails("cd notes; sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10", "ingress/")
 	node.eventually("keel status | grep 'refuses connections on port 8080'")

@@ -12,7 +12,7 @@ func TestPlacement(t *testing.T) {
 
 	o := bootObserved(t, shortTimings(), "nginx:other")
 	for _, step := range []func(){
-		o.nodeThatReturns, o.extraReplicaOnASilentNode, o.nodeWithoutRegistry, o.nodeThatLies,
+		o.nodeThatReturns, o.extraReplicaOnAnUnreachableNode, o.nodeWithoutRegistry, o.nodeThatLies,
 	} {
 		began := time.Now()
 		step()
@@ -52,8 +52,8 @@ func (o *observed) nodeThatReturns() {
 	o.expectNoFailure("while the replicas are spread")
 }
 
-// extraReplicaOnASilentNode is all that serves while the only declared replica starts.
-func (o *observed) extraReplicaOnASilentNode() {
+// extraReplicaOnAnUnreachableNode is all that serves while the only declared replica starts.
+func (o *observed) extraReplicaOnAnUnreachableNode() {
 	service := o.site("web")
 	specOf(service)["replicas"] = 1
 	o.operate(o.applying(service) + " --wait")
@@ -70,7 +70,7 @@ func (o *observed) extraReplicaOnASilentNode() {
 	heal()
 
 	o.settle()
-	o.expectNoFailure("while the node of the extra replica is silent")
+	o.expectNoFailure("while the node of the extra replica is unreachable")
 }
 
 // nodeWithoutRegistry is also the first one that is asked to resolve a tag.
@@ -106,7 +106,7 @@ func (o *observed) nodeThatLies() {
 
 	liar.sh(`sed -i -E 's/"term": ?"[^"]*"/"term":"invented"/g' /var/db/keel/cluster-state.json`)
 	heal()
-	o.awaitNode(1, "Held")
+	o.awaitNode(1, "AwaitingApproval")
 
 	templateOf(vault)["env"] = []object{{"name": "PASSWORD", "value": "hunter2", "sensitive": true}}
 	o.operate(o.applying(vault) + " --wait")

@@ -115,7 +115,7 @@ func TestRentedServers(t *testing.T) {
 	forbidPlaintext(t, r.network, "precious", "version-1", "hunter2")
 	r.startAsOneHost()
 	r.growToThree()
-	r.handOverImageVolume()
+	r.adoptImageVolume()
 	r.publishStatelessSite()
 
 	orders := r.sh(countOrders)
@@ -148,12 +148,12 @@ bound: {image: "`+registry+`/library/busybox:1", user: "0", command: sleep 1d, i
 	first.sh("cd cache; keel compose up -d --wait; keel exec cache-main -- touch /cache/kept ; touch data/kept")
 }
 
-// handOverImageVolume follows the remedies.
-func (r *rented) handOverImageVolume() {
+// adoptImageVolume follows the remedies.
+func (r *rented) adoptImageVolume() {
 	const up = "cd /root/cache; keel compose up --wait"
 
 	r.nodes[0].fails(asOperator+up, "has its own jail cache-main")
-	r.operate("cd cache; " + r.guide("Hand over an application that runs already"))
+	r.operate("cd cache; " + r.guide("Adopt an application that runs already"))
 	r.await(up + " 2>&1 | grep -o 'name: [^ ]*' >name")
 	r.operate(`cd cache; echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: {$(cat name)}}}" >compose.override.yaml
 ` + up + "; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
@@ -178,7 +178,7 @@ func (r *rented) growToThree() {
 
 	first.sh(r.guide("Set up the first server"))
 	first.sh(r.guide("Choose the servers for visitors"))
-	r.operate("cd app; " + r.guide("Hand over an application that runs already") + r.guide("Deploy the application"))
+	r.operate("cd app; " + r.guide("Adopt an application that runs already") + r.guide("Deploy the application"))
 	r.addNote(2)
 }
 

@@ -69,7 +69,7 @@ func (o *observed) secretOfAService() {
 	// aHVudGVyMg is the unused value in base64.
 	const find = "grep -a -l -e hunter2 -e aHVudGVyMg "
 
-	o.operate("keel cluster backup backup; zcat <backup >records; grep -q secret/config records")
+	o.operate("keel cluster export backup; zcat <backup >records; grep -q secret/config records")
 	o.fails(find+"records /var/db/keel-controlplane/cluster.db", "^$")
 	o.nodes[1].fails(find+"/var/db/keel/*.json", "^$")
 

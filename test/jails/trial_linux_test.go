@@ -98,8 +98,8 @@ func TestUpdateTrial(t *testing.T) {
 
 	t.Log("a new image that destroys the data")
 	node.write("/root/next.yaml", withCommand(next, destroysData))
-	node.fails("keel apply -f next.yaml --recreate --wait", "taken back with its data, because command exited")
-	node.prints("keel get jails postgres", "true .*taken back")
+	node.fails("keel apply -f next.yaml --recreate --wait", "rolled back with its data, because command exited")
+	node.prints("keel get jails postgres", "true .*rolled back")
 	intact("15.8")
 
 	t.Log("a new command that accepts connections, while the agent is killed")
@@ -143,7 +143,7 @@ func TestUpdateTrial_inACluster(t *testing.T) {
 	vip := c.sh(asOperator + "keel get services db | grep -Eo '[0-9]+([.][0-9]+){3}' | head -1")
 	observer := observeRows(c.nodes[0], "client", "", vip)
 
-	c.fails(declare("16.0", strings.Trim(looksAlive, "{}")+","), "db-0: the update was taken back with its data")
+	c.fails(declare("16.0", strings.Trim(looksAlive, "{}")+","), "db-0: the update was rolled back with its data")
 	observer.check()
 
 	t.Log("an agent that starts gets the failed assignment again")
@@ -155,7 +155,7 @@ func TestUpdateTrial_inACluster(t *testing.T) {
 	}
 
 	observer.check()
-	c.eventually(asOperator + "keel get services db | grep '1/1.*taken back'")
+	c.eventually(asOperator + "keel get services db | grep '1/1.*rolled back'")
 	c.prints(snapshots, "^1$")
 
 	c.sh(asOperator + "keel rollout undo service/db; keel rollout status service/db")

@@ -27,7 +27,7 @@ func TestUI(t *testing.T) {
 	w := watch(t, bootObserved(t, shortTimings()))
 	w.browser.Await(t, "#services", "db Ready 1/1 .* fast Ready 3/3 .* web Ready 3/3")
 
-	w.watchSilentAgent()
+	w.watchUnreachableAgent()
 	w.watchBrokenPath()
 	w.watchRollback()
 	w.watchHalt()
@@ -76,12 +76,12 @@ func (w watchedCluster) shows(selector, pattern string) {
 	w.browser.Await(w.TB, selector, pattern)
 }
 
-// watchSilentAgent stops the agent of the database. That still serves, so the page must not call it unavailable.
-func (w watchedCluster) watchSilentAgent() {
+// watchUnreachableAgent stops the agent of the database. That still serves, so the page must not call it unavailable.
+func (w watchedCluster) watchUnreachableAgent() {
 	w.nodes[2].sh("systemctl kill --kill-whom=main -s STOP keel-jail-agent")
 
 	w.shows("#problems", "Node down node-3 .* Service may be down db .* may still serve")
-	w.browser.Screenshot(w.TB, "silent")
+	w.browser.Screenshot(w.TB, "unreachable")
 	w.expectNoFailure("while an agent is stopped")
 
 	w.browser.Follow(w.TB, "node/node-3")
@@ -166,7 +166,7 @@ func (w watchedCluster) watchBackup() {
 	w.browser.ExpectNoLeaks(w.TB, "hunter2")
 }
 
-// watchOutage cuts off most nodes, declares one lost, and then stops the control plane.
+// watchOutage partitions most nodes, declares one lost, and then stops the control plane.
 func (w watchedCluster) watchOutage() {
 	w.browser.Open(w.TB, w.url)
 

@@ -147,7 +147,7 @@ func testRestoredVolume(node host) {
 	for _, restore := range []string{
 		"keel stop app; rm -r " + volume + "/fs; cp -a backup " + volume + "/fs; keel start app",
 		"keel stop app; rm -r " + volume + "; mkdir " + volume + "; cp -a backup " + volume + "/fs; " +
-			"keel volume choose outer --yes; keel start app",
+			"keel volume promote outer --yes; keel start app",
 		"mv " + volume + "/fs /var/db/keel/old; cp -a backup " + volume + "/fs; pkill -x sleep",
 	} {
 		node.sh("keel exec app -- sh -c 'echo damaged >/data/file'; mkdir -p backup; echo restored >backup/file")

@@ -249,7 +249,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 	if membership != nil {
 		options.Subnet = membership.Subnet
-		membership.Reserve = options.Store.Reserve()
+		membership.Ballast = options.Store.Ballast()
 		options.WithLease = membership.Client.WithLease
 		options.Driver.Isolate = a.isolateNode
 	}

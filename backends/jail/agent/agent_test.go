@@ -221,7 +221,7 @@ func TestTrusted(t *testing.T) {
 	conn, err := net.Dial("unix", s.settings.Socket)
 	s.must(err)
 	defer func() { _ = conn.Close() }()
-	s.must(conn.SetReadDeadline(time.Now().Add(10 * time.Second))) // an accepted connection stays silent
+	s.must(conn.SetReadDeadline(time.Now().Add(10 * time.Second))) // an accepted connection stays idle
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("got %v", err)
 	}

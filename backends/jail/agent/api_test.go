@@ -46,23 +46,23 @@ const reading = 200 * time.Millisecond
 // An apiFixture serves the node API for a host with injected faults.
 type apiFixture struct {
 	*testing.T
-	dir     string // of the records
-	machine *memory.Host
-	gate    *gate
-	api     *api
-	url     string
-	now     func() time.Time
+	dir          string // of the records
+	machine      *memory.Simulator
+	startBlocker *startBlocker
+	api          *api
+	url          string
+	now          func() time.Time
 }
 
 func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	t.Helper()
 	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now), now: time.Now}
 	drv := b.machine.Driver()
-	b.gate = &gate{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
+	b.startBlocker = &startBlocker{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
-		close(b.gate.open)
+		close(b.startBlocker.open)
 	}
-	drv.Jails = b.gate
+	drv.Jails = b.startBlocker
 	b.must(b.machine.AddImage(t.Context(), "tank/keel/base/x"))
 	files, err := host.OpenTree(b.dir)
 	b.must(err)
@@ -222,21 +222,21 @@ func TestAPI_volumes(t *testing.T) {
 	b.gives(jailapi.GetVolumes, "", "", 500, "no response")
 }
 
-// A gate holds up starts of commands until it is opened.
-type gate struct {
+// A startBlocker holds up starts of commands until it is opened.
+type startBlocker struct {
 	driver.Jails
 	began, open chan struct{}
 	deaf        atomic.Bool // commands ignore SIGTERM
 }
 
-func (g *gate) Stop(ctx context.Context, name string) error {
+func (g *startBlocker) Stop(ctx context.Context, name string) error {
 	if g.deaf.Load() {
 		return nil
 	}
 	return g.Jails.Stop(ctx, name)
 }
 
-func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
+func (g *startBlocker) Start(ctx context.Context, name string, c driver.Command) error {
 	select {
 	case g.began <- struct{}{}:
 	default:
@@ -249,10 +249,10 @@ func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
 func TestAPI_slowHost(t *testing.T) {
 	b := newAPIFixture(t, false)
 	b.api.timeout = 2 * reading // a run may outlast the request timeout
-	opened := sync.OnceFunc(func() { close(b.gate.open) })
+	opened := sync.OnceFunc(func() { close(b.startBlocker.open) })
 	defer opened()
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 202, "phase: Pending")
-	<-b.gate.began
+	<-b.startBlocker.began
 	b.gives(jailapi.GetJail, "web", "", 200, "phase: Pending")
 	b.gives(jailapi.PutJail, "web", doc("web", 7), 503, "busy with this jail, and has changed nothing")
 	b.gives(jailapi.PutJail, "other", doc("other", 8), 202, "phase: Pending")
@@ -269,7 +269,7 @@ func TestAPI_slowHost(t *testing.T) {
 // predecessor still waits. It stays.
 func TestAPI_deleteAndApply(t *testing.T) {
 	b := newAPIFixture(t, true)
-	b.gate.deaf.Store(true)
+	b.startBlocker.deaf.Store(true)
 	text := strings.Replace(doc("web", 5), "restartPolicy", "stopGracePeriod: 100ms\n  restartPolicy", 1)
 	b.gives(jailapi.PutJail, "web", text, 200, "")
 	again := sync.OnceFunc(func() {

@@ -158,9 +158,9 @@ func (a *agent) whyNoTunnel(ctx context.Context) string {
 	return cmp.Or(report.OneLine(err), node.NoTunnel)
 }
 
-func (a *agent) describeHost(ctx context.Context) (clusterapi.Host, error) {
+func (a *agent) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	if a.drv.DescribeHost == nil {
-		return clusterapi.Host{}, nil
+		return clusterapi.NodeInfo{}, nil
 	}
 
 	return a.drv.DescribeHost(ctx)

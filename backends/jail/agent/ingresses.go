@@ -103,7 +103,7 @@ func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
 	return http.StatusOK, clusterapi.Change{Changed: changed}, err
 }
 
-// checkPorts fails if nginx could not get its ports. The Ingress's own application may be about to give them up.
+// checkPorts fails if nginx could not get its ports. The Ingress's own application may be about to release them.
 func (h ingressHandlers) checkPorts(doc *apijail.Ingress) error {
 	application := doc.Metadata.Application()
 

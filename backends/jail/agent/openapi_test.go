@@ -68,7 +68,7 @@ var bodies = map[string]struct {
 	jailapi.RestoreBackup:  {nil, map[string]any{"200": jailapi.Restored{}}},
 	jailapi.VerifyBackup:   {nil, map[string]any{"200": []jailapi.Backup{}}},
 	jailapi.FindBackups:    {nil, map[string]any{"200": []jailapi.Backup{}}},
-	jailapi.ChooseVolume:   {nil, map[string]any{"200": jailapi.VolumeIdentity{}}},
+	jailapi.PromoteVolume:  {nil, map[string]any{"200": jailapi.VolumeIdentity{}}},
 	jailapi.RecoverVolume:  {nil, map[string]any{"200": jailapi.Recovered{}}},
 	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
 	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},

@@ -39,11 +39,11 @@ func (h setHandlers) check(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	rehearsal := h.manager.Rehearse(set)
+	dryRun := h.manager.DryRun(set)
 	verdicts := []jailapi.Verdict{}
 
 	for _, j := range set.Jails {
-		verdict, err := rehearsal.Admit(r.Context(), j)
+		verdict, err := dryRun.Admit(r.Context(), j)
 		verdict.ID = application.Of(j).ID()
 		verdict.Refusal = report.OneLine(err)
 		verdict.Reason = reasonOf(err)
@@ -74,11 +74,11 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
 
 	p := setPull{
-		set:       set,
-		rehearsal: h.manager.Rehearse(set),
-		images:    h.images,
-		present:   present,
-		report:    func(progress jailapi.Progress) { _ = out.Encode(progress) }, // a disconnect cancels the request
+		set:     set,
+		dryRun:  h.manager.DryRun(set),
+		images:  h.images,
+		present: present,
+		report:  func(progress jailapi.Progress) { _ = out.Encode(progress) }, // a disconnect cancels the request
 	}
 
 	if set.Ingress != "" {
@@ -130,12 +130,12 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 
 // A setPull gets the images of one set.
 type setPull struct {
-	set       *jailapi.Set
-	nginx     *apijail.Jail // nil unless the set needs it
-	rehearsal *manager.Rehearsal
-	images    *image.Store
-	present   []image.Entry
-	report    func(jailapi.Progress)
+	set     *jailapi.Set
+	nginx   *apijail.Jail // nil unless the set needs it
+	dryRun  *manager.DryRun
+	images  *image.Store
+	present []image.Entry
+	report  func(jailapi.Progress)
 
 	downloads []wantedImage
 }
@@ -183,7 +183,7 @@ func (p *setPull) resolve(ctx context.Context, id string, j *apijail.Jail) error
 		return nil
 	}
 
-	img, logins, err := p.rehearsal.Image(ctx, j)
+	img, logins, err := p.dryRun.Image(ctx, j)
 
 	switch {
 	case err != nil:

@@ -17,10 +17,10 @@ func TestSetPull_needsTheImageOfNginx(t *testing.T) {
 
 	for ref, want := range map[string]string{"base/x": "", "base/missing": "ingress/site"} {
 		p := setPull{
-			set:       set,
-			rehearsal: b.api.manager.Rehearse(set),
-			present:   []image.Entry{{ID: "base/x"}},
-			nginx:     ingress.JailSpec("linux", ref, "/config", apijail.Resources{}),
+			set:     set,
+			dryRun:  b.api.manager.DryRun(set),
+			present: []image.Entry{{ID: "base/x"}},
+			nginx:   ingress.JailSpec("linux", ref, "/config", apijail.Resources{}),
 		}
 
 		if failed, err := p.run(t.Context()); failed != want || (err != nil) != (want != "") {

@@ -15,7 +15,7 @@ import (
 // volumeHandlers serve volumes, and their snapshots and backups.
 type volumeHandlers struct {
 	log     *slog.Logger
-	volumes *volume.Host
+	volumes *volume.Manager
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
@@ -41,12 +41,12 @@ func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error)
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.volumes.Catalog.Delete(ctx, r.name))
 }
 
-func (h volumeHandlers) choose(_ http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) promote(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
-		return jailapi.VolumeIdentity{}, h.volumes.Gate.ChooseEmpty(r.Context(), r.PathValue("name"))
+		return jailapi.VolumeIdentity{}, h.volumes.Admission.PromoteEmpty(r.Context(), r.PathValue("name"))
 	}
 
-	return h.volumes.Backups.Choose(r.Context(), r.PathValue("name"), lowestEpoch(r))
+	return h.volumes.Backups.Promote(r.Context(), r.PathValue("name"), lowestEpoch(r))
 }
 
 // lowestEpoch returns 0 unless a control plane has sent one.

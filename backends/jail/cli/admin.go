@@ -16,15 +16,15 @@ import (
 )
 
 type adminSettings struct {
-	Settings
+	Client
 	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
 	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
 	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
 	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
-	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are given up"`
+	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are discarded"`
 
 	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
-	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"give up the node's volumes; its stateful replicas start elsewhere with empty ones"`
+	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"discard the node's volumes; its stateful replicas start elsewhere with empty ones"`
 	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
 	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and those from before restores"`
 }
@@ -64,11 +64,11 @@ placed on a node that has its labels. Jails that are already there stay.`,
 		Example: "  keel cluster label node-1 disk=ssd\n  keel cluster label node-1 disk-",
 		Run:     adminFunc(label).run,
 	}, {
-		Name:    "cluster accept",
+		Name:    "cluster approve",
 		Args:    "NODE...",
-		Summary: "let held nodes converge to a restored store",
-		Example: "  keel cluster accept node-1",
-		Run:     changeEach("node", jailapi.AcceptNode).run,
+		Summary: "let nodes that await approval converge to a restored store",
+		Example: "  keel cluster approve node-1",
+		Run:     changeEach("node", jailapi.ApproveNode).run,
 	}, {
 		Name:    "cluster revoke",
 		Args:    "NAME...",
@@ -78,7 +78,7 @@ placed on a node that has its labels. Jails that are already there stay.`,
 	}, {
 		Name:    "cluster declare-lost",
 		Args:    "NODE...",
-		Summary: "cut off dead nodes, so that their volumes can be recovered",
+		Summary: "fence dead nodes, so that their volumes can be recovered",
 		Long: `Make all other nodes drop their routes to dead nodes, and to the replicas there.
 Their volumes can then be recovered elsewhere with keel volume recover.
 
@@ -104,20 +104,20 @@ their volumes. It then gets its route back.`,
 		Example: "  keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json",
 		Run:     adminFunc(login).run,
 	}, {
-		Name:    "cluster backup",
+		Name:    "cluster export",
 		Args:    "FILE",
-		Summary: "save the control plane's state, including its secrets",
+		Summary: "save the control plane's state to a file, including its secrets",
 		Long: `Save the control plane's state to a file that only you can read. It contains the
 key of the certificate authority and all sensitive values. Secrets are encrypted,
 and need the control plane's --secret-key-file, which it does not contain. Nor
 does it contain the file systems of jails or the data in volumes.`,
-		Example: "  keel cluster backup cluster.backup",
-		Run:     adminFunc(backUp).run,
+		Example: "  keel cluster export cluster.backup",
+		Run:     adminFunc(exportStore).run,
 	}}
 
 	for i := range commands {
 		commands[i].Settings = func() any {
-			return &adminSettings{Settings: settings(), Role: clusterapi.RoleNode, TTL: time.Hour}
+			return &adminSettings{Client: defaultClient(), Role: clusterapi.RoleNode, TTL: time.Hour}
 		}
 	}
 
@@ -126,7 +126,7 @@ does it contain the file systems of jails or the data in volumes.`,
 
 // changeEach returns a command that sends one request for each argument, and prints its result.
 func changeEach(noun, pattern string) adminFunc {
-	change := func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+	change := func(ctx context.Context, env plugin.Env, s *Client, name string) drift.Result {
 		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
 		if err == nil && pattern == jailapi.DrainNode {
 			err = s.awaitDrain(ctx, env, name)
@@ -139,7 +139,7 @@ func changeEach(noun, pattern string) adminFunc {
 	run := forEach(noun, deleting, change)
 
 	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
-		return run(ctx, env, &s.Settings)
+		return run(ctx, env, &s.Client)
 	}
 }
 
@@ -163,7 +163,7 @@ func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		}
 	}
 
-	change := func(ctx context.Context, _ plugin.Env, s *Settings, name string) drift.Result {
+	change := func(ctx context.Context, _ plugin.Env, s *Client, name string) drift.Result {
 		response, err := fetch[clusterapi.Change](ctx, s, jailapi.LabelNode, name, request)
 
 		return drift.Result{Target: "node/" + name, Changed: response.Changed, Err: err}
@@ -171,7 +171,7 @@ func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
 
 	env.Args = env.Args[:1]
 
-	return forEach("node", false, change)(ctx, env, &s.Settings)
+	return forEach("node", false, change)(ctx, env, &s.Client)
 }
 
 // drain cordons all nodes first, so that no jail moves to one that is drained next.
@@ -183,25 +183,25 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	}
 
 	if s.MoveVolumes {
-		drain := func(ctx context.Context, env plugin.Env, settings *Settings, node string) drift.Result {
+		drain := func(ctx context.Context, env plugin.Env, settings *Client, node string) drift.Result {
 			return drainWithVolumes(ctx, env, settings, node, s.DiscardSnapshots)
 		}
 
-		return forEach("node", false, drain)(ctx, env, &s.Settings)
+		return forEach("node", false, drain)(ctx, env, &s.Client)
 	}
 
 	return changeEach("node", jailapi.DrainNode)(ctx, env, s)
 }
 
-func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
-	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
-		node, err := fetch[clusterapi.Node](ctx, s, jailapi.GetNode, name, nil)
+func (c *Client) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
+	return c.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
+		node, err := fetch[clusterapi.Node](ctx, c, jailapi.GetNode, name, nil)
 
 		done := node.Status == clusterapi.Alive && len(node.Leaving) == 0
 		left := slices.Concat(node.Jails, node.Unmanaged)
 
 		if done {
-			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return s.hasOtherNodes(ctx, ingress) })
+			node.Ingresses = slices.DeleteFunc(node.Ingresses, func(ingress string) bool { return c.hasOtherNodes(ctx, ingress) })
 		}
 
 		switch {
@@ -210,7 +210,7 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 		case done && len(node.Ingresses) > 0:
 			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s",
 				strings.Join(node.Ingresses, ", "))
-		case node.Status == clusterapi.Dead || node.Status == clusterapi.Held:
+		case node.Status == clusterapi.Dead || node.Status == clusterapi.AwaitingApproval:
 			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", node.Status)
 		}
 
@@ -236,7 +236,7 @@ func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 }
 
 func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
-	token, err := fetch[string](ctx, &s.Settings, jailapi.CreateToken, "", clusterapi.TokenRequest{
+	token, err := fetch[string](ctx, &s.Client, jailapi.CreateToken, "", clusterapi.TokenRequest{
 		Role: s.Role,
 		TTL:  s.TTL,
 		Node: s.ForNode,
@@ -249,7 +249,7 @@ func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 }
 
 func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, error) {
-	all, listing, err := list[clusterapi.Token](ctx, settingsOf(env), jailapi.GetTokens, jailapi.GetToken, id)
+	all, listing, err := list[clusterapi.Token](ctx, clientOf(env), jailapi.GetTokens, jailapi.GetToken, id)
 	listing.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
 	for _, token := range all {
 		listing.Rows = append(listing.Rows, []string{
@@ -265,7 +265,7 @@ func removeToken(ctx context.Context, env plugin.Env, id string) error {
 		return usage("specify the ID from keel get tokens, not the token itself")
 	}
 
-	_, err := settingsOf(env).call(ctx, jailapi.DeleteToken, id, nil)
+	_, err := clientOf(env).call(ctx, jailapi.DeleteToken, id, nil)
 	return err
 }
 
@@ -274,11 +274,11 @@ func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		return usage("specify one user name, and the file to create with --context-file")
 	}
 
-	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], clusterapi.Host{})
+	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], clusterapi.NodeInfo{})
 	return err
 }
 
-func backUp(ctx context.Context, env plugin.Env, s *adminSettings) error {
+func exportStore(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 {
 		return usage("specify one file")
 	}

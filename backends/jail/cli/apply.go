@@ -30,21 +30,21 @@ const toleratedCrashes = 5
 
 // change sends a request that changes a jail. It waits while the agent is carrying it out, and
 // with --wait until the jail is ready.
-func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name string, body any) drift.Result {
-	ctx, cancel := s.withTimeout(ctx)
+func (c *Client) change(ctx context.Context, env plugin.Env, pattern, name string, body any) drift.Result {
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 
-	applied, err := fetch[jailapi.Applied](ctx, s, pattern, name, body)
+	applied, err := fetch[jailapi.Applied](ctx, c, pattern, name, body)
 	result := drift.Result{Target: id(name), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
 	if err == nil {
-		result.Err = s.follow(ctx, env, pattern, body, &applied.JailStatus, false)
+		result.Err = c.follow(ctx, env, pattern, body, &applied.JailStatus, false)
 	}
 
 	return result
 }
 
 // follow waits for the outcome of a request. first is the status in its response, and decides unless it is stale.
-func (s *Settings) follow(
+func (c *Client) follow(
 	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
 ) error {
 	if first.Warning != "" && env.Note != nil {
@@ -54,7 +54,7 @@ func (s *Settings) follow(
 	// After another request than an apply, an update may have failed long ago.
 	isOutcome := pattern == jailapi.PutJail || first.FailedUpdate == ""
 	settled := func(now *jailapi.JailStatus) (bool, error) {
-		done, err := s.settled(first, now)
+		done, err := c.settled(first, now)
 		if done && isOutcome && now.FailedUpdate != "" {
 			err = errors.Join(errors.New(now.FailedUpdate), err)
 		}
@@ -68,13 +68,13 @@ func (s *Settings) follow(
 
 	if isStale {
 		// await reports a failure of this request.
-		now, _ := fetch[jailapi.JailStatus](ctx, s.poller(), jailapi.GetJail, first.Name, nil)
+		now, _ := fetch[jailapi.JailStatus](ctx, c.poller(), jailapi.GetJail, first.Name, nil)
 		if done, err := settled(&now); done && err == nil {
 			return superseded(pattern, body, &now)
 		}
 	}
 
-	return s.await(ctx, env, first, func(now *jailapi.JailStatus, err error) (bool, error) {
+	return c.await(ctx, env, first, func(now *jailapi.JailStatus, err error) (bool, error) {
 		if err != nil {
 			return true, err
 		}
@@ -90,9 +90,9 @@ func (s *Settings) follow(
 
 // settled reports whether there is no reason to wait any longer, and the error if the jail is
 // not as requested. first is the status in the response to the request.
-func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
+func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 	switch {
-	case now.Progressing, now.Waiting && s.goal.hasDependencies:
+	case now.Progressing, now.Waiting && c.goal.hasDependencies:
 		return false, nil
 	case now.PullFailed:
 		return true, errors.New(now.LastError)
@@ -101,46 +101,46 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 	if now.LastError == "" && (!now.Waiting || now.Record.Stopped) {
 		restarted := !now.Ready && now.Restarts > first.Restarts
 		crashed := now.LastExit != nil && (now.Phase == jailapi.BackOff || restarted)
-		needsReady := s.Wait || s.goal.condition == apijail.Ready
+		needsReady := c.Wait || c.goal.condition == apijail.Ready
 
 		switch {
 		case now.Phase == jailapi.Stopped:
-			return true, s.stoppedError(first, now)
-		case crashed && s.goal.mayCrash && now.Restarts < first.Restarts+toleratedCrashes:
+			return true, c.stoppedError(first, now)
+		case crashed && c.goal.mayCrash && now.Restarts < first.Restarts+toleratedCrashes:
 			return false, nil
 		case crashed:
 			return true, exitError(now)
 		case now.Blocked, now.Unhealthy && needsReady:
 			return true, errors.New(state(now))
 		case now.Phase == jailapi.Running:
-			return (now.Ready || !needsReady) && s.goal.condition != apijail.Completed, nil
+			return (now.Ready || !needsReady) && c.goal.condition != apijail.Completed, nil
 		}
 	}
 
 	// The status in a cluster may be older than the remedy.
 	needsOperator := now.Blocked && now.Node == ""
-	if s.Wait && !needsOperator {
+	if c.Wait && !needsOperator {
 		return false, nil
 	}
 
 	return true, fmt.Errorf("%s; the spec is stored and the %s keeps trying (see keel get jails %s)",
-		cmp.Or(now.Cause(), string(now.Phase)), s.server(), now.Name)
+		cmp.Or(now.Cause(), string(now.Phase)), c.server(), now.Name)
 }
 
 // stoppedError returns nil if a jail in phase Stopped was meant to stop, or has finished its work.
-func (s *Settings) stoppedError(first, now *jailapi.JailStatus) error {
+func (c *Client) stoppedError(first, now *jailapi.JailStatus) error {
 	onRequest := first.Record.Stopped && now.Record.Stopped
 	exit := now.LastExit
 
 	switch {
-	case onRequest && s.Wait:
+	case onRequest && c.Wait:
 		return fmt.Errorf("the jail was stopped and cannot become ready; the spec is stored: run keel start %s",
 			now.Name)
 	case onRequest:
 		return nil
 	case exit == nil || now.Message != "":
 		return errors.New(state(now))
-	case exit.Code != nil && *exit.Code == 0 && s.goal.condition != apijail.Ready:
+	case exit.Code != nil && *exit.Code == 0 && c.goal.condition != apijail.Ready:
 		return nil
 	default:
 		return exitError(now)
@@ -154,7 +154,7 @@ func exitError(now *jailapi.JailStatus) error {
 
 // remove deletes a jail.
 func remove(ctx context.Context, env plugin.Env, name string) error {
-	s := settingsOf(env)
+	s := clientOf(env)
 
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
@@ -193,17 +193,17 @@ const (
 )
 
 // poller returns the settings with which to ask for the status of a jail.
-func (s Settings) poller() *Settings {
-	if !s.pollNode {
-		s.Node = "" // the node itself may still report the previous generation
+func (c Client) poller() *Client {
+	if !c.pollNode {
+		c.Node = "" // the node itself may still report the previous generation
 	}
 
-	return &s
+	return &c
 }
 
 // await polls a jail's status until done returns true or an error. It prints each new
 // state to standard error, and keeps polling while the agent restarts.
-func (s *Settings) await(
+func (c *Client) await(
 	ctx context.Context,
 	env plugin.Env,
 	now *jailapi.JailStatus,
@@ -216,13 +216,13 @@ func (s *Settings) await(
 	for attempt := time.Duration(1); ; attempt++ {
 		_ = wait.Sleep(ctx, min(attempt*pollStep, pollInterval)) // ctx is checked after the request
 
-		next, err := fetch[jailapi.JailStatus](ctx, s.poller(), jailapi.GetJail, name, nil)
+		next, err := fetch[jailapi.JailStatus](ctx, c.poller(), jailapi.GetJail, name, nil)
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
-			return fmt.Errorf("interrupted while waiting: %s: the %s continues", progress.last, s.server())
+			return fmt.Errorf("interrupted while waiting: %s: the %s continues", progress.last, c.server())
 		case ctx.Err() != nil:
 			return fmt.Errorf("not done after %s: %s: the %s continues; see keel get jails %s",
-				s.Timeout, progress.last, s.server(), name)
+				c.Timeout, progress.last, c.server(), name)
 		case exitCode(err) == report.ExitUnreachable:
 			progress.print(err.Error())
 			continue
@@ -251,8 +251,8 @@ func (p *waitPrinter) print(state string) {
 }
 
 // server names what the settings connect to.
-func (s *Settings) server() string {
-	if s.Context != "" {
+func (c *Client) server() string {
+	if c.Context != "" {
 		return "control plane"
 	}
 	return "agent"

@@ -15,7 +15,7 @@ import (
 )
 
 type verifySettings struct {
-	Settings
+	Client
 	ProbeTimeout time.Duration `flag:"probe-timeout" usage:"how long the copy of the jail has to become ready"`
 }
 
@@ -29,7 +29,7 @@ func backupCommands() []plugin.Command {
 		Settings: kindSettings,
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
-			return s.(*Settings).reportBackups(ctx, env, jailapi.TakeBackup, "created", nil)
+			return s.(*Client).reportBackups(ctx, env, jailapi.TakeBackup, "created", nil)
 		},
 	}, {
 		Name:    "volume backups",
@@ -40,7 +40,7 @@ volume with the same name, and if this host does not have the volume.
 
 Without NAME, list the volumes in the repository of --secret or --from-env.`,
 		Example:  "  keel volume backups postgres-data\n  keel volume backups --secret backups",
-		Settings: func() any { return &repositorySettings{Settings: settings()} },
+		Settings: func() any { return &repositorySettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      listBackups,
 	}, {
@@ -51,7 +51,7 @@ Without NAME, list the volumes in the repository of --secret or --from-env.`,
 which has no network, and require its readiness probe to pass. The jail itself
 is not affected.`,
 		Example:  "  keel volume verify postgres-data",
-		Settings: func() any { return &verifySettings{Settings: settings(), ProbeTimeout: 5 * time.Minute} },
+		Settings: func() any { return &verifySettings{Client: defaultClient(), ProbeTimeout: 5 * time.Minute} },
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*verifySettings)
@@ -63,18 +63,18 @@ is not affected.`,
 }
 
 // requestBackups calls an endpoint for the volume in the arguments.
-func (s *Settings) requestBackups(
+func (c *Client) requestBackups(
 	ctx context.Context, env plugin.Env, pattern string, query url.Values,
 ) ([]jailapi.Backup, error) {
 	if len(env.Args) != 1 {
 		return nil, usage("name one volume, as keel volume list prints them")
 	}
 
-	return copyData[[]jailapi.Backup](ctx, s, pattern, env.Args[0], query, nil)
+	return copyData[[]jailapi.Backup](ctx, c, pattern, env.Args[0], query, nil)
 }
 
-func (s *Settings) reportBackups(ctx context.Context, env plugin.Env, pattern, verb string, query url.Values) error {
-	backups, err := s.requestBackups(ctx, env, pattern, query)
+func (c *Client) reportBackups(ctx context.Context, env plugin.Env, pattern, verb string, query url.Values) error {
+	backups, err := c.requestBackups(ctx, env, pattern, query)
 
 	for _, backup := range backups {
 		_, _ = fmt.Fprintf(env.Out, "%s backup %s of %s, from %s\n",
@@ -146,7 +146,7 @@ func restoreBackup(ctx context.Context, env plugin.Env, s *restoreSettings) erro
 
 	query := url.Values{"backup": {env.Args[1]}}
 
-	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreBackup, volume, query, nil)
+	restored, err := copyData[jailapi.Restored](ctx, &s.Client, jailapi.RestoreBackup, volume, query, nil)
 	if err != nil {
 		return err
 	}

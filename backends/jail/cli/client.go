@@ -25,8 +25,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Settings choose the agent. All kinds and subcommands of this package have them.
-type Settings struct {
+// Client choose the agent. All kinds and subcommands of this package have them.
+type Client struct {
 	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|status|apply|diff|get|delete|logs|exec|top|stop|start|restart|image-*|volume-*|compose-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data; resolves the tag of a Service again"`
@@ -41,27 +41,27 @@ type Settings struct {
 	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
 
-func settings() Settings {
-	return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
+func defaultClient() Client {
+	return Client{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
 }
 
 // withTimeout limits ctx to --timeout since the last noteProgress.
-func (s *Settings) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if s.Timeout == 0 {
+func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.Timeout == 0 {
 		return context.WithCancel(ctx)
 	}
 
-	return withPatience(ctx, s.Timeout)
+	return withProgressTimeout(ctx, c.Timeout)
 }
 
 func kindSettings() any {
-	s := settings()
+	s := defaultClient()
 	return &s
 }
 
-// settingsOf returns the settings in the environment of a kind.
-func settingsOf(env plugin.Env) *Settings {
-	s, _ := env.Settings.(*Settings) // made by kindSettings
+// clientOf returns the settings in the environment of a kind.
+func clientOf(env plugin.Env) *Client {
+	s, _ := env.Settings.(*Client) // made by kindSettings
 	return s
 }
 
@@ -83,33 +83,33 @@ type response struct {
 
 // call sends a request and reads the result. A body is encoded as
 // YAML.
-func (s *Settings) call(ctx context.Context, pattern, name string, body any) (response, error) {
+func (c *Client) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	query := s.query
-	if s.Recreate && query == "" {
+	query := c.query
+	if c.Recreate && query == "" {
 		query = "?recreate=true"
 	}
 
-	res, err := s.send(ctx, pattern, name, query, body)
+	res, err := c.send(ctx, pattern, name, query, body)
 	if err != nil {
 		return response{}, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was read to its end
 
 	var text []byte
-	if s.Context != "" {
+	if c.Context != "" {
 		text, err = io.ReadAll(http.MaxBytesReader(nil, res.Body, maxClusterResponse))
 	} else {
 		text, err = localfile.ReadAll(res.Body, res.ContentLength)
 	}
 
 	if err != nil {
-		return response{}, s.unreachable(ctx, err)
+		return response{}, c.unreachable(ctx, err)
 	}
 
-	return response{res.StatusCode, text, s.Context != ""}, nil
+	return response{res.StatusCode, text, c.Context != ""}, nil
 }
 
 // decode decodes the body. Unknown keys are ignored: the agent may be newer.
@@ -128,7 +128,7 @@ func (a response) decode(into any) error {
 
 // send sends a request. The caller reads and closes the response body. A status of 300 or
 // more becomes an error with the matching exit code.
-func (s *Settings) send(
+func (c *Client) send(
 	ctx context.Context,
 	pattern, name, query string,
 	body any,
@@ -155,12 +155,12 @@ func (s *Settings) send(
 	method, path := jailapi.Expand(pattern, name)
 	endpoint := jailapi.Lookup(pattern)
 
-	if s.Context != "" && endpoint.Response == jailapi.LongRunning {
-		return s.streamToCluster(ctx, method, path+query, content)
+	if c.Context != "" && endpoint.Response == jailapi.LongRunning {
+		return c.streamToCluster(ctx, method, path+query, content)
 	}
 
-	if s.Context != "" || s.Node != "" || !endpoint.Allows(jailapi.Local) {
-		return s.sendToCluster(ctx, endpoint, method, path+query, body, headers...)
+	if c.Context != "" || c.Node != "" || !endpoint.Allows(jailapi.Local) {
+		return c.sendToCluster(ctx, endpoint, method, path+query, body, headers...)
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)
@@ -179,7 +179,7 @@ func (s *Settings) send(
 		DisableCompression:    true,
 		ResponseHeaderTimeout: endpoint.HeaderTimeout(requestTimeout),
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", s.Socket)
+			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", c.Socket)
 		},
 	}
 
@@ -189,7 +189,7 @@ func (s *Settings) send(
 
 	res, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, s.unreachable(ctx, err)
+		return nil, c.unreachable(ctx, err)
 	}
 
 	if res.StatusCode >= http.StatusMultipleChoices {
@@ -233,13 +233,13 @@ func exitErrorOf(reason jailapi.Reason, message string) error {
 }
 
 // unreachable returns the error for an agent that did not respond.
-func (s *Settings) unreachable(ctx context.Context, err error) error {
+func (c *Client) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
 
-	at := "jail agent at " + document.Printable(s.Socket) + ": "
-	if s.Context != "" {
+	at := "jail agent at " + document.Printable(c.Socket) + ": "
+	if c.Context != "" {
 		at = "control plane: "
 	}
 

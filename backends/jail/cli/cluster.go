@@ -31,11 +31,11 @@ var errNoContext = errors.New("this needs the control plane of a jail cluster: "
 	"; for a Kubernetes cluster, use kubectl")
 
 // connect returns the client for --context-file, and renews its certificate if that is due.
-func (s *Settings) connect(ctx context.Context) (*clusterclient.Client, error) {
-	if s.Context == "" {
+func (c *Client) connect(ctx context.Context) (*clusterclient.Client, error) {
+	if c.Context == "" {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: errNoContext}
 	}
-	return s.cluster.get(ctx, s.Context)
+	return c.cluster.get(ctx, c.Context)
 }
 
 // A connection is opened once, because keel diff sends requests concurrently.
@@ -63,20 +63,20 @@ func (c *connection) get(ctx context.Context, path string) (*clusterclient.Clien
 }
 
 // sendToCluster is send for a control plane.
-func (s *Settings) sendToCluster(
+func (c *Client) sendToCluster(
 	ctx context.Context, endpoint jailapi.Endpoint, method, path string, body any, headers ...string,
 ) (*http.Response, error) {
-	client, err := s.connect(ctx)
+	client, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if s.Node != "" {
+	if c.Node != "" {
 		if endpoint.Route == jailapi.NotRouted {
 			return nil, usage("--node only applies to jails, volumes and images")
 		}
 
-		path = "/nodes/" + url.PathEscape(s.Node) + path
+		path = "/nodes/" + url.PathEscape(c.Node) + path
 	}
 
 	res, err := client.Do(ctx, method, path, body, headers...)
@@ -88,7 +88,7 @@ func (s *Settings) sendToCluster(
 	return res, err
 }
 
-func fetch[T any](ctx context.Context, s *Settings, pattern, name string, body any) (result T, err error) {
+func fetch[T any](ctx context.Context, s *Client, pattern, name string, body any) (result T, err error) {
 	got, err := s.call(ctx, pattern, name, body)
 	if err == nil {
 		err = got.decode(&result)
@@ -98,13 +98,13 @@ func fetch[T any](ctx context.Context, s *Settings, pattern, name string, body a
 }
 
 // poll calls check until it is done, and prints each new state. It continues across a failover.
-func (s *Settings) poll(
+func (c *Client) poll(
 	ctx context.Context,
 	env plugin.Env,
 	target string,
 	check func(context.Context) (state string, done bool, err error),
 ) error {
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 
 	progress := waitPrinter{out: env.Err, target: target}
@@ -129,9 +129,9 @@ func (s *Settings) poll(
 	case err == nil || ctx.Err() == nil:
 		return err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("not done after %s: %s: the %s continues", s.Timeout, progress.last, s.server())
+		return fmt.Errorf("not done after %s: %s: the %s continues", c.Timeout, progress.last, c.server())
 	default:
-		return fmt.Errorf("%w: %s: the %s continues", context.Cause(ctx), progress.last, s.server())
+		return fmt.Errorf("%w: %s: the %s continues", context.Cause(ctx), progress.last, c.server())
 	}
 }
 
@@ -167,7 +167,7 @@ func serviceFailure(s clusterapi.Service) error {
 }
 
 func getEvents(ctx context.Context, env plugin.Env, object string) (plugin.Listing, error) {
-	events, err := fetch[[]clusterapi.Event](ctx, settingsOf(env), jailapi.GetEvents, "", nil)
+	events, err := fetch[[]clusterapi.Event](ctx, clientOf(env), jailapi.GetEvents, "", nil)
 
 	events = slices.DeleteFunc(events, func(event clusterapi.Event) bool {
 		return object != "" && event.Object != object && path.Base(event.Object) != object
@@ -185,7 +185,7 @@ func getEvents(ctx context.Context, env plugin.Env, object string) (plugin.Listi
 
 func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Service](
-		ctx, settingsOf(env), jailapi.GetServices, jailapi.GetService, name,
+		ctx, clientOf(env), jailapi.GetServices, jailapi.GetService, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "PORTS", "MESSAGE"}}
@@ -209,7 +209,7 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 }
 
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	nodes, listing, err := list[clusterapi.Node](ctx, settingsOf(env), jailapi.GetNodes, jailapi.GetNode, name)
+	nodes, listing, err := list[clusterapi.Node](ctx, clientOf(env), jailapi.GetNodes, jailapi.GetNode, name)
 	if errors.Is(err, errNoContext) {
 		return listing, usage("keel get nodes lists the hosts of a jail cluster: " + contextHint +
 			"; for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
@@ -250,7 +250,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Identity](
-		ctx, settingsOf(env), jailapi.GetIdentities, jailapi.GetIdentity, name,
+		ctx, clientOf(env), jailapi.GetIdentities, jailapi.GetIdentity, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "ROLE", "REVOKED"}}
@@ -262,8 +262,8 @@ func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Lis
 }
 
 // addNodeColumn shows where each object is, if the listing covers a whole cluster.
-func (s *Settings) addNodeColumn(listing plugin.Listing, node func(int) string) {
-	if s.Context == "" || s.Node != "" {
+func (c *Client) addNodeColumn(listing plugin.Listing, node func(int) string) {
+	if c.Context == "" || c.Node != "" {
 		return
 	}
 

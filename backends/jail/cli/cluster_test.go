@@ -52,7 +52,7 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
 	for want, steps := range map[string][]jailapi.Step{"<nil>": nil, "has replaced the spec": {{Text: "store the document"}}} {
-		s := kind.Settings().(*cli.Settings)
+		s := kind.Settings().(*cli.Client)
 		s.Wait, s.Context = true, fakeControlPlane(t, map[string]any{
 			jailapi.PutService:  clusterapi.Change{Changed: true},
 			jailapi.GetService:  clusterapi.Service{Converged: true},
@@ -87,7 +87,7 @@ func TestDrain_cordonsAllNodesFirst(t *testing.T) {
 
 func TestGet_listsALargeCluster(t *testing.T) {
 	jails := cli.Kinds()[0]
-	s := jails.Settings().(*cli.Settings)
+	s := jails.Settings().(*cli.Client)
 	s.Context = fakeControlPlane(t, map[string]any{jailapi.GetJails: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `[{"name": "web"}]`+strings.Repeat(" ", 17<<20))
 	})})
@@ -100,7 +100,7 @@ func TestTimeout_zeroMeansNoLimit(t *testing.T) {
 	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
 
-	s := kind.Settings().(*cli.Settings)
+	s := kind.Settings().(*cli.Client)
 	s.Timeout = 0
 	s.Context = fakeControlPlane(t, map[string]any{
 		jailapi.DeleteService: clusterapi.Change{Changed: true},

@@ -54,7 +54,7 @@ func (k clusterKind[D, S]) id(name string) string {
 func (k clusterKind[D, S]) target(env plugin.Env, doc plugin.Doc, parsed *D) clusterTarget {
 	name := doc.Value.Get("metadata").Get("name").Text
 	return clusterTarget{
-		cluster:  settingsOf(env),
+		cluster:  clientOf(env),
 		id:       k.id(name),
 		name:     name,
 		endpoint: k.diff,
@@ -75,7 +75,7 @@ func (k clusterKind[D, S]) targets(_ context.Context, env plugin.Env, docs []plu
 	return list, nil
 }
 
-func (k clusterKind[D, S]) store(ctx context.Context, env plugin.Env, s *Settings, o application.Object) storedObject {
+func (k clusterKind[D, S]) store(ctx context.Context, env plugin.Env, s *Client, o application.Object) storedObject {
 	change, err := fetch[clusterapi.Change](ctx, s, k.put, o.Name, o.Document)
 	target := clusterTarget{cluster: s, id: o.ID(), name: o.Name, endpoint: k.diff, doc: o.Document}
 
@@ -91,7 +91,7 @@ func (k clusterKind[D, S]) store(ctx context.Context, env plugin.Env, s *Setting
 }
 
 func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
-	var reached milestone
+	var reached highWaterMark
 
 	return target.cluster.poll(ctx, env, target.id, func(ctx context.Context) (string, bool, error) {
 		now, err := fetch[S](ctx, target.cluster, k.get, target.name, nil)
@@ -120,7 +120,7 @@ func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env,
 }
 
 func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name string) error {
-	s := settingsOf(env)
+	s := clientOf(env)
 	if _, err := s.call(ctx, k.delete, name, nil); err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name stri
 
 // A clusterTarget is a document that the server compares with its stored version.
 type clusterTarget struct {
-	cluster  *Settings
+	cluster  *Client
 	id       string
 	name     string
 	endpoint string

@@ -35,7 +35,7 @@ func Commands() []plugin.Command {
 }
 
 type logsSettings struct {
-	Settings
+	Client
 	Follow     bool   `flag:"follow" short:"f" usage:"stream new output until interrupted"`
 	Tail       int    `flag:"tail" usage:"number of recent lines to print, or -1 for all"`
 	Since      string `flag:"since" usage:"print only lines from this time on: a duration such as 10m, or an RFC 3339 time"`
@@ -50,10 +50,10 @@ func logsCommand() plugin.Command {
 		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.\n\nFor service/NAME, each line starts with the name of its replica.",
 		Example: "  keel logs web\n  keel logs -f web\n  keel logs --since 10m --timestamps web\n  keel logs service/web",
 		Settings: func() any {
-			return &logsSettings{Settings: settings(), Tail: -1}
+			return &logsSettings{Client: defaultClient(), Tail: -1}
 		},
 		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-			return names(ctx, getJails, &s.(*logsSettings).Settings)
+			return names(ctx, getJails, &s.(*logsSettings).Client)
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s, _ := settings.(*logsSettings)
@@ -146,7 +146,7 @@ func usage(text string) error {
 }
 
 // names returns the names of all objects, for a shell that completes them.
-func names(ctx context.Context, get getFunc, s *Settings) []string {
+func names(ctx context.Context, get getFunc, s *Client) []string {
 	found, err := get(ctx, plugin.Env{Settings: s}, "")
 	if err != nil {
 		return nil

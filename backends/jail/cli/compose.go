@@ -26,7 +26,7 @@ func ComposeFlags() map[string]string {
 
 // ProjectSettings find an application. All subcommands of keel compose have them.
 type ProjectSettings struct {
-	Settings
+	Client
 	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
 	Name        string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
 	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
@@ -40,9 +40,9 @@ type ProjectSettings struct {
 }
 
 func projectSettings() ProjectSettings {
-	s := settings()
+	s := defaultClient()
 
-	return ProjectSettings{Settings: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
+	return ProjectSettings{Client: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
 }
 
 // composeCommand completes a subcommand of keel compose.
@@ -127,7 +127,7 @@ func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 		s.query = "?" + jailapi.Grace + "=" + s.grace
 	}
 
-	env.Settings = &s.Settings
+	env.Settings = &s.Client
 	env.Note = func(target, sentence string) { warn(env, target+": "+sentence) }
 
 	return &project{ProjectSettings: s, env: env, name: name, results: &report.Results{Out: env.Out}}

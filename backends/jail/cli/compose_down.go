@@ -107,7 +107,7 @@ func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.
 		return leaving, nil
 	}
 
-	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 
 	return leaving.Where(func(o application.Object) bool {
 		needsIt := func(v jailapi.Volume) bool { return v.Backup != nil && v.Backup.Secret == o.Name }
@@ -170,7 +170,7 @@ func implicitVolumes(workloads application.Objects) (names []string) {
 
 // deleteVolumes takes the deleted members as they were.
 func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
-	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func (p *project) startServices(ctx context.Context, members application.Objects
 		return err
 	}
 
-	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Settings, o application.Object) drift.Result {
+	p.inStartOrder(ctx, members.WithDependencies(selected), func(s *Client, o application.Object) drift.Result {
 		if err := p.checkDependencies(members, o.Component()); err != nil {
 			return drift.Result{Target: o.ID(), Err: err}
 		}
@@ -305,7 +305,7 @@ func (p *project) checkDependencies(members application.Objects, services ...str
 }
 
 // startWorkload starts a reported workload as it is.
-func (p *project) startWorkload(ctx context.Context, s *Settings, o application.Object) drift.Result {
+func (p *project) startWorkload(ctx context.Context, s *Client, o application.Object) drift.Result {
 	switch {
 	case o.Kind == apijail.Kind:
 		return s.control(ctx, p.env, jailapi.StartJail, o.Name)
@@ -326,8 +326,8 @@ func (p *project) restartServices(ctx context.Context, members application.Objec
 		return err
 	}
 
-	p.inStartOrder(ctx, selected, func(s *Settings, o application.Object) drift.Result {
-		return s.restartInTurn(ctx, p.env, o)
+	p.inStartOrder(ctx, selected, func(s *Client, o application.Object) drift.Result {
+		return s.restartOneByOne(ctx, p.env, o)
 	})
 
 	return nil
@@ -336,7 +336,7 @@ func (p *project) restartServices(ctx context.Context, members application.Objec
 // inStartOrder changes each workload once its dependencies have met their conditions. It waits for readiness
 // only then, because a service may need one that it does not declare.
 func (p *project) inStartOrder(
-	ctx context.Context, all application.Objects, change func(*Settings, application.Object) drift.Result,
+	ctx context.Context, all application.Objects, change func(*Client, application.Object) drift.Result,
 ) {
 	var failed application.Objects
 
@@ -348,7 +348,7 @@ func (p *project) inStartOrder(
 			continue
 		}
 
-		s := p.Settings
+		s := p.Client
 		s.Wait = false
 		s.goal = goal{condition: all.Needs(o), mayCrash: true}
 
@@ -375,7 +375,7 @@ func (p *project) awaitReady(ctx context.Context, jail jailapi.JailStatus) error
 	ctx, cancel := p.withTimeout(ctx)
 	defer cancel()
 
-	s := p.Settings
+	s := p.Client
 	s.Node = jail.Node
 	s.pollNode = true
 	s.goal.mayCrash = true
@@ -383,10 +383,10 @@ func (p *project) awaitReady(ctx context.Context, jail jailapi.JailStatus) error
 	return s.follow(ctx, p.env, jailapi.StartJail, nil, &jail, true)
 }
 
-// restartInTurn restarts the jails of a workload where they are. Unlike a rollout, that moves no tag.
-func (s Settings) restartInTurn(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
+// restartOneByOne restarts the jails of a workload where they are. Unlike a rollout, that moves no tag.
+func (c Client) restartOneByOne(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
 	result := drift.Result{Target: o.ID()}
-	s.Wait = s.Wait || o.Kind == apijail.ServiceKind
+	c.Wait = c.Wait || o.Kind == apijail.ServiceKind
 
 	if len(o.Jails) == 0 {
 		result.Err = conflict("it has no replica: run keel compose start")
@@ -395,7 +395,7 @@ func (s Settings) restartInTurn(ctx context.Context, env plugin.Env, o applicati
 	for _, jail := range o.Jails {
 		result.Changed = true
 
-		result.Err = s.control(ctx, env, jailapi.RestartJail, jail.Name).Err
+		result.Err = c.control(ctx, env, jailapi.RestartJail, jail.Name).Err
 		if result.Err != nil {
 			break
 		}

@@ -30,7 +30,7 @@ func composeStatusCommands() []plugin.Command {
 			Name:    "ls",
 			Summary: "list the applications",
 			Example: "  keel compose ls",
-		}, lsSettings{Settings: settings(), ListSettings: ListSettings{Format: "table"}}, (*lsSettings).run),
+		}, lsSettings{Client: defaultClient(), ListSettings: ListSettings{Format: "table"}}, (*lsSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "logs",
@@ -119,7 +119,7 @@ func (s *psSettings) run(ctx context.Context, env plugin.Env) error {
 }
 
 type lsSettings struct {
-	Settings
+	Client
 	ListSettings
 }
 
@@ -135,7 +135,7 @@ func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
 }
 
 func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	listing, err := settingsOf(env).withoutNode().listApplications(ctx, func(summary application.Summary) bool {
+	listing, err := clientOf(env).withoutNode().listApplications(ctx, func(summary application.Summary) bool {
 		return name == "" || summary.Name == name
 	})
 	if err != nil || name == "" {
@@ -152,8 +152,8 @@ func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.L
 	return listing, nil
 }
 
-func (s *Settings) listApplications(ctx context.Context, shows func(application.Summary) bool) (plugin.Listing, error) {
-	all, err := s.workloads(ctx)
+func (c *Client) listApplications(ctx context.Context, shows func(application.Summary) bool) (plugin.Listing, error) {
+	all, err := c.workloads(ctx)
 
 	summaries := slices.DeleteFunc(all.Summaries(), func(summary application.Summary) bool { return !shows(summary) })
 	listing := plugin.Listing{Object: summaries, Rows: [][]string{{"NAME", "READY", "STOPPED", "SERVICES"}}}
@@ -202,7 +202,7 @@ func (s *composeLogsSettings) run(ctx context.Context, env plugin.Env) error {
 		prefix = func(string) string { return "" }
 	}
 
-	logs := logsSettings{Settings: s.Settings, Follow: s.Follow, Tail: tail, Since: s.Since, Timestamps: s.Timestamps}
+	logs := logsSettings{Client: s.Client, Follow: s.Follow, Tail: tail, Since: s.Since, Timestamps: s.Timestamps}
 
 	err = logs.copyAll(ctx, env.Out, p.selected(members, env.Args).Jails(), prefix)
 	if s.Follow && ctx.Err() != nil {

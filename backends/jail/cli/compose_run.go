@@ -72,7 +72,7 @@ func (s SessionSettings) attach(ctx context.Context, p *project, jail string, re
 	in, isFile := env.In.(*os.File)
 	hasTerminal := isFile && term.IsTerminal(int(in.Fd())) && report.IsTerminal(env.Out)
 
-	session := execSettings{Settings: p.Settings, Terminal: hasTerminal && s.TTY && !s.NoTTY}
+	session := execSettings{Client: p.Client, Terminal: hasTerminal && s.TTY && !s.NoTTY}
 
 	return session.run(ctx, env, jail, request)
 }

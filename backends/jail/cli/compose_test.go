@@ -210,7 +210,7 @@ func TestApply_storesNoPartOfASet(t *testing.T) {
 		agent := &shopAgent{}
 		kind := cli.Kinds()[0]
 
-		s, _ := kind.Settings().(*cli.Settings)
+		s, _ := kind.Settings().(*cli.Client)
 		s.Socket = listen(t, agent)
 
 		env := plugin.Env{Settings: s, Err: io.Discard, ReadErr: tt.readErr}
@@ -273,7 +273,7 @@ func TestApply_warnsThatOneDocumentDropsABackup(t *testing.T) {
 	agent.answers["GET /jails/shop-db"] = db
 
 	kind := cli.Kinds()[0]
-	s, _ := kind.Settings().(*cli.Settings)
+	s, _ := kind.Settings().(*cli.Client)
 	s.Socket = listen(t, agent)
 
 	var warnings strings.Builder

@@ -274,7 +274,7 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 	}
 
 	d := &deployment{
-		server:    &s.Settings,
+		server:    &s.Client,
 		env:       p.env,
 		results:   p.results,
 		isCompose: true,
@@ -321,7 +321,7 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 }
 
 // startAtScale starts a reported workload, and gives a Service the replicas of the file.
-func (p *project) startAtScale(ctx context.Context, s *Settings, o application.Object) drift.Result {
+func (p *project) startAtScale(ctx context.Context, s *Client, o application.Object) drift.Result {
 	o.Jails = nil
 
 	return p.startWorkload(ctx, s, o)
@@ -329,7 +329,7 @@ func (p *project) startAtScale(ctx context.Context, s *Settings, o application.O
 
 // checkExistingData looks for data that a deployment would miss.
 func (p *project) checkExistingData(ctx context.Context) error {
-	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Settings, jailapi.GetVolumes, "", nil)
+	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
 		return err
 	}
@@ -382,7 +382,7 @@ func (s *upSettings) attach(ctx context.Context, p *project, services []string, 
 	uninterrupted := context.WithoutCancel(ctx)
 
 	following, stopFollowing := context.WithCancel(uninterrupted)
-	logs := logsSettings{Settings: s.Settings, Follow: true, Tail: -1, Since: since.Format(time.RFC3339Nano)}
+	logs := logsSettings{Client: s.Client, Follow: true, Tail: -1, Since: since.Format(time.RFC3339Nano)}
 	out := &lockedWriter{out: escapedOnTerminal(p.env.Out)}
 	p.results.Out = out
 
@@ -474,7 +474,7 @@ func (s *pullSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	for _, ref := range compose.Images(p.file, env.Args) {
-		p.results.Add(pullImage(ctx, env, &s.Settings, ref))
+		p.results.Add(pullImage(ctx, env, &s.Client, ref))
 	}
 
 	if s.IgnoreFailures {
@@ -495,7 +495,7 @@ func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error 
 
 	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
 		d := deployment{
-			server:    &p.Settings,
+			server:    &p.Client,
 			env:       p.env,
 			plan:      &application.Plan{Store: application.Objects{o}},
 			results:   p.results,

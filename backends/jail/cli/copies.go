@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-type chooseSettings struct {
-	Settings
+type promoteSettings struct {
+	Client
 	Empty bool `flag:"empty" usage:"start with an empty volume, in place of one that is missing or has only backups"`
 	Yes   bool `flag:"yes" usage:"confirm the loss of data; the jails lack what only other copies and backups have"`
 }
@@ -32,21 +32,21 @@ copy got its epoch.`,
 		Complete: completeVolumes,
 		Run:      listCopies,
 	}, {
-		Name:    "volume choose",
+		Name:    "volume promote",
 		Args:    "NAME",
-		Summary: "say which data counts for a volume in doubt",
+		Summary: "make one copy of a volume the primary, as after a split brain",
 		Long: `Let the jails of a volume use the copy on this host, or in a cluster the one on
 --node, whatever speaks against it. It gets the highest epoch. No other copy and
 no backup is deleted.`,
-		Example:  "  keel volume choose db-0-data --node node-2 --yes\n  keel volume choose postgres-data --empty --yes",
-		Settings: func() any { return &chooseSettings{Settings: settings()} },
+		Example:  "  keel volume promote db-0-data --node node-2 --yes\n  keel volume promote postgres-data --empty --yes",
+		Settings: func() any { return &promoteSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
-		Run:      chooseVolume,
+		Run:      promoteVolume,
 	}}
 }
 
 func listCopies(ctx context.Context, env plugin.Env, settings any) error {
-	s := settings.(*Settings)
+	s := settings.(*Client)
 
 	if len(env.Args) != 1 {
 		return usage("name one volume, as keel volume list prints them")
@@ -97,7 +97,7 @@ func stateOfCopy(volume jailapi.Volume, c jailapi.NodeCopy) string {
 	case c.Fenced:
 		return "part of a move"
 	case volume.Problem != "":
-		return "in doubt"
+		return "blocked"
 	case c.Node == volume.Node:
 		return "current"
 	case c.ID == volume.ID:
@@ -107,8 +107,8 @@ func stateOfCopy(volume jailapi.Volume, c jailapi.NodeCopy) string {
 	}
 }
 
-func chooseVolume(ctx context.Context, env plugin.Env, settings any) error {
-	s := settings.(*chooseSettings)
+func promoteVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*promoteSettings)
 
 	switch {
 	case len(env.Args) != 1:
@@ -121,7 +121,7 @@ func chooseVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	query := url.Values{"empty": {strconv.FormatBool(s.Empty)}}
 
-	chosen, err := copyData[jailapi.VolumeIdentity](ctx, &s.Settings, jailapi.ChooseVolume, env.Args[0], query, nil)
+	chosen, err := copyData[jailapi.VolumeIdentity](ctx, &s.Client, jailapi.PromoteVolume, env.Args[0], query, nil)
 
 	switch {
 	case err != nil:

@@ -23,7 +23,7 @@ import (
 // stores everything, and waits once. Every step can be repeated, so the next deployment completes one that was
 // killed.
 type deployment struct {
-	server  *Settings
+	server  *Client
 	env     plugin.Env
 	results *report.Results
 	plan    *application.Plan
@@ -35,7 +35,7 @@ type deployment struct {
 	quietPull bool
 
 	// start is for the workloads that the plan keeps as they are.
-	start func(context.Context, *Settings, application.Object) drift.Result
+	start func(context.Context, *Client, application.Object) drift.Result
 
 	hasPulled bool // an image was downloaded
 	verdicts  verdicts
@@ -45,7 +45,7 @@ type deployment struct {
 
 // applyAll is the Apply of all kinds.
 func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
-	d := &deployment{server: settingsOf(env), env: env, results: results}
+	d := &deployment{server: clientOf(env), env: env, results: results}
 	isComplete := env.ReadErr == nil
 
 	var objects application.Objects
@@ -149,7 +149,7 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 }
 
 // adviseOnBackups passes on what the host of a stored workload says about them.
-func adviseOnBackups(ctx context.Context, env plugin.Env, server *Settings, o application.Object) {
+func adviseOnBackups(ctx context.Context, env plugin.Env, server *Client, o application.Object) {
 	if !o.IsWorkload() || !slices.ContainsFunc(o.Spec.Volumes, hasBackup) {
 		return
 	}
@@ -168,14 +168,14 @@ func adviseOnBackups(ctx context.Context, env plugin.Env, server *Settings, o ap
 func hasBackup(v apijail.Volume) bool { return v.Backup.IsSet() }
 
 // storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
-func (s *Settings) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
+func (c *Client) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
 	if o.Kind == apijail.ServiceKind {
-		service, _ := fetch[clusterapi.Service](ctx, s, jailapi.GetService, o.Name, nil)
+		service, _ := fetch[clusterapi.Service](ctx, c, jailapi.GetService, o.Name, nil)
 
 		return service.Volumes
 	}
 
-	jail, _ := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, o.Name, nil)
+	jail, _ := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, o.Name, nil)
 	if jail.Record.Spec == nil {
 		return nil
 	}
@@ -385,10 +385,10 @@ func (d *deployment) keep(o application.Object) storedObject {
 }
 
 // withQuery returns settings whose requests have these parameters.
-func (s Settings) withQuery(query url.Values) *Settings {
-	s.query = "?" + query.Encode()
+func (c Client) withQuery(query url.Values) *Client {
+	c.query = "?" + query.Encode()
 
-	return &s
+	return &c
 }
 
 func (d *deployment) queryOf(o application.Object) url.Values {
@@ -404,7 +404,7 @@ func (d *deployment) queryOf(o application.Object) url.Values {
 
 func (d *deployment) storeService(ctx context.Context, o application.Object) storedObject {
 	s := d.server.withQuery(d.queryOf(o))
-	s.Wait = s.Wait || d.isCompose // until then, the update may be taken back
+	s.Wait = s.Wait || d.isCompose // until then, the update may be rolled back
 
 	return services().store(ctx, d.env, s, o)
 }
@@ -440,7 +440,7 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 			return nil
 		}
 
-		// The others have had their turn meanwhile.
+		// The others have been stored meanwhile.
 		isStale := len(d.plan.Store) > 1
 
 		return s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)

@@ -123,7 +123,7 @@ func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	}
 }
 
-// check asks the server about every document, as things will be when its turn comes.
+// check asks the server about every document, as things will be when the document is stored.
 func (d *deployment) check(ctx context.Context) verdicts {
 	answers, err := fetch[[]jailapi.Verdict](ctx, d.server, jailapi.CheckSet, "", d.set())
 	if err != nil {
@@ -189,8 +189,8 @@ func (d *deployment) declareImageVolumes(all verdicts) {
 	}
 }
 
-func (s *Settings) checkDocument(ctx context.Context, endpoint string, o application.Object) verdict {
-	comparison, err := fetch[jailapi.Comparison](ctx, s, endpoint, o.Name, o.Document)
+func (c *Client) checkDocument(ctx context.Context, endpoint string, o application.Object) verdict {
+	comparison, err := fetch[jailapi.Comparison](ctx, c, endpoint, o.Name, o.Document)
 	if comparison.Conflict != "" {
 		err = exitErrorOf(jailapi.Conflict, comparison.Conflict)
 	}

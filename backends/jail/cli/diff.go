@@ -17,7 +17,7 @@ func targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Targ
 	for i, j := range jails {
 		list[i] = drift.Refused(docs[i].Source, errs[i])
 		if j != nil {
-			list[i] = &remoteTarget{settingsOf(env), j}
+			list[i] = &remoteTarget{clientOf(env), j}
 		}
 	}
 
@@ -25,7 +25,7 @@ func targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Targ
 }
 
 type remoteTarget struct {
-	agent *Settings
+	agent *Client
 	jail  *apijail.Jail
 }
 

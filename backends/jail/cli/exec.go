@@ -19,7 +19,7 @@ import (
 )
 
 type execSettings struct {
-	Settings
+	Client
 	Terminal bool   `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
 	User     string `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID; default: that of its command"`
 }
@@ -41,10 +41,10 @@ In a cluster, service/NAME stands for one of its ready replicas.
 In a script that reads its own input, add </dev/null.`,
 		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t --user root web -- /bin/sh",
 		Settings: func() any {
-			return &execSettings{Settings: settings()}
+			return &execSettings{Client: defaultClient()}
 		},
 		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-			return names(ctx, getJails, &s.(*execSettings).Settings)
+			return names(ctx, getJails, &s.(*execSettings).Client)
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s, _ := settings.(*execSettings)

@@ -16,7 +16,7 @@ import (
 
 // getJails lists jails with their status.
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	jails, listing, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
+	jails, listing, err := list[jailapi.JailStatus](ctx, clientOf(env), jailapi.GetJails, jailapi.GetJail, name)
 	listing.Wide = []string{"PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
 
 	listing.Rows = [][]string{{
@@ -60,7 +60,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 		})
 	}
 
-	settingsOf(env).addNodeColumn(listing, func(i int) string { return jails[i].Node })
+	clientOf(env).addNodeColumn(listing, func(i int) string { return jails[i].Node })
 	groupByApplication(listing, func(i int) map[string]string { return jails[i].Labels() })
 
 	return listing, err
@@ -107,7 +107,7 @@ func number(n int) string {
 
 // getVolumes lists volumes.
 func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	volumes, listing, err := list[jailapi.Volume](ctx, settingsOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
+	volumes, listing, err := list[jailapi.Volume](ctx, clientOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
 	listing.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
 		listing.Rows = append(listing.Rows, []string{v.Name, v.SizeText(), strings.Join(v.Jails, ",")})
@@ -121,7 +121,7 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 		}
 	}
 
-	settingsOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })
+	clientOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })
 
 	if slices.ContainsFunc(volumes, func(v jailapi.Volume) bool { return v.Problem != "" }) {
 		listing.Rows[0] = append(listing.Rows[0], "MESSAGE")
@@ -136,7 +136,7 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 
 // list requests all objects from one endpoint, or the named one from another. The Listing has no
 // table yet.
-func list[T any](ctx context.Context, s *Settings, all, one, name string) ([]T, plugin.Listing, error) {
+func list[T any](ctx context.Context, s *Client, all, one, name string) ([]T, plugin.Listing, error) {
 	if name == "" {
 		objects, err := fetch[[]T](ctx, s, all, "", nil)
 

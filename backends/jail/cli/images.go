@@ -48,9 +48,9 @@ archive, as from podman save or docker save. FILE can be - for standard input.`,
 		Settings: kindSettings,
 		Example:  "  keel image rm docker.io/library/nginx:1.27",
 		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-			return names(ctx, getImages, s.(*Settings))
+			return names(ctx, getImages, s.(*Client))
 		},
-		Run: forEach("image", true, func(ctx context.Context, _ plugin.Env, s *Settings, ref string) drift.Result {
+		Run: forEach("image", true, func(ctx context.Context, _ plugin.Env, s *Client, ref string) drift.Result {
 			_, err := s.call(ctx, jailapi.DeleteImage, ref, nil)
 			return drift.Result{Target: "image/" + ref, Changed: err == nil, Err: err}
 		}),
@@ -67,7 +67,7 @@ because it could not be pulled again.`,
 }
 
 func pruneImages(ctx context.Context, env plugin.Env, s any) error {
-	pruned, err := fetch[jailapi.Pruned](ctx, s.(*Settings), jailapi.PruneImages, "", nil)
+	pruned, err := fetch[jailapi.Pruned](ctx, s.(*Client), jailapi.PruneImages, "", nil)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func pruneImages(ctx context.Context, env plugin.Env, s any) error {
 }
 
 func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	images, listing, err := list[jailapi.Image](ctx, settingsOf(env), jailapi.GetImages, "", "")
+	images, listing, err := list[jailapi.Image](ctx, clientOf(env), jailapi.GetImages, "", "")
 	if name != "" && err == nil {
 		images = slices.DeleteFunc(images, func(image jailapi.Image) bool { return image.Name != name })
 		if len(images) == 0 {
@@ -114,15 +114,15 @@ func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing
 	return listing, err
 }
 
-func pullImage(ctx context.Context, env plugin.Env, s *Settings, ref string) drift.Result {
+func pullImage(ctx context.Context, env plugin.Env, s *Client, ref string) drift.Result {
 	changed, err := s.pull(ctx, env.Err, ref)
 
 	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}
 }
 
 // pull has the agent pull an image, and prints its progress to out.
-func (s *Settings) pull(ctx context.Context, out io.Writer, ref string) (changed bool, err error) {
-	res, err := s.send(ctx, jailapi.PullImage, ref, "", nil)
+func (c *Client) pull(ctx context.Context, out io.Writer, ref string) (changed bool, err error) {
+	res, err := c.send(ctx, jailapi.PullImage, ref, "", nil)
 	if err != nil {
 		return false, err
 	}
@@ -133,7 +133,7 @@ func (s *Settings) pull(ctx context.Context, out io.Writer, ref string) (changed
 	for {
 		var progress jailapi.Progress
 		if err := lines.Decode(&progress); err != nil {
-			return false, s.unreachable(ctx, err)
+			return false, c.unreachable(ctx, err)
 		}
 
 		switch {
@@ -164,7 +164,7 @@ func importImage(ctx context.Context, env plugin.Env, s any) error {
 		archive = file
 	}
 
-	res, err := s.(*Settings).send(ctx, jailapi.ImportImage, ref, "", archive)
+	res, err := s.(*Client).send(ctx, jailapi.ImportImage, ref, "", archive)
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func (d *deployment) checkBackend(ctx context.Context, backend apijail.Backend) 
 
 func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, listing, err := list[clusterapi.Ingress](
-		ctx, settingsOf(env), jailapi.GetIngresses, jailapi.GetIngress, name,
+		ctx, clientOf(env), jailapi.GetIngresses, jailapi.GetIngress, name,
 	)
 
 	listing.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
@@ -114,8 +114,8 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 }
 
 // hasOtherNodes reports whether an Ingress is known to work on all of several nodes.
-func (s *Settings) hasOtherNodes(ctx context.Context, name string) bool {
-	ingress, err := fetch[clusterapi.Ingress](ctx, s, jailapi.GetIngress, name, nil)
+func (c *Client) hasOtherNodes(ctx context.Context, name string) bool {
+	ingress, err := fetch[clusterapi.Ingress](ctx, c, jailapi.GetIngress, name, nil)
 
 	return err == nil && ingress.Ready && ingress.Message == "" && len(ingress.Others) > 0
 }

@@ -20,15 +20,15 @@ import (
 )
 
 // workloads returns all Jails and Services of the host or cluster. A replica is part of its Service.
-func (s *Settings) workloads(ctx context.Context) (all application.Objects, err error) {
-	jails, err := fetch[[]jailapi.JailStatus](ctx, s, jailapi.GetJails, "", nil)
+func (c *Client) workloads(ctx context.Context) (all application.Objects, err error) {
+	jails, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
 	if err != nil {
 		return nil, err
 	}
 
 	var services []clusterapi.Service
-	if s.Context != "" {
-		services, err = fetch[[]clusterapi.Service](ctx, s, jailapi.GetServices, "", nil)
+	if c.Context != "" {
+		services, err = fetch[[]clusterapi.Service](ctx, c, jailapi.GetServices, "", nil)
 	}
 
 	return application.Reported(jails, services), err
@@ -45,7 +45,7 @@ func (p *project) inventory(ctx context.Context) (application.Objects, error) {
 		all = append(all, application.Object{Kind: kind, Metadata: apijail.Metadata{Name: name, Labels: labels}})
 	}
 
-	secrets, err := fetch[[]jailapi.SecretStatus](ctx, &p.Settings, jailapi.GetSecrets, "", nil)
+	secrets, err := fetch[[]jailapi.SecretStatus](ctx, &p.Client, jailapi.GetSecrets, "", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (p *project) inventory(ctx context.Context) (application.Objects, error) {
 		add(apijail.SecretKind, secret.Name, secret.Labels)
 	}
 
-	ingresses, err := fetch[[]clusterapi.Ingress](ctx, &p.Settings, jailapi.GetIngresses, "", nil)
+	ingresses, err := fetch[[]clusterapi.Ingress](ctx, &p.Client, jailapi.GetIngresses, "", nil)
 	for _, ingress := range ingresses {
 		add(apijail.IngressKind, ingress.Name, ingress.Labels)
 	}
@@ -136,9 +136,9 @@ func (w *lockedWriter) Write(p []byte) (int, error) {
 
 // deleteObject is an action. It keeps a Secret that something still uses.
 func deleteObject(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
-	patient := *settingsOf(env)
-	patient.Wait = true
-	env.Settings = &patient
+	waiting := *clientOf(env)
+	waiting.Wait = true
+	env.Settings = &waiting
 
 	kinds := Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == o.Kind })]
@@ -155,7 +155,7 @@ func deleteObject(ctx context.Context, env plugin.Env, o application.Object) dri
 
 // stopWorkload is an action. A Service is scaled to zero.
 func stopWorkload(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
-	s := *settingsOf(env)
+	s := *clientOf(env)
 	s.Wait = false
 
 	switch {
@@ -168,12 +168,12 @@ func stopWorkload(ctx context.Context, env plugin.Env, o application.Object) dri
 	}
 }
 
-func (s *Settings) scale(ctx context.Context, env plugin.Env, service string, replicas int) drift.Result {
+func (c *Client) scale(ctx context.Context, env plugin.Env, service string, replicas int) drift.Result {
 	request := clusterapi.ScaleRequest{Replicas: replicas}
 
-	change, err := fetch[clusterapi.Change](ctx, s, jailapi.ScaleService, service, request)
+	change, err := fetch[clusterapi.Change](ctx, c, jailapi.ScaleService, service, request)
 	if err == nil {
-		_, err = s.awaitRollout(ctx, env, service)
+		_, err = c.awaitRollout(ctx, env, service)
 	}
 
 	return drift.Result{Target: servicePrefix + service, Changed: change.Changed, Err: err}

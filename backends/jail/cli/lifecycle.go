@@ -22,9 +22,9 @@ func lifecycleCommands() []plugin.Command {
 			Example:  "  keel " + verb + " web",
 			Settings: kindSettings,
 			Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-				return names(ctx, getJails, s.(*Settings))
+				return names(ctx, getJails, s.(*Client))
 			},
-			Run: forEach("jail", false, func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+			Run: forEach("jail", false, func(ctx context.Context, env plugin.Env, s *Client, name string) drift.Result {
 				if pattern == jailapi.RestartJail {
 					return s.restart(ctx, env, name)
 				}
@@ -37,7 +37,7 @@ func lifecycleCommands() []plugin.Command {
 	return []plugin.Command{
 		control("stop", jailapi.StopJail, "stop jails gracefully and keep them stopped"),
 		control("start", jailapi.StartJail, "start stopped or finished jails"),
-		control("restart", jailapi.RestartJail, "restart jails gracefully, or the replicas of service/NAME in turn"),
+		control("restart", jailapi.RestartJail, "restart jails gracefully, on the same node and image"),
 		{
 			Name:     "jail-agent shutdown",
 			Summary:  "stop all jails before the host shuts down",
@@ -53,7 +53,7 @@ func lifecycleCommands() []plugin.Command {
 func forEach(
 	noun string,
 	deleting bool,
-	do func(context.Context, plugin.Env, *Settings, string) drift.Result,
+	do func(context.Context, plugin.Env, *Client, string) drift.Result,
 ) func(context.Context, plugin.Env, any) error {
 	return func(ctx context.Context, env plugin.Env, s any) error {
 		if len(env.Args) == 0 {
@@ -62,7 +62,7 @@ func forEach(
 
 		results := report.Results{Out: env.Out, Deleting: deleting}
 		for _, name := range env.Args {
-			results.Add(do(ctx, env, s.(*Settings), name))
+			results.Add(do(ctx, env, s.(*Client), name))
 		}
 
 		if code := results.Code(); code != 0 {
@@ -74,7 +74,7 @@ func forEach(
 }
 
 func shutdown(ctx context.Context, _ plugin.Env, settings any) error {
-	s := settings.(*Settings)
+	s := settings.(*Client)
 
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 )
 
 type moveSettings struct {
-	Settings
-	Cancel           bool `flag:"cancel" usage:"give up the move of the volume, unless the other node has taken over"`
+	Client
+	Cancel           bool `flag:"cancel" usage:"abort the move of the volume, unless the other node has taken over"`
 	DiscardSnapshots bool `flag:"discard-snapshots" usage:"allow a move to delete manual snapshots, and those from before restores"`
 }
 
@@ -33,7 +33,7 @@ are ready. Without NODE, the control plane chooses one.
 If the move fails before the other node has taken over, the jails run where they
 were. It continues if this command is interrupted.`,
 		Example:  "  keel volume move db-0-data node-2 --timeout 1h\n  keel volume move db-0-data --cancel",
-		Settings: func() any { return &moveSettings{Settings: settings()} },
+		Settings: func() any { return &moveSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      moveVolume,
 	}}
@@ -65,7 +65,7 @@ func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
 		request.To = env.Args[1]
 	}
 
-	move, err := fetch[clusterapi.Move](ctx, &s.Settings, jailapi.MoveVolume, volume, request)
+	move, err := fetch[clusterapi.Move](ctx, &s.Client, jailapi.MoveVolume, volume, request)
 	if err != nil {
 		return err
 	}
@@ -73,10 +73,10 @@ func moveVolume(ctx context.Context, env plugin.Env, settings any) error {
 	return s.completeMove(ctx, env, volume, move)
 }
 
-func (s *Settings) cancelMove(ctx context.Context, env plugin.Env, volume string) error {
-	move, err := fetch[clusterapi.Move](ctx, s, jailapi.CancelMove, volume, nil)
+func (c *Client) cancelMove(ctx context.Context, env plugin.Env, volume string) error {
+	move, err := fetch[clusterapi.Move](ctx, c, jailapi.CancelMove, volume, nil)
 	if err == nil {
-		move, err = s.awaitMove(ctx, env, volume, move)
+		move, err = c.awaitMove(ctx, env, volume, move)
 	}
 
 	if err == nil {
@@ -87,13 +87,13 @@ func (s *Settings) cancelMove(ctx context.Context, env plugin.Env, volume string
 }
 
 // completeMove waits for a move, and prints its result.
-func (s *Settings) completeMove(ctx context.Context, env plugin.Env, volume string, move clusterapi.Move) error {
+func (c *Client) completeMove(ctx context.Context, env plugin.Env, volume string, move clusterapi.Move) error {
 	if move.ID == "" {
 		_, _ = fmt.Fprintf(env.Out, "%s is on %s already\n", volume, move.To)
 		return nil
 	}
 
-	move, err := s.awaitMove(ctx, env, volume, move)
+	move, err := c.awaitMove(ctx, env, volume, move)
 	if err != nil {
 		return err
 	}
@@ -118,11 +118,11 @@ func remainder(move clusterapi.Move) string {
 }
 
 // awaitMove returns a move once it has ended, or once its result is known and a node holds up the rest.
-func (s *Settings) awaitMove(
+func (c *Client) awaitMove(
 	ctx context.Context, env plugin.Env, volume string, move clusterapi.Move,
 ) (clusterapi.Move, error) {
-	err := s.poll(ctx, env, "volume/"+volume, func(ctx context.Context) (string, bool, error) {
-		latest, err := fetch[clusterapi.Move](ctx, s, jailapi.GetMove, volume, nil)
+	err := c.poll(ctx, env, "volume/"+volume, func(ctx context.Context) (string, bool, error) {
+		latest, err := fetch[clusterapi.Move](ctx, c, jailapi.GetMove, volume, nil)
 		if err != nil {
 			return "", false, err
 		}
@@ -154,13 +154,13 @@ func describeMove(move clusterapi.Move) string {
 	case clusterapi.MoveCleaning:
 		return "deleting the old copy on " + move.From
 	default:
-		return "giving up: " + move.Failure
+		return "aborting: " + move.Failure
 	}
 }
 
 // drainWithVolumes moves one volume at a time, so that the replicas of a service do not stop together. It skips
 // a volume that cannot move, but ends at one whose move fails, because its jails may be down.
-func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node string, discardSnapshots bool) drift.Result {
+func drainWithVolumes(ctx context.Context, env plugin.Env, s *Client, node string, discardSnapshots bool) drift.Result {
 	result := drift.Result{Target: "node/" + node}
 
 	response, err := fetch[clusterapi.Change](ctx, s, jailapi.DrainNode, node, nil)
@@ -215,9 +215,9 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Settings, node str
 
 // leave begins the move of a volume from a node, unless it has left with another volume. It then returns the
 // zero value.
-func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
+func (c *Client) leave(ctx context.Context, volume jailapi.Volume, node string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
 	// An interrupted drain may have left a move whose jails are still starting.
-	last, err := fetch[clusterapi.Move](ctx, s, jailapi.GetMove, volume.Name, nil)
+	last, err := fetch[clusterapi.Move](ctx, c, jailapi.GetMove, volume.Name, nil)
 	if err == nil && last.From == node && last.Phase == clusterapi.MoveStarting {
 		return last, nil
 	}
@@ -226,10 +226,10 @@ func (s *Settings) leave(ctx context.Context, volume jailapi.Volume, node string
 		return clusterapi.Move{}, nil
 	}
 
-	volume, err = fetch[jailapi.Volume](ctx, s, jailapi.GetVolume, volume.Name, nil)
+	volume, err = fetch[jailapi.Volume](ctx, c, jailapi.GetVolume, volume.Name, nil)
 	if err != nil || volume.Node != node {
 		return clusterapi.Move{}, err
 	}
 
-	return fetch[clusterapi.Move](ctx, s, jailapi.MoveVolume, volume.Name, request)
+	return fetch[clusterapi.Move](ctx, c, jailapi.MoveVolume, volume.Name, request)
 }

@@ -20,7 +20,7 @@ import (
 type recoverSettings struct {
 	repositorySettings
 	Application bool     `flag:"application" usage:"NAME is an application: recover all its volumes that are missing"`
-	StartEmpty  []string `flag:"start-empty" usage:"in a cluster: volume whose data is given up, because it has no backup"`
+	StartEmpty  []string `flag:"start-empty" usage:"in a cluster: volume whose data is discarded, because it has no backup"`
 	Yes         bool     `flag:"yes" usage:"confirm the loss of data; what was written after the backup is missing"`
 }
 
@@ -41,7 +41,7 @@ this command. To recover before that, name the repository with --secret or
 		Example: "  keel volume recover db-0-data --yes\n" +
 			"  keel volume recover shop --application --from-env --yes",
 		Settings: func() any {
-			return &recoverSettings{repositorySettings: repositorySettings{Settings: settings()}}
+			return &recoverSettings{repositorySettings: repositorySettings{Client: defaultClient()}}
 		},
 		Complete: completeVolumes,
 		Run:      recoverVolume,
@@ -55,7 +55,7 @@ func recoverVolume(ctx context.Context, env plugin.Env, settings any) error {
 	case len(env.Args) == 0:
 		return usage("name a volume, and optionally one of its backups")
 	case s.Application && len(s.StartEmpty) > 0:
-		return usage("--start-empty is for one volume: use keel volume choose --empty for the others")
+		return usage("--start-empty is for one volume: use keel volume promote --empty for the others")
 	case s.Context == "" && !s.Application && (len(env.Args) > 2 || len(s.StartEmpty) > 0):
 		return usage("on a host, recover one volume at a time, from one backup")
 	case !s.Yes:
@@ -104,7 +104,7 @@ func (s *recoverSettings) recoverApplication(ctx context.Context, env plugin.Env
 			continue
 		}
 
-		existing, err := fetch[jailapi.Volume](ctx, &anyNode.Settings, jailapi.GetVolume, backup.Volume, nil)
+		existing, err := fetch[jailapi.Volume](ctx, &anyNode.Client, jailapi.GetVolume, backup.Volume, nil)
 		if err != nil && exitCode(err) != report.ExitNotFound {
 			return err
 		}
@@ -135,7 +135,7 @@ func (s *recoverSettings) isAvailable(ctx context.Context, volume jailapi.Volume
 		return true
 	}
 
-	node, _ := fetch[clusterapi.Node](ctx, &s.Settings, jailapi.GetNode, volume.Node, nil) // the control plane then decides
+	node, _ := fetch[clusterapi.Node](ctx, &s.Client, jailapi.GetNode, volume.Node, nil) // the control plane then decides
 
 	return volume.ID != "" && !volume.Missing && node.Status == clusterapi.Alive
 }
@@ -186,8 +186,8 @@ func printRecovered(out io.Writer, recovered jailapi.Recovered) {
 }
 
 // awaitRecoveredJail waits until a jail works on its new node, or has done its work.
-func (s *Settings) awaitRecoveredJail(ctx context.Context, env plugin.Env, name, node string) error {
-	anyNode := *s
+func (c *Client) awaitRecoveredJail(ctx context.Context, env plugin.Env, name, node string) error {
+	anyNode := *c
 	anyNode.Node = ""
 
 	return anyNode.poll(ctx, env, "jail/"+name, func(ctx context.Context) (string, bool, error) {

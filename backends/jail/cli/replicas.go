@@ -25,12 +25,12 @@ const servicePrefix = "service/"
 const maxFollowed = 100
 
 // replicas returns the jails of a service that have a node.
-func (s *Settings) replicas(ctx context.Context, service string) ([]jailapi.JailStatus, error) {
-	if _, err := s.call(ctx, jailapi.GetService, service, nil); err != nil {
+func (c *Client) replicas(ctx context.Context, service string) ([]jailapi.JailStatus, error) {
+	if _, err := c.call(ctx, jailapi.GetService, service, nil); err != nil {
 		return nil, err
 	}
 
-	jails, err := fetch[[]jailapi.JailStatus](ctx, s, jailapi.GetJails, "", nil)
+	jails, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -52,13 +52,13 @@ func conflict(format string, args ...any) error {
 }
 
 // execTarget returns the jail that an argument names. For a service, it prefers a ready replica.
-func (s *Settings) execTarget(ctx context.Context, argument string) (string, error) {
+func (c *Client) execTarget(ctx context.Context, argument string) (string, error) {
 	service, isService := strings.CutPrefix(argument, servicePrefix)
 	if !isService {
 		return strings.TrimPrefix(argument, id("")), nil
 	}
 
-	replicas, err := s.replicas(ctx, service)
+	replicas, err := c.replicas(ctx, service)
 	if err != nil {
 		return "", err
 	}
@@ -76,43 +76,38 @@ func (s *Settings) execTarget(ctx context.Context, argument string) (string, err
 	}
 }
 
-// restart restarts a jail where it is, or all replicas of a service in turn.
-func (s *Settings) restart(ctx context.Context, env plugin.Env, argument string) drift.Result {
-	if service, isService := strings.CutPrefix(argument, servicePrefix); isService {
-		_, err := s.call(ctx, jailapi.RestartService, service, nil)
-		result := drift.Result{Target: argument, Changed: err == nil, Err: err}
+// restart restarts a jail in place. It refuses a Service, whose replicas keel rollout restart replaces.
+func (c *Client) restart(ctx context.Context, env plugin.Env, argument string) drift.Result {
+	if strings.HasPrefix(argument, servicePrefix) {
+		err := usage("keel restart takes jails: to replace the replicas of a Service, run keel rollout restart " + argument)
 
-		if err == nil && s.Wait {
-			_, result.Err = s.awaitRollout(ctx, env, service)
-		}
-
-		return result
+		return drift.Result{Target: argument, Err: err}
 	}
 
-	return s.control(ctx, env, jailapi.RestartJail, strings.TrimPrefix(argument, id("")))
+	return c.control(ctx, env, jailapi.RestartJail, strings.TrimPrefix(argument, id("")))
 }
 
 // control stops, starts or restarts a jail where it is.
-func (s *Settings) control(ctx context.Context, env plugin.Env, pattern, name string) drift.Result {
-	onNode := *s
+func (c *Client) control(ctx context.Context, env plugin.Env, pattern, name string) drift.Result {
+	onNode := *c
 
 	// The control plane still has the status from before the request, so the node is asked.
-	if s.Context != "" {
-		status, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, name, nil)
+	if c.Context != "" {
+		status, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, name, nil)
 		if err != nil {
 			return drift.Result{Target: id(name), Err: err}
 		}
 
-		onNode.Node = cmp.Or(s.Node, status.Node)
+		onNode.Node = cmp.Or(c.Node, status.Node)
 		onNode.pollNode = true
 	}
 
 	result := onNode.change(ctx, env, pattern, name, nil)
 
 	// The next command may rely on what the control plane knows.
-	if result.Err == nil && s.Context != "" && pattern == jailapi.StopJail {
-		result.Err = s.poll(ctx, env, id(name), func(ctx context.Context) (string, bool, error) {
-			now, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, name, nil)
+	if result.Err == nil && c.Context != "" && pattern == jailapi.StopJail {
+		result.Err = c.poll(ctx, env, id(name), func(ctx context.Context) (string, bool, error) {
+			now, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, name, nil)
 
 			return "stopping", now.Phase == jailapi.Stopped || now.Phase == jailapi.Pending, err
 		})

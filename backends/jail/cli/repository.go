@@ -21,7 +21,7 @@ import (
 )
 
 type repositorySettings struct {
-	Settings
+	Client
 	Secret  string `flag:"secret" usage:"Secret of the repository, if the volume has no backup plan here"`
 	FromEnv bool   `flag:"from-env" usage:"take the repository from RESTIC_REPOSITORY, RESTIC_PASSWORD and the variables of its storage"`
 }
@@ -33,7 +33,7 @@ func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, v
 	query.Set("secret", s.Secret)
 
 	if !s.FromEnv {
-		return copyData[T](ctx, &s.Settings, pattern, volume, query, nil)
+		return copyData[T](ctx, &s.Client, pattern, volume, query, nil)
 	}
 
 	if s.Secret != "" {
@@ -48,7 +48,7 @@ func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, v
 	body, _ := json.Marshal(values) // plain data
 	query.Set("secret", "from-env")
 
-	return copyData[T](ctx, &s.Settings, pattern, volume, query, bytes.NewReader(body))
+	return copyData[T](ctx, &s.Client, pattern, volume, query, bytes.NewReader(body))
 }
 
 // allBackups returns the content of a repository by volume, the oldest first.

@@ -15,7 +15,7 @@ import (
 )
 
 type undoSettings struct {
-	Settings
+	Client
 	ToRevision int `flag:"to-revision" usage:"the revision to return to; default: the last good one"`
 }
 
@@ -39,7 +39,7 @@ func RolloutKinds() []plugin.RolloutKind {
 			plugin.RolloutUndo: {
 				Long:     "A Service gets the template and the image digest of that revision.",
 				Example:  "  keel rollout undo service/web",
-				Settings: func() any { return &undoSettings{Settings: settings()} },
+				Settings: func() any { return &undoSettings{Client: defaultClient()} },
 				Run:      rolloutUndo,
 			},
 			plugin.RolloutRestart: {
@@ -53,7 +53,7 @@ func RolloutKinds() []plugin.RolloutKind {
 }
 
 func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings any) error {
-	revision, err := settings.(*Settings).awaitRollout(ctx, env, name)
+	revision, err := settings.(*Client).awaitRollout(ctx, env, name)
 	if err != nil {
 		return err
 	}
@@ -64,11 +64,11 @@ func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings an
 }
 
 // awaitRollout returns the revision of a service once that has converged.
-func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
-	var reached milestone
+func (c *Client) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
+	var reached highWaterMark
 
-	err = s.poll(ctx, env, servicePrefix+name, func(ctx context.Context) (string, bool, error) {
-		service, err := fetch[clusterapi.Service](ctx, s, jailapi.GetService, name, nil)
+	err = c.poll(ctx, env, servicePrefix+name, func(ctx context.Context) (string, bool, error) {
+		service, err := fetch[clusterapi.Service](ctx, c, jailapi.GetService, name, nil)
 		if err != nil {
 			return "", false, err
 		}
@@ -85,7 +85,7 @@ func (s *Settings) awaitRollout(ctx context.Context, env plugin.Env, name string
 }
 
 func rolloutHistory(ctx context.Context, env plugin.Env, name string, settings any) error {
-	revisions, err := fetch[[]clusterapi.Revision](ctx, settings.(*Settings), jailapi.GetRevisions, name, nil)
+	revisions, err := fetch[[]clusterapi.Revision](ctx, settings.(*Client), jailapi.GetRevisions, name, nil)
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func rolloutUndo(ctx context.Context, env plugin.Env, name string, settings any)
 	s := settings.(*undoSettings)
 	request := clusterapi.UndoRequest{Revision: s.ToRevision}
 
-	change, err := fetch[clusterapi.Change](ctx, &s.Settings, jailapi.UndoService, name, request)
+	change, err := fetch[clusterapi.Change](ctx, &s.Client, jailapi.UndoService, name, request)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func rolloutUndo(ctx context.Context, env plugin.Env, name string, settings any)
 }
 
 func rolloutRestart(ctx context.Context, env plugin.Env, name string, settings any) error {
-	if _, err := settings.(*Settings).call(ctx, jailapi.RestartService, name, nil); err != nil {
+	if _, err := settings.(*Client).call(ctx, jailapi.RestartService, name, nil); err != nil {
 		return err
 	}
 

@@ -92,7 +92,7 @@ func TestDeleteToken_keepsTheTokenOutOfTheURL(t *testing.T) {
 	kinds := cli.Kinds()
 	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Token" })]
 
-	s := kind.Settings().(*cli.Settings)
+	s := kind.Settings().(*cli.Client)
 	s.Context = contextFile
 
 	for id, want := range map[string]bool{"abc": true, "abc.hunter2": false} {
@@ -109,7 +109,7 @@ func TestDownloads_arePrivateAndComplete(t *testing.T) {
 		w.Header().Set("Content-Length", "100")
 	})})
 
-	for _, command := range []string{"volume export data ", "cluster backup "} {
+	for _, command := range []string{"volume export data ", "cluster export "} {
 		file := t.TempDir() + "/file"
 		if err := os.WriteFile(file, nil, 0o644); err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 )
 
 func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
-	const failure = "the update was taken back"
+	const failure = "the update was rolled back"
 
 	doc := read(t, "db.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {a: b}}")
 
@@ -41,7 +41,7 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		kinds := cli.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
 
-		s, _ := kind.Settings().(*cli.Settings)
+		s, _ := kind.Settings().(*cli.Client)
 		s.Socket = listen(t, handler(
 			respond(http.StatusOK, jailapi.SecretStatus{}),
 			respond(http.StatusOK, jailapi.SecretChange{Updated: []string{"jail/web"}}),

@@ -32,17 +32,17 @@ func secretKind() plugin.Kind {
 }
 
 // withoutNode drops --node, which may be meant for the jails of the same command.
-func (s Settings) withoutNode() *Settings {
-	if s.Context != "" {
-		s.Node = ""
+func (c Client) withoutNode() *Client {
+	if c.Context != "" {
+		c.Node = ""
 	}
 
-	return &s
+	return &c
 }
 
 func secretTarget(env plugin.Env, doc *apijail.Secret) clusterTarget {
 	return clusterTarget{
-		cluster:  settingsOf(env).withoutNode(),
+		cluster:  clientOf(env).withoutNode(),
 		id:       "secret/" + doc.Metadata.Name,
 		name:     doc.Metadata.Name,
 		endpoint: jailapi.DiffSecret,
@@ -89,7 +89,7 @@ func (d *deployment) storeSecret(ctx context.Context, o application.Object) stor
 
 // forSecret returns settings that name the users of a Secret which leave, or get the new values together with
 // their own documents.
-func (d *deployment) forSecret(ctx context.Context, o application.Object) *Settings {
+func (d *deployment) forSecret(ctx context.Context, o application.Object) *Client {
 	s := d.server.withoutNode()
 
 	// It may be new, and the next request reports any other error.
@@ -105,37 +105,37 @@ func (d *deployment) forSecret(ctx context.Context, o application.Object) *Setti
 }
 
 // awaitUser waits for the update of an object such as jail/db or service/web.
-func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
+func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
-		if !s.Wait {
+		if !c.Wait {
 			return nil
 		}
 
-		_, err := s.awaitRollout(ctx, env, service)
+		_, err := c.awaitRollout(ctx, env, service)
 
 		return err
 	}
 
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 
-	first, err := fetch[jailapi.JailStatus](ctx, s, jailapi.GetJail, strings.TrimPrefix(user, id("")), nil)
+	first, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, strings.TrimPrefix(user, id("")), nil)
 	if err != nil || first.Record.Stopped {
 		return err
 	}
 
 	// A failed trial leaves the jail ready on the earlier values, which nobody would notice.
 	hasTrial := first.Record.Spec != nil && first.Record.Spec.Spec.UpdateTrial != nil
-	if !s.Wait && !hasTrial {
+	if !c.Wait && !hasTrial {
 		return nil
 	}
 
-	err = s.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
+	err = c.await(ctx, env, &first, func(now *jailapi.JailStatus, err error) (bool, error) {
 		if err != nil {
 			return true, err
 		}
 
-		done, err := s.settled(&first, now)
+		done, err := c.settled(&first, now)
 		if done && now.FailedUpdate != "" && now.FailedUpdate != first.FailedUpdate {
 			err = errors.Join(errors.New(now.FailedUpdate), err)
 		}
@@ -146,13 +146,13 @@ func (s *Settings) awaitUser(ctx context.Context, env plugin.Env, secretName, us
 		return err
 	}
 
-	return s.checkDelivered(ctx, secretName, first.Name)
+	return c.checkDelivered(ctx, secretName, first.Name)
 }
 
 // checkDelivered fails unless a jail has the current values of a Secret. That it is ready does not prove this:
-// another update may have been under way, or this one was taken back before the wait began.
-func (s *Settings) checkDelivered(ctx context.Context, secretName, jail string) error {
-	status, err := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, secretName, nil)
+// another update may have been under way, or this one was rolled back before the wait began.
+func (c *Client) checkDelivered(ctx context.Context, secretName, jail string) error {
+	status, err := fetch[jailapi.SecretStatus](ctx, c, jailapi.GetSecret, secretName, nil)
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (s *Settings) checkDelivered(ctx context.Context, secretName, jail string) 
 }
 
 func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, listing, err := list[jailapi.SecretStatus](ctx, settingsOf(env), jailapi.GetSecrets, jailapi.GetSecret, name)
+	all, listing, err := list[jailapi.SecretStatus](ctx, clientOf(env), jailapi.GetSecrets, jailapi.GetSecret, name)
 
 	listing.Rows = [][]string{{"NAME", "KEYS", "USED-BY", "MESSAGE"}}
 
@@ -186,7 +186,7 @@ func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 }
 
 func removeSecret(ctx context.Context, env plugin.Env, name string) error {
-	_, err := settingsOf(env).call(ctx, jailapi.DeleteSecret, name, nil)
+	_, err := clientOf(env).call(ctx, jailapi.DeleteSecret, name, nil)
 
 	return err
 }

@@ -23,12 +23,12 @@ import (
 )
 
 type snapshotSettings struct {
-	Settings
+	Client
 	MaxPause time.Duration `flag:"max-pause" usage:"on Linux: how long jails may be paused, after which they resume and the command fails"`
 }
 
 type restoreSettings struct {
-	Settings
+	Client
 	FromBackup bool `flag:"from-backup" usage:"restore one volume from a backup, whose ID is given instead of a snapshot"`
 	SkipOthers bool `flag:"skip-others" usage:"leave the other volumes of the snapshot as they are"`
 	Yes        bool `flag:"yes" usage:"confirm the loss of data; what is replaced only remains as a snapshot"`
@@ -40,19 +40,19 @@ type exportSettings struct {
 }
 
 type importSettings struct {
-	Settings
+	Client
 	Replace bool `flag:"replace" usage:"replace the content of an existing volume, and keep that as a snapshot"`
 }
 
 func defaultSnapshotSettings() snapshotSettings {
-	return snapshotSettings{Settings: settings(), MaxPause: jailapi.DefaultMaxPause}
+	return snapshotSettings{Client: defaultClient(), MaxPause: jailapi.DefaultMaxPause}
 }
 
 // connection returns the Settings that the settings of a command embed.
-func (s *Settings) connection() *Settings { return s }
+func (c *Client) connection() *Client { return c }
 
 func completeVolumes(ctx context.Context, _ plugin.Env, s any) []string {
-	return names(ctx, getVolumes, s.(interface{ connection() *Settings }).connection())
+	return names(ctx, getVolumes, s.(interface{ connection() *Client }).connection())
 }
 
 func snapshotCommands() []plugin.Command {
@@ -85,7 +85,7 @@ stopped, and started again afterwards. The content that is replaced becomes a
 new snapshot.`,
 		Example: "  keel volume restore postgres-data 20261226-170102-manual --yes\n" +
 			"  keel volume restore postgres-data 4bba301e --from-backup --yes",
-		Settings: func() any { return &restoreSettings{Settings: settings()} },
+		Settings: func() any { return &restoreSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      restoreVolume,
 	}, {
@@ -106,7 +106,7 @@ appears only when it is complete. It can be - for standard output.`,
 unless the whole archive is valid. FILE can be - for standard input. In a
 cluster, a new volume needs --node.`,
 		Example:  "  keel volume import postgres-copy data.tar\n  keel volume import postgres-data data.tar --replace",
-		Settings: func() any { return &importSettings{Settings: settings()} },
+		Settings: func() any { return &importSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      importVolume,
 	}}
@@ -114,7 +114,7 @@ cluster, a new volume needs --node.`,
 
 // copyData is fetch for an endpoint that may take long. upload may be nil.
 func copyData[T any](
-	ctx context.Context, s *Settings, pattern, name string, query url.Values, upload io.Reader,
+	ctx context.Context, s *Client, pattern, name string, query url.Values, upload io.Reader,
 ) (T, error) {
 	var result T
 
@@ -136,14 +136,14 @@ func copyData[T any](
 
 // streamToCluster sends a request for an endpoint that may take long. It must not be repeated, so another
 // request finds the leading control plane first.
-func (s *Settings) streamToCluster(ctx context.Context, method, path string, upload io.Reader) (*http.Response, error) {
-	client, err := s.connect(ctx)
+func (c *Client) streamToCluster(ctx context.Context, method, path string, upload io.Reader) (*http.Response, error) {
+	client, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if s.Node != "" {
-		path = "/nodes/" + url.PathEscape(s.Node) + path
+	if c.Node != "" {
+		path = "/nodes/" + url.PathEscape(c.Node) + path
 	}
 
 	res, err := client.Stream(ctx, method, path, upload)
@@ -164,7 +164,7 @@ func takeSnapshot(ctx context.Context, env plugin.Env, settings any) error {
 
 	query := url.Values{"maxPause": {s.MaxPause.String()}}
 
-	taken, err := copyData[jailapi.Taken](ctx, &s.Settings, jailapi.TakeSnapshot, env.Args[0], query, nil)
+	taken, err := copyData[jailapi.Taken](ctx, &s.Client, jailapi.TakeSnapshot, env.Args[0], query, nil)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
 		return usage("name one volume, as keel volume list prints them")
 	}
 
-	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s.(*Settings), jailapi.GetSnapshots, env.Args[0], nil)
+	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s.(*Client), jailapi.GetSnapshots, env.Args[0], nil)
 	if err != nil {
 		return err
 	}
@@ -202,8 +202,8 @@ func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
 }
 
 // volumesOf returns the volumes that were captured together with one.
-func (s *Settings) volumesOf(ctx context.Context, volume, name string) ([]string, error) {
-	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s, jailapi.GetSnapshots, volume, nil)
+func (c *Client) volumesOf(ctx context.Context, volume, name string) ([]string, error) {
+	snapshots, err := fetch[[]jailapi.Snapshot](ctx, c, jailapi.GetSnapshots, volume, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.SkipOthers)}}
 
-	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.RestoreVolume, volume, query, nil)
+	restored, err := copyData[jailapi.Restored](ctx, &s.Client, jailapi.RestoreVolume, volume, query, nil)
 	if err != nil {
 		return suggestBackup(err, snapshot)
 	}
@@ -301,7 +301,7 @@ func removeSnapshot(ctx context.Context, env plugin.Env, s *removeVolumeSettings
 
 	query := url.Values{"snapshot": {s.Snapshot}}
 
-	deleted, err := copyData[jailapi.Snapshot](ctx, &s.Settings, jailapi.DeleteSnapshot, volume, query, nil)
+	deleted, err := copyData[jailapi.Snapshot](ctx, &s.Client, jailapi.DeleteSnapshot, volume, query, nil)
 	if err != nil {
 		return err
 	}
@@ -376,7 +376,7 @@ func importVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	query := url.Values{"replace": {strconv.FormatBool(s.Replace)}}
 
-	restored, err := copyData[jailapi.Restored](ctx, &s.Settings, jailapi.ImportVolume, env.Args[0], query, archive)
+	restored, err := copyData[jailapi.Restored](ctx, &s.Client, jailapi.ImportVolume, env.Args[0], query, archive)
 	if err != nil {
 		return err
 	}

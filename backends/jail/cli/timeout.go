@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// A patience is a context with a timeout that progress starts anew. A rolling update can take any time in all.
-type patience struct {
+// A progressTimeout is a context with a timeout that progress starts anew. A rolling update can take any time in all.
+type progressTimeout struct {
 	context.Context // the parent
 
 	expiry context.Context
 	renew  func()
 }
 
-type patienceKey struct{}
+type progressTimeoutKey struct{}
 
-func withPatience(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func withProgressTimeout(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	expiry, cancel := context.WithCancelCause(parent)
 	timer := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
 
@@ -25,15 +25,15 @@ func withPatience(parent context.Context, timeout time.Duration) (context.Contex
 		noteProgress(parent)
 	}
 
-	return &patience{Context: parent, expiry: expiry, renew: renew}, func() {
+	return &progressTimeout{Context: parent, expiry: expiry, renew: renew}, func() {
 		timer.Stop()
 		cancel(nil)
 	}
 }
 
-func (p *patience) Done() <-chan struct{} { return p.expiry.Done() }
+func (p *progressTimeout) Done() <-chan struct{} { return p.expiry.Done() }
 
-func (p *patience) Err() error {
+func (p *progressTimeout) Err() error {
 	err := p.expiry.Err()
 	if err != nil && errors.Is(context.Cause(p.expiry), context.DeadlineExceeded) {
 		return context.DeadlineExceeded
@@ -42,28 +42,28 @@ func (p *patience) Err() error {
 	return err
 }
 
-func (p *patience) Value(key any) any {
-	if key == (patienceKey{}) {
+func (p *progressTimeout) Value(key any) any {
+	if key == (progressTimeoutKey{}) {
 		return p
 	}
 
 	return p.Context.Value(key)
 }
 
-// noteProgress renews every patience that ctx derives from.
+// noteProgress renews every progressTimeout that ctx derives from.
 func noteProgress(ctx context.Context) {
-	if p, ok := ctx.Value(patienceKey{}).(*patience); ok {
+	if p, ok := ctx.Value(progressTimeoutKey{}).(*progressTimeout); ok {
 		p.renew()
 	}
 }
 
-// A milestone is how far a wait has got. Only a new best is progress, so a replica that keeps failing is none.
-type milestone struct {
+// A highWaterMark is how far a wait has got. Only a new best is progress, so a replica that keeps failing is none.
+type highWaterMark struct {
 	best  int
 	known bool
 }
 
-func (m *milestone) reach(ctx context.Context, steps int) {
+func (m *highWaterMark) reach(ctx context.Context, steps int) {
 	if m.known && steps > m.best {
 		noteProgress(ctx)
 	}

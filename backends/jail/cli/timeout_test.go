@@ -10,9 +10,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-func TestPatience_endsATimeoutAfterTheLastProgress(t *testing.T) {
+func TestProgressTimeout_endsATimeoutAfterTheLastProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := settings()
+		s := defaultClient()
 		began := time.Now()
 
 		whole, cancel := s.withTimeout(t.Context())
@@ -21,7 +21,7 @@ func TestPatience_endsATimeoutAfterTheLastProgress(t *testing.T) {
 		ctx, cancel := s.withTimeout(whole)
 		defer cancel()
 
-		var reached milestone
+		var reached highWaterMark
 
 		for _, steps := range []int{3, 4, 5, 4, 5} {
 			reached.reach(ctx, steps)

@@ -17,7 +17,7 @@ import (
 )
 
 type topSettings struct {
-	Settings
+	Client
 	SortBy string `flag:"sort-by" enum:"name|cpu|memory|disk" usage:"order of the jails"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
@@ -33,7 +33,7 @@ outside its volumes. A value that could not be measured is shown as "-".
 In a cluster, every node is asked, or the one that --node names.`,
 		Example: "  keel top\n  keel top --sort-by memory",
 		Settings: func() any {
-			return &topSettings{Settings: settings(), SortBy: "name", Output: "text"}
+			return &topSettings{Client: defaultClient(), SortBy: "name", Output: "text"}
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s, _ := settings.(*topSettings)
@@ -56,10 +56,10 @@ const maxNodeQueries = 32
 // usage returns what it could find out, also with an error.
 func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
 	if s.Context == "" || s.Node != "" {
-		return fetch[[]jailapi.Usage](ctx, &s.Settings, jailapi.GetUsage, "", nil)
+		return fetch[[]jailapi.Usage](ctx, &s.Client, jailapi.GetUsage, "", nil)
 	}
 
-	nodes, err := fetch[[]clusterapi.Node](ctx, &s.Settings, jailapi.GetNodes, "", nil)
+	nodes, err := fetch[[]clusterapi.Node](ctx, &s.Client, jailapi.GetNodes, "", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
 		queries.Go(func() {
 			defer func() { <-slots }()
 
-			onNode := s.Settings
+			onNode := s.Client
 			onNode.Node = node.Name
 			results[i], errs[i] = fetch[[]jailapi.Usage](ctx, &onNode, jailapi.GetUsage, "", nil)
 		})

@@ -12,13 +12,13 @@ import (
 )
 
 type uiSettings struct {
-	Settings
+	Client
 	ui.Options
 }
 
 // OverviewCommands returns keel ui and keel status for a jail cluster or a single host.
 func OverviewCommands() []plugin.Command {
-	defaults := func() any { return &uiSettings{Settings: settings(), Options: ui.Options{Output: "text"}} }
+	defaults := func() any { return &uiSettings{Client: defaultClient(), Options: ui.Options{Output: "text"}} }
 
 	return ui.Backend{Settings: defaults, IsInUse: managesJails, Open: openOverview}.Commands()
 }

@@ -10,7 +10,7 @@ import (
 func TestRemedyFlags_overrideTheClusterOfTheEnvironment(t *testing.T) {
 	t.Setenv("KEEL_CONTEXT", "operator.json")
 
-	s := uiSettings{Settings: settings()}
+	s := uiSettings{Client: defaultClient()}
 
 	if got, want := s.remedyFlags(), []string{"--socket", jailapi.Socket}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -11,7 +11,7 @@ import (
 )
 
 type removeVolumeSettings struct {
-	Settings
+	Client
 	Yes bool `flag:"yes" usage:"confirm the loss of data; everything in the volume is destroyed"`
 
 	Snapshot string `flag:"snapshot" usage:"name of a snapshot of the volume"`
@@ -34,7 +34,7 @@ its volumes, so that the next jail of that name has them.
 With --snapshot, destroy only that snapshot, for all volumes that it has.`,
 		Example: "  keel volume rm web-data --yes\n  keel volume rm web-data --snapshot 20261226-170102-manual --yes",
 		Settings: func() any {
-			return &removeVolumeSettings{Settings: settings()}
+			return &removeVolumeSettings{Client: defaultClient()}
 		},
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {

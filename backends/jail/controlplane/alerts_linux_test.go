@@ -99,7 +99,7 @@ func TestAlerts(t *testing.T) {
 		},
 		{"only a standby", standby.scrape(), []string{"KeelClusterHasNoLeader"}},
 		{"no control plane", scrape{`up{job="` + clusterJob + `",instance="a"}`: "0"}, []string{"KeelClusterHasNoLeader"}},
-		{"silent nodes", troubledScrape, []string{"KeelClusterMovesSuspended", "KeelClusterNodeDown"}},
+		{"unreachable nodes", troubledScrape, []string{"KeelClusterMovesSuspended", "KeelClusterNodeDown"}},
 		{
 			"a failed update",
 			failed.scrapeWith("keel_cluster_services_failed 1"),

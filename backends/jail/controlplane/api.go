@@ -148,7 +148,7 @@ func (s *server) join(r *request) (any, error) {
 		return nil, err
 	}
 
-	var grant clusterapi.Grant
+	var grant clusterapi.IssuedCertificate
 	var role string
 
 	err := r.do(func(c *cluster.Cluster) (err error) {
@@ -169,7 +169,7 @@ func (s *server) join(r *request) (any, error) {
 func (s *server) renew(r *request) (any, error) {
 	certificate, err := s.ca.Sign(r.peer.Key, r.peer.Role, r.peer.Name, s.env.Now())
 
-	return clusterapi.Grant{Certificate: certificate}, err
+	return clusterapi.IssuedCertificate{Certificate: certificate}, err
 }
 
 func (s *server) createToken(r *request) (any, error) {

@@ -40,7 +40,7 @@ func (t *term) archive() (backup.Archive, uint64, error) {
 	return archive, t.durable.Load(), nil
 }
 
-// backup returns the file of keel cluster backup.
+// backup returns the file of keel cluster export.
 func (t *term) backup() ([]byte, error) {
 	archive, _, err := t.archive()
 	if err != nil {
@@ -72,14 +72,14 @@ func supportOf(nodes map[string]int, era int64) backup.Support {
 	isNew := len(nodes) == 0 && era == 0
 
 	switch {
-	case isNew, alive > nodes[clusterapi.Dead]+nodes[clusterapi.Held]+nodes[clusterapi.Unknown]:
+	case isNew, alive > nodes[clusterapi.Dead]+nodes[clusterapi.AwaitingApproval]+nodes[clusterapi.Unknown]:
 		return backup.Majority
 	case nodes[clusterapi.Unknown] > 0:
 		return backup.Undecided
 	case alive > 0:
 		return backup.Minority
 	default:
-		return backup.Deserted
+		return backup.NoNodes
 	}
 }
 
@@ -178,14 +178,14 @@ func readArchive(path string) (backup.Archive, error) {
 	return backup.Decode(data)
 }
 
-func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
+func importStore(ctx context.Context, env plugin.Env, set storeSettings) error {
 	if len(env.Args) != 1 {
-		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one snapshot file")}
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one file from keel cluster export")}
 	}
 
 	archive, err := readArchive(env.Args[0])
 	if err != nil {
-		return report.Invalid(fmt.Errorf("read snapshot %s: %w", env.Args[0], err))
+		return report.Invalid(fmt.Errorf("read %s: %w", env.Args[0], err))
 	}
 
 	db, err := set.open()
@@ -196,14 +196,14 @@ func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
 
 	err = archive.Restore(ctx, db, env.Now().Unix(), nil)
 	if errors.Is(err, backup.ErrNotEmpty) {
-		return fmt.Errorf("%w: restore into another --state-dir or --etcd-prefix", err)
+		return fmt.Errorf("%w: import into another --state-dir or --etcd-prefix", err)
 	}
 	if err != nil {
 		return err
 	}
 
 	_, _ = fmt.Fprintf(env.Out,
-		"Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n",
+		"Imported %d records into %s. Start the control plane, and check keel get nodes for nodes that await approval.\n",
 		len(archive.Records), set.location())
 
 	isSecret := func(key string) bool { return strings.HasPrefix(key, state.SecretPrefix) }

@@ -30,8 +30,8 @@ func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
 func TestSupportOf_aRestoredControlPlane(t *testing.T) {
 	for want, nodes := range map[backup.Support]map[string]int{
 		backup.Undecided: {clusterapi.Alive: 1, clusterapi.Unknown: 2},
-		backup.Deserted:  {},
-		backup.Minority:  {clusterapi.Alive: 2, clusterapi.Dead: 1, clusterapi.Held: 1},
+		backup.NoNodes:   {},
+		backup.Minority:  {clusterapi.Alive: 2, clusterapi.Dead: 1, clusterapi.AwaitingApproval: 1},
 		backup.Majority:  {clusterapi.Alive: 2, clusterapi.Unknown: 1},
 	} {
 		if got := supportOf(nodes, 1); got != want {

@@ -50,7 +50,7 @@ type storeSettings struct {
 	EtcdKey       string   `flag:"etcd-key" usage:"PEM file with the client key for etcd"`
 }
 
-type restoreSettings struct {
+type importSettings struct {
 	storeSettings `inherit:"controlplane"`
 }
 
@@ -63,7 +63,7 @@ type settings struct {
 	Network           string        `flag:"network" usage:"how jail traffic gets to other nodes: routed, or wireguard for an encrypted mesh; default: as before, at first routed"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
-	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are silent"`
+	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are unreachable"`
 	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in state-dir, created unless the store is etcd"`
 	BackupCredentials string        `flag:"backup-credentials" usage:"file with mode 0600 and the NAME=VALUE settings of the control plane's restic repository"`
 	BackupInterval    time.Duration `flag:"backup-interval" usage:"time between backups while the cluster changes; otherwise it gets one a day"`
@@ -105,14 +105,14 @@ keel controlplane --backend kubernetes --help.`,
 			return run(ctx, env, *s.(*settings))
 		},
 	}, {
-		Name:     "cluster restore",
+		Name:     "cluster import",
 		Args:     "FILE",
-		Summary:  "restore a backup of the control plane into an empty store",
-		Long:     "Restore a file from keel cluster backup into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
-		Example:  "  keel cluster restore cluster.backup --state-dir /var/db/keel-restored",
-		Settings: func() any { return &restoreSettings{defaultSettings().storeSettings} },
+		Summary:  "load a file from keel cluster export into an empty store",
+		Long:     "Load a file from keel cluster export into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
+		Example:  "  keel cluster import cluster.backup --state-dir /var/db/keel-restored",
+		Settings: func() any { return &importSettings{defaultSettings().storeSettings} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
-			return restore(ctx, env, s.(*restoreSettings).storeSettings)
+			return importStore(ctx, env, s.(*importSettings).storeSettings)
 		},
 	}}
 }

@@ -165,8 +165,8 @@ func TestBackup_movesBetweenStores(t *testing.T) {
 	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
 		must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
 		env := plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}
-		must(0, restore(t.Context(), env, to))
-		if err := restore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
+		must(0, importStore(t.Context(), env, to))
+		if err := importStore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
 			t.Errorf("restoring twice into %s: %v", to.Store, err)
 		}
 		f = start(t, func(s *settings) { s.storeSettings = to })
@@ -200,7 +200,7 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 	}
 	path := t.TempDir() + "/snapshot"
 	must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
-	must(0, restore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
+	must(0, importStore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
 }
 

@@ -71,7 +71,7 @@ func copyState(t *testing.T, dir string) storeSettings {
 }
 
 func restoreFile(t *testing.T, path string, to storeSettings) error {
-	return restore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, to)
+	return importStore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, to)
 }
 
 func TestCheckedInStores_loseNothing(t *testing.T) {
@@ -100,7 +100,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.IngressRecord](t, format, files+"/ingress-*", documents...)
 	statetest.CheckFiles[state.VolumeRecord](t, format, files+"/volume-*")
 	statetest.CheckFiles[state.Relocation](t, format, files+"/relocation-*")
-	statetest.CheckFiles[state.CutOffRecord](t, format, files+"/cutoff-*")
+	statetest.CheckFiles[state.FencedRecord](t, format, files+"/fenced-*")
 	statetest.CheckFiles[state.TagsRecord](t, format, files+"/tags-*")
 	statetest.CheckFiles[state.MoveRecord](t, format, files+"/move-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
@@ -304,15 +304,15 @@ func TestWriteState(t *testing.T) {
 		loaded.Nodes = map[string]state.NodeRecord{
 			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Hostname: "host", NoTunnel: "it lacks it", Restored: true},
 		}
-		proof := &state.Proof{Request: &apijail.HTTPGetAction{Path: "/", Port: 80, Host: "example.test", MaxStatus: 499}}
+		proof := &state.PassedProbe{Request: &apijail.HTTPGetAction{Path: "/", Port: 80, Host: "example.test", MaxStatus: 499}}
 		loaded.Services = map[string]state.ServiceRecord{"proven": {
 			Document: apijail.Service{
 				Metadata: apijail.Metadata{Name: "proven"},
 				Spec:     apijail.ServiceSpec{Template: jailDoc("proven", "example").Spec},
 			},
-			VIP:     config.Ranges.ServiceCIDR.Addr().Next().Next(),
-			Rollout: state.Rollout{Revision: 2, State: clusterapi.Complete, Good: 1},
-			Proof:   proof,
+			VIP:         config.Ranges.ServiceCIDR.Addr().Next().Next(),
+			Rollout:     state.Rollout{Revision: 2, State: clusterapi.Complete, Good: 1},
+			PassedProbe: proof,
 		}}
 		second.cluster = must(cluster.New(config, "second", loaded))
 
@@ -334,8 +334,8 @@ func TestWriteState(t *testing.T) {
 			VolumeIdentity: jailapi.VolumeIdentity{ID: "mfrggzdf", Epoch: 1},
 			Backup:         state.VolumeBackup{Secret: "backups", Every: "1h", Jail: "db"},
 			Unconfirmed:    true,
-			Doubt:          "it is in doubt",
-			Disputed:       true,
+			BlockReason:    "it is blocked",
+			SplitBrain:     true,
 		})
 
 		second.cluster.Journal().Put(state.MovePrefix+"1f", state.MoveRecord{
@@ -386,7 +386,7 @@ func populate(c *cluster.Cluster, operator string) {
 		_, _, err := c.Join(request, time.Now())
 		must(0, err)
 	}
-	join("node", clusterapi.JoinRequest{Name: "a", Host: clusterapi.Host{Address: nodeAddress}, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
+	join("node", clusterapi.JoinRequest{Name: "a", NodeInfo: clusterapi.NodeInfo{Address: nodeAddress}, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 	join("viewer", clusterapi.JoinRequest{Name: "mallory"})
 	must(c.Identities().Revoke("mallory"))
 
@@ -465,7 +465,7 @@ func populate(c *cluster.Cluster, operator string) {
 		c.Tick(time.Hour)
 	}
 
-	// The other replica takes its update back.
+	// The other replica rolls its update back.
 	c.Stage()()
 
 	assignment = must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-1"]
@@ -483,9 +483,9 @@ func populate(c *cluster.Cluster, operator string) {
 	must(c.Nodes().DeclareLost("lost"))
 
 	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
-	_, _ = c.Heartbeats().Receive("a", beat) // it is held
+	_, _ = c.Heartbeats().Receive("a", beat) // it awaits approval
 	c.Tick(0)
-	must(c.Nodes().Accept("a"))
+	must(c.Nodes().Approve("a"))
 	must(c.Nodes().Drain("a"))
 
 	must(c.Services().Restart("proven", leaving.Spec.Image, image))

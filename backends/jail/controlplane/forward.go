@@ -273,7 +273,7 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 
 		discarded = inUse != nil && c.Volumes().Lost(r.name, r.node)
 		if discarded {
-			_, err := c.Volumes().ChooseEmpty(r.name)
+			_, err := c.Volumes().PromoteEmpty(r.name)
 			return err
 		}
 

@@ -35,7 +35,7 @@ func (f *fixture) echoNode(serving func(own pki.Credentials) pki.Credentials) {
 
 	address := netip.MustParseAddrPort(agent.Listener.Addr().String())
 	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
-	joined := must(clusterclient.Join(f.Context(), f.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.Host{Address: address}))
+	joined := must(clusterclient.Join(f.Context(), f.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: address}))
 
 	agent.TLS = pki.ServerTLS(func() pki.Credentials { return serving(joined.Credentials) })
 	agent.StartTLS()

@@ -105,12 +105,12 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	}
 
 	if records.Restoring {
-		return nil, report.Invalid(errors.New("a restore was interrupted: run keel cluster restore again"))
+		return nil, report.Invalid(errors.New("a restore was interrupted: repeat keel cluster restore or import"))
 	}
 
 	// etcd can lose its data, or get that of another cluster, while this process runs.
 	if !bytes.Equal(records.CA.CA, s.ca.CA) {
-		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore")
+		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore or import")
 	}
 
 	config := s.config

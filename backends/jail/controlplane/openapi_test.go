@@ -16,11 +16,11 @@ import (
 
 // bodies has the request and the response of each endpoint.
 var bodies = map[string][2]any{
-	jailapi.Join: {clusterapi.JoinRequest{}, clusterapi.Grant{}}, jailapi.Renew: {nil, clusterapi.Grant{}},
+	jailapi.Join: {clusterapi.JoinRequest{}, clusterapi.IssuedCertificate{}}, jailapi.Renew: {nil, clusterapi.IssuedCertificate{}},
 	jailapi.PostHeartbeat: {clusterapi.Heartbeat{}, clusterapi.Update{}},
 	jailapi.GetNodes:      {nil, []clusterapi.Node{}}, jailapi.GetNode: {nil, clusterapi.Node{}},
 	jailapi.CordonNode: {nil, clusterapi.Change{}}, jailapi.UncordonNode: {nil, clusterapi.Change{}}, jailapi.DrainNode: {nil, clusterapi.Change{}},
-	jailapi.AcceptNode: {nil, clusterapi.Change{}}, jailapi.DeleteNode: {nil, clusterapi.Change{}}, jailapi.Revoke: {nil, clusterapi.Change{}},
+	jailapi.ApproveNode: {nil, clusterapi.Change{}}, jailapi.DeleteNode: {nil, clusterapi.Change{}}, jailapi.Revoke: {nil, clusterapi.Change{}},
 	jailapi.GetServices: {nil, []clusterapi.Service{}}, jailapi.GetService: {nil, clusterapi.Service{}}, jailapi.DeleteService: {nil, clusterapi.Change{}},
 	jailapi.GetIngresses: {nil, []clusterapi.Ingress{}}, jailapi.GetIngress: {nil, clusterapi.Ingress{}}, jailapi.DeleteIngress: {nil, clusterapi.Change{}},
 	jailapi.PutIngress: {apijail.Ingress{}, clusterapi.Change{}}, jailapi.DiffIngress: {apijail.Ingress{}, jailapi.Comparison{}},
@@ -61,7 +61,7 @@ var bodies = map[string][2]any{
 
 	jailapi.GetBackups:     {nil, []jailapi.Backup{}},
 	jailapi.FindBackups:    {nil, []jailapi.Backup{}},
-	jailapi.ChooseVolume:   {nil, jailapi.VolumeIdentity{}},
+	jailapi.PromoteVolume:  {nil, jailapi.VolumeIdentity{}},
 	jailapi.RecoverVolume:  {nil, jailapi.Recovered{}},
 	jailapi.DeclareLost:    {nil, clusterapi.Change{}},
 	jailapi.TakeBackup:     {nil, []jailapi.Backup{}},

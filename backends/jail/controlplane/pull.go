@@ -89,13 +89,13 @@ func (p *setPull) run() (failedID string, err error) {
 		return failedID, err
 	}
 
-	prospects := p.forecast()
+	placements := p.forecast()
 
 	return "", p.request.do(func(c *cluster.Cluster) error {
 		for i, w := range p.workloads {
 			moveTag(c, w.Object, w.image)
 
-			if nodes := prospects[i].Nodes; len(nodes) == 1 && !p.set.OnlyImages {
+			if nodes := placements[i].Nodes; len(nodes) == 1 && !p.set.OnlyImages {
 				c.Services().LocateDirectories(w.Spec, nodes[0])
 			}
 		}
@@ -130,13 +130,13 @@ func (p *setPull) prepareNodes() (failedID string, err error) {
 	for hasAsked := true; hasAsked; {
 		hasAsked = false
 
-		for i, prospect := range p.forecast() {
+		for i, placement := range p.forecast() {
 			w := p.workloads[i]
-			if err := p.judge(w, prospect); err != nil {
+			if err := p.evaluate(w, placement); err != nil {
 				return w.ID(), err
 			}
 
-			nodes := slices.DeleteFunc(prospect.Nodes, w.hasAnswerOf)
+			nodes := slices.DeleteFunc(placement.Nodes, w.hasAnswerOf)
 			answers := make([]error, len(nodes))
 			drift.Parallel(len(nodes), maxParallelPulls, func(i int) { answers[i] = p.prepare(w, nodes[i]) })
 
@@ -156,9 +156,9 @@ func (w *plannedWorkload) hasAnswerOf(node string) bool {
 	return exists
 }
 
-// judge lets a document wait for a node that fits, unless it is to be started now.
-func (p *setPull) judge(w *plannedWorkload, prospect scheduler.Prospect) error {
-	if prospect.Obstacle == "" {
+// evaluate lets a document wait for a node that fits, unless it is to be started now.
+func (p *setPull) evaluate(w *plannedWorkload, placement scheduler.Placement) error {
+	if placement.Obstacle == "" {
 		return nil
 	}
 
@@ -169,39 +169,39 @@ func (p *setPull) judge(w *plannedWorkload, prospect scheduler.Prospect) error {
 	}
 
 	if p.set.Start {
-		return jailapi.Conflict.Errorf("%s", prospect.Obstacle)
+		return jailapi.Conflict.Errorf("%s", placement.Obstacle)
 	}
 
 	return nil
 }
 
-func (p *setPull) forecast() (prospects []scheduler.Prospect) {
-	var wishes []scheduler.Wish
+func (p *setPull) forecast() (placements []scheduler.Placement) {
+	var proposals []scheduler.Proposal
 	for _, w := range p.workloads {
-		wishes = append(wishes, w.wish(p.request.node))
+		proposals = append(proposals, w.proposal(p.request.node))
 	}
 
-	p.request.peek(func(c *cluster.Cluster) { prospects = c.Forecast(wishes, p.set.Leaving) })
+	p.request.peek(func(c *cluster.Cluster) { placements = c.Forecast(proposals, p.set.Leaving) })
 
-	return prospects
+	return placements
 }
 
-func (w *plannedWorkload) wish(requested string) scheduler.Wish {
-	wish := scheduler.Wish{ID: w.ID(), Unfit: map[string]bool{}}
+func (w *plannedWorkload) proposal(requested string) scheduler.Proposal {
+	proposal := scheduler.Proposal{ID: w.ID(), Unfit: map[string]bool{}}
 	for node, err := range w.answers {
-		wish.Unfit[node] = err != nil
+		proposal.Unfit[node] = err != nil
 	}
 
 	switch doc := w.Document.(type) {
 	case *apijail.Jail:
-		wish.Jails = []state.JailRecord{{Document: *doc, Image: w.image.Image, Requested: requested}}
+		proposal.Jails = []state.JailRecord{{Document: *doc, Image: w.image.Image, Requested: requested}}
 	case *apijail.Service:
 		for i := range doc.Spec.Replicas {
-			wish.Jails = append(wish.Jails, state.JailRecord{Document: doc.Replica(i), Image: w.image.Image, Service: w.Name})
+			proposal.Jails = append(proposal.Jails, state.JailRecord{Document: doc.Replica(i), Image: w.image.Image, Service: w.Name})
 		}
 	}
 
-	return wish
+	return proposal
 }
 
 // preparation has no variables, files or arguments: the node may never get the workload.

@@ -76,7 +76,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.CordonNode:   change(nodes, cluster.Nodes.Cordon),
 		jailapi.UncordonNode: change(nodes, cluster.Nodes.Uncordon),
 		jailapi.DrainNode:    change(nodes, cluster.Nodes.Drain),
-		jailapi.AcceptNode:   change(nodes, cluster.Nodes.Accept),
+		jailapi.ApproveNode:  change(nodes, cluster.Nodes.Approve),
 		jailapi.DeclareLost:  change(nodes, cluster.Nodes.DeclareLost),
 		jailapi.LabelNode:    labelNode,
 		jailapi.DeleteNode:   removeNode,
@@ -99,7 +99,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.GetBackups:    forwarder.listBackups,
 		jailapi.FindBackups:   forwarder.findBackups,
 		jailapi.RecoverVolume: forwarder.recoverVolume,
-		jailapi.ChooseVolume:  forwarder.chooseVolume,
+		jailapi.PromoteVolume: forwarder.promoteVolume,
 
 		jailapi.MoveVolume: moveVolume,
 		jailapi.GetMove:    get((*cluster.Cluster).Moves, cluster.Moves.Get),

@@ -81,7 +81,7 @@ func TestSafety_nodeIsNotTrusted(t *testing.T) {
 		_, _ = io.WriteString(w, `{"ref": "evil.test/app@sha256:00"}`)
 	}))
 	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
-	joined := must(clusterclient.Join(t.Context(), t.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.Host{Address: netip.MustParseAddrPort(node.Listener.Addr().String())}))
+	joined := must(clusterclient.Join(t.Context(), t.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: netip.MustParseAddrPort(node.Listener.Addr().String())}))
 	var current atomic.Pointer[pki.Credentials]
 	current.Store(&joined.Credentials)
 	node.TLS = pki.ServerTLS(func() pki.Credentials { return *current.Load() })
@@ -103,7 +103,7 @@ func TestSafety_badInput(t *testing.T) {
 	f := start(t)
 	f.expect(jailapi.PutJail, "other", jailDoc("app", ""), "as in the request's path")
 	f.expect(jailapi.Join, "", clusterapi.JoinRequest{Name: strings.Repeat("x", 8<<10)}, "too large")
-	_, joinErr := clusterclient.Join(t.Context(), f.contextFile(), f.settings.Advertise, "0000.secret", "a", clusterapi.Host{})
+	_, joinErr := clusterclient.Join(t.Context(), f.contextFile(), f.settings.Advertise, "0000.secret", "a", clusterapi.NodeInfo{})
 	open := func(endpoints ...string) error {
 		_, err := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdEndpoints: endpoints}.open()
 		return err

@@ -140,7 +140,7 @@ func (s *server) loadCA(ctx context.Context, db store.Store) error {
 
 	if records.CA.Key == nil {
 		return fmt.Errorf("the store is empty, but %s belongs to an existing cluster: "+
-			"check the store settings, run keel cluster restore, or remove that file to create a new cluster",
+			"check the store settings, run keel cluster restore or import, or remove that file to create a new cluster",
 			s.contextFile())
 	}
 

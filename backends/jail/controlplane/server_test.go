@@ -106,7 +106,7 @@ var nodeAddress = netip.MustParseAddrPort("127.0.0.1:1")
 func (f *fixture) enrol(role, name string) pki.Credentials {
 	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
 	address := map[string]netip.AddrPort{clusterapi.RoleNode: nodeAddress}[role]
-	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, clusterapi.Host{Address: address})).Credentials
+	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, clusterapi.NodeInfo{Address: address})).Credentials
 }
 
 func TestRoutes_enforceRoles(t *testing.T) {
@@ -130,7 +130,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"the node", f.enrol("node", "x"), common + `|.*/(heartbeat|lease)`},
 		{"another node", f.enrol("node", "y"), common},
 		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
-		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|accept|labels|revoke|tokens|undo|restart|stop|start|scale|check|pull|lock|exec|snapshots|backups|restore|verify|find|recover|choose|lost|move)`},
+		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|approve|labels|revoke|tokens|undo|restart|stop|start|scale|check|pull|lock|exec|snapshots|backups|restore|verify|find|recover|promote|lost|move)`},
 	} {
 		client := f.client(tt.credentials)
 		for pattern := range f.routes(jailapi.Endpoints()) {
@@ -156,7 +156,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	f := start(t)
-	if _, err := clusterclient.Join(t.Context(), t.TempDir()+"/c", f.settings.Advertise, "0000.secret", "a", clusterapi.Host{Address: nodeAddress}); !strings.Contains(fmt.Sprint(err), "does not match the token") {
+	if _, err := clusterclient.Join(t.Context(), t.TempDir()+"/c", f.settings.Advertise, "0000.secret", "a", clusterapi.NodeInfo{Address: nodeAddress}); !strings.Contains(fmt.Sprint(err), "does not match the token") {
 		t.Errorf("joining with another CA's token: %v", err)
 	}
 	old := f.enrol("node", "x")

@@ -103,7 +103,7 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 		if service, ok := object.Document.(*apijail.Service); ok && err == nil {
 			s.request.peek(func(c *cluster.Cluster) {
 				verdict.Warning = c.Services().Warning(service, image.Image)
-				err = c.Services().CheckHandover(service, image.Volumes)
+				err = c.Services().CheckAdoption(service, image.Volumes)
 			})
 		}
 

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-func TestCheckSet_judgesWithTheSecretsOfTheSet(t *testing.T) {
+func TestCheckSet_evaluatesWithTheSecretsOfTheSet(t *testing.T) {
 	f := start(t)
 
 	doc := jailDoc("db", "unused")

@@ -46,17 +46,17 @@ func (f forwarder) importVolume(r *request) (any, error) {
 	return nil, nil
 }
 
-// chooseVolume changes the cluster only after the node has given its copy the highest epoch.
-func (f forwarder) chooseVolume(r *request) (any, error) {
+// promoteVolume changes the cluster only after the node has given its copy the highest epoch.
+func (f forwarder) promoteVolume(r *request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
-		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().ChooseEmpty(r.name) })
+		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().PromoteEmpty(r.name) })
 	}
 
 	var epoch uint64
 
 	err := r.do(func(c *cluster.Cluster) (err error) {
 		c.Journal().Fence()
-		r.node, epoch, err = c.Volumes().CheckChoice(r.name, r.node)
+		r.node, epoch, err = c.Volumes().CheckPromotion(r.name, r.node)
 
 		return err
 	})
@@ -66,10 +66,10 @@ func (f forwarder) chooseVolume(r *request) (any, error) {
 
 	lowest := url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}
 
-	chosen, err := askAboutVolume[jailapi.VolumeIdentity](f, r, r.node, jailapi.ChooseVolume, cluster.BackupSource{Volume: r.name}, lowest)
+	chosen, err := askAboutVolume[jailapi.VolumeIdentity](f, r, r.node, jailapi.PromoteVolume, cluster.BackupSource{Volume: r.name}, lowest)
 	if err != nil {
 		return nil, err
 	}
 
-	return chosen, r.do(func(c *cluster.Cluster) error { return c.Volumes().Choose(r.name, r.node, chosen) })
+	return chosen, r.do(func(c *cluster.Cluster) error { return c.Volumes().Promote(r.name, r.node, chosen) })
 }

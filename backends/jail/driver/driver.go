@@ -108,7 +108,7 @@ type Driver struct {
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
 	// DescribeHost returns what a control plane checks before the host joins, except its address. It is nil for a
 	// simulation.
-	DescribeHost func(context.Context) (clusterapi.Host, error)
+	DescribeHost func(context.Context) (clusterapi.NodeInfo, error)
 	// RequireTunnel drops what jails send to some ranges, unless it stays on the host or enters the Mesh. The first
 	// is Cluster.Jails. It may be called at any time, and is nil for a simulation.
 	RequireTunnel func(ctx context.Context, ranges []netip.Prefix) error

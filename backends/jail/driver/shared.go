@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/task"
 )
 
-// Share makes the calls that concern more than one jail take turns, as Driver requires.
+// Share serializes the calls that concern more than one jail, as Driver requires.
 func Share(d Driver) Driver {
 	network := sharedNetwork{network: d.Network, lock: task.NewLock()}
 	configureCluster := d.ConfigureCluster

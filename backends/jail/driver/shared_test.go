@@ -7,36 +7,36 @@ import (
 	"testing/synctest"
 )
 
-// A gate counts the calls that have reached it, and holds them until their context ends.
-type gate struct{ calls atomic.Int32 }
+// A barrier counts the calls that have reached it, and holds them until their context ends.
+type barrier struct{ calls atomic.Int32 }
 
-func (g *gate) hold(ctx context.Context) error {
+func (g *barrier) hold(ctx context.Context) error {
 	g.calls.Add(1)
 	<-ctx.Done()
 
 	return ctx.Err()
 }
 
-type gatedMounts struct {
+type blockedMounts struct {
 	Mounts
-	*gate
+	*barrier
 }
 
-func (g gatedMounts) Mount(ctx context.Context, _, _, _ string, _ bool) error { return g.hold(ctx) }
+func (g blockedMounts) Mount(ctx context.Context, _, _, _ string, _ bool) error { return g.hold(ctx) }
 
-type gatedDatasets struct {
+type blockedDatasets struct {
 	Datasets
-	*gate
+	*barrier
 }
 
-func (g gatedDatasets) Create(ctx context.Context, _ string, _ int64, _ func(string) error) error {
+func (g blockedDatasets) Create(ctx context.Context, _ string, _ int64, _ func(string) error) error {
 	return g.hold(ctx)
 }
 
-func TestShare_makesConflictingCallsTakeTurns(t *testing.T) {
+func TestShare_serializesConflictingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var mounts, datasets gate
-		d := Share(Driver{Mounts: gatedMounts{gate: &mounts}, Datasets: gatedDatasets{gate: &datasets}})
+		var mounts, datasets barrier
+		d := Share(Driver{Mounts: blockedMounts{barrier: &mounts}, Datasets: blockedDatasets{barrier: &datasets}})
 
 		for _, volume := range []string{"a", "a", "b"} {
 			go func() { _ = d.Mounts.Mount(t.Context(), volume, "/root", "/data", false) }()

@@ -104,7 +104,7 @@ func digestOf(root *os.Root, name string) ([]byte, error) {
 	return sum.Sum(nil), nil
 }
 
-// replaceByLink keeps the time of the directory, by which caches such as fontconfig's judge it.
+// replaceByLink keeps the time of the directory, by which caches such as fontconfig's detect changes.
 func replaceByLink(image, other *os.Root, name string) error {
 	from, err := other.Open(path.Dir(name))
 	if err != nil {

@@ -47,7 +47,7 @@ func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) 
 	return u, err
 }
 
-// leaveFree lowers the budget, so that the reserve is left after these bytes were written elsewhere.
+// leaveFree lowers the budget, so that MinFreeSpace is left after these bytes were written elsewhere.
 func (u *unpacker) leaveFree(bytes int64) {
 	if available := u.free - storage.MinFreeSpace - bytes; available < u.budget {
 		u.budget = available

@@ -26,7 +26,7 @@ const queryTimeout = jailapi.ResponseTimeout / 2
 type admission struct {
 	options  *Options
 	registry *registry
-	vacated  []apijail.Port // in a Rehearsal: those that jails will have given up
+	vacated  []apijail.Port // in a DryRun: those that jails will have released
 
 	// mu is held from the check for conflicts until the record is in the registry, so that no two
 	// jails get the same address or port. Nothing waits for the driver meanwhile.
@@ -77,7 +77,7 @@ func (r request) reassigns(old Record) bool {
 }
 
 // resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
-// may contact a registry, so it is called before the jail's turn.
+// may contact a registry, so it is called without the jail's lock.
 func (a *admission) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
 ) (req request, err error) {

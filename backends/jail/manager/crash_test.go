@@ -22,7 +22,7 @@ import (
 type crashHost struct {
 	testing.TB
 	dir     string
-	machine *memory.Host
+	machine *memory.Simulator
 }
 
 func openCrashHost(t testing.TB, dir string) crashHost {

@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// A Rehearsal admits the jails of a set to a copy of the records, so that a client learns of every refusal
+// A DryRun admits the jails of a set to a copy of the records, so that a client learns of every refusal
 // before it changes anything.
-type Rehearsal struct {
+type DryRun struct {
 	set       *jailapi.Set
 	secrets   secret.Lookup
 	actual    *registry
@@ -24,8 +24,8 @@ type Rehearsal struct {
 	host      *hostCache
 }
 
-// Rehearse begins with the host as it will be before the first jail of a set is applied.
-func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
+// DryRun begins with the host as it will be before the first jail of a set is applied.
+func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
 
 	for _, actual := range m.registry.all() {
@@ -45,7 +45,7 @@ func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
 		}
 	}
 
-	return &Rehearsal{
+	return &DryRun{
 		set:       set,
 		secrets:   secret.Lookup(m.Secrets.store.Lookup).WithAll(set.Secrets),
 		actual:    m.registry,
@@ -55,13 +55,13 @@ func (m *Manager) Rehearse(set *jailapi.Set) *Rehearsal {
 }
 
 // Image returns the image that a jail of the set would get, or nil for a base image, and the logins for it.
-func (r *Rehearsal) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
+func (r *DryRun) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
 	req, err := r.request(ctx, j)
 
 	return req.image, req.secrets.Logins, err
 }
 
-func (r *Rehearsal) request(ctx context.Context, j *apijail.Jail) (request, error) {
+func (r *DryRun) request(ctx context.Context, j *apijail.Jail) (request, error) {
 	secrets, err := secret.Bind(&j.Spec, r.secrets)
 	if err != nil {
 		return request{}, jailapi.Invalid.Errorf("%v", err)
@@ -74,7 +74,7 @@ func (r *Rehearsal) request(ctx context.Context, j *apijail.Jail) (request, erro
 }
 
 // Admit returns why the next jail of the set would be refused, and in the Verdict how it differs.
-func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
+func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
 	req, err := r.request(ctx, j)
 	if err != nil {
 		return v, err
@@ -109,8 +109,8 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdi
 	err = r.admission.admit(ctx, r.host, req, func(record Record) error {
 		v.Unchanged = sameJSON(actual.record, record)
 
-		givesUp := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
-		planned.put(name, &entry{record: withoutPorts(record, givesUp)})
+		releases := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
+		planned.put(name, &entry{record: withoutPorts(record, releases)})
 
 		return nil
 	})
@@ -124,7 +124,7 @@ func (r *Rehearsal) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdi
 }
 
 // checkFirstStart is checkSuccessor for a jail without a root, which may take the place of one that leaves.
-func (r *Rehearsal) checkFirstStart(ctx context.Context, record Record) error {
+func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	options := r.admission.options
 	latest := cmp.Or(record.Next, &record)
 
@@ -146,8 +146,8 @@ func (r *Rehearsal) checkFirstStart(ctx context.Context, record Record) error {
 	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
 }
 
-// checkTrialPorts rejects a port that another jail of the set gives up in an update that can be taken back.
-func (r *Rehearsal) checkTrialPorts(j *apijail.Jail) error {
+// checkTrialPorts rejects a port that another jail of the set releases in an update that can be rolled back.
+func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	for _, other := range r.set.Jails {
 		actual, _ := r.actual.get(other.Metadata.Name)
 

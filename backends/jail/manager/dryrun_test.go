@@ -26,7 +26,7 @@ func publishing(name string, ports ...int) *apijail.Jail {
 	})
 }
 
-func TestRehearsal_checksTheFinalState(t *testing.T) {
+func TestDryRun_checksTheFinalState(t *testing.T) {
 	b := newFixture(t)
 	b.do(b.manager.Record(b.Context(), publishing("a", 81)))
 	b.do(b.manager.Record(b.Context(), publishing("b", 82)))
@@ -34,8 +34,8 @@ func TestRehearsal_checksTheFinalState(t *testing.T) {
 
 	before := b.manager.Status()
 
-	heir := publishing("c")
-	heir.Spec.Network.Address = before[1].Address + "/29"
+	successor := publishing("c")
+	successor.Spec.Network.Address = before[1].Address + "/29"
 
 	type jails = []*apijail.Jail
 
@@ -45,18 +45,18 @@ func TestRehearsal_checksTheFinalState(t *testing.T) {
 	}{
 		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 81)}}, "<nil>"},
 		{jailapi.Set{Jails: jails{publishing("c", 82)}, Leaving: []string{"jail/b"}}, "<nil>"},
-		{jailapi.Set{Jails: jails{heir}, Leaving: []string{"jail/b"}}, "<nil>"},
+		{jailapi.Set{Jails: jails{successor}, Leaving: []string{"jail/b"}}, "<nil>"},
 		{jailapi.Set{Jails: jails{publishing("c", 82)}}, "jail b already publishes"},
 		{jailapi.Set{Jails: jails{publishing("a", 82), publishing("b", 82)}}, "jail a already publishes"},
 		{jailapi.Set{Jails: jails{publishing("c", 83), publishing("d", 83)}}, "jail c already publishes"},
 		{jailapi.Set{Jails: jails{spec("c", usingPassword)}}, "does not exist"},
 	} {
-		rehearsal := b.manager.Rehearse(&tt.set)
+		dryRun := b.manager.DryRun(&tt.set)
 
 		var refusals error
 
 		for _, j := range tt.set.Jails {
-			_, err := rehearsal.Admit(b.Context(), j)
+			_, err := dryRun.Admit(b.Context(), j)
 			refusals = errors.Join(refusals, err)
 		}
 
@@ -150,7 +150,7 @@ func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
 	b.do(b.manager.Record(b.Context(), &changed))
 }
 
-func TestRehearsal_keepsThePortThatATrialMayReturnTo(t *testing.T) {
+func TestDryRun_keepsThePortThatATrialMayReturnTo(t *testing.T) {
 	b := newFixture(t)
 	b.do(b.manager.Record(b.Context(), oldVersion.jail()))
 	b.pass(0)
@@ -159,13 +159,13 @@ func TestRehearsal_keepsThePortThatATrialMayReturnTo(t *testing.T) {
 	moved.Spec.Ports[0].HostPort = 5433
 
 	for port, want := range map[int]string{5432: "needs host port 5432/tcp again", 5434: "<nil>"} {
-		heir := publishing("heir", port)
-		rehearsal := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{moved, heir}})
+		successor := publishing("next", port)
+		dryRun := b.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{moved, successor}})
 
-		_, err := rehearsal.Admit(b.Context(), moved)
+		_, err := dryRun.Admit(b.Context(), moved)
 		b.do(err)
 
-		_, err = rehearsal.Admit(b.Context(), heir)
+		_, err = dryRun.Admit(b.Context(), successor)
 		b.says(err, want)
 	}
 }
@@ -185,7 +185,7 @@ func (f imageFiles) Path(dataset string) string {
 	return f.Datasets.Path(dataset)
 }
 
-func TestRehearsal_checksTheImageOfAJailWithoutARoot(t *testing.T) {
+func TestDryRun_checksTheImageOfAJailWithoutARoot(t *testing.T) {
 	b := newFixture(t)
 
 	running := publishing("running")
@@ -212,7 +212,7 @@ func TestRehearsal_checksTheImageOfAJailWithoutARoot(t *testing.T) {
 		unstarted:          "has no program",
 		running:            "<nil>",
 	} {
-		_, err := b.manager.Rehearse(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(b.Context(), j)
+		_, err := b.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(b.Context(), j)
 		b.says(err, want)
 	}
 }

@@ -23,13 +23,13 @@ type noopDestroy struct{ driver.Datasets }
 
 func (noopDestroy) Destroy(context.Context, string) error { return nil }
 
-// rival creates a jail with the same name at the same time.
-type rival struct {
+// racingCreator creates a jail with the same name at the same time.
+type racingCreator struct {
 	driver.Jails
 	root string
 }
 
-func (r rival) Create(ctx context.Context, c driver.Config) error {
+func (r racingCreator) Create(ctx context.Context, c driver.Config) error {
 	mine := c
 	mine.Root = r.root
 	if err := r.Jails.Create(ctx, mine); err != nil {

@@ -31,7 +31,7 @@ const (
 type fixture struct {
 	output string // of every jail
 	*testing.T
-	machine    *memory.Host
+	machine    *memory.Simulator
 	dir        string // of the records
 	runOptions drift.Options
 	wrap       func(*driver.Driver)     // nil: use the machine's own driver

@@ -77,7 +77,7 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 }
 
 // Delete records that a jail must be deleted and deletes it at once, without its
-// volumes. An update on trial is taken back first. The error of the Result is a drift.Wait meanwhile.
+// volumes. An update on trial is rolled back first. The error of the Result is a drift.Wait meanwhile.
 // After that, a failure or an interruption the Manager continues by itself. ErrNotFound:
 // there is no record with that name. It treats the end of ctx like Apply.
 func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error) {

@@ -82,7 +82,7 @@ type Options struct {
 // Methods that change something wait until Run is running, and return task.ErrStopped after it.
 type Manager struct {
 	Secrets *Secrets
-	Volumes *volume.Host
+	Volumes *volume.Manager
 	Usage   *usage.Meter
 
 	options   *Options
@@ -133,7 +133,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 		Now:   o.Now,
 	})
 
-	m.Volumes = volume.NewHost(m.volumeOptions())
+	m.Volumes = volume.NewManager(m.volumeOptions())
 	m.workers.volumes = m.Volumes
 
 	for name, record := range records {

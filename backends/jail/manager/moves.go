@@ -34,7 +34,7 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 		case record.Trial != nil || record.Next != nil:
 			return fmt.Errorf("jail %s is being updated: try again afterwards", record.name())
 		case record.FailedUpdate != "":
-			return fmt.Errorf("jail %s has taken an update back: apply a version that works first", record.name())
+			return fmt.Errorf("jail %s has rolled an update back: apply a version that works first", record.name())
 		}
 
 		if err := m.options.checkRootHasNoData(ctx, record); err != nil {
@@ -56,7 +56,7 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 }
 
 // CheckPreparation returns why this node could not run a spec of its cluster. The ports that jails have are for the
-// control plane to judge.
+// control plane to evaluate.
 func (m *Manager) CheckPreparation(name string, spec apijail.Spec) error {
 	j := &apijail.Jail{Metadata: apijail.Metadata{Name: name}, Spec: spec}
 	j.Spec.ProjectDir = ""

@@ -23,7 +23,7 @@ type observation struct {
 
 	// At most one of these is set.
 	record    *property[string] // of a jail that is being deleted
-	trial     *property[string] // the stage of an update that can be taken back
+	trial     *property[string] // the stage of an update that can be rolled back
 	successor *successorObservation
 }
 

@@ -33,7 +33,7 @@ type workerPool struct {
 	secrets    *secret.Store
 	hostsFiles *hostsFiles
 	prober     *prober
-	volumes    *volume.Host
+	volumes    *volume.Manager
 	throttle   throttle
 
 	rescheduled   wait.Signal               // a worker is due before the next regular pass
@@ -93,18 +93,18 @@ func (p *workerPool) add(name string) *worker {
 
 	w := p.workers[name]
 	if w == nil {
-		w = &worker{name: name, pool: p, turn: task.NewLock()}
+		w = &worker{name: name, pool: p, lock: task.NewLock()}
 		p.workers[name] = w
 	}
 
 	return w
 }
 
-// acquire waits for the turn of a jail, which need not exist. Call release after it.
+// acquire waits for the lock of a jail, which need not exist. Call release after it.
 func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) {
 	for {
 		w := p.add(name)
-		if err := w.turn.Acquire(ctx); err != nil {
+		if err := w.lock.Acquire(ctx); err != nil {
 			return nil, err
 		}
 
@@ -116,11 +116,11 @@ func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) 
 			return w, nil
 		}
 
-		w.turn.Release() // it was removed meanwhile
+		w.lock.Release() // it was removed meanwhile
 	}
 }
 
-// release ends a turn. It removes the worker of a jail that has no record.
+// release unlocks a jail. It removes the worker of a jail that has no record.
 func (p *workerPool) release(w *worker) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,14 +129,14 @@ func (p *workerPool) release(w *worker) {
 		delete(p.workers, w.name)
 	}
 
-	w.turn.Release()
+	w.lock.Release()
 
 	if w.schedule.requested || !w.schedule.waitUntil.IsZero() {
 		p.rescheduled.Notify()
 	}
 }
 
-// An edit changes a jail on request, during its turn.
+// An edit changes a jail on request, under its lock.
 type edit func(context.Context, *worker) error
 
 // A pendingRun is a run that has begun.
@@ -164,8 +164,8 @@ func (r pendingRun) waitBriefly(ctx context.Context) {
 	r.wait(ctx)
 }
 
-// submit edits a jail, and begins to run it in the same turn. After an error, nothing runs. ctx
-// only limits the wait for the turn.
+// submit edits a jail, and begins to run it under the same lock. After an error, nothing runs. ctx
+// only limits the wait for the lock.
 func (p *workerPool) submit(ctx context.Context, name string, change edit) (pendingRun, error) {
 	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
 	edited := make(chan error, 1)
@@ -208,7 +208,7 @@ func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Re
 	return run.wait(ctx), nil
 }
 
-// run runs a worker during its turn, and schedules its next run.
+// run runs a worker under its lock, and schedules its next run.
 func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	p.mu.Lock()
 	w.schedule = schedule{began: p.options.Now(), running: true}
@@ -290,14 +290,14 @@ func (p *workerPool) dispatch(ctx context.Context) {
 	}
 }
 
-// takeDue acquires the turns of the idle workers that are due. They will share a new listing.
+// takeDue acquires the locks of the idle workers that are due. They will share a new listing.
 func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	var due []*worker
 	for _, w := range p.workers {
-		if w.schedule.due(now, regular) && w.turn.TryAcquire() {
+		if w.schedule.due(now, regular) && w.lock.TryAcquire() {
 			w.regular = regular
 			due = append(due, w)
 		}
@@ -310,7 +310,7 @@ func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	return due
 }
 
-// startRun runs a worker in the background, and then ends its turn.
+// startRun runs a worker in the background, and then releases its lock.
 func (p *workerPool) startRun(w *worker) {
 	started := p.tasks.TryStart(func(ctx context.Context) {
 		defer p.release(w)

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A prober checks the health of running commands. Probes run outside the jail's turn, so that a slow
+// A prober checks the health of running commands. Probes run outside the jail's lock, so that a slow
 // one delays nothing.
 type prober struct {
 	options *Options

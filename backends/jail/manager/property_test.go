@@ -31,7 +31,7 @@ import (
 type chaos struct {
 	*testing.T
 	dir     string
-	machine *memory.Host
+	machine *memory.Simulator
 
 	mu     sync.Mutex // guards what the test shares with the agent's goroutine
 	random *rand.Rand

@@ -165,7 +165,7 @@ func (p *provisionPlan) start(isRestart bool) {
 
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes(fieldRunning), func(ctx context.Context) error {
 		if t.Driver.QuotaNotEnforced != "" {
-			_ = t.Store.Reserve().Fill(ctx) // the next start tries again
+			_ = t.Store.Ballast().Fill(ctx) // the next start tries again
 		}
 
 		t.stopping = stopProgress{}
@@ -275,7 +275,7 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
 		size, _ := v.Size.Bytes() // records are valid
 
-		return t.workers.volumes.Gate.Create(ctx, t.rec.useOf(v.Volume), size, func(dir string) error {
+		return t.workers.volumes.Admission.Create(ctx, t.rec.useOf(v.Volume), size, func(dir string) error {
 			return t.fillFromImage(ctx, v.Volume, dir)
 		})
 	}, nil)

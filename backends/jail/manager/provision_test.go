@@ -149,7 +149,7 @@ func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
 func TestProvision_doesNotRollBackAConcurrentCreation(t *testing.T) {
 	b := newFixture(t)
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
-	b.wrap = func(d *driver.Driver) { d.Jails = rival{d.Jails, "/tank/other"} }
+	b.wrap = func(d *driver.Driver) { d.Jails = racingCreator{d.Jails, "/tank/other"} }
 	b.start()
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
@@ -267,7 +267,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 			b.pass(time.Minute)
 			b.fails("web", "had data")
 
-			b.do(b.manager.Volumes.Gate.ChooseEmpty(t.Context(), "web-data"))
+			b.do(b.manager.Volumes.Admission.PromoteEmpty(t.Context(), "web-data"))
 			b.pass(time.Minute)
 			b.running("web", true)
 		})

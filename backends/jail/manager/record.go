@@ -47,7 +47,7 @@ type Record struct {
 	// AwaitsDependencies is set from a new or changed spec until its dependencies are met.
 	AwaitsDependencies bool `json:"awaitsDependencies,omitempty"`
 
-	// Trial is set while this version can be taken back.
+	// Trial is set while this version can be rolled back.
 	Trial *Trial `json:"trial,omitempty"`
 
 	// FailedUpdate explains why a trial has returned to this version.

@@ -61,7 +61,7 @@ func (s *Secrets) Apply(
 
 // update gives a jail the current values, even if they have failed a trial. Afterwards its status shows the update.
 func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
-	// If the jail's turn does not come, its next run finds the new values.
+	// If the jail's lock stays busy, its next run finds the new values.
 	_, _ = s.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
 		refusal = w.refreshSecrets(ctx, true)
 		return refusal

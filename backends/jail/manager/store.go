@@ -168,9 +168,9 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 
 	err := write()
 
-	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown() || r.Trial.isUnderWay()
-	if host.IsNoSpace(err) && mayUseReserve {
-		err = s.Reserve().Use(write)
+	mayUseBallast := r.Phase == Stopped || r.Phase.tearsDown() || r.Trial.isUnderWay()
+	if host.IsNoSpace(err) && mayUseBallast {
+		err = s.Ballast().Use(write)
 	}
 
 	if err != nil {
@@ -180,8 +180,8 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 	return nil
 }
 
-// Reserve returns the space that is set aside in its directory.
-func (s *Store) Reserve() storage.Space { return storage.Space{Files: s.files} }
+// Ballast returns the space that is set aside in its directory.
+func (s *Store) Ballast() storage.Ballast { return storage.Ballast{Files: s.files} }
 
 // Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
 func (s *Store) Remove(name string) error {

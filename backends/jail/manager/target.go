@@ -18,7 +18,7 @@ func backoff() drift.Backoff {
 	return drift.Backoff{Min: time.Second, Max: 5 * time.Minute, Reset: time.Minute}
 }
 
-// A target is one jail with a record, for the drift engine. Only the holder of its worker's turn
+// A target is one jail with a record, for the drift engine. Only the holder of its worker's lock
 // uses it.
 type target struct {
 	*Options

@@ -12,7 +12,7 @@ const (
 )
 
 // A throttle spreads out the runs that change the host. After a reboot, hundreds of simultaneous
-// starts would exceed their timeouts. A run gives up its slot after throttleLease even if it is not
+// starts would exceed their timeouts. A run releases its slot after throttleLease even if it is not
 // done, so slow runs cannot keep the others waiting.
 type throttle chan struct{}
 

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A Trial is an update that can still be taken back with its data. See apijail.UpdateTrial.
+// A Trial is an update that can still be rolled back with its data. See apijail.UpdateTrial.
 type Trial struct {
 	Stage TrialStage `json:"stage"`
 
@@ -31,7 +31,7 @@ type Trial struct {
 	// Began is when the snapshot was complete.
 	Began time.Time `json:"began,omitzero"`
 
-	// Failure is why the update is being taken back.
+	// Failure is why the update is being rolled back.
 	Failure string `json:"failure,omitempty"`
 }
 
@@ -235,7 +235,7 @@ func reverted(r Record, message string) Record {
 	return previous.in(Restarting)
 }
 
-// hasTried reports whether a control plane's assignment is the update that this record has taken back. An
+// hasTried reports whether a control plane's assignment is the update that this record has rolled back. An
 // agent gets that again when it starts.
 func (r Record) hasTried(j *apijail.Jail) bool {
 	generation := j.Metadata.Labels[clusterapi.GenerationLabel]
@@ -244,7 +244,7 @@ func (r Record) hasTried(j *apijail.Jail) bool {
 	return isAssigned && (r.FailedUpdate != "" || r.Trial.is(Reverting))
 }
 
-// checkTrial rejects a spec whose trial could not work, or could not be taken back.
+// checkTrial rejects a spec whose trial could not work, or could not be rolled back.
 func (a *admission) checkTrial(old, wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if spec.UpdateTrial == nil {
@@ -262,7 +262,7 @@ func (a *admission) checkTrial(old, wanted Record) error {
 
 	isTrial := old.Spec != nil && wanted.asksForTrial(old)
 	if isTrial && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
-		return jailapi.Invalid.Errorf("spec.updateTrial: a change of the volumes cannot be taken back: " +
+		return jailapi.Invalid.Errorf("spec.updateTrial: a change of the volumes cannot be rolled back: " +
 			"make it in an update of its own, without updateTrial")
 	}
 
@@ -303,7 +303,7 @@ func checkVolumesUnshared(wanted, other Record) error {
 
 	for _, volume := range wanted.managedVolumes() {
 		if slices.Contains(other.managedVolumes(), volume) {
-			return driver.ErrExists.Withf("spec.volumes: jail %s uses volume %s too, and an updateTrial could take back "+
+			return driver.ErrExists.Withf("spec.volumes: jail %s uses volume %s too, and an updateTrial could roll back "+
 				"what the other jail writes: declare another volume, or remove the updateTrial", other.name(), volume)
 		}
 	}

@@ -101,7 +101,7 @@ func (p trialPlan) probe() error {
 
 	switch {
 	case t.halted() && p.seen.root.drifts():
-		return p.halt() // the next agent takes the update back
+		return p.halt() // the next agent rolls the update back
 	case t.halted():
 		return p.await()
 	case !p.seen.root.exists():
@@ -166,7 +166,7 @@ func (t *Trial) activity() string {
 	case Preparing:
 		return "taking a snapshot before the update"
 	case Reverting:
-		return "taking the update back: " + t.Failure
+		return "rolling the update back: " + t.Failure
 	default:
 		return "trying the update in isolation"
 	}
@@ -241,7 +241,7 @@ func (p trialPlan) revert() error {
 		remains = "was discarded for lack of space"
 	}
 
-	p.returnToPrevious(fmt.Sprintf("the update was taken back with its data, because %s; what it wrote %s",
+	p.returnToPrevious(fmt.Sprintf("the update was rolled back with its data, because %s; what it wrote %s",
 		trial.Failure, remains))
 
 	return nil

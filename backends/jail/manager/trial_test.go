@@ -55,7 +55,7 @@ func (v version) jail() *apijail.Jail {
 
 // A dataObserver follows who writes to the volume, and who can be reached. It knows nothing of records.
 type dataObserver struct {
-	machine *memory.Host
+	machine *memory.Simulator
 
 	mu       sync.Mutex
 	running  string // the command that was started last
@@ -423,7 +423,7 @@ func TestTrial_keepsAMoveFromTakingTheNewVersion(t *testing.T) {
 		expect("is being updated")
 
 		h.elapse(2 * time.Minute)
-		expect("has taken an update back")
+		expect("has rolled an update back")
 
 		h.deploy(goodVersion)
 		expect("<nil>")
@@ -501,7 +501,7 @@ func TestTrial_anAssignmentIsTriedOnce(t *testing.T) {
 	})
 }
 
-func TestTrial_refusesWhatItCouldNotTakeBack(t *testing.T) {
+func TestTrial_refusesWhatItCouldNotRollBack(t *testing.T) {
 	runTrial(t, func(h *trialHost) {
 		h.deploy(oldVersion)
 
@@ -576,7 +576,7 @@ func (h *trialHost) deleteDB() (isGone bool) {
 	return !exists
 }
 
-func TestTrial_isTakenBackBeforeADeletion(t *testing.T) {
+func TestTrial_isRolledBackBeforeADeletion(t *testing.T) {
 	for failure, waits := range map[error]bool{nil: false, driver.ErrBusy: true, driver.ErrNotFound: false} {
 		runTrial(t, func(h *trialHost) {
 			h.deploy(oldVersion)
@@ -617,7 +617,7 @@ func TestTrial_protectsTheDataOfADeletedJail(t *testing.T) {
 			attempt()
 			h.running("db", false)
 			h.equal("data", contentOf(h.machine, dataVolume), oldVersion.command)
-			h.equal("reported", strings.Contains(h.statusOf("db").FailedUpdate, "taken back"), true)
+			h.equal("reported", strings.Contains(h.statusOf("db").FailedUpdate, "rolled back"), true)
 
 			h.observer.mu.Lock()
 			h.equal("starts", h.observer.starts[unreadyVersion.command], i+1)

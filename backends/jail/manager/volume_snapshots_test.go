@@ -60,13 +60,13 @@ func (b *fixture) snapshotNames(volume string) (names []string) {
 }
 
 // contentOf returns what setContent has written to a dataset, or "".
-func contentOf(machine *memory.Host, dataset string) string {
+func contentOf(machine *memory.Simulator, dataset string) string {
 	data, _ := os.ReadFile(machine.Driver().Datasets.Path(dataset) + "/rows")
 
 	return string(data)
 }
 
-func setContent(machine *memory.Host, dataset, text string) error {
+func setContent(machine *memory.Simulator, dataset, text string) error {
 	return os.WriteFile(machine.Driver().Datasets.Path(dataset)+"/rows", []byte(text), 0o600)
 }
 

@@ -100,7 +100,7 @@ func (r Record) useOf(v apijail.Volume) volume.Use {
 	}}
 }
 
-// admitVolume asks the volume.Gate. A comparison does not, because that would use the repository.
+// admitVolume asks the volume.Admission. A comparison does not, because that would use the repository.
 func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
 	switch {
 	case !v.IsManaged():
@@ -108,13 +108,13 @@ func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exis
 	case p.t.workers == nil:
 		return r.useOf(v).CheckNotLost(exists)
 	case exists:
-		return p.t.workers.volumes.Gate.Admit(ctx, r.useOf(v))
+		return p.t.workers.volumes.Admission.Admit(ctx, r.useOf(v))
 	default:
-		return p.t.workers.volumes.Gate.AdmitNew(r.useOf(v))
+		return p.t.workers.volumes.Admission.AdmitNew(r.useOf(v))
 	}
 }
 
-// admitVolumes lets a command run on in any doubt, and comes before a stop that a start would follow.
+// admitVolumes lets a command keep running on a blocked volume, and comes before a stop that a start would follow.
 func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
 
@@ -166,7 +166,7 @@ func (u volumeUsers) Reserve(name string, check func() error) (release func(), e
 	return u.admission.lockVolume(name, check)
 }
 
-// Hold takes the turns of the jails.
+// Hold takes the locks of the jails.
 func (u volumeUsers) Hold(
 	ctx context.Context, jails, volumes []string, capture func([]string) error,
 ) (running bool, err error) {

@@ -33,7 +33,7 @@ func TestBackups_areDeclaredWhileTheJailUsesTheVolume(t *testing.T) {
 	b.do(b.manager.Record(t.Context(), spec("web", backedUp)))
 	b.equal("backups before the start", len(declared()), 0)
 
-	b.do(b.manager.Volumes.Gate.ChooseEmpty(t.Context(), "web-data"))
+	b.do(b.manager.Volumes.Admission.PromoteEmpty(t.Context(), "web-data"))
 
 	// Each backup refuses this.
 	b.setRepository("/etc")
@@ -208,7 +208,7 @@ func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
 	b.equal("root", b.machine.Serial("tank/keel/jails/web"), root)
 }
 
-func TestVolumeInDoubt_stopsNothingAndStartsNothing(t *testing.T) {
+func TestVolumeBlocked_stopsNothingAndStartsNothing(t *testing.T) {
 	for name, change := range map[string]func(*fixture) error{
 		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", manager.Restarting) },
 		"a new root": func(b *fixture) error {

@@ -16,14 +16,14 @@ import (
 // runTimeout is the maximum time of one run.
 const runTimeout = 5 * time.Minute
 
-// A worker does everything that concerns one jail, one thing at a time: requests and runs take
-// turns. It has a goroutine only during a turn, so an idle jail costs no stack.
+// A worker does everything that concerns one jail, one thing at a time: requests and runs hold
+// its lock. It has a goroutine only while it is locked, so an idle jail costs no stack.
 type worker struct {
 	name string
 	pool *workerPool
-	turn task.Lock
+	lock task.Lock
 
-	// These belong to the holder of the turn. Without target and readErr, the jail has no record.
+	// These belong to the holder of the lock. Without target and readErr, the jail has no record.
 	target  *target
 	readErr error  // why the record cannot be read
 	watch   *watch // of the running command, or nil

@@ -439,7 +439,7 @@ func (o exclusiveNetwork) Prune(ctx context.Context) error {
 
 // Prune would remove the gateway of a link that is being attached, and List would report a
 // firewall that is being replaced as modified.
-func TestWorkers_takeTurnsOnTheNetwork(t *testing.T) {
+func TestWorkers_areSerializedOnTheNetwork(t *testing.T) {
 	wrap := func(d *driver.Driver) {
 		d.Network = exclusiveNetwork{d.Network, &exclusive{t: t, what: "the network", takes: time.Millisecond}}
 	}
@@ -477,7 +477,7 @@ func (m exclusiveMounts) Mount(ctx context.Context, source, root, path string, r
 	return m.Mounts.Mount(ctx, source, root, path, readOnly)
 }
 
-func TestWorkers_takeTurnsOnASharedVolume(t *testing.T) {
+func TestWorkers_areSerializedOnASharedVolume(t *testing.T) {
 	wrap := func(d *driver.Driver) {
 		d.Datasets = exclusiveDatasets{d.Datasets, &exclusive{t: t, what: "Create", takes: time.Millisecond}}
 		d.Mounts = exclusiveMounts{d.Mounts, &exclusive{t: t, what: "Mount", takes: time.Second}}

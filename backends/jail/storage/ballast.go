@@ -15,18 +15,18 @@ const (
 	portionSize = 256 << 10
 )
 
-// Space is kept in the top directory of a tree. The zero value has none. It is safe for concurrent use.
-type Space struct{ Files *host.Tree }
+// Ballast is kept in the top directory of a tree. The zero value has none. It is safe for concurrent use.
+type Ballast struct{ Files *host.Tree }
 
-func portion(number int) string { return fmt.Sprint("/.reserve-", number) }
+func portion(number int) string { return fmt.Sprint("/.ballast-", number) }
 
 // Fill replaces what was used. The content is random, because the file system may compress it.
-func (s Space) Fill(ctx context.Context) error {
+func (b Ballast) Fill(ctx context.Context) error {
 	for number := range portions {
-		_, err := s.Files.Lstat(portion(number))
+		_, err := b.Files.Lstat(portion(number))
 		if host.IsMissing(err) {
 			content := io.LimitReader(rand.Reader, portionSize)
-			_, err = s.Files.Put(ctx, portion(number), content, host.Attr{Private: true, Unsynced: true})
+			_, err = b.Files.Put(ctx, portion(number), content, host.Attr{Private: true, Unsynced: true})
 		}
 
 		if err != nil {
@@ -38,15 +38,15 @@ func (s Space) Fill(ctx context.Context) error {
 }
 
 // Use calls write. While that finds the disk full, it frees a portion and calls it again.
-func (s Space) Use(write func() error) error {
+func (b Ballast) Use(write func() error) error {
 	err := write()
 
 	for number := range portions {
-		if !host.IsNoSpace(err) || s.Files == nil {
+		if !host.IsNoSpace(err) || b.Files == nil {
 			break
 		}
 
-		if freed, _ := s.Files.Remove(portion(number)); freed { // otherwise the next one may help
+		if freed, _ := b.Files.Remove(portion(number)); freed { // otherwise the next one may help
 			err = write()
 		}
 	}

@@ -15,7 +15,7 @@ func TestSpace_freesOnlyWhatAFullDiskNeeds(t *testing.T) {
 	}
 	defer files.Close() //nolint:errcheck // a test
 
-	space := Space{Files: files}
+	space := Ballast{Files: files}
 
 	for _, tt := range []struct {
 		cause    error

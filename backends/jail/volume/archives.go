@@ -14,7 +14,7 @@ import (
 
 // Archives exports and imports volumes as tar archives.
 type Archives struct {
-	options   *Options
+	store     *store
 	snapshots *snapshotter
 	named     *Snapshots
 }
@@ -24,7 +24,7 @@ type Archives struct {
 func (a *Archives) Export(ctx context.Context, volume, name string, maxPause time.Duration, to io.Writer) error {
 	var err error
 	if name == "" {
-		_, err = a.options.existingVolumes(ctx, volume)
+		_, err = a.store.existingVolumes(ctx, volume)
 	} else {
 		_, err = a.named.find(ctx, volume, name)
 	}
@@ -35,8 +35,8 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 
 	export := func(ctx context.Context, claim *volumeClaim) error {
 		if name == "" {
-			// A damaged label must not keep the data from leaving.
-			if current, _ := a.options.labels.Get(volume); current.Unloaded != "" && !a.options.hasContent(ctx, volume) {
+			// Damaged metadata must not keep the data from leaving.
+			if current, _ := a.store.metadata.Get(volume); current.Unloaded != "" && !a.store.hasContent(ctx, volume) {
 				return checkComplete(volume, current)
 			}
 
@@ -52,7 +52,7 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 			name = temporary.Name
 		}
 
-		return a.options.Driver.Snapshots.Read(ctx, name, Dataset(a.options.Pool, volume), func(dir string) error {
+		return a.store.Driver.Snapshots.Read(ctx, name, Dataset(a.store.Pool, volume), func(dir string) error {
 			return filework.Export(ctx, dir, to)
 		})
 	}
@@ -64,7 +64,7 @@ func (a *Archives) exportInPlace(ctx context.Context, claim *volumeClaim, maxPau
 	return a.snapshots.whileStill(ctx, claim, maxPause, func(ctx context.Context) error {
 		export := func(dir string) error { return filework.Export(ctx, dir, to) }
 
-		return a.options.withContent(ctx, Dataset(a.options.Pool, claim.volumes[0]), export)
+		return a.store.withContent(ctx, Dataset(a.store.Pool, claim.volumes[0]), export)
 	})
 }
 
@@ -83,7 +83,7 @@ func (a *Archives) Import(ctx context.Context, volume string, replace bool, from
 	}
 
 	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
-		restored.Kept, err = a.snapshots.importVolume(ctx, claim, metadata.New(a.options.Now()), replace, extract)
+		restored.Kept, err = a.snapshots.importVolume(ctx, claim, metadata.New(a.store.Now()), replace, extract)
 		return err
 	}
 

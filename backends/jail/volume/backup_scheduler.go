@@ -26,20 +26,20 @@ const firstBackupTimeout = 10 * time.Minute
 // A backupScheduler makes the backups that are due. Each jail's have their own goroutine, so a repository that
 // hangs delays no other.
 type backupScheduler struct {
-	options   *Options
+	store     *store
 	guard     *Guard
 	snapshots *snapshotter
 	parents   *backupParents
 
 	writer   string // see backup.History
 	attempts attempts
-	reviewed sync.Map // the volumes whose repository this agent has searched for rivals
+	reviewed sync.Map // the volumes whose repository this agent has searched for conflicting copies
 	unsaved  sync.Map // the backup.History that a full disk has not taken, by jailapi.VolumeIdentity
 }
 
-func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backupScheduler {
+func newBackupScheduler(o *store, guard *Guard, snapshots *snapshotter) *backupScheduler {
 	return &backupScheduler{
-		options:   o,
+		store:     o,
 		guard:     guard,
 		snapshots: snapshots,
 		parents:   &backupParents{byVolume: map[string]backupParent{}},
@@ -49,12 +49,12 @@ func newBackupScheduler(o *Options, guard *Guard, snapshots *snapshotter) *backu
 
 // status describes the backups of a volume.
 func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
-	history := plan.label.History
-	if unsaved, exists := b.unsaved.Load(plan.label.VolumeIdentity); exists {
+	history := plan.meta.History
+	if unsaved, exists := b.unsaved.Load(plan.meta.VolumeIdentity); exists {
 		history = unsaved.(backup.History)
 	}
 
-	status := jailapi.BackupStatus{Secret: plan.Secret, Every: plan.Every, Due: cmp.Or(history.Last, history.Since, plan.label.Since)}
+	status := jailapi.BackupStatus{Secret: plan.Secret, Every: plan.Every, Due: cmp.Or(history.Last, history.Since, plan.meta.Since)}
 
 	// A backup in another repository is not the one that is declared.
 	config, _ := restic.ParseConfig(plan.Values) // the attempt reports the error
@@ -68,14 +68,14 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 		status.Due = history.Last.Add(every)
 	}
 
-	status.Error = report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.label.CheckCurrent(plan.Volume)))
+	status.Error = report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.meta.CheckCurrent(plan.Volume)))
 
 	return status
 }
 
 // isDue reports whether a backup should begin now.
 func (b *backupScheduler) isDue(plan backupPlan) bool {
-	now := b.options.Now()
+	now := b.store.Now()
 	status := b.status(plan)
 	failure := b.attempts.failureOf(plan.Volume)
 
@@ -92,8 +92,8 @@ func (b *backupScheduler) isDue(plan backupPlan) bool {
 	clockWentBack := status.Last != nil && status.Last.After(now.Add(time.Hour))
 
 	// The repository should soon know the highest epoch.
-	hasTakenOver := plan.label.History.Epoch < plan.label.Epoch && plan.jail.Ready
-	_, isUnsaved := b.unsaved.Load(plan.label.VolumeIdentity)
+	hasTakenOver := plan.meta.History.Epoch < plan.meta.Epoch && plan.jail.Ready
+	_, isUnsaved := b.unsaved.Load(plan.meta.VolumeIdentity)
 
 	return status.Last == nil || !now.Before(status.Due) || clockWentBack || (hasTakenOver && !isUnsaved)
 }
@@ -101,7 +101,7 @@ func (b *backupScheduler) isDue(plan backupPlan) bool {
 // due returns the backups that should begin now, by jail. A volume takes those with its schedule along, because
 // a recovery needs one instant of them all. After one failure, their times would otherwise never meet again.
 func (b *backupScheduler) due() map[string][]backupPlan {
-	all := b.options.activePlans()
+	all := b.store.activePlans()
 
 	due := slices.DeleteFunc(slices.Clone(all), func(plan backupPlan) bool {
 		return plan.jail.isOnTrial() || !b.isDue(plan)
@@ -127,7 +127,7 @@ type backupJob struct {
 // jobs returns what should begin now. A retention that has failed does not wait for the next backup, because it
 // would then meet the lock of another host with the same schedule again.
 func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
-	b.options.savePlans(ctx)
+	b.store.savePlans(ctx)
 
 	due := b.due()
 
@@ -136,10 +136,10 @@ func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 		jobs = append(jobs, backupJob{plans: plans, perform: backUp})
 	}
 
-	for _, plan := range b.options.activePlans() {
+	for _, plan := range b.store.activePlans() {
 		failure := b.attempts.failureOf(plan.Volume)
 
-		needsRetry := errors.Is(failure.err, errRetention) && !failure.isPausing(b.options.Now())
+		needsRetry := errors.Is(failure.err, errRetention) && !failure.isPausing(b.store.Now())
 		if needsRetry && due[plan.Jail] == nil {
 			retry := func(ctx context.Context) { b.retryRetention(ctx, plan) }
 			jobs = append(jobs, backupJob{plans: []backupPlan{plan}, perform: retry})
@@ -166,7 +166,7 @@ func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
 // run starts the jobs that are due, until ctx is done.
 func (b *backupScheduler) run(ctx context.Context) {
 	for wait.Sleep(ctx, interval) == nil {
-		b.options.fillReserve(ctx)
+		b.store.fillBallast(ctx)
 
 		for _, job := range b.jobs(ctx) {
 			// One that is still running is not started again.
@@ -175,7 +175,7 @@ func (b *backupScheduler) run(ctx context.Context) {
 				continue
 			}
 
-			started := b.options.Tasks.TryStart(func(ctx context.Context) {
+			started := b.store.Tasks.TryStart(func(ctx context.Context) {
 				defer claim.release()
 
 				_ = task.Recovered(func() error {
@@ -193,6 +193,6 @@ func (b *backupScheduler) run(ctx context.Context) {
 
 // note records and logs the result of an attempt.
 func (b *backupScheduler) note(plan backupPlan, err error) {
-	b.attempts.record(plan, err, b.options.Now())
-	b.options.Done(drift.Result{Target: "backup/" + plan.Volume, Err: b.attempts.failureOf(plan.Volume).reported()})
+	b.attempts.record(plan, err, b.store.Now())
+	b.store.Done(drift.Result{Target: "backup/" + plan.Volume, Err: b.attempts.failureOf(plan.Volume).reported()})
 }

@@ -60,7 +60,7 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual
 		u.err = cmp.Or(sharedErr, u.err)
 
 		if u.err == nil {
-			made = append(made, describeBackup(u.backup, u.label.ID))
+			made = append(made, describeBackup(u.backup, u.meta.ID))
 			u.err = run.remember(ctx, u)
 		}
 	}
@@ -99,7 +99,7 @@ func (r *backupRun) perform(ctx context.Context) error {
 	}
 	defer claim.release()
 
-	datasets, err := r.options.Driver.Datasets.List(ctx)
+	datasets, err := r.store.Driver.Datasets.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func volumesOf(uploads []*upload) (volumes []string) {
 
 // prepare keeps anything but the volume's own data from becoming its latest backup.
 func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]driver.Dataset) (err error) {
-	dataset, exists := datasets[Dataset(r.options.Pool, u.Volume)]
+	dataset, exists := datasets[Dataset(r.store.Pool, u.Volume)]
 	if !exists {
 		return errMissing(u.Volume)
 	}
@@ -164,51 +164,51 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 
 	u.HostPath = dataset.HostPath
 
-	u.repository, err = r.options.repository(u.secret())
+	u.repository, err = r.store.repository(u.secret())
 	if err != nil {
 		return err
 	}
 
-	u.label, err = r.options.identify(ctx, u.Volume)
+	u.meta, err = r.store.identify(ctx, u.Volume)
 	if err != nil {
 		return err
 	}
 
 	u.backup = restic.Backup{
 		Volume:      u.Volume,
-		Series:      u.label.ID,
-		Epoch:       u.label.Epoch,
-		Host:        r.options.Node,
+		Series:      u.meta.ID,
+		Epoch:       u.meta.Epoch,
+		Host:        r.store.Node,
 		Application: u.Application,
 		Schedule:    u.schedule(),
 		Keep:        u.Keep.String(),
-		Trusted:     strings.Join(u.label.History.Trusted, " "),
+		Trusted:     strings.Join(u.meta.History.Trusted, " "),
 		Manual:      r.manual,
 		Ready:       u.jail.Ready,
 		Dump:        u.dumps(),
 		Directory:   u.HostPath != "",
 	}
 
-	return checkComplete(u.Volume, u.label)
+	return checkComplete(u.Volume, u.meta)
 }
 
 // date gives all backups one time, and claims them. On a full disk they may stay unclaimed, and are then never removed.
 func (r *backupRun) date(ctx context.Context) {
-	r.taken = r.options.Now().UTC().Truncate(time.Second)
+	r.taken = r.store.Now().UTC().Truncate(time.Second)
 
 	dated := r.taken
 	for _, u := range r.uploads {
-		dated = u.label.History.DateAfter(dated)
+		dated = u.meta.History.DateAfter(dated)
 	}
 
 	for _, u := range r.uploads {
 		u.backup.Created = dated
 
 		// A later copy on this host may not descend from all of these.
-		writer := fmt.Sprint(r.writer, ".", u.label.Epoch)
+		writer := fmt.Sprint(r.writer, ".", u.meta.Epoch)
 		claim := func(h *backup.History) { h.Add(writer, dated) }
 
-		if u.err == nil && r.options.updateHistory(ctx, u.backupPlan, claim) == nil {
+		if u.err == nil && r.store.updateHistory(ctx, u.backupPlan, claim) == nil {
 			u.backup.Writer = writer
 		}
 	}
@@ -217,18 +217,18 @@ func (r *backupRun) date(ctx context.Context) {
 // storeFiles calls captured once it has a snapshot. That releases the claim, so that an update or a restore can go ahead.
 func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []*upload, captured func()) error {
 	for _, u := range files {
-		dir := cmp.Or(u.HostPath, r.options.Driver.Datasets.Path(Dataset(r.options.Pool, u.Volume)))
+		dir := cmp.Or(u.HostPath, r.store.Driver.Datasets.Path(Dataset(r.store.Pool, u.Volume)))
 		u.index = filework.BeginIndex(ctx, dir, r.parents.get(u.Volume).index)
 	}
 
-	taken, err := r.snapshots.take(ctx, causeTransfer, volumesOf(files), r.options.BackupPause)
+	taken, err := r.snapshots.take(ctx, causeTransfer, volumesOf(files), r.store.BackupPause)
 
 	switch {
 	case errors.Is(err, driver.ErrNoSpace):
 		return r.storeInPlace(ctx, claim, files)
 	case errors.Is(err, driver.ErrPauseExceeded):
 		return fmt.Errorf("its snapshot needs a longer pause than %s: %s, or raise the agent's --backup-max-pause",
-			r.options.BackupPause, driver.SnapshotRemedies)
+			r.store.BackupPause, driver.SnapshotRemedies)
 	case err != nil:
 		return err
 	}
@@ -243,7 +243,7 @@ func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []
 
 	for _, u := range files {
 		store := func(dir string) error { return r.storeDirectory(ctx, u, dir) }
-		u.err = r.options.Driver.Snapshots.Read(ctx, taken.Name, Dataset(r.options.Pool, u.Volume), store)
+		u.err = r.store.Driver.Snapshots.Read(ctx, taken.Name, Dataset(r.store.Pool, u.Volume), store)
 	}
 
 	return nil
@@ -251,12 +251,12 @@ func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []
 
 // storeInPlace is for a disk without room for a snapshot.
 func (r *backupRun) storeInPlace(ctx context.Context, claim *volumeClaim, files []*upload) error {
-	err := r.snapshots.whileStill(ctx, claim, r.options.BackupPause, func(ctx context.Context) error {
+	err := r.snapshots.whileStill(ctx, claim, r.store.BackupPause, func(ctx context.Context) error {
 		for _, u := range files {
 			u.index = nil
 
 			store := func(dir string) error { return r.storeDirectory(ctx, u, dir) }
-			u.err = r.options.withContent(ctx, Dataset(r.options.Pool, u.Volume), store)
+			u.err = r.store.withContent(ctx, Dataset(r.store.Pool, u.Volume), store)
 		}
 
 		return nil
@@ -292,8 +292,8 @@ func (r *backupRun) storeDirectory(ctx context.Context, u *upload, dir string) (
 
 func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 	dump := func(ctx context.Context, out io.Writer) error {
-		err := r.options.keepingErrors(ctx, u.Volume, func(stderr io.Writer) error {
-			return r.options.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: stderr})
+		err := r.store.keepingErrors(ctx, u.Volume, func(stderr io.Writer) error {
+			return r.store.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: stderr})
 		})
 		if err != nil {
 			return fmt.Errorf("the dump of volume %s has failed: %w", u.Volume, err)
@@ -307,7 +307,7 @@ func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 
 // transfer calls store, and creates the repository if necessary.
 func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id string, size int64, err error)) error {
-	end, err := u.repository.turns.beginUpload(ctx)
+	end, err := u.repository.lock.beginUpload(ctx)
 	if err != nil {
 		return err
 	}
@@ -320,12 +320,12 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 	}
 
 	// It may only be unmounted. A new one would hide that.
-	if u.label.History.Repository == u.repository.fingerprint {
+	if u.meta.History.Repository == u.repository.fingerprint {
 		return fmt.Errorf("this host does not find the repository with the earlier backups of volume %s: "+
 			"make it reachable, or run restic init here to go on without them: %w", u.Volume, err)
 	}
 
-	if err := r.options.createRepository(ctx, u.repository); err != nil {
+	if err := r.store.createRepository(ctx, u.repository); err != nil {
 		return err
 	}
 
@@ -339,27 +339,27 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 	note := func(h *backup.History) {
 		h.Repository = u.repository.fingerprint
 		h.Last = r.taken
-		h.Epoch = u.label.Epoch
+		h.Epoch = u.meta.Epoch
 		h.Bytes = u.size
 	}
 
-	r.unsaved.Delete(u.label.VolumeIdentity)
+	r.unsaved.Delete(u.meta.VolumeIdentity)
 
-	err := r.options.updateHistory(ctx, u.backupPlan, note)
+	err := r.store.updateHistory(ctx, u.backupPlan, note)
 	if !host.IsNoSpace(err) {
 		return err
 	}
 
-	note(&u.label.History)
-	r.unsaved.Store(u.label.VolumeIdentity, u.label.History)
+	note(&u.meta.History)
+	r.unsaved.Store(u.meta.VolumeIdentity, u.meta.History)
 
 	return nil
 }
 
 // updateHistory leaves a copy alone that has taken the place of the plan's.
-func (o *Options) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
-	_, err := o.labels.Update(ctx, plan.Volume, func(l *metadata.Label) {
-		if l.VolumeIdentity == plan.label.VolumeIdentity {
+func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
+	_, err := s.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) {
+		if l.VolumeIdentity == plan.meta.VolumeIdentity {
 			change(&l.History)
 		}
 	})

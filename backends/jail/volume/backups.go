@@ -20,10 +20,10 @@ import (
 
 // Backups serves the requests for backups, and restores and recovers volumes from them.
 type Backups struct {
-	options   *Options
-	snapshots *snapshotter
-	scheduler *backupScheduler
-	errands   *errands
+	store          *store
+	snapshots      *snapshotter
+	scheduler      *backupScheduler
+	backgroundJobs *backgroundJobs
 
 	verifications attempts
 }
@@ -32,9 +32,9 @@ type Backups struct {
 func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 	statuses := map[string]jailapi.BackupStatus{}
 
-	for _, plan := range b.options.activePlans() {
+	for _, plan := range b.store.activePlans() {
 		status := b.scheduler.status(plan)
-		status.Verified = plan.label.History.Verified
+		status.Verified = plan.meta.History.Verified
 		status.VerifyDue = plan.verifyDue()
 		status.VerifyError = report.OneLine(b.verifications.failureOf(plan.Volume).err)
 
@@ -46,7 +46,7 @@ func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 
 // A backupSource is the repository of a volume, and what that has for the volume's name.
 type backupSource struct {
-	options    *Options
+	store      *store
 	declared   DeclaredBackup
 	repository allowedRepository
 	backups    []restic.Backup
@@ -54,9 +54,9 @@ type backupSource struct {
 
 // declared returns the backup of a volume, which may be one that a jail waits for.
 func (b *Backups) declared(volume string) (DeclaredBackup, error) {
-	plan, err := b.options.planOf(volume)
+	plan, err := b.store.planOf(volume)
 
-	if awaited, waits := b.errands.declared(volume); waits && (err != nil || plan.Values == nil) {
+	if awaited, waits := b.backgroundJobs.declared(volume); waits && (err != nil || plan.Values == nil) {
 		return awaited, nil
 	}
 
@@ -66,14 +66,14 @@ func (b *Backups) declared(volume string) (DeclaredBackup, error) {
 // source lists the backups of a volume. If only one is wanted, an earlier list that has it will do, because a backup
 // never changes.
 func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted string) (source backupSource, err error) {
-	source = backupSource{options: b.options, declared: declared}
+	source = backupSource{store: b.store, declared: declared}
 
-	source.repository, err = b.options.repository(declared.secret())
+	source.repository, err = b.store.repository(declared.secret())
 	if err != nil {
 		return source, err
 	}
 
-	if earlier := source.repository.turns.listed.Load(); earlier != nil {
+	if earlier := source.repository.lock.listed.Load(); earlier != nil {
 		source.backups = *earlier
 
 		if _, err := source.find(wanted); err == nil {
@@ -82,7 +82,7 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted st
 	}
 
 	source.backups, err = source.repository.List(ctx, declared.Volume)
-	source.repository.turns.listed.Store(new(source.backups))
+	source.repository.lock.listed.Store(new(source.backups))
 
 	// One damaged backup must not hide the others.
 	if _, findErr := source.find(wanted); findErr == nil {
@@ -92,8 +92,8 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted st
 	return source, err
 }
 
-// describe takes the label of the volume that the host has, or the zero value.
-func (s backupSource) describe(own metadata.Label) []jailapi.Backup {
+// describe takes the metadata of the volume that the host has, or the zero value.
+func (s backupSource) describe(own metadata.Volume) []jailapi.Backup {
 	list := []jailapi.Backup{}
 	for _, backup := range s.backups {
 		list = append(list, describeBackup(backup, own.ID))
@@ -118,7 +118,7 @@ func (s backupSource) find(id string) (restic.Backup, error) {
 
 // extract fills a directory with a backup that needs at most budget bytes.
 func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
-	end, err := s.repository.turns.beginUpload(ctx)
+	end, err := s.repository.lock.beginUpload(ctx)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, er
 
 	source, err := b.source(ctx, declared, "")
 
-	return source.describe(b.options.labels.Known()[volume]), err
+	return source.describe(b.store.metadata.Known()[volume]), err
 }
 
 // checkNone fails unless a repository answers that it has no backup with the name of a new volume.
@@ -154,7 +154,7 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 
 	// restic says the same of one that it cannot reach, but then cannot create it either.
 	if errors.Is(err, restic.ErrMissing) {
-		err = b.options.createRepository(ctx, source.repository)
+		err = b.store.createRepository(ctx, source.repository)
 		if err == nil {
 			source, err = b.source(ctx, declared, "")
 		}
@@ -174,20 +174,20 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 
 // Take backs up a volume at once, with the other volumes of its jail that have a backup. No retention removes these.
 func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
-	b.options.savePlans(ctx)
+	b.store.savePlans(ctx)
 
-	wanted, err := b.options.planOf(volume)
+	wanted, err := b.store.planOf(volume)
 	if err != nil {
 		return nil, err
 	}
 
 	if !wanted.isActive() {
-		return nil, cmp.Or(checkComplete(volume, wanted.label), wanted.label.CheckCurrent(volume))
+		return nil, cmp.Or(checkComplete(volume, wanted.meta), wanted.meta.CheckCurrent(volume))
 	}
 
-	plans := slices.DeleteFunc(b.options.activePlans(), func(plan backupPlan) bool { return plan.Jail != wanted.Jail })
+	plans := slices.DeleteFunc(b.store.activePlans(), func(plan backupPlan) bool { return plan.Jail != wanted.Jail })
 
-	err = b.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+	err = b.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim
 
 		// A backup that is running may lack what the operator wants to save, so this one follows it.
@@ -216,7 +216,7 @@ func (b *Backups) Restore(ctx context.Context, volume, id string) (jailapi.Resto
 		return jailapi.Restored{}, err
 	}
 
-	exists, err := b.options.hasVolume(ctx, volume)
+	exists, err := b.store.hasVolume(ctx, volume)
 	if err != nil {
 		return jailapi.Restored{}, err
 	}
@@ -254,11 +254,11 @@ func (b *Backups) restore(ctx context.Context, op operation, declared DeclaredBa
 
 	err = b.snapshots.with(ctx, op, restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
 		// An operator may have restored something else meanwhile.
-		if current, err := b.options.labels.Get(declared.Volume); op == loading() && current.Unloaded != id {
+		if current, err := b.store.metadata.Get(declared.Volume); op == loading() && current.Unloaded != id {
 			return err
 		}
 
-		restored.Kept, err = b.snapshots.importVolume(ctx, claim, metadata.New(b.options.Now()), true, extract)
+		restored.Kept, err = b.snapshots.importVolume(ctx, claim, metadata.New(b.store.Now()), true, extract)
 
 		if err == nil && op == loading() {
 			b.snapshots.destroyIfEmpty(ctx, restored.Kept, declared.Volume)

@@ -106,7 +106,7 @@ func TestBackups(t *testing.T) {
 		},
 
 		"a node only creates a repository with the lease": func(f *fixture) {
-			f.options.WithLease = func(context.Context, string, func(context.Context) error) error { return errFault }
+			f.store.WithLease = func(context.Context, string, func(context.Context) error) error { return errFault }
 			f.restart()
 
 			f.declare("data")
@@ -114,7 +114,7 @@ func TestBackups(t *testing.T) {
 		},
 
 		"a permission can be withdrawn": func(f *fixture) {
-			f.options.Allowed.BackupPaths = nil
+			f.store.Allowed.BackupPaths = nil
 			f.restart()
 
 			f.declare("data")

@@ -15,7 +15,7 @@ import (
 
 // A Catalog lists and deletes volumes.
 type Catalog struct {
-	options   *Options
+	store     *store
 	guard     *Guard
 	snapshots *snapshotter
 	backups   *Backups
@@ -24,18 +24,18 @@ type Catalog struct {
 
 // List queries the host for all volumes, and returns them sorted by name.
 func (c *Catalog) List(ctx context.Context) ([]jailapi.Volume, error) {
-	all, err := c.options.Driver.Datasets.List(ctx)
+	all, err := c.store.Driver.Datasets.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	backups := c.backups.Statuses()
-	jails := c.options.Jails.List()
+	jails := c.store.Jails.List()
 
 	volumes := []jailapi.Volume{}
-	for _, name := range driver.NamesBelow(all, Dataset(c.options.Pool, "")) {
-		size := all[Dataset(c.options.Pool, name)].Quota
-		volume := jailapi.Volume{Name: name, Size: size, Jails: usersOf(jails, name), VolumeCopy: c.options.describe(name)}
+	for _, name := range driver.NamesBelow(all, Dataset(c.store.Pool, "")) {
+		size := all[Dataset(c.store.Pool, name)].Quota
+		volume := jailapi.Volume{Name: name, Size: size, Jails: usersOf(jails, name), VolumeCopy: c.store.describe(name)}
 
 		if status, declared := backups[name]; declared {
 			volume.Backup = &status
@@ -55,7 +55,7 @@ func (c *Catalog) Delete(ctx context.Context, name string) error {
 		return noVolume(name)
 	}
 
-	err := c.options.Tasks.Call(ctx, func(ctx context.Context) error {
+	err := c.store.Tasks.Call(ctx, func(ctx context.Context) error {
 		claim, err := c.guard.acquire(ctx, deleting(), name)
 		if err != nil {
 			return err
@@ -73,35 +73,35 @@ func (c *Catalog) Delete(ctx context.Context, name string) error {
 
 // destroy deletes a claimed volume.
 func (c *Catalog) destroy(ctx context.Context, name string) error {
-	if err := c.options.Driver.Datasets.CanDestroy(ctx, Dataset(c.options.Pool, name)); err != nil {
+	if err := c.store.Driver.Datasets.CanDestroy(ctx, Dataset(c.store.Pool, name)); err != nil {
 		return fmt.Errorf("delete volume %s: %w", name, err)
 	}
 
 	c.parents.forget(name)
-	c.backups.errands.forget(name)
+	c.backups.backgroundJobs.forget(name)
 	c.backups.verifications.forget(name)
 	c.backups.scheduler.attempts.forget(name)
 
-	_, _ = c.options.Files.Remove(name + errorsSuffix) // it is private
+	_, _ = c.store.Files.Remove(name + errorsSuffix) // it is private
 
 	err := c.destroySnapshots(ctx, name)
 	if err == nil {
-		err = c.options.store().forgetVersion(name)
+		err = c.store.records().forgetVersion(name)
 	}
 
 	if err == nil {
-		err = c.options.Driver.Datasets.Destroy(ctx, Dataset(c.options.Pool, name))
+		err = c.store.Driver.Datasets.Destroy(ctx, Dataset(c.store.Pool, name))
 	}
 
-	c.options.Jails.DatasetsChanged()
+	c.store.Jails.DatasetsChanged()
 
-	// An operator gives up a volume that is missing.
-	if errors.Is(err, driver.ErrNotFound) && c.options.labels.Had(name) {
+	// An operator discards a volume that is missing.
+	if errors.Is(err, driver.ErrNotFound) && c.store.metadata.Had(name) {
 		err = nil
 	}
 
 	if err == nil || errors.Is(err, driver.ErrNotFound) {
-		err = errors.Join(err, c.options.labels.Forget(name), c.options.store().removeFence(name))
+		err = errors.Join(err, c.store.metadata.Forget(name), c.store.records().removeFence(name))
 	}
 
 	switch {
@@ -137,13 +137,13 @@ func (c *Catalog) destroySnapshots(ctx context.Context, volume string) error {
 }
 
 // existingVolumes returns the names of all volumes, or ErrNotFound if required is not among them.
-func (o *Options) existingVolumes(ctx context.Context, required string) ([]string, error) {
-	all, err := o.Driver.Datasets.List(ctx)
+func (s *store) existingVolumes(ctx context.Context, required string) ([]string, error) {
+	all, err := s.Driver.Datasets.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	names := driver.NamesBelow(all, Dataset(o.Pool, ""))
+	names := driver.NamesBelow(all, Dataset(s.Pool, ""))
 	if !slices.Contains(names, required) {
 		return nil, noVolume(required)
 	}
@@ -151,13 +151,13 @@ func (o *Options) existingVolumes(ctx context.Context, required string) ([]strin
 	return names, nil
 }
 
-func (o *Options) hasVolume(ctx context.Context, volume string) (bool, error) {
-	all, err := o.Driver.Datasets.List(ctx)
+func (s *store) hasVolume(ctx context.Context, volume string) (bool, error) {
+	all, err := s.Driver.Datasets.List(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	dataset, exists := all[Dataset(o.Pool, volume)]
+	dataset, exists := all[Dataset(s.Pool, volume)]
 	if dataset.Unknown != "" {
 		return false, fmt.Errorf("volume %s is unknown: %s", volume, dataset.Unknown)
 	}

@@ -14,7 +14,7 @@ import (
 
 // A Cluster has what a control plane says about the volumes of this node. On a single host, it stays empty.
 type Cluster struct {
-	options *Options
+	store *store
 
 	assigned     atomic.Pointer[clusterapi.Assignments]
 	inTouchUntil atomic.Pointer[time.Time]
@@ -30,17 +30,17 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 		return nil
 	}
 
-	datasets, err := c.options.Driver.Datasets.List(ctx)
+	datasets, err := c.store.Driver.Datasets.List(ctx)
 
 	for volume, assigned := range assignments.Volumes {
-		if _, exists := datasets[Dataset(c.options.Pool, volume)]; !exists {
+		if _, exists := datasets[Dataset(c.store.Pool, volume)]; !exists {
 			continue
 		}
 
-		fenced := c.options.store().checkUnfenced(volume) != nil
+		fenced := c.store.records().checkUnfenced(volume) != nil
 
-		_, updateErr := c.options.labels.Update(ctx, volume, func(l *metadata.Label) {
-			*l = l.Following(assigned, c.options.Node, fenced)
+		_, updateErr := c.store.metadata.Update(ctx, volume, func(l *metadata.Volume) {
+			*l = l.Following(assigned, c.store.Node, fenced)
 		})
 		if !errors.Is(updateErr, metadata.ErrDamaged) { // the volume reports that
 			err = errors.Join(err, updateErr)
@@ -50,11 +50,11 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 	return err
 }
 
-// CheckPresent fails unless this node has the copies that count of some volumes. It may have been installed again
+// CheckPresent fails unless this node has the primary copies of some volumes. It may have been installed again
 // under its old name, or have got back an old disk.
 func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 	for _, volume := range volumes {
-		exists, err := c.options.hasVolume(ctx, volume)
+		exists, err := c.store.hasVolume(ctx, volume)
 		if err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 			return errMissing(volume)
 		}
 
-		current, err := c.options.labels.Get(volume)
+		current, err := c.store.metadata.Get(volume)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 
 // assignment returns the zero value unless a volume belongs on this node.
 func (c *Cluster) assignment(volume string) clusterapi.VolumeAssignment {
-	if all := c.assigned.Load(); all != nil && all.Volumes[volume].Node == c.options.Node {
+	if all := c.assigned.Load(); all != nil && all.Volumes[volume].Node == c.store.Node {
 		return all.Volumes[volume]
 	}
 
@@ -95,12 +95,12 @@ func (c *Cluster) lostHosts() []string {
 }
 
 // InTouchFor says that this node will not be declared lost for some time.
-func (c *Cluster) InTouchFor(d time.Duration) { c.inTouchUntil.Store(new(c.options.Now().Add(d))) }
+func (c *Cluster) InTouchFor(d time.Duration) { c.inTouchUntil.Store(new(c.store.Now().Add(d))) }
 
 func (c *Cluster) mayBeLost() bool {
 	until := c.inTouchUntil.Load()
 
-	return until != nil && c.options.Now().After(*until)
+	return until != nil && c.store.Now().After(*until)
 }
 
 // whileInTouch is for work that needs its lock on a repository, which others remove if this node is declared lost.

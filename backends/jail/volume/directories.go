@@ -23,7 +23,7 @@ func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset
 }
 
 // CheckDirectories fails if two jails mean different things by the name of a volume, or if the trial of one could
-// take back a directory that the other uses.
+// roll back a directory that the other uses.
 func CheckDirectories(j, other *apijail.Jail) error {
 	for _, mine := range j.Spec.Volumes {
 		for _, its := range other.Spec.Volumes {
@@ -37,7 +37,7 @@ func CheckDirectories(j, other *apijail.Jail) error {
 			onTrial := (mine.Managed && j.Spec.UpdateTrial != nil) || (its.Managed && other.Spec.UpdateTrial != nil)
 
 			if overlap && onTrial {
-				return driver.ErrExists.Withf("spec.volumes: jail %s mounts %s, and an updateTrial could take back "+
+				return driver.ErrExists.Withf("spec.volumes: jail %s mounts %s, and an updateTrial could roll back "+
 					"files that both jails use: separate the directories, or remove the updateTrial",
 					other.Metadata.Name, its.HostPath)
 			}
@@ -48,19 +48,19 @@ func CheckDirectories(j, other *apijail.Jail) error {
 }
 
 // withContent calls use with the directory that has the files of a dataset.
-func (o *Options) withContent(ctx context.Context, dataset string, use func(dir string) error) error {
+func (s *store) withContent(ctx context.Context, dataset string, use func(dir string) error) error {
 	// A volume that is a file system of its own looks empty until it is mounted.
-	if o.Driver.Serial != nil {
-		if err := o.Driver.Datasets.Mount(ctx, dataset); err != nil {
+	if s.Driver.Serial != nil {
+		if err := s.Driver.Datasets.Mount(ctx, dataset); err != nil {
 			return err
 		}
 	}
 
-	if o.Driver.Directories == nil {
-		return use(o.Driver.Datasets.Path(dataset))
+	if s.Driver.Directories == nil {
+		return use(s.Driver.Datasets.Path(dataset))
 	}
 
-	return o.Driver.Directories.Open(dataset, use)
+	return s.Driver.Directories.Open(dataset, use)
 }
 
 // CheckAdoptions rejects a volume that cannot be where the spec says.

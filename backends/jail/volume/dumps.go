@@ -24,7 +24,7 @@ const copyTimeout = 5 * time.Minute
 func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir string) error {
 	declared := s.declared
 
-	jails := s.options.Jails.List()
+	jails := s.store.Jails.List()
 	index := slices.IndexFunc(jails, func(jail Jail) bool { return jail.Name == declared.Jail })
 
 	if declared.Dump == nil || index < 0 {
@@ -34,7 +34,7 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 
 	feed := func(temporary Copy) error {
 		return s.repository.ReadDump(ctx, backup, func(ctx context.Context, dump io.Reader) error {
-			return s.options.keepingErrors(ctx, declared.Volume, func(stderr io.Writer) error {
+			return s.store.keepingErrors(ctx, declared.Volume, func(stderr io.Writer) error {
 				return temporary.Exec(ctx, declared.Dump.Restore, command.Streams{In: dump, Out: io.Discard, Err: stderr})
 			})
 		})
@@ -55,10 +55,10 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 }
 
 func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) error) (err error) {
-	s.options.copiesInUse.RLock()
-	defer s.options.copiesInUse.RUnlock()
+	s.store.copiesInUse.RLock()
+	defer s.store.copiesInUse.RUnlock()
 
-	temporary, err := s.options.Copies.Prepare(s.declared.Jail)
+	temporary, err := s.store.Copies.Prepare(s.declared.Jail)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) 
 const errorsSuffix = ".dump-errors"
 
 // keepingErrors puts the error output of a failed command into a private file, because it may have secrets or data.
-func (o *Options) keepingErrors(ctx context.Context, volume string, run func(stderr io.Writer) error) error {
+func (s *store) keepingErrors(ctx context.Context, volume string, run func(stderr io.Writer) error) error {
 	var stderr lastOutput
 
 	err := run(&stderr)
@@ -95,7 +95,7 @@ func (o *Options) keepingErrors(ctx context.Context, volume string, run func(std
 		return err
 	}
 
-	if _, saveErr := o.Files.Put(ctx, volume+errorsSuffix, bytes.NewReader(stderr), host.Attr{Private: true}); saveErr != nil {
+	if _, saveErr := s.Files.Put(ctx, volume+errorsSuffix, bytes.NewReader(stderr), host.Attr{Private: true}); saveErr != nil {
 		return err
 	}
 

@@ -5,14 +5,14 @@ import (
 )
 
 // BackUpWhatIsDue does what Run does regularly.
-func (h *Host) BackUpWhatIsDue(ctx context.Context) {
-	for _, job := range h.scheduler.jobs(ctx) {
+func (m *Manager) BackUpWhatIsDue(ctx context.Context) {
+	for _, job := range m.scheduler.jobs(ctx) {
 		job.perform(ctx)
 	}
 }
 
 // Prune does what follows each request.
-func (h *Host) Prune(ctx context.Context) { h.snapshotter.prune(ctx) }
+func (m *Manager) Prune(ctx context.Context) { m.snapshotter.prune(ctx) }
 
 // Occupy begins an operation that takes its time.
 func (g *Guard) Occupy(ctx context.Context, volume string) (end func(), err error) {
@@ -32,4 +32,4 @@ func (g *Guard) TryNewOperation(ctx context.Context, volumes ...string) error {
 }
 
 // ForgetLabel makes this a host that has never had a volume.
-func (h *Host) ForgetLabel(volume string) { _ = h.Gate.options.labels.Forget(volume) }
+func (m *Manager) ForgetLabel(volume string) { _ = m.Admission.store.metadata.Forget(volume) }

@@ -10,7 +10,7 @@ import (
 // DropStaleFences removes those that a killed agent has left without a volume. If it cannot, they stay.
 func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	for _, volume := range volumes {
-		if m.options.store().checkUnfenced(volume) == nil {
+		if m.store.records().checkUnfenced(volume) == nil {
 			continue
 		}
 
@@ -19,8 +19,8 @@ func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 			continue
 		}
 
-		if exists, err := m.options.hasVolume(ctx, volume); err == nil && !exists {
-			_ = m.options.store().removeFence(volume)
+		if exists, err := m.store.hasVolume(ctx, volume); err == nil && !exists {
+			_ = m.store.records().removeFence(volume)
 		}
 
 		claim.release()
@@ -46,7 +46,7 @@ func (m *Moves) Fence(ctx context.Context, move Move) error {
 func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	claim, err := m.guard.acquire(ctx, fencing(), volume)
 	if err != nil {
-		if users := usersOf(m.options.Jails.List(), volume); len(users) > 0 {
+		if users := usersOf(m.store.Jails.List(), volume); len(users) > 0 {
 			return driver.ErrBusy.Withf("jail %s is still there after %s: see keel get jails on its node",
 				users[0], evictionTimeout)
 		}
@@ -55,13 +55,13 @@ func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	}
 	defer claim.release()
 
-	return m.options.store().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
+	return m.store.records().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
 // Keep lifts the fences of a move.
 func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	for _, volume := range move.Volumes {
-		lift := func() error { return m.options.store().removeFence(volume) }
+		lift := func() error { return m.store.records().removeFence(volume) }
 
 		err = errors.Join(err, m.ifFenced(ctx, unfencing(), move, volume, lift))
 	}
@@ -71,7 +71,7 @@ func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 
 // Discard deletes the volumes that have the fence of a move, with their snapshots.
 func (m *Moves) Discard(ctx context.Context, move Move) error {
-	return m.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+	return m.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var errs []error
 
 		for _, volume := range move.Volumes {
@@ -93,7 +93,7 @@ func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume st
 	}
 
 	// Until now, a recovery could replace the content and lift the fence.
-	record, err := m.options.store().loadFence(volume)
+	record, err := m.store.records().loadFence(volume)
 
 	switch {
 	case err != nil || record.Move != move.ID:

@@ -35,11 +35,11 @@ var errFault = errors.New("injected")
 // A fixture is a simulated host with the volumes data and wal, whose content is "first". It has no jail yet.
 type fixture struct {
 	*testing.T
-	*volume.Host
+	*volume.Manager
 
 	ctx        context.Context
-	options    volume.Options
-	machine    *memory.Host
+	store      volume.Options
+	machine    *memory.Simulator
 	dir        string // of the records
 	jails      *fakeJails
 	copies     *fakeCopies
@@ -67,7 +67,7 @@ func newFixture(t *testing.T) *fixture {
 	f.do(err)
 	t.Cleanup(func() { _ = files.Close() })
 
-	f.options = volume.Options{
+	f.store = volume.Options{
 		Driver:         f.machine.Driver(),
 		Pool:           pool,
 		Node:           "node",
@@ -84,7 +84,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 
 	var running sync.WaitGroup
-	running.Go(func() { f.options.Tasks.Run(f.ctx) })
+	running.Go(func() { f.store.Tasks.Run(f.ctx) })
 	t.Cleanup(running.Wait)
 
 	f.restart()
@@ -106,14 +106,14 @@ func (s scenarios) run(t *testing.T) {
 }
 
 // restart replaces the agent by one with the current options.
-func (f *fixture) restart() { f.Host = volume.NewHost(f.options) }
+func (f *fixture) restart() { f.Manager = volume.NewManager(f.store) }
 
 // runFor runs the background loops.
 func (f *fixture) runFor(d time.Duration) {
 	ctx, cancel := context.WithTimeout(f.ctx, d)
 	defer cancel()
 
-	f.Host.Run(ctx)
+	f.Manager.Run(ctx)
 	synctest.Wait()
 }
 
@@ -150,16 +150,16 @@ func errorOf[T any](_ T, err error) error { return err }
 
 func dataset(name string) string { return volume.Dataset(pool, name) }
 
-func (f *fixture) path(name string) string { return f.options.Driver.Datasets.Path(dataset(name)) }
+func (f *fixture) path(name string) string { return f.store.Driver.Datasets.Path(dataset(name)) }
 
 func (f *fixture) create(name, text string) {
 	f.ForgetLabel(name)
-	f.do(f.Gate.Create(f.ctx, plainUse(name), 0, fillNothing))
+	f.do(f.Admission.Create(f.ctx, plainUse(name), 0, fillNothing))
 	f.write(name, text)
 }
 
 // lose removes a volume behind the agent's back.
-func (f *fixture) lose(name string) { f.do(f.options.Driver.Datasets.Destroy(f.ctx, dataset(name))) }
+func (f *fixture) lose(name string) { f.do(f.store.Driver.Datasets.Destroy(f.ctx, dataset(name))) }
 
 func (f *fixture) write(name, text string) {
 	f.do(os.WriteFile(f.path(name)+"/rows", []byte(text), 0o600))
@@ -202,12 +202,12 @@ func (f *fixture) snapshot(name string) string {
 
 // plant takes a snapshot of data behind the agent's back.
 func (f *fixture) plant(snapshot string) {
-	f.do(f.options.Driver.Snapshots.Take(f.ctx, snapshot, []string{dataset("data")}, driver.TakeOptions{}))
+	f.do(f.store.Driver.Snapshots.Take(f.ctx, snapshot, []string{dataset("data")}, driver.TakeOptions{}))
 }
 
 // snapshots returns the names of all that the driver has.
 func (f *fixture) snapshots() []string {
-	listed, err := f.options.Driver.Snapshots.List(f.ctx)
+	listed, err := f.store.Driver.Snapshots.List(f.ctx)
 	f.do(err)
 
 	return slices.Sorted(maps.Keys(listed))

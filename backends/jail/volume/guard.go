@@ -16,7 +16,7 @@ import (
 // A Guard decides who may use a volume now. Its claims are not stored: the driver completes an interrupted
 // restore by itself.
 type Guard struct {
-	options *Options
+	store *store
 
 	mu     sync.Mutex
 	claims map[string]*volumeClaim // by volume or backupSlot
@@ -115,7 +115,7 @@ func (g *Guard) claimBackupSlots(plans []backupPlan) (*volumeClaim, error) {
 
 func (c *volumeClaim) reserve() error {
 	for _, volume := range c.volumes {
-		release, err := c.guard.options.Jails.Reserve(volume, func() error { return c.guard.checkUndeclared(volume) })
+		release, err := c.guard.store.Jails.Reserve(volume, func() error { return c.guard.checkUndeclared(volume) })
 		if err != nil {
 			return err
 		}
@@ -179,7 +179,7 @@ func (g *Guard) Evicts(volumes []string) bool {
 }
 
 func (g *Guard) checkUndeclared(volume string) error {
-	jails := g.options.Jails.List()
+	jails := g.store.Jails.List()
 
 	if users := usersOf(jails, volume); len(users) > 0 {
 		return driver.ErrBusy.Withf("volume %s belongs to the jail %s: delete a jail before its volumes",
@@ -197,7 +197,7 @@ func (g *Guard) checkUndeclared(volume string) error {
 
 // checkNoTrial refuses volumes that an update needs. With a snapshot, that is only so if it may have to restore that.
 func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
-	for _, jail := range g.options.Jails.List() {
+	for _, jail := range g.store.Jails.List() {
 		if !jail.isOnTrial() || (snapshot != "" && snapshot != jail.Trial.Snapshot) {
 			continue
 		}
@@ -217,7 +217,7 @@ func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 // unknown.
 func (g *Guard) CheckUnfenced(volumes []string) error {
 	for _, volume := range volumes {
-		if err := g.options.store().checkUnfenced(volume); err != nil {
+		if err := g.store.records().checkUnfenced(volume); err != nil {
 			return err
 		}
 	}

@@ -31,7 +31,7 @@ func (f *fixture) follow(data clusterapi.VolumeAssignment) {
 	f.do(f.Cluster.Follow(f.ctx, &clusterapi.Assignments{Volumes: map[string]clusterapi.VolumeAssignment{"data": data}}))
 }
 
-// assign says which copy of data counts.
+// assign says which copy of data is the primary.
 func (f *fixture) assign(node string, identity jailapi.VolumeIdentity) {
 	f.follow(clusterapi.VolumeAssignment{Node: node, Identity: identity})
 }
@@ -43,15 +43,15 @@ func (f *fixture) replace() {
 
 func (f *fixture) use() volume.Use { return volume.Use{DeclaredBackup: f.jails.all[0].Backups[0]} }
 
-func (f *fixture) admit() error { return f.Gate.Admit(f.ctx, plainUse("data")) }
+func (f *fixture) admit() error { return f.Admission.Admit(f.ctx, plainUse("data")) }
 
 // createDeclared waits for the repository, and tries to create data for the first jail.
 func (f *fixture) createDeclared() error {
-	_ = f.Gate.AdmitNew(f.use())
+	_ = f.Admission.AdmitNew(f.use())
 
 	synctest.Wait()
 
-	return f.Gate.Create(f.ctx, f.use(), 0, fillNothing)
+	return f.Admission.Create(f.ctx, f.use(), 0, fillNothing)
 }
 
 // onNewHost has a jail that waits for data.
@@ -66,7 +66,7 @@ func (f *fixture) withLabelsBeside() (dir string) {
 	f.do(f.Catalog.Delete(f.ctx, "wal"))
 
 	dir = f.TempDir()
-	f.options.Driver.Beside = func(string) string { return dir }
+	f.store.Driver.Beside = func(string) string { return dir }
 	f.restart()
 	f.create("data", "first")
 	f.do(f.admit())
@@ -74,11 +74,11 @@ func (f *fixture) withLabelsBeside() (dir string) {
 	return dir
 }
 
-func TestGate_newVolumes(t *testing.T) {
+func TestAdmission_newVolumes(t *testing.T) {
 	scenarios{
 		"one without backups is created after the answer": func(f *fixture) {
 			f.onNewHost()
-			f.is(f.Gate.Create(f.ctx, f.use(), 0, fillNothing), volume.ErrPreparing)
+			f.is(f.Admission.Create(f.ctx, f.use(), 0, fillNothing), volume.ErrPreparing)
 			f.do(f.createDeclared())
 		},
 
@@ -94,13 +94,13 @@ func TestGate_newVolumes(t *testing.T) {
 
 		"an answer is only for its repository": func(f *fixture) {
 			f.onNewHost()
-			_ = f.Gate.AdmitNew(f.use())
+			_ = f.Admission.AdmitNew(f.use())
 
 			synctest.Wait()
 
 			other := f.use()
 			other.Values = apijail.SecretData{}
-			f.is(f.Gate.AdmitNew(other), volume.ErrPreparing)
+			f.is(f.Admission.AdmitNew(other), volume.ErrPreparing)
 		},
 
 		"one with backups waits for a recovery, and so does a jail that shares it": func(f *fixture) {
@@ -108,7 +108,7 @@ func TestGate_newVolumes(t *testing.T) {
 			f.backUpAndLeave()
 			f.onNewHost()
 			f.fails(f.createDeclared(), "has backups")
-			f.fails(f.Gate.AdmitNew(plainUse("data")), "has backups")
+			f.fails(f.Admission.AdmitNew(plainUse("data")), "has backups")
 			f.is(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)), driver.ErrNotFound)
 
 			f.do(errorOf(f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data"})))
@@ -117,14 +117,14 @@ func TestGate_newVolumes(t *testing.T) {
 		},
 
 		"a missing one starts empty only once for each choice": func(f *fixture) {
-			f.is(f.Gate.ChooseEmpty(f.ctx, "data"), driver.ErrExists)
+			f.is(f.Admission.PromoteEmpty(f.ctx, "data"), driver.ErrExists)
 			f.lose("data")
-			f.is(f.Gate.ChooseEmpty(f.ctx, "data"), driver.ErrNotFound)
+			f.is(f.Admission.PromoteEmpty(f.ctx, "data"), driver.ErrNotFound)
 
 			f.restart()
 			f.declare("data")
 			f.fails(f.createDeclared(), "had data")
-			f.do(f.Gate.ChooseEmpty(f.ctx, "data"))
+			f.do(f.Admission.PromoteEmpty(f.ctx, "data"))
 			f.do(f.createDeclared())
 
 			f.lose("data")
@@ -151,7 +151,7 @@ func TestGate_newVolumes(t *testing.T) {
 		"the record of a jail is enough": func(f *fixture) {
 			use := plainUse("other")
 			use.HadData = true
-			f.fails(f.Gate.AdmitNew(use), "had data")
+			f.fails(f.Admission.AdmitNew(use), "had data")
 		},
 
 		"a directory of the host is asked for, even with a file in it": func(f *fixture) {
@@ -159,7 +159,7 @@ func TestGate_newVolumes(t *testing.T) {
 
 			use := f.use()
 			use.HostPath = f.path("wal")
-			f.is(f.Gate.AdmitNew(use), volume.ErrPreparing)
+			f.is(f.Admission.AdmitNew(use), volume.ErrPreparing)
 		},
 
 		"so is one that a one-off jail has created": func(f *fixture) {
@@ -170,19 +170,19 @@ func TestGate_newVolumes(t *testing.T) {
 			use := f.use()
 			f.jails.all[0].Backups = nil // it has not started
 
-			f.is(f.Gate.Admit(f.ctx, use), volume.ErrPreparing)
+			f.is(f.Admission.Admit(f.ctx, use), volume.ErrPreparing)
 			synctest.Wait()
-			f.fails(f.Gate.Admit(f.ctx, use), "has backups")
+			f.fails(f.Admission.Admit(f.ctx, use), "has backups")
 
 			f.do(errorOf(f.recover("")))
-			f.do(f.Gate.Admit(f.ctx, use))
+			f.do(f.Admission.Admit(f.ctx, use))
 			f.has("data", "first")
 		},
 
-		"a recovery takes a choice back": func(f *fixture) {
+		"a recovery undoes a promotion": func(f *fixture) {
 			f.backUpAndLeave()
 			f.onNewHost()
-			f.do(f.Gate.ChooseEmpty(f.ctx, "data"))
+			f.do(f.Admission.PromoteEmpty(f.ctx, "data"))
 			f.do(errorOf(f.recover("")))
 
 			f.lose("data")
@@ -191,7 +191,7 @@ func TestGate_newVolumes(t *testing.T) {
 	}.run(t)
 }
 
-func TestGate_existingVolumes(t *testing.T) {
+func TestAdmission_existingVolumes(t *testing.T) {
 	scenarios{
 		"a replaced copy is not used, sent or backed up, until it is chosen": func(f *fixture) {
 			f.backUpAndLeave()
@@ -203,7 +203,7 @@ func TestGate_existingVolumes(t *testing.T) {
 			f.fails(errorOf(f.Backups.Take(f.ctx, "data")), "has had epoch 5")
 			f.hasMade(1, 2*time.Hour)
 
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.do(f.admit())
 			f.equal("epoch", f.copyOf("data").Epoch, uint64(6))
 		},
@@ -218,9 +218,9 @@ func TestGate_existingVolumes(t *testing.T) {
 				f.offset += time.Minute
 				f.restart()
 
-				f.is(f.Gate.Admit(f.ctx, f.use()), volume.ErrPreparing)
+				f.is(f.Admission.Admit(f.ctx, f.use()), volume.ErrPreparing)
 				synctest.Wait()
-				f.equal("it starts", f.Gate.Admit(f.ctx, f.use()) == nil, isUnreachable)
+				f.equal("it starts", f.Admission.Admit(f.ctx, f.use()) == nil, isUnreachable)
 			}
 		},
 
@@ -278,7 +278,7 @@ func TestGate_existingVolumes(t *testing.T) {
 		},
 
 		"a move must raise the epoch": func(f *fixture) {
-			f.do(errorOf(f.Backups.Choose(f.ctx, "wal", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "wal", 0)))
 			f.lose("data")
 			f.fails(f.receive(f.stream("wal")), "no identity below epoch 2")
 		},
@@ -296,7 +296,7 @@ func TestGate_existingVolumes(t *testing.T) {
 			f.is(f.admit(), metadata.ErrDamaged)
 			f.hasMade(1, time.Hour)
 
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.hasMade(2, time.Hour)
 			f.equal("backups", len(f.repository.backups), 2)
 		},
@@ -305,24 +305,24 @@ func TestGate_existingVolumes(t *testing.T) {
 			var locked error
 
 			serial := "first"
-			f.options.Driver.Serial = func(context.Context, string) (string, error) { return serial, locked }
+			f.store.Driver.Serial = func(context.Context, string) (string, error) { return serial, locked }
 			f.restart()
 			f.do(f.admit())
 
 			locked = errFault
 			f.is(f.admit(), errFault)
-			f.is(errorOf(f.Backups.Choose(f.ctx, "data", 0)), errFault)
+			f.is(errorOf(f.Backups.Promote(f.ctx, "data", 0)), errFault)
 
 			locked = nil
 			serial = "second"
 			f.is(f.admit(), metadata.ErrDamaged)
 
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.do(f.admit())
 		},
 
 		"a dataset that cannot be mounted is not exported as empty": func(f *fixture) {
-			f.options.Driver.Serial = func(context.Context, string) (string, error) { return "first", nil }
+			f.store.Driver.Serial = func(context.Context, string) (string, error) { return "first", nil }
 			f.restart()
 
 			f.machine.Fail("take snapshot", "", driver.ErrNoSpace)
@@ -355,7 +355,7 @@ func TestGate_existingVolumes(t *testing.T) {
 			f.equal("problem", f.copyOf("data").Problem, f.admit().Error())
 			f.do(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard))
 
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.equal("ID", f.copyOf("data").ID, before.ID)
 		},
 	}.run(t)

@@ -12,13 +12,13 @@ import (
 // An extractor fills an empty directory with content that needs at most budget bytes.
 type extractor func(ctx context.Context, dir string, budget int64) error
 
-// importVolume creates a claimed volume with foreign content, or restores it from that. Only a new one gets the label.
+// importVolume creates a claimed volume with foreign content, or restores it from that. Only a new one gets the metadata.
 func (s *snapshotter) importVolume(
-	ctx context.Context, claim *volumeClaim, fresh metadata.Label, replace bool, fill extractor,
+	ctx context.Context, claim *volumeClaim, fresh metadata.Volume, replace bool, fill extractor,
 ) (kept string, err error) {
-	drv := s.options.Driver
+	drv := s.store.Driver
 	volume := claim.volumes[0]
-	dataset := Dataset(s.options.Pool, volume)
+	dataset := Dataset(s.store.Pool, volume)
 
 	all, listErr := drv.Datasets.List(ctx)
 	free, freeErr := drv.Datasets.Free(ctx)
@@ -37,10 +37,10 @@ func (s *snapshotter) importVolume(
 	extract := func(dir string) error { return fill(ctx, dir, budget) }
 
 	if !exists {
-		defer s.options.Jails.DatasetsChanged()
+		defer s.store.Jails.DatasetsChanged()
 
 		// A jail may have created it since the listing.
-		created, err := s.options.create(ctx, volume, 0, func(dir string) (metadata.Label, error) { return fresh, extract(dir) })
+		created, err := s.store.create(ctx, volume, 0, func(dir string) (metadata.Volume, error) { return fresh, extract(dir) })
 		if err != nil || created {
 			return "", err
 		}

@@ -57,7 +57,7 @@ type Jail struct {
 	// Unprotected are the volumes that it declares without a backup.
 	Unprotected []string
 
-	// Trial is nil unless it has an update that can be taken back.
+	// Trial is nil unless it has an update that can be rolled back.
 	Trial *Trial
 }
 
@@ -70,7 +70,7 @@ type DeclaredBackup struct {
 	Values   apijail.SecretData // of its Secret
 }
 
-// A Trial is an update of a jail that can be taken back with its data.
+// A Trial is an update of a jail that can be rolled back with its data.
 type Trial struct {
 	Postponed bool   // it begins when the jail is started, and needs no volume until then
 	Snapshot  string // the one to return to; empty: not taken yet

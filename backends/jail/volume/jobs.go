@@ -11,16 +11,16 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// errands uses repositories in the background, for jails that wait for a volume.
-type errands struct {
-	options *Options
-	chosen  sync.Map // the volumes that an operator lets start empty
+// backgroundJobs uses repositories in the background, for jails that wait for a volume.
+type backgroundJobs struct {
+	store  *store
+	chosen sync.Map // the volumes that an operator lets start empty
 
 	mu       sync.Mutex
-	byVolume map[string]*errand
+	byVolume map[string]*backgroundJob
 }
 
-type errand struct {
+type backgroundJob struct {
 	declared DeclaredBackup
 	activity string
 	err      error
@@ -30,15 +30,15 @@ type errand struct {
 
 // result returns what work has recently returned, and starts it if necessary. Until the first result, that is
 // ErrPreparing.
-func (e *errands) result(declared DeclaredBackup, activity string, work func(context.Context) error) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (b *backgroundJobs) result(declared DeclaredBackup, activity string, work func(context.Context) error) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 
-	next := &errand{declared: declared, activity: activity, err: ErrPreparing.Withf("%s", activity)}
+	next := &backgroundJob{declared: declared, activity: activity, err: ErrPreparing.Withf("%s", activity)}
 
-	if last := e.byVolume[declared.Volume]; last != nil {
+	if last := b.byVolume[declared.Volume]; last != nil {
 		isSame := last.activity == activity && secret.Equal(last.declared.Values, declared.Values)
-		isRecent := last.ended.IsZero() || e.options.Now().Sub(last.ended).Abs() < answerLifetime
+		isRecent := last.ended.IsZero() || b.store.Now().Sub(last.ended).Abs() < answerLifetime
 
 		if isSame && isRecent {
 			return last.err
@@ -51,17 +51,17 @@ func (e *errands) result(declared DeclaredBackup, activity string, work func(con
 		last.unwanted.Notify()
 	}
 
-	e.byVolume[declared.Volume] = next
-	e.start(next, work)
+	b.byVolume[declared.Volume] = next
+	b.start(next, work)
 
 	return next.err
 }
 
-func (e *errands) start(next *errand, work func(context.Context) error) {
+func (b *backgroundJobs) start(next *backgroundJob, work func(context.Context) error) {
 	next.unwanted = wait.NewSignal()
 
 	// It only fails to start if the agent is ending.
-	e.options.Tasks.TryStart(func(ctx context.Context) {
+	b.store.Tasks.TryStart(func(ctx context.Context) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 
@@ -73,36 +73,36 @@ func (e *errands) start(next *errand, work func(context.Context) error) {
 
 		err := task.Recovered(func() error { return work(ctx) })
 
-		e.mu.Lock()
-		defer e.mu.Unlock()
+		b.mu.Lock()
+		defer b.mu.Unlock()
 
 		next.err = err
-		next.ended = e.options.Now()
+		next.ended = b.store.Now()
 	})
 }
 
 // declared returns the backup of a jail that still waits for a volume.
-func (e *errands) declared(volume string) (DeclaredBackup, bool) {
-	e.mu.Lock()
-	last := e.byVolume[volume]
-	e.mu.Unlock()
+func (b *backgroundJobs) declared(volume string) (DeclaredBackup, bool) {
+	b.mu.Lock()
+	last := b.byVolume[volume]
+	b.mu.Unlock()
 
-	if last == nil || !slices.Contains(usersOf(e.options.Jails.List(), volume), last.declared.Jail) {
+	if last == nil || !slices.Contains(usersOf(b.store.Jails.List(), volume), last.declared.Jail) {
 		return DeclaredBackup{}, false
 	}
 
 	return last.declared, true
 }
 
-func (e *errands) forget(volume string) {
-	e.chosen.Delete(volume)
+func (b *backgroundJobs) forget(volume string) {
+	b.chosen.Delete(volume)
 
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
 
-	if last := e.byVolume[volume]; last != nil {
+	if last := b.byVolume[volume]; last != nil {
 		last.unwanted.Notify()
 	}
 
-	delete(e.byVolume, volume)
+	delete(b.byVolume, volume)
 }

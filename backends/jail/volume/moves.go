@@ -30,7 +30,7 @@ type Move struct {
 
 // Moves carries out this host's part of moves. Each step may be repeated.
 type Moves struct {
-	options   *Options
+	store     *store
 	guard     *Guard
 	snapshots *snapshotter
 	catalog   *Catalog
@@ -56,11 +56,11 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	return err
 }
 
-// Send is volumefs.Send for a volume, after a line with its label. The caller closes fenced once Fence has succeeded. It needs
+// Send is volumefs.Send for a volume, after a line with its metadata. The caller closes fenced once Fence has succeeded. It needs
 // no space on this host. Snapshots, restores and backups of the volume are refused meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
-		exists, err := m.options.hasVolume(ctx, volume)
+		exists, err := m.store.hasVolume(ctx, volume)
 		if err != nil {
 			return err
 		}
@@ -69,15 +69,15 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 			return noVolume(volume)
 		}
 
-		drv := m.options.Driver
-		dataset := Dataset(m.options.Pool, volume)
+		drv := m.store.Driver
+		dataset := Dataset(m.store.Pool, volume)
 
 		// This mounts an existing dataset, whose directory would otherwise look empty.
 		if err := drv.Datasets.Create(ctx, dataset, 0, nil); err != nil {
 			return err
 		}
 
-		current, err := m.options.identify(ctx, volume)
+		current, err := m.store.identify(ctx, volume)
 		if err := errors.Join(err, current.CheckCurrent(volume), checkComplete(volume, current)); err != nil {
 			return err
 		}
@@ -86,13 +86,13 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 			return err
 		}
 
-		return m.options.withContent(ctx, dataset, func(dir string) error { return filework.Send(ctx, dir, to, fenced) })
+		return m.store.withContent(ctx, dataset, func(dir string) error { return filework.Send(ctx, dir, to, fenced) })
 	})
 }
 
 // Receive creates a fenced volume from what Send writes to the stream that connect returns. The
 // volume appears once it is complete and on the disk. If an earlier call for the move has got that far, it does
-// nothing. See volumefs.Reception for caughtUp.
+// nothing. See volumefs.ReceiveOptions for caughtUp.
 func (m *Moves) Receive(
 	ctx context.Context, move Move, volume string, connect func(context.Context) (io.ReadCloser, error), caughtUp func(),
 ) error {
@@ -109,7 +109,7 @@ func (m *Moves) Receive(
 			return err
 		}
 		defer stream.Close() //nolint:errcheck // read-only
-		defer m.options.Jails.DatasetsChanged()
+		defer m.store.Jails.DatasetsChanged()
 
 		return m.receive(ctx, move, volume, stream, caughtUp)
 	})
@@ -121,8 +121,8 @@ func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) 
 		return false, noVolume(volume)
 	}
 
-	exists, listErr := m.options.hasVolume(ctx, volume)
-	record, fenceErr := m.options.store().loadFence(volume)
+	exists, listErr := m.store.hasVolume(ctx, volume)
+	record, fenceErr := m.store.records().loadFence(volume)
 
 	err = errors.Join(listErr, fenceErr)
 	switch {
@@ -135,11 +135,11 @@ func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) 
 			volume)
 	}
 
-	return false, m.options.store().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
+	return false, m.store.records().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
 func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io.Reader, caughtUp func()) error {
-	free, err := m.options.Driver.Datasets.Free(ctx)
+	free, err := m.store.Driver.Datasets.Free(ctx)
 	if err != nil {
 		return err
 	}
@@ -151,17 +151,17 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 		return fmt.Errorf("the transfer has broken off: %w", err)
 	}
 
-	var sent metadata.Label
+	var sent metadata.Volume
 	if json.Unmarshal(line, &sent) != nil || !sent.IsValid() || sent.Epoch >= move.Epoch {
 		return fmt.Errorf("node %s has sent no identity below epoch %d: see keel volume copies %s", move.Peer, move.Epoch, volume)
 	}
 
-	next := sent.Successor(move.Epoch, m.options.Now())
+	next := sent.Successor(move.Epoch, m.store.Now())
 	next.Pending = true
 	next.Plan.Local = false // another node must not choose a Secret of this host
 
 	// The start of its jail sets the quota.
-	received, err := m.options.create(ctx, volume, 0, func(dir string) (metadata.Label, error) {
+	received, err := m.store.create(ctx, volume, 0, func(dir string) (metadata.Volume, error) {
 		return next, filework.Receive(ctx, buffered, dir, free-storage.MinFreeSpace, caughtUp)
 	})
 	if err != nil {
@@ -169,7 +169,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 	}
 
 	if !received {
-		return errors.Join(m.options.store().removeFence(volume),
+		return errors.Join(m.store.records().removeFence(volume),
 			driver.ErrExists.Withf("another volume %s has appeared meanwhile", volume))
 	}
 

@@ -83,7 +83,7 @@ func TestMoves(t *testing.T) {
 			f.lose("data")
 
 			connect := func(context.Context) (io.ReadCloser, error) {
-				f.do(f.options.Driver.Datasets.Create(f.ctx, dataset("data"), 0, nil))
+				f.do(f.store.Driver.Datasets.Create(f.ctx, dataset("data"), 0, nil))
 
 				return io.NopCloser(f.stream("wal")), nil
 			}
@@ -112,7 +112,7 @@ func TestMoves(t *testing.T) {
 		},
 
 		"a volume is not sent in the middle of a restore": func(f *fixture) {
-			f.options.Driver.Datasets = unknownDatasets{f.options.Driver.Datasets}
+			f.store.Driver.Datasets = unknownDatasets{f.store.Driver.Datasets}
 			f.restart()
 			f.fails(f.Moves.Send(f.ctx, "data", io.Discard, closed()), driver.RestoreUnfinished)
 		},

@@ -14,8 +14,8 @@ import (
 type backupPlan struct {
 	DeclaredBackup
 
-	jail  Jail           // the zero value if it is gone
-	label metadata.Label // as last seen
+	jail Jail            // the zero value if it is gone
+	meta metadata.Volume // as last seen
 }
 
 func (d DeclaredBackup) secret() BackupSecret {
@@ -31,39 +31,39 @@ func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
 
 // isActive is false for a copy that is not yet in use, or no longer.
 func (p backupPlan) isActive() bool {
-	isReplaced := p.label.Rival.Epoch > p.label.Epoch && p.jail.Name == ""
+	isReplaced := p.meta.Conflict.Epoch > p.meta.Epoch && p.jail.Name == ""
 
-	return !isReplaced && checkComplete(p.Volume, p.label) == nil
+	return !isReplaced && checkComplete(p.Volume, p.meta) == nil
 }
 
 // plans returns the backup of each volume that has one, sorted. If jails share a volume, the first that declares a dump,
 // or else a backup, decides. Without any, the last plan stays in force, unless its jail has dropped it.
-func (o *Options) plans() (plans []backupPlan) {
-	labels := o.labels.Known()
+func (s *store) plans() (plans []backupPlan) {
+	all := s.metadata.Known()
 	byVolume := map[string]backupPlan{}
 	jails := map[string]Jail{}
 
-	for _, jail := range slices.Backward(o.Jails.List()) {
+	for _, jail := range slices.Backward(s.Jails.List()) {
 		jails[jail.Name] = jail
 
 		for _, backup := range jail.Backups {
 			if byVolume[backup.Volume].Dump == nil || backup.Dump != nil {
-				byVolume[backup.Volume] = backupPlan{DeclaredBackup: backup, jail: jail, label: labels[backup.Volume]}
+				byVolume[backup.Volume] = backupPlan{DeclaredBackup: backup, jail: jail, meta: all[backup.Volume]}
 			}
 		}
 	}
 
-	for volume, l := range labels {
+	for volume, l := range all {
 		_, isDeclared := byVolume[volume]
 		if isDeclared || !l.Plan.IsSet() || slices.Contains(jails[l.Plan.Jail].Unprotected, volume) {
 			continue
 		}
 
-		plan := backupPlan{DeclaredBackup: DeclaredBackup{Plan: l.Plan, Volume: volume}, label: l}
-		plan.Values = o.cluster.assignment(volume).Repository
+		plan := backupPlan{DeclaredBackup: DeclaredBackup{Plan: l.Plan, Volume: volume}, meta: l}
+		plan.Values = s.cluster.assignment(volume).Repository
 
 		if l.Plan.Local {
-			plan.Values, _ = o.Secrets(l.Plan.Secret) // the attempt says that it is missing
+			plan.Values, _ = s.Secrets(l.Plan.Secret) // the attempt says that it is missing
 		}
 
 		if jail := jails[l.Plan.Jail]; jail.declaresAny(volume) {
@@ -80,13 +80,13 @@ func (o *Options) plans() (plans []backupPlan) {
 	return plans
 }
 
-func (o *Options) activePlans() []backupPlan {
-	return slices.DeleteFunc(o.plans(), func(plan backupPlan) bool { return !plan.isActive() })
+func (s *store) activePlans() []backupPlan {
+	return slices.DeleteFunc(s.plans(), func(plan backupPlan) bool { return !plan.isActive() })
 }
 
 // planOf returns the backup of one volume, or ErrNotFound.
-func (o *Options) planOf(volume string) (backupPlan, error) {
-	for _, plan := range o.plans() {
+func (s *store) planOf(volume string) (backupPlan, error) {
+	for _, plan := range s.plans() {
 		if plan.Volume == volume {
 			return plan, nil
 		}
@@ -96,27 +96,27 @@ func (o *Options) planOf(volume string) (backupPlan, error) {
 		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
 }
 
-// savePlans brings the labels up to date with the jails.
-func (o *Options) savePlans(ctx context.Context) {
-	labels := o.labels.Known()
+// savePlans brings the metadata up to date with the jails.
+func (s *store) savePlans(ctx context.Context) {
+	all := s.metadata.Known()
 
 	current := map[string]metadata.Plan{}
-	for _, plan := range o.plans() {
+	for _, plan := range s.plans() {
 		current[plan.Volume] = plan.Plan
 	}
 
-	for volume, l := range labels {
+	for volume, l := range all {
 		if !reflect.DeepEqual(l.Plan, current[volume]) {
-			o.savePlan(ctx, volume, current[volume])
+			s.savePlan(ctx, volume, current[volume])
 		}
 	}
 }
 
 // savePlan leaves a failure to the next round.
-func (o *Options) savePlan(ctx context.Context, volume string, plan metadata.Plan) {
-	_, _ = o.labels.Update(ctx, volume, func(l *metadata.Label) {
+func (s *store) savePlan(ctx context.Context, volume string, plan metadata.Plan) {
+	_, _ = s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 		if !l.Plan.IsSet() {
-			l.History.Since = o.Now().UTC()
+			l.History.Since = s.Now().UTC()
 		}
 
 		l.Plan = plan

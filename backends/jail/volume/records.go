@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A store keeps what is known about volumes, private and synced, in the top directory of a tree.
-type store struct{ files *host.Tree }
+// A recordFiles keeps what is known about volumes, private and synced, in the top directory of a tree.
+type recordFiles struct{ files *host.Tree }
 
 const fenceSuffix = ".fence.json"
 
@@ -24,10 +24,10 @@ type fence struct {
 func fenceFormat() statefile.Format { return statefile.Format{Version: 1} }
 
 // loadFence returns the zero value if a volume has none.
-func (s store) loadFence(volume string) (fence, error) {
+func (r recordFiles) loadFence(volume string) (fence, error) {
 	var record fence
 
-	err := fenceFormat().Load(s.files, volume+fenceSuffix, &record)
+	err := fenceFormat().Load(r.files, volume+fenceSuffix, &record)
 	if statefile.IsMissing(err) {
 		return fence{}, nil
 	}
@@ -35,36 +35,36 @@ func (s store) loadFence(volume string) (fence, error) {
 	return record, err
 }
 
-func (s store) saveFence(ctx context.Context, volume string, record fence) error {
-	return storage.Space{Files: s.files}.Use(func() error {
-		return fenceFormat().Save(ctx, s.files, volume+fenceSuffix, record, host.Attr{Private: true})
+func (r recordFiles) saveFence(ctx context.Context, volume string, record fence) error {
+	return storage.Ballast{Files: r.files}.Use(func() error {
+		return fenceFormat().Save(ctx, r.files, volume+fenceSuffix, record, host.Attr{Private: true})
 	})
 }
 
-func (s store) removeFence(volume string) error {
-	return fenceFormat().Remove(s.files, volume+fenceSuffix)
+func (r recordFiles) removeFence(volume string) error {
+	return fenceFormat().Remove(r.files, volume+fenceSuffix)
 }
 
 // checkUnfenced returns ErrBusy if a volume has a fence.
-func (s store) checkUnfenced(volume string) error {
-	record, err := s.loadFence(volume)
+func (r recordFiles) checkUnfenced(volume string) error {
+	record, err := r.loadFence(volume)
 	if err != nil || record.Move == "" {
 		return err
 	}
 
 	return driver.ErrBusy.Withf("this copy of volume %s is part of a move, and node %s may have a newer one: "+
-		"wait for the move; to use this copy without what was written there, run keel volume choose %[1]s",
+		"wait for the move; to use this copy without what was written there, run keel volume promote %[1]s",
 		volume, record.Peer)
 }
 
-// fillReserve lets volumes leave a disk that fills up, even if no jail has started since the last time. It takes no
+// fillBallast lets volumes leave a disk that fills up, even if no jail has started since the last time. It takes no
 // space that is scarce.
-func (o *Options) fillReserve(ctx context.Context) {
-	if o.Driver.QuotaNotEnforced == "" {
+func (s *store) fillBallast(ctx context.Context) {
+	if s.Driver.QuotaNotEnforced == "" {
 		return
 	}
 
-	if free, _ := o.Driver.Datasets.Free(ctx); free > storage.MinFreeSpace {
-		_ = storage.Space{Files: o.Files}.Fill(ctx) // the next round tries again
+	if free, _ := s.Driver.Datasets.Free(ctx); free > storage.MinFreeSpace {
+		_ = storage.Ballast{Files: s.Files}.Fill(ctx) // the next round tries again
 	}
 }

@@ -34,7 +34,7 @@ func (b *Backups) foreignSource(ctx context.Context, volume string, secret Backu
 	case secret.Name == "":
 		secret = declared.secret()
 	case secret.Values == nil:
-		secret.Values, err = b.options.Secrets(secret.Name)
+		secret.Values, err = b.store.Secrets(secret.Name)
 		if err != nil {
 			return backupSource{}, jailapi.Invalid.Errorf("%v", err)
 		}
@@ -62,7 +62,7 @@ func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) 
 
 	source, err := b.foreignSource(ctx, volume, secret)
 
-	return source.describe(metadata.Label{}), err
+	return source.describe(metadata.Volume{}), err
 }
 
 // A Recovery is a request to create a volume from a backup.
@@ -92,7 +92,7 @@ func (b *Backups) Recover(ctx context.Context, r Recovery) (recovered jailapi.Re
 		return recovered, err
 	}
 
-	exists, err := b.options.hasVolume(ctx, r.Volume)
+	exists, err := b.store.hasVolume(ctx, r.Volume)
 	if err != nil {
 		return recovered, err
 	}
@@ -104,7 +104,7 @@ func (b *Backups) Recover(ctx context.Context, r Recovery) (recovered jailapi.Re
 			return err
 		}
 
-		defer b.errands.forget(r.Volume)
+		defer b.backgroundJobs.forget(r.Volume)
 
 		b.scheduler.attempts.forget(r.Volume)
 
@@ -127,7 +127,7 @@ func (b *Backups) Recover(ctx context.Context, r Recovery) (recovered jailapi.Re
 }
 
 func (b *Backups) recoverContent(
-	ctx context.Context, claim *volumeClaim, source backupSource, backup restic.Backup, next metadata.Label,
+	ctx context.Context, claim *volumeClaim, source backupSource, backup restic.Backup, next metadata.Volume,
 ) (kept string, err error) {
 	volume := backup.Volume
 
@@ -142,9 +142,9 @@ func (b *Backups) recoverContent(
 
 	if backup.Dump {
 		next.Unloaded = backup.ShortID()
-		_, err = b.options.create(ctx, volume, 0, func(string) (metadata.Label, error) { return next, nil })
+		_, err = b.store.create(ctx, volume, 0, func(string) (metadata.Volume, error) { return next, nil })
 
-		b.options.Jails.DatasetsChanged()
+		b.store.Jails.DatasetsChanged()
 	} else {
 		kept, err = b.snapshots.importVolume(ctx, claim, next, true, extract)
 	}
@@ -153,41 +153,41 @@ func (b *Backups) recoverContent(
 		return "", err
 	}
 
-	return kept, b.options.relabel(context.WithoutCancel(ctx), volume, next)
+	return kept, b.store.setMetadata(context.WithoutCancel(ctx), volume, next)
 }
 
 // recoverDirectory leaves the content to the start of the jail, because only that says where it belongs.
-func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup, backup restic.Backup, next metadata.Label) error {
+func (b *Backups) recoverDirectory(ctx context.Context, declared DeclaredBackup, backup restic.Backup, next metadata.Volume) error {
 	if declared.Jail == "" {
 		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, which then waits for this",
 			backup.Volume)
 	}
 
-	defer b.options.Jails.DatasetsChanged()
+	defer b.store.Jails.DatasetsChanged()
 
 	next.Unloaded = backup.ShortID()
 
 	if declared.HostPath != "" {
-		return b.options.adopt(ctx, backup.Volume, declared.HostPath, next)
+		return b.store.adopt(ctx, backup.Volume, declared.HostPath, next)
 	}
 
-	_, err := b.options.create(ctx, backup.Volume, 0, func(string) (metadata.Label, error) { return next, nil })
+	_, err := b.store.create(ctx, backup.Volume, 0, func(string) (metadata.Volume, error) { return next, nil })
 
 	return err
 }
 
-// successor returns the label of a copy that is made from a backup. See Recovery for epoch.
-func (s backupSource) successor(from restic.Backup, epoch uint64) metadata.Label {
-	now := s.options.Now()
+// successor returns the metadata of a copy that is made from a backup. See Recovery for epoch.
+func (s backupSource) successor(from restic.Backup, epoch uint64) metadata.Volume {
+	now := s.store.Now()
 
-	last := s.options.labels.Known()[from.Volume]
-	highest := max(last.Epoch, last.Rival.Epoch)
+	last := s.store.metadata.Known()[from.Volume]
+	highest := max(last.Epoch, last.Conflict.Epoch)
 
 	for _, backup := range s.backups {
 		highest = jailapi.HigherEpoch(highest, backup.Epoch)
 	}
 
-	next := metadata.Label{Since: now.UTC(), Pending: epoch != 0, Plan: last.Plan, History: backup.Inherit(from, s.backups)}
+	next := metadata.Volume{Since: now.UTC(), Pending: epoch != 0, Plan: last.Plan, History: backup.Inherit(from, s.backups)}
 	next.ID = from.Series
 	next.Epoch = max(epoch, highest+1)
 	next.History.Repository = s.repository.fingerprint
@@ -209,22 +209,22 @@ func (s backupSource) successor(from restic.Backup, epoch uint64) metadata.Label
 
 // checkRecoverable refuses to replace data on which a jail runs, or would start.
 func (b *Backups) checkRecoverable(ctx context.Context, volume string) error {
-	jails := b.options.Jails.List()
+	jails := b.store.Jails.List()
 
 	users := usersOf(jails, volume)
 	if len(users) == 0 {
 		return nil
 	}
 
-	if exists, err := b.options.hasVolume(ctx, volume); !exists {
+	if exists, err := b.store.hasVolume(ctx, volume); !exists {
 		return err
 	}
 
-	current, err := b.options.labels.Get(volume)
-	_, isAsking := b.errands.declared(volume)
+	current, err := b.store.metadata.Get(volume)
+	_, isAsking := b.backgroundJobs.declared(volume)
 
 	isRefused := (current.Unasked && isAsking) ||
-		errors.Is(err, metadata.ErrDamaged) || current.Rival.Epoch != 0 || checkComplete(volume, current) != nil
+		errors.Is(err, metadata.ErrDamaged) || current.Conflict.Epoch != 0 || checkComplete(volume, current) != nil
 
 	switch {
 	case !isRefused:
@@ -251,7 +251,7 @@ func (s backupSource) choose(id string) (restic.Backup, error) {
 			"the repository has no backup of a volume named %s: check the name and the Secret", volume)
 	}
 
-	line, err := backup.Lineage(backup.Volume{Name: volume}, s.describe(metadata.Label{}))
+	line, err := backup.Lineage(backup.Volume{Name: volume}, s.describe(metadata.Volume{}))
 	if err != nil {
 		return restic.Backup{}, err
 	}

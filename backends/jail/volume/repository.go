@@ -35,62 +35,62 @@ type allowedRepository struct {
 
 	uncached    Repository
 	fingerprint string // see restic.Config.Fingerprint
-	turns       *repositoryTurns
+	lock        *repositoryLock
 }
 
 // repository checks the permission again, because the operator may have withdrawn it.
-func (o *Options) repository(secret BackupSecret) (allowedRepository, error) {
+func (s *store) repository(secret BackupSecret) (allowedRepository, error) {
 	if secret.Values == nil {
 		return allowedRepository{}, jailapi.Invalid.Errorf("the volume has lost the Secret %s of its backups: apply that again", secret.Name)
 	}
 
-	config, err := o.Allowed.CheckBackup(secret.Name, secret.Values)
+	config, err := s.Allowed.CheckBackup(secret.Name, secret.Values)
 	if err != nil {
 		return allowedRepository{}, err
 	}
 
 	fingerprint := config.Fingerprint()
 
-	program := restic.Repository{Config: config, LostHosts: o.cluster.lostHosts()}
-	uncached := o.OpenRepository(program)
+	program := restic.Repository{Config: config, LostHosts: s.cluster.lostHosts()}
+	uncached := s.OpenRepository(program)
 
-	if o.CacheDir != "" {
-		program.Cache = filepath.Join(o.CacheDir, fingerprint)
+	if s.CacheDir != "" {
+		program.Cache = filepath.Join(s.CacheDir, fingerprint)
 	}
 
-	turns, _ := o.turns.LoadOrStore(fingerprint, &repositoryTurns{exclusive: task.NewLock()})
+	lock, _ := s.repositoryLocks.LoadOrStore(fingerprint, &repositoryLock{exclusive: task.NewLock()})
 
 	return allowedRepository{
-		Repository:  o.OpenRepository(program),
+		Repository:  s.OpenRepository(program),
 		uncached:    uncached,
 		fingerprint: fingerprint,
-		turns:       turns.(*repositoryTurns),
+		lock:        lock.(*repositoryLock),
 	}, nil
 }
 
-// createRepository takes turns, because the replicas of a new Service all find theirs missing at the same time.
-func (o *Options) createRepository(ctx context.Context, repository allowedRepository) error {
-	return repository.turns.exclusive.With(ctx, func() error {
-		if o.WithLease == nil {
+// createRepository takes a lease, because the replicas of a new Service all find theirs missing at the same time.
+func (s *store) createRepository(ctx context.Context, repository allowedRepository) error {
+	return repository.lock.exclusive.With(ctx, func() error {
+		if s.WithLease == nil {
 			return repository.Create(ctx)
 		}
 
-		return o.WithLease(ctx, repository.fingerprint, repository.Create)
+		return s.WithLease(ctx, repository.fingerprint, repository.Create)
 	})
 }
 
 // removeUnusedCaches keeps those of the repositories that have the last backup of a volume, or that this agent has used.
-func (o *Options) removeUnusedCaches(ctx context.Context) {
+func (s *store) removeUnusedCaches(ctx context.Context) {
 	used := map[string]bool{}
-	for _, l := range o.labels.Known() {
+	for _, l := range s.metadata.Known() {
 		used[l.History.Repository] = true
 	}
 
-	entries, _ := os.ReadDir(o.CacheDir) // there may be none
+	entries, _ := os.ReadDir(s.CacheDir) // there may be none
 
 	for _, entry := range entries {
-		if _, isOpen := o.turns.Load(entry.Name()); !isOpen && !used[entry.Name()] {
-			_ = filework.RemoveAll(ctx, filepath.Join(o.CacheDir, entry.Name())) // the next agent tries again
+		if _, isOpen := s.repositoryLocks.Load(entry.Name()); !isOpen && !used[entry.Name()] {
+			_ = filework.RemoveAll(ctx, filepath.Join(s.CacheDir, entry.Name())) // the next agent tries again
 		}
 	}
 }
@@ -98,9 +98,9 @@ func (o *Options) removeUnusedCaches(ctx context.Context) {
 // errUploading postpones a retention.
 var errUploading = errors.New("another backup is using the repository")
 
-// A repositoryTurns lets the backups to one repository run side by side, so that a large one delays no other. restic's
+// A repositoryLock lets the backups to one repository run side by side, so that a large one delays no other. restic's
 // retention needs the repository for itself.
-type repositoryTurns struct {
+type repositoryLock struct {
 	exclusive task.Lock
 	uploads   atomic.Int32
 	pruned    time.Time                       // guarded by exclusive
@@ -108,7 +108,7 @@ type repositoryTurns struct {
 }
 
 // beginUpload waits for a retention that is running, and keeps off the next. A restore needs that too.
-func (t *repositoryTurns) beginUpload(ctx context.Context) (end func(), err error) {
+func (t *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
 	err = t.exclusive.With(ctx, func() error {
 		t.uploads.Add(1)
 		return nil
@@ -118,7 +118,7 @@ func (t *repositoryTurns) beginUpload(ctx context.Context) (end func(), err erro
 }
 
 // alone returns errUploading rather than wait for a backup.
-func (t *repositoryTurns) alone(ctx context.Context, work func() error) error {
+func (t *repositoryLock) alone(ctx context.Context, work func() error) error {
 	return t.exclusive.With(ctx, func() error {
 		if t.uploads.Load() > 0 {
 			return errUploading

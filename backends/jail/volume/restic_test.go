@@ -20,7 +20,7 @@ func withRestic(t *testing.T, volumes ...string) *fixture {
 	t.Parallel()
 
 	f := newFixture(t)
-	f.options.OpenRepository = volume.Restic
+	f.store.OpenRepository = volume.Restic
 	f.restart()
 	f.declare(volumes...)
 

@@ -26,7 +26,7 @@ func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) e
 }
 
 func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) error {
-	repository, err := b.options.repository(plan.secret())
+	repository, err := b.store.repository(plan.secret())
 	if err != nil {
 		return err
 	}
@@ -36,27 +36,27 @@ func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) er
 		return err
 	}
 
-	if err := b.options.noteRival(ctx, plan.Volume, listed); err != nil {
+	if err := b.store.noteConflict(ctx, plan.Volume, listed); err != nil {
 		return err
 	}
 
 	b.reviewed.Store(plan.Volume, true)
 
-	plan.label, err = b.options.labels.Update(ctx, plan.Volume, func(l *metadata.Label) { l.History.Trim(listed) })
+	plan.meta, err = b.store.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) { l.History.Trim(listed) })
 	if err != nil {
 		return err
 	}
 
-	if plan.label.Rival.Epoch != 0 || len(plan.label.History.Expired(plan.label.ID, listed, plan.Keep)) == 0 {
+	if plan.meta.Conflict.Epoch != 0 || len(plan.meta.History.Expired(plan.meta.ID, listed, plan.Keep)) == 0 {
 		return nil
 	}
 
-	return repository.turns.alone(ctx, func() error { return b.forget(ctx, plan, repository, listed) })
+	return repository.lock.alone(ctx, func() error { return b.forget(ctx, plan, repository, listed) })
 }
 
 func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repository allowedRepository, listed []restic.Backup) error {
 	// A verification may have ended meanwhile.
-	current, err := b.options.labels.Get(plan.Volume)
+	current, err := b.store.metadata.Get(plan.Volume)
 	if err != nil {
 		return err
 	}
@@ -66,31 +66,31 @@ func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repositor
 		expired = append(expired, backup.ID)
 	}
 
-	now := b.options.Now().UTC()
+	now := b.store.Now().UTC()
 	isRecent := func(t time.Time) bool { return now.Sub(t).Abs() < pruneInterval }
 
-	last := []time.Time{current.History.Since, current.History.Pruned, repository.turns.pruned}
-	if slices.ContainsFunc(last, isRecent) || b.options.cluster.mayBeLost() {
+	last := []time.Time{current.History.Since, current.History.Pruned, repository.lock.pruned}
+	if slices.ContainsFunc(last, isRecent) || b.store.cluster.mayBeLost() {
 		return repository.Forget(ctx, expired, false)
 	}
 
 	prune := func(ctx context.Context) error { return repository.Forget(ctx, expired, true) }
-	if err := b.options.cluster.whileInTouch(ctx, prune); err != nil {
+	if err := b.store.cluster.whileInTouch(ctx, prune); err != nil {
 		return err
 	}
 
-	repository.turns.pruned = now
+	repository.lock.pruned = now
 
-	return b.options.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
+	return b.store.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
 }
 
-// noteRival marks a copy if the backups of its volume show another.
-func (o *Options) noteRival(ctx context.Context, volume string, listed []restic.Backup) error {
+// noteConflict marks a copy if the backups of its volume show another.
+func (s *store) noteConflict(ctx context.Context, volume string, listed []restic.Backup) error {
 	const maxHostName = 100
 
-	_, err := o.labels.Update(ctx, volume, func(l *metadata.Label) {
-		if rival, found := l.History.Rival(l.VolumeIdentity, listed); found && rival.Epoch > l.Rival.Epoch {
-			l.Rival = metadata.Rival{Epoch: rival.Epoch, Host: document.Cut(rival.Host, maxHostName)}
+	_, err := s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
+		if conflict, found := l.History.Conflict(l.VolumeIdentity, listed); found && conflict.Epoch > l.Conflict.Epoch {
+			l.Conflict = metadata.ConflictingCopy{Epoch: conflict.Epoch, Host: document.Cut(conflict.Host, maxHostName)}
 		}
 	})
 

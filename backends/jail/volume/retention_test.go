@@ -144,8 +144,8 @@ func TestPlans(t *testing.T) {
 			damaged := *f.repository
 			damaged.during = func() error { return errFault }
 
-			f.options.CacheDir = f.TempDir()
-			f.options.OpenRepository = func(r restic.Repository) volume.Repository {
+			f.store.CacheDir = f.TempDir()
+			f.store.OpenRepository = func(r restic.Repository) volume.Repository {
 				return map[bool]*fakeRepository{true: &damaged, false: f.repository}[r.Cache == ""]
 			}
 
@@ -219,7 +219,7 @@ func TestDumps(t *testing.T) {
 			f.do(errorOf(f.recover("")))
 
 			f.do(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard))
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.do(f.admit())
 		},
 
@@ -229,7 +229,7 @@ func TestDumps(t *testing.T) {
 			f.do(errorOf(f.recover("")))
 
 			f.jails.all = []volume.Jail{db}
-			f.is(f.Gate.Admit(f.ctx, f.use()), volume.ErrPreparing)
+			f.is(f.Admission.Admit(f.ctx, f.use()), volume.ErrPreparing)
 			synctest.Wait()
 			f.equal("snapshots", len(f.snapshots()), 1)
 		},
@@ -245,14 +245,14 @@ func TestDumps(t *testing.T) {
 			f.lose("data")
 			f.do(errorOf(f.recover("")))
 
-			f.do(errorOf(f.Backups.Choose(f.ctx, "data", 0)))
+			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.is(f.Archives.Export(f.ctx, "data", "", time.Second, io.Discard), driver.ErrBusy)
 			f.is(f.Moves.Send(f.ctx, "data", io.Discard, closed()), driver.ErrBusy)
 			f.hasMade(1, time.Hour)
 
 			f.jails.all = []volume.Jail{db}
 			f.is(f.admit(), volume.ErrPreparing)
-			f.is(f.Gate.Admit(f.ctx, f.use()), volume.ErrPreparing)
+			f.is(f.Admission.Admit(f.ctx, f.use()), volume.ErrPreparing)
 			f.is(f.admit(), volume.ErrPreparing)
 			synctest.Wait()
 
@@ -279,16 +279,16 @@ func TestFullDisk(t *testing.T) {
 			f.equal("evicted afterwards", f.Guard.Evicts(move.Volumes), false)
 		},
 
-		"a volume that arrives without a jail has a reserve": func(f *fixture) {
-			f.options.Driver.QuotaNotEnforced = "as on Linux"
+		"a volume that arrives without a jail has ballast files": func(f *fixture) {
+			f.store.Driver.QuotaNotEnforced = "as on Linux"
 			f.restart()
 			f.lose("data")
 			f.do(f.receive(f.stream("wal")))
-			f.do(errorOf(os.Stat(f.dir + "/.reserve-0")))
+			f.do(errorOf(os.Stat(f.dir + "/.ballast-0")))
 		},
 
 		"what was read after the end of a pause is no backup": func(f *fixture) {
-			f.options.Driver.Pause = func(ctx context.Context, _ []string, _ time.Duration, read func(context.Context) error) error {
+			f.store.Driver.Pause = func(ctx context.Context, _ []string, _ time.Duration, read func(context.Context) error) error {
 				return errors.Join(read(ctx), driver.ErrPauseExceeded)
 			}
 

@@ -12,7 +12,7 @@ import (
 
 // Snapshots serves the requests for the snapshots that an operator can name.
 type Snapshots struct {
-	options   *Options
+	store     *store
 	snapshots *snapshotter
 }
 
@@ -31,7 +31,7 @@ func (s *Snapshots) List(ctx context.Context, volume string) ([]jailapi.Snapshot
 		return own, nil
 	}
 
-	_, err = s.options.existingVolumes(ctx, volume)
+	_, err = s.store.existingVolumes(ctx, volume)
 
 	return []jailapi.Snapshot{}, err
 }
@@ -54,13 +54,13 @@ func (s *Snapshots) find(ctx context.Context, volume, name string) (jailapi.Snap
 
 // companions returns a volume and the other existing volumes of its jails, sorted.
 func (s *Snapshots) companions(ctx context.Context, volume string) ([]string, error) {
-	existing, err := s.options.existingVolumes(ctx, volume)
+	existing, err := s.store.existingVolumes(ctx, volume)
 	if err != nil {
 		return nil, err
 	}
 
 	wanted := []string{volume}
-	for _, jail := range s.options.Jails.List() {
+	for _, jail := range s.store.Jails.List() {
 		if jail.declaresAny(volume) {
 			wanted = append(wanted, jail.Volumes...)
 		}

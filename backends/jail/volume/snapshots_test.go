@@ -41,8 +41,8 @@ func (s *watchedSnapshots) Recover(context.Context) error {
 }
 
 func (f *fixture) watchSnapshots() *watchedSnapshots {
-	watched := &watchedSnapshots{Snapshots: f.options.Driver.Snapshots}
-	f.options.Driver.Snapshots = watched
+	watched := &watchedSnapshots{Snapshots: f.store.Driver.Snapshots}
+	f.store.Driver.Snapshots = watched
 	f.restart()
 
 	return watched
@@ -189,7 +189,7 @@ func TestArchives(t *testing.T) {
 		},
 
 		"an import respects the quota and the reserved space": func(f *fixture) {
-			f.do(f.options.Driver.Datasets.SetQuota(f.ctx, dataset("data"), 1))
+			f.do(f.store.Driver.Datasets.SetQuota(f.ctx, dataset("data"), 1))
 			f.is(errorOf(f.Archives.Import(f.ctx, "data", true, f.archive("wal"))), driver.ErrNoSpace)
 
 			f.do(f.machine.SetSpace(f.ctx, storage.MinFreeSpace))
@@ -227,7 +227,7 @@ func TestCatalog(t *testing.T) {
 		"a name cannot lead to another dataset": func(f *fixture) {
 			const nested = "data/inner"
 
-			f.do(f.options.Driver.Datasets.Create(f.ctx, dataset(nested), 0, nil))
+			f.do(f.store.Driver.Datasets.Create(f.ctx, dataset(nested), 0, nil))
 			f.is(f.Catalog.Delete(f.ctx, nested), driver.ErrNotFound)
 			f.is(f.Moves.Receive(f.ctx, move, nested, nil, nil), driver.ErrNotFound)
 			f.is(f.Archives.Export(f.ctx, nested, "", 0, io.Discard), driver.ErrNotFound)

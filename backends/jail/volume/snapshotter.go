@@ -24,11 +24,11 @@ const DefaultKeepSnapshots = 5
 const evictionTimeout = 3 * time.Minute
 
 // A snapshotter takes and restores snapshots in step with the jails that use the volumes. Its methods run
-// outside the jails' turns, and only take those for a moment, so a long copy does not keep a jail from being
+// outside the jails' locks, and only take those for a moment, so a long copy does not keep a jail from being
 // restarted.
 type snapshotter struct {
-	options *Options
-	guard   *Guard
+	store *store
+	guard *Guard
 
 	unsettled wait.Signal // a restore may be unfinished
 
@@ -37,9 +37,9 @@ type snapshotter struct {
 	pinned map[string]bool // the temporary snapshots that are being read without a claim
 }
 
-func newSnapshotter(o *Options, guard *Guard) *snapshotter {
+func newSnapshotter(o *store, guard *Guard) *snapshotter {
 	return &snapshotter{
-		options:   o,
+		store:     o,
 		guard:     guard,
 		unsettled: wait.NewSignal(),
 		naming:    map[string]bool{},
@@ -52,7 +52,7 @@ func newSnapshotter(o *Options, guard *Guard) *snapshotter {
 func (s *snapshotter) with(
 	ctx context.Context, op operation, volumes []string, work func(context.Context, *volumeClaim) error,
 ) error {
-	return s.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+	return s.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		claim, err := s.guard.acquire(ctx, op, volumes...)
 		if err != nil {
 			return err
@@ -72,11 +72,11 @@ func (s *snapshotter) run(ctx context.Context) {
 	defer cleanups.Stop()
 
 	for failed := false; ctx.Err() == nil; {
-		err := s.options.Driver.Snapshots.Recover(ctx)
-		s.options.Jails.DatasetsChanged()
+		err := s.store.Driver.Snapshots.Recover(ctx)
+		s.store.Jails.DatasetsChanged()
 
 		if err != nil || failed {
-			s.options.Done(drift.Result{Target: "snapshots", Err: err})
+			s.store.Done(drift.Result{Target: "snapshots", Err: err})
 		}
 
 		failed = err != nil
@@ -96,14 +96,14 @@ func (s *snapshotter) run(ctx context.Context) {
 }
 
 func (s *snapshotter) list(ctx context.Context) (snapshotList, error) {
-	listed, err := s.options.Driver.Snapshots.List(ctx)
+	listed, err := s.store.Driver.Snapshots.List(ctx)
 
-	return parseSnapshots(listed, s.options.Pool), err
+	return parseSnapshots(listed, s.store.Pool), err
 }
 
 func (s *snapshotter) datasets(volumes []string) (datasets []string) {
 	for _, volume := range volumes {
-		datasets = append(datasets, Dataset(s.options.Pool, volume))
+		datasets = append(datasets, Dataset(s.store.Pool, volume))
 	}
 
 	return datasets
@@ -137,7 +137,7 @@ func (s *snapshotter) reserveName(ctx context.Context, cause string, volumes []s
 		return jailapi.Snapshot{}, err
 	}
 
-	for created := existing.nextTime(s.options.Now(), volumes); ; created = created.Add(time.Second) {
+	for created := existing.nextTime(s.store.Now(), volumes); ; created = created.Add(time.Second) {
 		name := snapshotName(created, cause)
 
 		if _, taken := existing.find(name); !taken && !s.naming[name] {
@@ -159,14 +159,14 @@ func (s *snapshotter) take(
 		return err
 	}
 
-	options := driver.TakeOptions{
+	store := driver.TakeOptions{
 		PauseLimit: maxPause,
 		Hold:       hold,
 		Volatile:   cause == causeTransfer,
 	}
 
 	snapshot, err := s.create(ctx, cause, volumes, func(name string) error {
-		return s.options.Driver.Snapshots.Take(ctx, name, s.datasets(volumes), options)
+		return s.store.Driver.Snapshots.Take(ctx, name, s.datasets(volumes), store)
 	})
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
@@ -187,7 +187,7 @@ func explainSpace(err error) error {
 
 // writers returns the sorted names of the jails that declare one of the volumes, or whose volumes are unknown.
 func (s *snapshotter) writers(volumes []string) (names []string) {
-	for _, jail := range s.options.Jails.List() {
+	for _, jail := range s.store.Jails.List() {
 		if jail.Unreadable != nil || jail.declaresAny(volumes...) {
 			names = append(names, jail.Name)
 		}
@@ -196,21 +196,21 @@ func (s *snapshotter) writers(volumes []string) (names []string) {
 	return names
 }
 
-// holdWriters calls capture during the turns of all jails that may write to the volumes, so that none of them
+// holdWriters calls capture under the locks of all jails that may write to the volumes, so that none of them
 // is started meanwhile. Their probes wait. It returns how long running jails were held up.
 func (s *snapshotter) holdWriters(
 	ctx context.Context, volumes []string, capture func([]string) error,
 ) (paused time.Duration, err error) {
 	writers := s.writers(volumes)
 
-	running, err := s.options.Jails.Hold(ctx, writers, volumes, func(hostNames []string) error {
-		began := s.options.Now()
+	running, err := s.store.Jails.Hold(ctx, writers, volumes, func(hostNames []string) error {
+		began := s.store.Now()
 
 		if err := capture(hostNames); err != nil {
 			return err
 		}
 
-		paused = s.options.Now().Sub(began)
+		paused = s.store.Now().Sub(began)
 
 		if !slices.Equal(writers, s.writers(volumes)) {
 			return driver.ErrBusy.Withf("the jails of volume %s have changed meanwhile: try again", volumes[0])
@@ -250,10 +250,10 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 func (s *snapshotter) replaceContent(
 	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
-	defer s.options.Jails.DatasetsChanged()
+	defer s.store.Jails.DatasetsChanged()
 
 	replaced, err := s.create(ctx, cause, volumes, func(name string) error {
-		return s.options.Driver.Snapshots.Restore(ctx, driver.Restoration{
+		return s.store.Driver.Snapshots.Restore(ctx, driver.Restoration{
 			Snapshot: snapshot,
 			Volumes:  s.datasets(volumes),
 			Keep:     name,
@@ -267,9 +267,9 @@ func (s *snapshotter) replaceContent(
 	}
 
 	for _, volume := range volumes {
-		place, _ := s.options.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
+		place, _ := s.store.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
 
-		_, labelErr := s.options.labels.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Label) {
+		_, labelErr := s.store.metadata.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Volume) {
 			l.Unloaded = ""
 			l.Unasked = false
 			l.Place = place
@@ -277,7 +277,7 @@ func (s *snapshotter) replaceContent(
 
 		// Its jail then waits with the reason, if that matters.
 		if labelErr != nil {
-			s.options.Done(drift.Result{Target: "volume/" + volume, Err: labelErr})
+			s.store.Done(drift.Result{Target: "volume/" + volume, Err: labelErr})
 		}
 	}
 
@@ -289,7 +289,7 @@ func (s *snapshotter) replaceContent(
 func (s *snapshotter) whileStill(
 	ctx context.Context, claim *volumeClaim, maxPause time.Duration, read func(context.Context) error,
 ) error {
-	if !mayBeWritten(s.options.Jails.List(), claim.volumes...) {
+	if !mayBeWritten(s.store.Jails.List(), claim.volumes...) {
 		claim.setEviction(true)
 
 		defer s.readmit(context.WithoutCancel(ctx), claim.volumes)
@@ -304,7 +304,7 @@ func (s *snapshotter) whileStill(
 
 	var err error = driver.ErrPauseExceeded
 
-	if pause := s.options.Driver.Pause; pause != nil {
+	if pause := s.store.Driver.Pause; pause != nil {
 		_, err = s.holdWriters(ctx, claim.volumes, func(jails []string) error { return pause(ctx, jails, maxPause, read) })
 	}
 
@@ -320,7 +320,7 @@ func (s *snapshotter) whileStill(
 func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
 	var isBlank bool
 
-	err := s.options.Driver.Snapshots.Read(ctx, name, Dataset(s.options.Pool, volume), func(dir string) (err error) {
+	err := s.store.Driver.Snapshots.Read(ctx, name, Dataset(s.store.Pool, volume), func(dir string) (err error) {
 		_, isBlank, err = volumefs.PlaceOf(dir)
 		return err
 	})
@@ -334,11 +334,11 @@ func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
 
-	remaining := usersOf(s.options.Jails.List(), volumes...)
+	remaining := usersOf(s.store.Jails.List(), volumes...)
 	poll := wait.Poll{Interval: 10 * time.Millisecond, MaxInterval: time.Second}
 
 	err := poll.Until(ctx, func() (bool, error) {
-		remaining = slices.DeleteFunc(remaining, func(name string) bool { return s.options.Jails.Evict(ctx, name) })
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return s.store.Jails.Evict(ctx, name) })
 
 		return len(remaining) == 0, nil
 	})
@@ -354,15 +354,15 @@ func (s *snapshotter) readmit(ctx context.Context, volumes []string) {
 	ctx, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
 	defer cancel()
 
-	for _, name := range usersOf(s.options.Jails.List(), volumes...) {
-		s.options.Jails.Readmit(ctx, name)
+	for _, name := range usersOf(s.store.Jails.List(), volumes...) {
+		s.store.Jails.Readmit(ctx, name)
 	}
 }
 
 // destroy removes a snapshot of claimed volumes.
 func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...string) error {
 	for _, dataset := range s.datasets(volumes) {
-		err := s.options.Driver.Snapshots.Destroy(ctx, name, dataset)
+		err := s.store.Driver.Snapshots.Destroy(ctx, name, dataset)
 		if err != nil && !errors.Is(err, driver.ErrNotFound) {
 			return err
 		}
@@ -397,7 +397,7 @@ func (s *snapshotter) isPinned(name string) bool {
 func (s *snapshotter) prune(ctx context.Context) {
 	all, _ := s.list(ctx) // the next snapshot reports that
 
-	for _, snapshot := range all.expired(s.options.KeepSnapshots) {
+	for _, snapshot := range all.expired(s.store.KeepSnapshots) {
 		claim, err := s.guard.acquire(ctx, removingSnapshot(snapshot.Name), snapshot.Volumes...)
 		if err != nil {
 			continue
@@ -410,7 +410,7 @@ func (s *snapshotter) prune(ctx context.Context) {
 		claim.release()
 
 		if err != nil {
-			s.options.Done(drift.Result{Target: "snapshot/" + snapshot.Name, Err: err})
+			s.store.Done(drift.Result{Target: "snapshot/" + snapshot.Name, Err: err})
 		}
 	}
 }

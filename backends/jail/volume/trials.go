@@ -10,9 +10,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
-// Trials keeps and restores the data of a jail whose update can be taken back.
+// Trials keeps and restores the data of a jail whose update can be rolled back.
 type Trials struct {
-	options   *Options
+	store     *store
 	guard     *Guard
 	snapshots *snapshotter
 }
@@ -28,7 +28,7 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 	defer t.snapshots.prune(ctx)
 	defer claim.release()
 
-	drv := t.options.Driver
+	drv := t.store.Driver
 
 	freeBefore, err := drv.Datasets.Free(ctx)
 	if err != nil {
@@ -74,8 +74,8 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 		return kept, err
 	}
 
-	if overwrite := t.options.Driver.Overwrite; overwrite != nil {
-		defer t.options.Jails.DatasetsChanged()
+	if overwrite := t.store.Driver.Overwrite; overwrite != nil {
+		defer t.store.Jails.DatasetsChanged()
 		defer t.snapshots.unsettled.Notify()
 
 		return "", overwrite(ctx, snapshot, t.snapshots.datasets(volumes))
@@ -97,7 +97,7 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 
 // discardContent empties the claimed volumes of a stopped jail, if a snapshot has all of them.
 func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []string) error {
-	drv := t.options.Driver
+	drv := t.store.Driver
 
 	for _, dataset := range t.snapshots.datasets(volumes) {
 		err := drv.Snapshots.Read(ctx, snapshot, dataset, func(string) error { return nil })
@@ -107,7 +107,7 @@ func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []
 	}
 
 	for _, dataset := range t.snapshots.datasets(volumes) {
-		if err := t.options.withContent(ctx, dataset, func(dir string) error { return filework.Clear(ctx, dir) }); err != nil {
+		if err := t.store.withContent(ctx, dataset, func(dir string) error { return filework.Clear(ctx, dir) }); err != nil {
 			return err
 		}
 	}

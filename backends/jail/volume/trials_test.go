@@ -58,7 +58,7 @@ func TestTrials(t *testing.T) {
 		},
 
 		"no volume is emptied for a driver that can overwrite it": func(f *fixture) {
-			f.options.Driver.Overwrite = func(context.Context, string, []string) error { return errFault }
+			f.store.Driver.Overwrite = func(context.Context, string, []string) error { return errFault }
 			f.restart()
 
 			f.is(errorOf(f.Trials.Revert(f.ctx, f.failTrial(driver.ErrNoSpace), both)), errFault)
@@ -93,7 +93,7 @@ func TestTrials(t *testing.T) {
 		},
 
 		"there must be space for a second copy": func(f *fixture) {
-			f.options.Driver.Datasets = &shrinking{Datasets: f.options.Driver.Datasets, free: 3 << 30}
+			f.store.Driver.Datasets = &shrinking{Datasets: f.store.Driver.Datasets, free: 3 << 30}
 			f.restart()
 
 			f.is(errorOf(f.Trials.Prepare(f.ctx, both)), driver.ErrNoSpace)
@@ -117,7 +117,7 @@ func (s *shrinking) Free(context.Context) (int64, error) {
 
 func TestVersions(t *testing.T) {
 	has := func(f *fixture, name, want string) {
-		got, err := volume.LastVersion(f.options.Files, name)
+		got, err := volume.LastVersion(f.store.Files, name)
 		f.do(err)
 		f.equal("version of "+name, got, want)
 	}
@@ -132,7 +132,7 @@ func TestVersions(t *testing.T) {
 		},
 		"a damaged one is not missing": func(f *fixture) {
 			f.do(os.WriteFile(f.dir+"/data.version.json", []byte("{"), 0o600))
-			f.fails(errorOf(volume.LastVersion(f.options.Files, "data")), "data.version.json")
+			f.fails(errorOf(volume.LastVersion(f.store.Files, "data")), "data.version.json")
 		},
 	}.run(t)
 }

@@ -52,15 +52,15 @@ type Copy interface {
 // A Verifier starts copies of jails on their backups, one at a time for each jail. It never touches the
 // original volumes.
 type Verifier struct {
-	options *Options
+	store   *store
 	backups *Backups
-	turns   task.Locks // by jail
+	locks   task.Locks // by jail
 }
 
 // Verify restores the latest backups of all volumes of a volume's jail into a Copy, and waits up to timeout for
 // its readiness probe. It returns the backups that it has used.
 func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Duration) ([]jailapi.Backup, error) {
-	plan, err := v.options.planOf(volume)
+	plan, err := v.store.planOf(volume)
 	if err != nil {
 		return nil, err
 	}
@@ -71,19 +71,19 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 
 	var used []jailapi.Backup
 
-	err = v.options.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
+	err = v.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		defer v.removeLeftovers(context.WithoutCancel(ctx))
 
-		return v.turns.With(ctx, plan.jail.Name, func() (err error) {
+		return v.locks.With(ctx, plan.jail.Name, func() (err error) {
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
 			if err != nil && v.awaitsFirstBackup(volume) {
 				return err // no backup has failed
 			}
 
-			for _, other := range v.options.plans() {
+			for _, other := range v.store.plans() {
 				if other.Jail == plan.Jail && ctx.Err() == nil {
-					v.backups.verifications.record(other, err, v.options.Now())
+					v.backups.verifications.record(other, err, v.store.Now())
 				}
 			}
 
@@ -94,9 +94,9 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	return used, err
 }
 
-// awaitsFirstBackup reads the label again, because that backup may have ended during the verification.
+// awaitsFirstBackup reads the metadata again, because that backup may have ended during the verification.
 func (v *Verifier) awaitsFirstBackup(volume string) bool {
-	current, err := v.options.labels.Get(volume)
+	current, err := v.store.metadata.Get(volume)
 
 	return err == nil && current.History.Last.IsZero()
 }
@@ -104,21 +104,21 @@ func (v *Verifier) awaitsFirstBackup(volume string) bool {
 // removeLeftovers removes the copies that a killed agent has left, or that were busy. While another copy is in use,
 // it leaves that to the end of its verification.
 func (v *Verifier) removeLeftovers(ctx context.Context) {
-	if !v.options.copiesInUse.TryLock() {
+	if !v.store.copiesInUse.TryLock() {
 		return
 	}
-	defer v.options.copiesInUse.Unlock()
+	defer v.store.copiesInUse.Unlock()
 
-	if err := v.options.Copies.RemoveAll(ctx); err != nil {
-		v.options.Done(drift.Result{Target: "verify", Err: err})
+	if err := v.store.Copies.RemoveAll(ctx); err != nil {
+		v.store.Done(drift.Result{Target: "verify", Err: err})
 	}
 }
 
 func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duration) (used []jailapi.Backup, err error) {
-	v.options.copiesInUse.RLock()
-	defer v.options.copiesInUse.RUnlock()
+	v.store.copiesInUse.RLock()
+	defer v.store.copiesInUse.RUnlock()
 
-	temporary, err := v.options.Copies.Prepare(jail)
+	temporary, err := v.store.Copies.Prepare(jail)
 	if err != nil {
 		return nil, err
 	}
@@ -151,9 +151,9 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	}
 
 	for _, backup := range used {
-		_, saveErr := v.options.labels.Update(ctx, backup.Volume, func(l *metadata.Label) {
+		_, saveErr := v.store.metadata.Update(ctx, backup.Volume, func(l *metadata.Volume) {
 			l.History.Trusted = []string{backup.ID}
-			l.History.Verified = v.options.Now().UTC()
+			l.History.Verified = v.store.Now().UTC()
 		})
 
 		err = errors.Join(err, saveErr)
@@ -164,17 +164,17 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 
 // extractLatest keeps the retention off the repository until the function that it adds to ends is called.
 func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *[]func()) (jailapi.Backup, error) {
-	plan, err := v.options.planOf(volume)
+	plan, err := v.store.planOf(volume)
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
 
-	repository, err := v.options.repository(plan.secret())
+	repository, err := v.store.repository(plan.secret())
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
 
-	end, err := repository.turns.beginUpload(ctx)
+	end, err := repository.lock.beginUpload(ctx)
 	if err != nil {
 		return jailapi.Backup{}, err
 	}
@@ -182,8 +182,8 @@ func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *
 	*ends = append(*ends, end)
 
 	source, listErr := v.backups.source(ctx, plan.DeclaredBackup, "")
-	current, labelErr := v.options.labels.Get(volume)
-	free, freeErr := v.options.Driver.Datasets.Free(ctx)
+	current, labelErr := v.store.metadata.Get(volume)
+	free, freeErr := v.store.Driver.Datasets.Free(ctx)
 
 	if err := errors.Join(listErr, labelErr, freeErr); err != nil {
 		return jailapi.Backup{}, err
@@ -202,14 +202,14 @@ func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *
 
 // verifyDue returns when a backup should be verified next, or the zero value.
 func (p backupPlan) verifyDue() time.Time {
-	history := p.label.History
+	history := p.meta.History
 	every, _ := p.VerifyInterval() // plans are valid
 
 	switch {
 	case every == 0 || p.jail.Name == "" || history.Last.IsZero():
 		return time.Time{}
 	case history.Verified.IsZero():
-		return cmp.Or(history.Since, p.label.Since)
+		return cmp.Or(history.Since, p.meta.Since)
 	default:
 		return history.Verified.Add(every)
 	}
@@ -220,7 +220,7 @@ func (v *Verifier) run(ctx context.Context) {
 	v.removeLeftovers(ctx)
 
 	for wait.Sleep(ctx, interval) == nil {
-		due := slices.DeleteFunc(v.options.activePlans(), func(plan backupPlan) bool { return !v.isDue(plan) })
+		due := slices.DeleteFunc(v.store.activePlans(), func(plan backupPlan) bool { return !v.isDue(plan) })
 		if len(due) == 0 {
 			continue
 		}
@@ -230,20 +230,20 @@ func (v *Verifier) run(ctx context.Context) {
 		next := slices.MinFunc(due, func(a, b backupPlan) int { return retry(a).Compare(retry(b)) })
 
 		if _, err := v.Verify(ctx, next.Volume, copyTimeout); ctx.Err() == nil {
-			v.options.Done(drift.Result{Target: "verify/" + next.Volume, Err: err})
+			v.store.Done(drift.Result{Target: "verify/" + next.Volume, Err: err})
 		}
 	}
 }
 
 func (v *Verifier) isDue(plan backupPlan) bool {
-	now := v.options.Now()
+	now := v.store.Now()
 	due := plan.verifyDue()
 
 	if due.IsZero() || plan.jail.Trial != nil || v.backups.verifications.failureOf(plan.Volume).isPausing(now) {
 		return false
 	}
 
-	verified := plan.label.History.Verified
+	verified := plan.meta.History.Verified
 	clockWentBack := verified.After(now.Add(time.Hour))
 
 	return verified.IsZero() || !now.Before(due) || clockWentBack

@@ -23,15 +23,15 @@ func (t *Trials) Remember(ctx context.Context, volumes []string, version string)
 	record := versionRecord{Version: version}
 
 	if len(volumes) > 0 {
-		t.options.savePlans(ctx)
+		t.store.savePlans(ctx)
 	}
 
 	for _, name := range volumes {
-		_, _ = t.options.labels.Update(ctx, name, func(l *metadata.Label) { l.Used = t.options.Now().UTC() }) // only people need it
+		_, _ = t.store.metadata.Update(ctx, name, func(l *metadata.Volume) { l.Used = t.store.Now().UTC() }) // only people need it
 
-		err := versionFormat().Save(ctx, t.options.Files, name+versionSuffix, record, host.Attr{Private: true})
+		err := versionFormat().Save(ctx, t.store.Files, name+versionSuffix, record, host.Attr{Private: true})
 		if host.IsNoSpace(err) {
-			err = t.options.store().forgetVersion(name)
+			err = t.store.records().forgetVersion(name)
 		}
 
 		if err != nil {
@@ -54,6 +54,6 @@ func LastVersion(files *host.Tree, volume string) (string, error) {
 	return record.Version, err
 }
 
-func (s store) forgetVersion(volume string) error {
-	return versionFormat().Remove(s.files, volume+versionSuffix)
+func (r recordFiles) forgetVersion(volume string) error {
+	return versionFormat().Remove(r.files, volume+versionSuffix)
 }

@@ -63,20 +63,25 @@ type Options struct {
 	Done func(drift.Result)
 
 	Now func() time.Time
-
-	// NewHost adds what all parts share.
-	labels      *metadata.Store
-	cluster     *Cluster
-	turns       *sync.Map     // the *repositoryTurns by fingerprint
-	copiesInUse *sync.RWMutex // has a reader for each copy of a jail that is needed
 }
 
-func (o *Options) store() store { return store{files: o.Files} }
+// A store is the volumes of one host as they are on disk: their datasets, their metadata and their backup
+// repositories. All parts of a Manager share one store.
+type store struct {
+	Options
 
-// A Host has the volumes of one host. Its parts are safe for concurrent use.
-type Host struct {
+	metadata        *metadata.Store
+	cluster         *Cluster
+	repositoryLocks sync.Map     // the *repositoryLock by fingerprint
+	copiesInUse     sync.RWMutex // has a reader for each copy of a jail that is needed
+}
+
+func (s *store) records() recordFiles { return recordFiles{files: s.Files} }
+
+// A Manager has the volumes of one host. Its parts are safe for concurrent use.
+type Manager struct {
 	Guard     *Guard
-	Gate      *Gate
+	Admission *Admission
 	Cluster   *Cluster
 	Catalog   *Catalog
 	Snapshots *Snapshots
@@ -90,8 +95,8 @@ type Host struct {
 	scheduler   *backupScheduler
 }
 
-// NewHost accesses neither the driver nor the jails.
-func NewHost(o Options) *Host {
+// NewManager accesses neither the driver nor the jails.
+func NewManager(o Options) *Manager {
 	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 
 	var beside func(string) string
@@ -99,37 +104,35 @@ func NewHost(o Options) *Host {
 		beside = func(volume string) string { return o.Driver.Beside(Dataset(o.Pool, volume)) }
 	}
 
-	o.labels = metadata.NewStore(o.Files, beside)
-	o.cluster = &Cluster{options: &o}
-	o.turns = new(sync.Map)
-	o.copiesInUse = new(sync.RWMutex)
+	s := &store{Options: o, metadata: metadata.NewStore(o.Files, beside)}
+	s.cluster = &Cluster{store: s}
 
-	guard := &Guard{options: &o, claims: map[string]*volumeClaim{}}
-	snapshots := newSnapshotter(&o, guard)
-	scheduler := newBackupScheduler(&o, guard, snapshots)
+	guard := &Guard{store: s, claims: map[string]*volumeClaim{}}
+	snapshots := newSnapshotter(s, guard)
+	scheduler := newBackupScheduler(s, guard, snapshots)
 
-	h := &Host{Guard: guard, Cluster: o.cluster, snapshotter: snapshots, scheduler: scheduler}
+	m := &Manager{Guard: guard, Cluster: s.cluster, snapshotter: snapshots, scheduler: scheduler}
 
-	h.Snapshots = &Snapshots{options: &o, snapshots: snapshots}
-	h.Archives = &Archives{options: &o, snapshots: snapshots, named: h.Snapshots}
-	h.Backups = &Backups{options: &o, snapshots: snapshots, scheduler: scheduler}
-	h.Backups.errands = &errands{options: &o, byVolume: map[string]*errand{}}
-	h.Gate = &Gate{options: &o, guard: guard, backups: h.Backups, since: o.Now()}
-	h.Catalog = &Catalog{options: &o, guard: guard, snapshots: snapshots, backups: h.Backups, parents: scheduler.parents}
-	h.Verifier = &Verifier{options: &o, backups: h.Backups}
-	h.Moves = &Moves{options: &o, guard: guard, snapshots: snapshots, catalog: h.Catalog}
-	h.Trials = &Trials{options: &o, guard: guard, snapshots: snapshots}
+	m.Snapshots = &Snapshots{store: s, snapshots: snapshots}
+	m.Archives = &Archives{store: s, snapshots: snapshots, named: m.Snapshots}
+	m.Backups = &Backups{store: s, snapshots: snapshots, scheduler: scheduler}
+	m.Backups.backgroundJobs = &backgroundJobs{store: s, byVolume: map[string]*backgroundJob{}}
+	m.Admission = &Admission{store: s, guard: guard, backups: m.Backups, since: o.Now()}
+	m.Catalog = &Catalog{store: s, guard: guard, snapshots: snapshots, backups: m.Backups, parents: scheduler.parents}
+	m.Verifier = &Verifier{store: s, backups: m.Backups}
+	m.Moves = &Moves{store: s, guard: guard, snapshots: snapshots, catalog: m.Catalog}
+	m.Trials = &Trials{store: s, guard: guard, snapshots: snapshots}
 
-	return h
+	return m
 }
 
 // Run cleans up after an earlier agent, and makes and verifies the backups that are due, until ctx is done. Call it once.
-func (h *Host) Run(ctx context.Context) {
+func (m *Manager) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 
-	loops.Go(func() { h.snapshotter.run(ctx) })
-	loops.Go(func() { h.scheduler.run(ctx) })
-	loops.Go(func() { h.Verifier.run(ctx) })
-	loops.Go(func() { h.scheduler.options.removeUnusedCaches(ctx) })
+	loops.Go(func() { m.snapshotter.run(ctx) })
+	loops.Go(func() { m.scheduler.run(ctx) })
+	loops.Go(func() { m.Verifier.run(ctx) })
+	loops.Go(func() { m.scheduler.store.removeUnusedCaches(ctx) })
 	loops.Wait()
 }

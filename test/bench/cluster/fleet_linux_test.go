@@ -102,10 +102,10 @@ func startFleet(b *testing.B, size int) *fleet {
 		own.Key, n.heartbeat.Address = pki.NewKey(), netip.MustParseAddrPort(fmt.Sprintf("172.16.%d.%d:7621", i/256, i%256))
 		n.heartbeat.Capability = apijail.CapabilityVersion
 		var token string
-		var grant clusterapi.Grant
+		var grant clusterapi.IssuedCertificate
 		must(0, f.call(jailapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
 		_, secret, _ := strings.Cut(token, ".")
-		must(0, f.call(jailapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Host: clusterapi.Host{Address: n.heartbeat.Address}}, &grant))
+		must(0, f.call(jailapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), NodeInfo: clusterapi.NodeInfo{Address: n.heartbeat.Address}}, &grant))
 		own.Certificate, n.subnet = grant.Certificate, grant.Subnet
 		n.client, f.nodes[i] = clusterclient.New(own, "", time.Minute), n
 		n.report = clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}, Jails: map[string]clusterapi.JailState{}}

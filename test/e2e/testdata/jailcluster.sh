@@ -50,7 +50,9 @@ keel restart db --wait | grep changed
 keel rollout restart service/web
 keel rollout status service/web | grep 'complete: revision 2'
 keel rollout undo service/web
-keel restart service/web --wait
+fails 'run keel rollout restart service/web' keel restart service/web
+keel rollout restart service/web
+keel rollout status service/web
 keel rollout history service/web | grep '^4 (current) .* Complete'
 keel get events web | grep 'UpdateStarted.*revision 3: a return to revision 1'
 keel cluster token --node a >/dev/null
@@ -112,19 +114,19 @@ fails 'may not' keel restart db --context-file bob.json
 keel cluster revoke bob
 fails revoked keel get nodes --context-file bob.json
 
-keel cluster backup snapshot
+keel cluster export snapshot
 keel apply -f late.yaml --node a --wait
 kill $controlplane
 wait $controlplane
-fails 'not empty' keel cluster restore snapshot --state-dir cp
+fails 'not empty' keel cluster import snapshot --state-dir cp
 head -c -4 snapshot >partial
-fails 'unexpected EOF' keel cluster restore partial --state-dir restored
+fails 'unexpected EOF' keel cluster import partial --state-dir restored
 echo 'controlplane: {state-dir: restored}' >restored.yaml
-keel cluster restore snapshot --config restored.yaml | grep restored/cluster.db
+keel cluster import snapshot --config restored.yaml | grep restored/cluster.db
 keel controlplane --state-dir restored --addr "$server" --heartbeat-interval 100ms &
-await 'keel get nodes a | grep Held'
+await 'keel get nodes a | grep AwaitingApproval'
 on_a get jail/late
-keel cluster accept a
+keel cluster approve a
 await '! on_a get jail/late'
 on_a delete local
 keel apply -f db.yaml --wait | grep unchanged

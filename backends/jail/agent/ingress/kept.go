@@ -27,7 +27,7 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 	}
 }
 
-// withKept adds the host's own Ingresses to those of the cluster. They give up only the hosts that the cluster serves.
+// withKept adds the host's own Ingresses to those of the cluster. They release only the hosts that the cluster serves.
 func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	if c.kept == nil {
 		return cluster, nil

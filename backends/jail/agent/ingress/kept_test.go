@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/acme"
 )
 
-func TestKept_givesUpOnlyTheHostsOfTheCluster(t *testing.T) {
+func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 	s, _ := openStandalone(t)
 	own := toWeb("site", "a.test")
 	own.Spec.Aliases = []string{"b.test"}

@@ -78,7 +78,7 @@ func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
 	}
 }
 
-func TestStandalone_routesToNoAddressThatIsBeingGivenUp(t *testing.T) {
+func TestStandalone_routesToNoAddressThatIsBeingReleased(t *testing.T) {
 	s, _ := openStandalone(t)
 	doc := toWeb("a", "a.example.com")
 	must(s.Apply(t.Context(), doc))

@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A conversation is what one heartbeat passes on to the next.
-type conversation struct {
+// A heartbeatState is what one heartbeat passes on to the next.
+type heartbeatState struct {
 	interval time.Duration
 
 	// The report that the control plane has, if known.
@@ -30,7 +30,7 @@ type conversation struct {
 func (m *Member) sendHeartbeats(ctx context.Context) {
 	m.awaitObservation(ctx)
 
-	talk := &conversation{interval: time.Second}
+	talk := &heartbeatState{interval: time.Second}
 	lastProblem := ""
 
 	for m.wakeHeartbeat.Wait(ctx, talk.interval) == nil {
@@ -50,14 +50,14 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 }
 
 // awaitObservation delays the first heartbeat, which would otherwise report running replicas as
-// not ready and take them out of their services. It gives up well within the default node timeout.
+// not ready and take them out of their services. It times out well within the default node timeout.
 func (m *Member) awaitObservation(ctx context.Context) {
 	poll := wait.Poll{Interval: 20 * time.Millisecond, Timeout: 5 * time.Second}
 
 	_ = poll.Until(ctx, func() (bool, error) { return m.Manager.Observed(), nil }) // a late node is no dead one
 }
 
-func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
+func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error {
 	served := m.servedNetwork() // before the report, which must have its problems
 	current := m.current()
 	observed := m.report(talk.updateErr)
@@ -90,11 +90,11 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 		return err
 	}
 
-	if update.Hold != nil {
-		m.hold(update.Hold.CutOff)
+	if update.PendingApproval != nil {
+		m.applyFencing(update.PendingApproval.Fenced)
 		m.Client.Close() // the name may soon lead to a control plane with a newer store
 
-		return errors.New(update.Hold.Reason)
+		return errors.New(update.PendingApproval.Reason)
 	}
 
 	talk.interval = update.Interval
@@ -128,7 +128,7 @@ func (m *Member) renewCertificate(ctx context.Context) {
 }
 
 // attach adds as much of a report to a heartbeat as the control plane lacks.
-func (c *conversation) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
+func (c *heartbeatState) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
 	data, _ := json.Marshal(observed) // plain data
 	beat.ReportHash = pki.Fingerprint(data)
 

@@ -34,7 +34,7 @@ type Options struct {
 	Capacity clusterapi.Resources
 	// StateFile keeps the last update, so that services work after a restart without a control plane.
 	StateFile string
-	Reserve   storage.Space
+	Ballast   storage.Ballast
 	TunnelKey clusterclient.TunnelKey
 	NoTunnel  string // see clusterapi.Host
 	// RequireTunnel is that of the driver, and may be nil.

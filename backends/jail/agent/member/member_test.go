@@ -132,7 +132,7 @@ func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 	o.Manager = must(manager.NewManager(ctx, simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 	assign := func(name string) string {
-		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newHandover())[name]
+		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newSubmitter())[name]
 	}
 	must(o.Manager.Apply(ctx, doc("local"), false))
 	assign("foreign")
@@ -229,9 +229,9 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 	})
 }
 
-func TestHandover_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
+func TestSubmitter_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		changes, results := newHandover(), make(chan error)
+		changes, results := newSubmitter(), make(chan error)
 		pass := func(generation uint64, want string) {
 			t.Helper()
 			synctest.Wait()
@@ -267,7 +267,7 @@ func TestApply_startsNoJailWhoseVolumeIsLost(t *testing.T) {
 	defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
 
 	err := m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: db, Volumes: []string{"data"}}, nil)
-	if !strings.Contains(fmt.Sprint(err), "keel volume choose data --empty") || len(o.Manager.Status()) > 0 {
+	if !strings.Contains(fmt.Sprint(err), "keel volume promote data --empty") || len(o.Manager.Status()) > 0 {
 		t.Errorf("got %v and the jails %v", err, o.Manager.Status())
 	}
 }

@@ -41,7 +41,7 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	peers := maps.Clone(network.Routes)
 	delete(peers, m.Subnet)
 
-	for _, subnet := range m.current().CutOff {
+	for _, subnet := range m.current().Fenced {
 		delete(peers, subnet)
 	}
 
@@ -85,14 +85,14 @@ func (m *Member) noteAnswer(err error) {
 	}
 }
 
-// hold drops the routes to some nodes until the next network arrives, and changes nothing else.
-func (m *Member) hold(cutOff []netip.Prefix) {
+// applyFencing drops the routes to some nodes until the next network arrives, and changes nothing else.
+func (m *Member) applyFencing(fenced []netip.Prefix) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	for _, subnet := range cutOff {
-		if !slices.Contains(m.state.CutOff, subnet) {
-			m.state.CutOff = append(m.state.CutOff, subnet)
+	for _, subnet := range fenced {
+		if !slices.Contains(m.state.Fenced, subnet) {
+			m.state.Fenced = append(m.state.Fenced, subnet)
 			m.unsaved = true
 			m.wakeSave.Notify()
 			m.wakeNetwork.Notify()

@@ -91,7 +91,7 @@ func TestClone_getsNoPeers(t *testing.T) {
 	}
 }
 
-func TestHold_dropsAPeerUntilTheNextNetwork(t *testing.T) {
+func TestApplyFencing_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 	m, peer := inAMesh(t)
 	m.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
 	m.NoTunnel = "it lacks it"
@@ -100,8 +100,8 @@ func TestHold_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 		var beat clusterapi.Heartbeat
 		must(0, json.NewDecoder(r.Body).Decode(&beat))
 
-		hold := &clusterapi.Hold{Reason: fmt.Sprint(beat.Report.Encrypted, " ", beat.Report.NoTunnel), CutOff: []netip.Prefix{peer}}
-		must(0, json.NewEncoder(w).Encode(clusterapi.Update{Hold: hold}))
+		pending := &clusterapi.PendingApproval{Reason: fmt.Sprint(beat.Report.Encrypted, " ", beat.Report.NoTunnel), Fenced: []netip.Prefix{peer}}
+		must(0, json.NewEncoder(w).Encode(clusterapi.Update{PendingApproval: pending}))
 	}))
 	defer server.Close()
 
@@ -111,7 +111,7 @@ func TestHold_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 	server.StartTLS()
 	m.Client = clusterclient.New(clusterclient.Context{Credentials: ca, Servers: []string{server.Listener.Addr().String()}}, "", 0)
 
-	if err := m.sendHeartbeat(t.Context(), new(conversation)); fmt.Sprint(err) != "true it lacks it" {
+	if err := m.sendHeartbeat(t.Context(), new(heartbeatState)); fmt.Sprint(err) != "true it lacks it" {
 		t.Errorf("got %v", err)
 	}
 

@@ -24,7 +24,7 @@ const (
 	// connectTimeout is how long the source of a move may take to learn of it.
 	connectTimeout = 20 * time.Second
 
-	// stallTimeout ends a transfer whose sender is connected, but silent.
+	// stallTimeout ends a transfer whose sender is connected, but idle.
 	stallTimeout = 2 * time.Minute
 )
 

@@ -17,7 +17,7 @@ type state struct {
 	Store       clusterapi.Position     `json:"store"`
 	Assignments *clusterapi.Assignments `json:"assignments"` // nil until the first have arrived
 	Network     clusterapi.Network      `json:"network"`
-	CutOff      []netip.Prefix          `json:"cutOff,omitempty"` // see clusterapi.Hold
+	Fenced      []netip.Prefix          `json:"fenced,omitempty"` // see clusterapi.PendingApproval
 }
 
 // stateFormat has room for a node full of large documents, and the endpoints of a large cluster.
@@ -88,7 +88,7 @@ func (s state) with(update clusterapi.Update) state {
 
 	if update.Network != nil {
 		s.Network = *update.Network.Merge(&s.Network)
-		s.CutOff = nil
+		s.Fenced = nil
 	}
 
 	return s
@@ -152,7 +152,7 @@ func (m *Member) save(ctx context.Context) {
 	}
 
 	// They may be the ones that move a volume off a full disk.
-	err := m.Reserve.Use(func() error { return stateFormat().SaveFile(ctx, m.StateFile, next) })
+	err := m.Ballast.Use(func() error { return stateFormat().SaveFile(ctx, m.StateFile, next) })
 
 	m.mu.Lock()
 	previousErr := m.saveErr

@@ -112,7 +112,7 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 	defer o.Client.Close()
 
 	m := must(New(o))
-	talk := new(conversation)
+	talk := new(heartbeatState)
 	exchange := func(response string) (clusterapi.Heartbeat, error) {
 		responses <- response
 		err := m.sendHeartbeat(t.Context(), talk)
@@ -125,7 +125,7 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 		t.Fatalf("capability %d: %v", beat.Capability, err)
 	}
 
-	problems := m.converge(t.Context(), m.current().Assignments.Jails, newHandover())
+	problems := m.converge(t.Context(), m.current().Assignments.Jails, newSubmitter())
 	if !strings.Contains(problems["app"], "too old for the field later") || len(o.Manager.Status()) > 0 {
 		t.Errorf("got the problems %v and the jails %v", problems, o.Manager.Status())
 	}

@@ -16,9 +16,9 @@ import (
 // Manager waits for a run, so that changes normally take effect in the order of the pass.
 const submitTimeout = 2 * time.Second
 
-// A handover passes assignments to the Manager, over many passes. A change may have to wait for a
+// A submitter passes assignments to the Manager, over many passes. A change may have to wait for a
 // busy jail or a slow registry. It then continues in the background, and delays no other jail.
-type handover struct {
+type submitter struct {
 	running sync.WaitGroup
 
 	// All by the name of the jail.
@@ -45,71 +45,71 @@ func (s *submission) finished() bool {
 	}
 }
 
-func newHandover() *handover {
-	return &handover{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
+func newSubmitter() *submitter {
+	return &submitter{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
 }
 
 // beginPass forgets what is no longer assigned, and collects the submissions that have finished.
-func (h *handover) beginPass(assigned map[string]clusterapi.Assignment) {
-	maps.DeleteFunc(h.applied, func(name string, assignment clusterapi.Assignment) bool {
+func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
+	maps.DeleteFunc(s.applied, func(name string, assignment clusterapi.Assignment) bool {
 		return !reflect.DeepEqual(assignment, assigned[name])
 	})
 
-	h.previous = h.problems
-	h.problems = map[string]string{}
-	h.late = map[string]*submission{}
+	s.previous = s.problems
+	s.problems = map[string]string{}
+	s.late = map[string]*submission{}
 
-	for name, attempt := range h.pending {
+	for name, attempt := range s.pending {
 		if attempt.finished() {
-			h.late[name] = attempt
-			delete(h.pending, name)
+			s.late[name] = attempt
+			delete(s.pending, name)
 		}
 	}
 }
 
 // endPass returns the errors by jail. That of a pending jail stands until the retry has a result.
-func (h *handover) endPass() map[string]string {
-	for name := range h.pending {
-		if problem := h.previous[name]; problem != "" {
-			h.problems[name] = problem
+func (s *submitter) endPass() map[string]string {
+	for name := range s.pending {
+		if problem := s.previous[name]; problem != "" {
+			s.problems[name] = problem
 		}
 	}
 
-	return h.problems
+	return s.problems
 }
 
 // complete reports whether the Manager has accepted or rejected every change of this pass.
-func (h *handover) complete() bool { return len(h.pending) == 0 }
+func (s *submitter) complete() bool { return len(s.pending) == 0 }
 
 // submit calls change, unless an earlier call for the jail is pending or has just finished with the
 // same assignment. It reports whether the change is known to be accepted.
-func (h *handover) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
-	if h.pending[name] != nil {
+func (s *submitter) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
+	if s.pending[name] != nil {
 		return false
 	}
 
-	attempt := h.late[name]
+	attempt := s.late[name]
 	if attempt == nil || !reflect.DeepEqual(attempt.assignment, assignment) {
-		attempt = h.start(assignment, change)
+		attempt = s.start(assignment, change)
 		_ = wait.Signal(attempt.done).Wait(ctx, submitTimeout) // the change ends with ctx too
 	}
 
 	if !attempt.finished() {
-		h.pending[name] = attempt
+		s.pending[name] = attempt
 		return false
 	}
 
 	if attempt.err != nil {
-		h.problems[name] = report.OneLine(attempt.err)
+		s.problems[name] = report.OneLine(attempt.err)
 	}
 
 	return attempt.err == nil
 }
 
-func (h *handover) start(assignment clusterapi.Assignment, change func() error) *submission {
+func (s *submitter) start(assignment clusterapi.Assignment, change func() error) *submission {
 	attempt := &submission{assignment: assignment, done: make(chan struct{})}
 
-	h.running.Go(func() {
+	s.running.Go(func() {
 		defer close(attempt.done)
 
 		attempt.err = change()

@@ -26,7 +26,7 @@ const syncInterval = 5 * time.Second
 func (m *Member) syncJails(ctx context.Context) {
 	var inventory clusterapi.Report
 
-	changes := newHandover()
+	changes := newSubmitter()
 	defer changes.running.Wait()
 
 	images := newPuller(m.Images, m.wakeJails.Notify)
@@ -103,7 +103,7 @@ func usable(images []jailapi.Image) (ids []string) {
 func (m *Member) converge(
 	ctx context.Context,
 	assigned map[string]clusterapi.Assignment,
-	changes *handover,
+	changes *submitter,
 ) map[string]string {
 	changes.beginPass(assigned)
 	existing := map[string]*apijail.Jail{}

@@ -18,7 +18,7 @@ func TestConverge_destroysNoJailUnlessTold(t *testing.T) {
 
 	m := must(New(o))
 	assign := func(assignment clusterapi.Assignment) string {
-		return m.converge(t.Context(), map[string]clusterapi.Assignment{"db": assignment}, newHandover())["db"]
+		return m.converge(t.Context(), map[string]clusterapi.Assignment{"db": assignment}, newSubmitter())["db"]
 	}
 
 	assign(clusterapi.Assignment{Generation: 1, Jail: doc("db")})
@@ -79,7 +79,7 @@ func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 
 	problems := must(New(o)).converge(t.Context(), map[string]clusterapi.Assignment{
 		"db": {Generation: 1, Jail: doc("db"), Volumes: []string{"lost"}},
-	}, newHandover())
+	}, newSubmitter())
 
 	if _, exists := o.Manager.StatusOf("db"); exists || !strings.Contains(problems["db"], "volume lost had data") {
 		t.Errorf("the jail exists: %t; got %v", exists, problems)

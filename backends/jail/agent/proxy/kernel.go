@@ -27,10 +27,10 @@ type KernelPath struct {
 }
 
 type probed struct {
-	address netip.AddrPort
-	removed time.Time // zero while it is listed
-	failing bool      // it has not accepted the last probe
-	silent  int       // probes in a row without any answer
+	address    netip.AddrPort
+	removed    time.Time // zero while it is listed
+	failing    bool      // it has not accepted the last probe
+	unanswered int       // probes in a row without any answer
 }
 
 // NewKernelPath returns one that probes from source, which is optional. It calls changed when Route
@@ -52,7 +52,7 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 		frontend := frontends[flow.VIP]
 
 		switch {
-		case replica.silent >= lostAfter:
+		case replica.unanswered >= lostAfter:
 			// Its flows are cleared.
 		case inRotation[flow] && !replica.failing:
 			frontend.Replicas = append(frontend.Replicas, replica.address)
@@ -96,7 +96,7 @@ func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driv
 		case listed:
 		case replica.removed.IsZero():
 			replica.removed = now
-		case replica.silent >= lostAfter, now.Sub(replica.removed).Abs() >= drainTimeout:
+		case replica.unanswered >= lostAfter, now.Sub(replica.removed).Abs() >= drainTimeout:
 			// Until its jail is gone, it may be finishing requests, or only be unready for a while.
 			delete(k.replicas, flow)
 		}
@@ -169,10 +169,10 @@ func (k *KernelPath) probe(ctx context.Context, replica *probed) {
 
 	before := *replica
 	replica.failing = !accepts
-	replica.silent = min(replica.silent+1, lostAfter)
+	replica.unanswered = min(replica.unanswered+1, lostAfter)
 
 	if reachable {
-		replica.silent = 0
+		replica.unanswered = 0
 	}
 
 	if *replica != before {

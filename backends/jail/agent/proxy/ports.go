@@ -20,7 +20,7 @@ import (
 const (
 	portDialTimeout = 10 * time.Second
 
-	// A UDP client keeps its socket towards the jail until both have been silent for flowTimeout, as in Docker.
+	// A UDP client keeps its socket towards the jail until both have been idle for flowTimeout, as in Docker.
 	flowTimeout = 90 * time.Second
 	maxFlows    = 256
 	maxDatagram = 64 << 10

@@ -135,14 +135,14 @@ func controlDeadline(ctx context.Context) time.Time {
 }
 
 func call(ctx context.Context, socket string, message request) (response, error) {
-	var unwanted inheritance
+	var unwanted inheritedSockets
 	defer unwanted.close()
 
 	return exchange(ctx, socket, message, &unwanted)
 }
 
 // exchange is call for a successor, which keeps the sockets that come with the response.
-func exchange(ctx context.Context, socket string, message request, sockets *inheritance) (res response, err error) {
+func exchange(ctx context.Context, socket string, message request, sockets *inheritedSockets) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {
 		return res, err

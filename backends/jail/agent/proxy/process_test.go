@@ -16,7 +16,7 @@ import (
 )
 
 // After an upgrade, the new process takes over with these messages from one of an earlier release.
-func TestHandover_keepsItsKeys(t *testing.T) {
+func TestSocketPassing_keepsItsKeys(t *testing.T) {
 	const (
 		release  = `{"release":true}`
 		released = `{"version":"v1","digest":"00","problems":{"db":"port in use"},"released":{` +
@@ -69,7 +69,7 @@ func expectGreeting(address netip.AddrPort) error {
 	return nil
 }
 
-func TestHandover_refusesNoConnection(t *testing.T) {
+func TestSocketPassing_refusesNoConnection(t *testing.T) {
 	const upgrades = 10
 
 	replica := greet(t)

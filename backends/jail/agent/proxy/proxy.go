@@ -30,7 +30,7 @@ type Proxy struct {
 	stopDNS    func()
 	dnsSockets []syscall.Conn
 	local      localServers
-	inherited  inheritance // for the next Update
+	inherited  inheritedSockets // for the next Update
 	relays     sync.WaitGroup
 	forwarder  forwarder
 }

@@ -35,13 +35,13 @@ func (l *listener) accept(ctx context.Context) {
 
 // acceptAll relays connections, at most maxConnections at a time, until the listener is closed.
 // It returns when the last one is done.
-func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.Context, client *net.TCPConn, turn int)) {
+func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.Context, client *net.TCPConn, sequence int)) {
 	slots := make(chan struct{}, maxConnections)
 
 	workers := workerPool{jobs: make(chan func())}
 	defer workers.close()
 
-	for turn := 0; ; turn++ {
+	for sequence := 0; ; sequence++ {
 		conn, err := l.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {
 			return
@@ -55,7 +55,7 @@ func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.C
 		slots <- struct{}{}
 
 		workers.run(func() {
-			relay(ctx, conn, turn)
+			relay(ctx, conn, sequence)
 			_ = conn.Close()
 			<-slots
 		})
@@ -98,8 +98,8 @@ func (w *workerPool) close() {
 	w.running.Wait()
 }
 
-func (l *listener) relay(ctx context.Context, client *net.TCPConn, turn int) {
-	server, chosen := l.connect(ctx, client, turn)
+func (l *listener) relay(ctx context.Context, client *net.TCPConn, sequence int) {
+	server, chosen := l.connect(ctx, client, sequence)
 	if server == nil {
 		return
 	}
@@ -138,7 +138,7 @@ func reset(conn *net.TCPConn) {
 }
 
 // connect returns a connection to one of the replicas, or nil.
-func (l *listener) connect(ctx context.Context, client *net.TCPConn, turn int) (*net.TCPConn, *replica) {
+func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence int) (*net.TCPConn, *replica) {
 	destination := l.targetOf(client)
 	if destination == nil {
 		return nil, nil
@@ -154,7 +154,7 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, turn int) (
 	var failed []*replica
 
 	for len(failed) < maxAttempts {
-		next := destination.choose(turn, failed)
+		next := destination.choose(sequence, failed)
 		if next == nil {
 			break
 		}
@@ -177,8 +177,8 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, turn int) (
 	return nil, nil
 }
 
-// choose returns the replica whose turn it is among the most promising ones, or nil.
-func (t *target) choose(turn int, failed []*replica) *replica {
+// choose returns the next replica in round-robin order among the most promising ones, or nil.
+func (t *target) choose(sequence int, failed []*replica) *replica {
 	untried := func(r *replica) bool { return !slices.Contains(failed, r) }
 	accepting := func(r *replica) bool { return !r.avoided.Load() && untried(r) }
 
@@ -189,7 +189,7 @@ func (t *target) choose(turn int, failed []*replica) *replica {
 	for _, promising := range []func(*replica) bool{elsewhere, accepting, untried} {
 		for _, replicas := range [][]*replica{t.replicas, t.standby} {
 			for offset := range replicas {
-				if candidate := replicas[(turn+offset)%len(replicas)]; promising(candidate) {
+				if candidate := replicas[(sequence+offset)%len(replicas)]; promising(candidate) {
 					return candidate
 				}
 			}

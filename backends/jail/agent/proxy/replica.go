@@ -17,7 +17,7 @@ import (
 const (
 	probeInterval = time.Second
 
-	// lostAfter is the number of probes in a row without any answer, after which connections are given up.
+	// lostAfter is the number of probes in a row without any answer, after which connections are closed.
 	lostAfter = 4
 
 	// closedPort is one on which hardly anything listens. Being refused there shows that a jail is
@@ -50,7 +50,7 @@ type answer int
 const (
 	accepted answer = iota
 	refused
-	unanswered
+	missed
 	inconclusive // the fault is on this host, which may be out of sockets
 )
 
@@ -69,7 +69,7 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 	case IsRefused(err):
 		return refused
 	case timedOut, noRoute, errors.Is(err, syscall.EHOSTDOWN), errors.Is(err, syscall.EPERM):
-		return unanswered
+		return missed
 	default:
 		return inconclusive
 	}
@@ -77,7 +77,7 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 
 // reaches reports whether a jail may be reachable, without troubling its program.
 func (d dialer) reaches(ctx context.Context, jail netip.Addr) bool {
-	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != unanswered
+	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != missed
 }
 
 // examine probes a replica's own port and another at once. It is unreachable only if neither
@@ -94,7 +94,7 @@ func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, r
 
 	own := d.probe(ctx, address)
 
-	return own == accepted, own != unanswered || <-reached
+	return own == accepted, own != missed || <-reached
 }
 
 // A replica is what the relay has found out about one address. It is probed only while it is avoided,
@@ -183,12 +183,12 @@ func (r *replica) probe(ctx context.Context) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
 
-	for silent := 0; r.keepProbing(); {
+	for missed := 0; r.keepProbing(); {
 		switch {
 		case r.answers(ctx):
-			silent = 0
-		case silent+1 < lostAfter:
-			silent++
+			missed = 0
+		case missed+1 < lostAfter:
+			missed++
 		default:
 			r.resetConnections()
 		}
@@ -199,7 +199,7 @@ func (r *replica) probe(ctx context.Context) {
 	}
 }
 
-// answers reports whether the jail is reachable. Its program is only troubled if there is a doubt.
+// answers reports whether the jail is reachable. It connects to the program only if that is still unclear.
 func (r *replica) answers(ctx context.Context) bool {
 	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true

@@ -39,8 +39,8 @@ func (p *Proxy) sendSockets(conn *net.UnixConn) {
 	}
 }
 
-// An inheritance has the sockets of a predecessor that are not in use yet. The zero value has none.
-type inheritance struct {
+// inheritedSockets has the sockets of a predecessor that are not in use yet. The zero value has none.
+type inheritedSockets struct {
 	tcp map[netip.AddrPort]*net.TCPListener
 	udp map[netip.AddrPort]net.PacketConn
 }
@@ -48,7 +48,7 @@ type inheritance struct {
 // A socketReader reads from a connection, and keeps the sockets that arrive on it.
 type socketReader struct {
 	conn *net.UnixConn
-	into *inheritance
+	into *inheritedSockets
 }
 
 func (r socketReader) Read(data []byte) (int, error) {
@@ -74,7 +74,7 @@ func (r socketReader) Read(data []byte) (int, error) {
 }
 
 // add takes over a file.
-func (i *inheritance) add(file *os.File) {
+func (i *inheritedSockets) add(file *os.File) {
 	defer file.Close() //nolint:errcheck // the socket has its own descriptor
 
 	if i.tcp == nil {
@@ -105,7 +105,7 @@ func take[Socket any](sockets map[netip.AddrPort]Socket, address netip.AddrPort)
 }
 
 // close closes what has not been taken.
-func (i *inheritance) close() {
+func (i *inheritedSockets) close() {
 	for _, socket := range i.tcp {
 		_ = socket.Close()
 	}
@@ -114,5 +114,5 @@ func (i *inheritance) close() {
 		_ = socket.Close()
 	}
 
-	*i = inheritance{}
+	*i = inheritedSockets{}
 }

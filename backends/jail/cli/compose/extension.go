@@ -197,16 +197,16 @@ func (s *service) convertTrial() {
 	}
 }
 
-// checkBindOnTrial reports a bind mount of which a failed update would take back too little, or too much.
+// checkBindOnTrial reports a bind mount of which a failed update would roll back too little, or too much.
 func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 	_, isCovered := s.protected[source]
 
 	switch {
 	case !isCovered && !readOnly:
-		s.warn(key, "does not take back what a failed update writes to %s: name it in x-keel.binds, or use a volume", source)
+		s.warn(key, "does not roll back what a failed update writes to %s: name it in x-keel.binds, or use a volume", source)
 	case !isCovered:
 	case rootfs.Within(realPath(s.project.WorkingDir), realPath(source)):
-		s.fail(key, "would take back the project's own files in %s: keep the data in a directory below it", source)
+		s.fail(key, "would roll back the project's own files in %s: keep the data in a directory below it", source)
 	case len(s.usersOf(source)) > 1:
 		s.fail(key, "cannot restore %s, which other jails mount too", source)
 	}

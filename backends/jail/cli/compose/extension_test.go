@@ -109,14 +109,14 @@ services:
 	}
 }
 
-func TestTrial_reportsTheBindsThatItCannotTakeBack(t *testing.T) {
+func TestTrial_reportsTheBindsThatItCannotRollBack(t *testing.T) {
 	const file = `services:
   a: {image: app, restart: always, healthcheck: {test: a}, volumes: ['%s:/a'], x-keel: {updateTrial: {}, binds: [%s]}}
   b: {image: app, volumes: [./shared/b:/b]}`
 
 	for _, tt := range []struct{ source, binds, want string }{
 		{"./a", "{source: a}", "<nil>"},
-		{"./a", "", "does not take back"},
+		{"./a", "", "does not roll back"},
 		{".", "{source: .}", "the project's own files"},
 		{"./shared", "{source: shared}", "other jails mount too"},
 	} {

@@ -139,7 +139,7 @@ type halt struct {
 }
 
 // findHalts tells a halted update, which needs an undo, from one that was rolled back, which an
-// undo would take back one revision too far. If that stays unknown, the pages suggest no undo.
+// undo would go back one revision too far. If that stays unknown, the pages suggest no undo.
 func (f *fleet) findHalts(ctx context.Context) {
 	for _, s := range f.services {
 		// One that has converged was rolled back, and must not use up the requests.
@@ -165,15 +165,15 @@ func (f *fleet) keel(purpose string, args ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat([]string{"keel"}, args, f.Flags)...)}
 }
 
-// isSilent reports whether what the control plane knows of a node may be outdated.
-func (f *fleet) isSilent(node string) bool {
+// isUnreachable reports whether what the control plane knows of a node may be outdated.
+func (f *fleet) isUnreachable(node string) bool {
 	n := f.nodeByName[node]
 	return n != nil && n.Status != clusterapi.Alive
 }
 
-// isLost reports whether an operator has given a node up, and it has not returned.
+// isLost reports whether an operator has declared a node lost, and it has not returned.
 func (f *fleet) isLost(node string) bool {
-	return f.isSilent(node) && f.nodeByName[node].Lost
+	return f.isUnreachable(node) && f.nodeByName[node].Lost
 }
 
 func addEach[T any](ps *ui.Problems, objects []T, add func(*ui.Problems, T)) {

@@ -53,10 +53,10 @@ func summarize(problems []ui.Problem) (lines []string) {
 	return lines
 }
 
-func TestHeldNode_namesTheJailsThatAcceptingDeletes(t *testing.T) {
-	problems := problemsOf(t, responses{jailapi.GetNodes: `[{"name": "a", "status": "Held", "leaving": ["db-0"]}]`})
+func TestUnapprovedNode_namesTheJailsThatApprovingDeletes(t *testing.T) {
+	problems := problemsOf(t, responses{jailapi.GetNodes: `[{"name": "a", "status": "AwaitingApproval", "leaving": ["db-0"]}]`})
 
-	if p := problems[0]; !strings.Contains(p.Cause, "deletes db-0") || strings.Contains(p.Remedies[0].Command, "accept") {
+	if p := problems[0]; !strings.Contains(p.Cause, "deletes db-0") || strings.Contains(p.Remedies[0].Command, "approve") {
 		t.Errorf("%+v", p)
 	}
 }
@@ -115,7 +115,7 @@ func TestProblems(t *testing.T) {
 			nil,
 		},
 		{
-			"the replica of a silent node may still serve",
+			"the replica of an unreachable node may still serve",
 			responses{
 				jailapi.GetNodes:    `[{"name": "a", "status": "Dead", "platform": "freebsd/amd64"}]`,
 				jailapi.GetServices: withoutEndpoints,
@@ -169,13 +169,13 @@ func TestProblems(t *testing.T) {
 		{
 			"an earlier update does not hide that a jail is not ready",
 			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "failedUpdate": "bad"}]`},
-			[]string{"Update taken back: keel get jails app -o yaml", "Jail not ready: keel get jails app -o yaml"},
+			[]string{"Update rolled back: keel get jails app -o yaml", "Jail not ready: keel get jails app -o yaml"},
 		},
 		{
 			"nor that a firewall blocks it",
 			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "ready": true,
 				"failedUpdate": "bad", "warning": "blocked"}]`},
-			[]string{"Update taken back: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
+			[]string{"Update rolled back: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
 		},
 		{
 			"an Ingress behind another firewall",
@@ -183,9 +183,9 @@ func TestProblems(t *testing.T) {
 			[]string{"Ingress at risk: keel get ingresses shop -o yaml"},
 		},
 		{
-			"a held node",
-			responses{jailapi.GetNodes: `[{"name": "a", "status": "Held"}]`},
-			[]string{"Node held: keel cluster accept a"},
+			"an unapproved node",
+			responses{jailapi.GetNodes: `[{"name": "a", "status": "AwaitingApproval"}]`},
+			[]string{"Node awaiting approval: keel cluster approve a"},
 		},
 		{
 			"a jail whose name only resembles that of a replica",

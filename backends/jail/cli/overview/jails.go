@@ -110,7 +110,7 @@ func (d diagnosis) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatu
 }
 
 func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
-	if d.fleet.isSilent(j.Node) {
+	if d.fleet.isUnreachable(j.Node) {
 		return // the node has the problem
 	}
 
@@ -131,7 +131,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 
 	// These two can last for months, so they must hide nothing else.
 	if j.FailedUpdate != "" {
-		add(ui.Warning, "Update taken back", j.FailedUpdate)
+		add(ui.Warning, "Update rolled back", j.FailedUpdate)
 	}
 
 	if j.Warning != "" {
@@ -152,7 +152,7 @@ func (d diagnosis) jailRemedy(j jailapi.JailStatus) ui.Remedy {
 	hasRun := j.Running || j.LastExit != nil
 
 	switch {
-	case d.fleet.isSilent(j.Node):
+	case d.fleet.isUnreachable(j.Node):
 		return daemonStatus("On "+j.Node, "keel-jail-agent", d.fleet.nodeByName[j.Node].Platform)
 	case d.fleet.IsCluster && j.Node == "":
 		return d.fleet.keel("Find a node with room", "get", "nodes", "-o", "wide")

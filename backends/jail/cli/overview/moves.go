@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// failedMoveAge is how long a move that was given up stays a problem. Nothing but another move would clear it.
+// failedMoveAge is how long a move that was aborted stays a problem. Nothing but another move would clear it.
 const failedMoveAge = time.Hour
 
 func (f *fleet) indexMoves() {
@@ -23,7 +23,7 @@ func (f *fleet) indexMoves() {
 	}
 }
 
-// isMoving is true until the jails of a volume are ready on the target, or the move is given up.
+// isMoving is true until the jails of a volume are ready on the target, or the move is aborted.
 func isMoving(move clusterapi.Move) bool {
 	return canBeCancelled(move) || move.Phase == clusterapi.MoveSwitching || move.Phase == clusterapi.MoveStarting
 }
@@ -54,7 +54,7 @@ func (d diagnosis) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	if move.Failure != "" {
-		p.Cause = fmt.Sprintf("The move from %s to %s was given up: %s", move.From, move.To, move.Failure)
+		p.Cause = fmt.Sprintf("The move from %s to %s was aborted: %s", move.From, move.To, move.Failure)
 	}
 
 	// The command follows a move that is under way. At any other time it is refused, or begins another.
@@ -80,7 +80,7 @@ func (d diagnosis) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	if canBeCancelled(move) {
-		p.Remedies = append(p.Remedies, d.fleet.keel("Give it up", "volume", "move", v.Name, "--cancel"))
+		p.Remedies = append(p.Remedies, d.fleet.keel("Cancel it", "volume", "move", v.Name, "--cancel"))
 	}
 
 	p.Objects = []ui.Ref{{Kind: volumeKind, Name: v.Name}}

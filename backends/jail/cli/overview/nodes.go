@@ -78,7 +78,7 @@ func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
 	volumes := filter(pg.fleet.volumes, func(v jailapi.Volume) bool { return v.Node == n.Name })
 
 	var ps ui.Problems
-	if pg.fleet.isSilent(n.Name) {
+	if pg.fleet.isUnreachable(n.Name) {
 		pg.diagnosis.addOutage(&ps)
 	}
 
@@ -115,8 +115,8 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 		return e.Reason == clusterapi.MovesSuspended || e.Reason == clusterapi.MovesResumed
 	})
 
-	hasSilentNode := slices.ContainsFunc(d.fleet.nodes, func(n clusterapi.Node) bool { return d.fleet.isSilent(n.Name) })
-	if len(changes) == 0 || !hasSilentNode {
+	hasUnreachableNode := slices.ContainsFunc(d.fleet.nodes, func(n clusterapi.Node) bool { return d.fleet.isUnreachable(n.Name) })
+	if len(changes) == 0 || !hasUnreachableNode {
 		return
 	}
 
@@ -130,9 +130,9 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 	}
 }
 
-// heldCause says what an operator loses by accepting a node too early.
-func heldCause(n clusterapi.Node) string {
-	cause := "The store is older than this node. Accepting it changes its jails to the stored documents"
+// approvalCause says what an operator loses by approving a node too early.
+func approvalCause(n clusterapi.Node) string {
+	cause := "The store is older than this node. Approving it changes its jails to the stored documents"
 	if len(n.Leaving) > 0 {
 		cause += ", and deletes " + strings.Join(n.Leaving, ", ")
 	}
@@ -164,20 +164,20 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 			n.Name,
 			"--yes",
 		)}
-	case n.Status == clusterapi.Held:
-		p.Title = "Node held"
-		p.Cause = heldCause(n)
+	case n.Status == clusterapi.AwaitingApproval:
+		p.Title = "Node awaiting approval"
+		p.Cause = approvalCause(n)
 
 		p.Remedies = []ui.Remedy{
 			d.fleet.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
-			d.fleet.keel("Only after you have applied all your documents again", "cluster", "accept", n.Name),
+			d.fleet.keel("Only after you have applied all your documents again", "cluster", "approve", n.Name),
 		}
 	case n.Status == clusterapi.Unknown:
 		p.Title = "Node unknown"
 		p.Cause = "The control plane waits for its first heartbeat."
 	case n.Status != clusterapi.Alive:
 		p.Title = "Node down"
-		p.Cause = "It sends no heartbeats: the host is down or cut off, or its agent has stopped. Its jails may still run."
+		p.Cause = "It sends no heartbeats: the host is down or partitioned, or its agent has stopped. Its jails may still run."
 
 		if hasVolumes {
 			p.Cause += " Those with volumes wait for it."

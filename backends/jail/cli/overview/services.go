@@ -15,7 +15,7 @@ import (
 
 const unknown = "Unknown"
 
-// availability judges a Service by its replicas. Those of a silent node may still serve.
+// availability evaluates a Service by its replicas. Those of an unreachable node may still serve.
 func (f *fleet) availability(s clusterapi.Service) ui.Cell {
 	ready := len(s.Endpoints)
 

@@ -69,7 +69,7 @@ func (f *fleet) isOverdue(v jailapi.Volume) bool {
 
 func (f *fleet) backupStatus(v jailapi.Volume) ui.Cell {
 	switch {
-	case v.Backup == nil && (f.isSilent(v.Node) || f.declaredBackup(v).IsSet()):
+	case v.Backup == nil && (f.isUnreachable(v.Node) || f.declaredBackup(v).IsSet()):
 		return ui.Cell{Text: unknown}
 	case v.Backup == nil:
 		return ui.Cell{Text: "Not declared"}
@@ -90,10 +90,10 @@ func (f *fleet) volumeStatus(v jailapi.Volume) ui.Cell {
 	switch {
 	case f.isLost(v.Node):
 		return ui.Cell{Text: "Node is lost", State: ui.Failed}
-	case f.isSilent(v.Node):
+	case f.isUnreachable(v.Node):
 		return ui.Cell{Text: "Node is " + f.nodeByName[v.Node].Status, State: ui.Failed}
 	case v.Problem != "":
-		return ui.Cell{Text: "In doubt", State: ui.Failed}
+		return ui.Cell{Text: "Blocked", State: ui.Failed}
 	case isMoving(f.lastMove[v.Name]):
 		return ui.Cell{Text: "Moving to " + f.lastMove[v.Name].To, State: ui.Pending}
 	case f.isMissing(v):
@@ -145,7 +145,7 @@ func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jai
 func (d diagnosis) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
 	return []ui.Remedy{
 		d.fleet.keel("List its backups", "volume", "backups", v.Name),
-		d.fleet.keel("Start from the latest, and give up what was written since", "volume", "recover", v.Name, "--yes"),
+		d.fleet.keel("Start from the latest, and discard what was written since", "volume", "recover", v.Name, "--yes"),
 	}
 }
 
@@ -203,7 +203,7 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	if v.Problem != "" {
 		ps.Add(ui.Problem{
 			State:    ui.Failed,
-			Title:    "Volume in doubt",
+			Title:    "Volume blocked",
 			Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}},
 			Cause:    v.Problem,
 			Remedies: []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)},
@@ -243,8 +243,8 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 		remedy = d.fleet.keel("Repair the cause, back it up, and verify that", "volume", "verify", v.Name)
 	}
 
-	if d.fleet.isSilent(v.Node) {
-		cause += " That is as far as its silent node has reported."
+	if d.fleet.isUnreachable(v.Node) {
+		cause += " That is as far as its unreachable node has reported."
 		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", d.fleet.nodeByName[v.Node].Platform)
 	}
 
@@ -301,7 +301,7 @@ func (pg *pages) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
 func (pg *pages) snapshotTable(ctx context.Context, v jailapi.Volume) ui.Table {
 	t := ui.Table{Title: "Snapshots", Columns: []string{"Name", "Created", "Cause", "Volumes"}, Ordered: true}
 
-	if pg.fleet.isSilent(v.Node) {
+	if pg.fleet.isUnreachable(v.Node) {
 		t.Empty = "Unknown: they are on node " + v.Node + "."
 		return t
 	}

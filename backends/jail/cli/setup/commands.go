@@ -73,15 +73,17 @@ is not stored. This needs systemd, and edits /etc/keel/keel.yaml.`,
 		Settings: func() any { return new(joinSettings) },
 		Run:      onServer(joinCluster),
 	}, {
-		Name:    "cluster recover",
+		Name:    "cluster restore",
 		Args:    "[ID]",
-		Summary: "bring a lost control plane back on this server",
+		Summary: "restore a lost control plane on this server, from its scheduled backups",
 		Long: `Restore the latest backup of a control plane from its repository, or that with an
 ID, together with its keys and settings, and start it. The nodes reconnect once its
-DNS name leads here. This needs systemd, and edits /etc/keel/keel.yaml.`,
-		Example:  "  keel cluster recover --backup-credentials /etc/keel/backup.env",
+DNS name leads here. This needs systemd, and edits /etc/keel/keel.yaml.
+
+For a file from keel cluster export, use keel cluster import.`,
+		Example:  "  keel cluster restore --backup-credentials /etc/keel/backup.env",
 		Settings: func() any { return new(repositorySettings) },
-		Run:      onServer(recoverCluster),
+		Run:      onServer(restoreCluster),
 	}, {
 		Name:     "cluster backups",
 		Summary:  "list the backups of control planes in a repository",

@@ -78,7 +78,7 @@ func (s *server) checkCluster(ctx context.Context, set *initSettings, node candi
 		return report.Invalid(err)
 	}
 
-	if err := errors.Join(ranges.CheckNodeAddress(node.Address), ranges.CheckNetwork(node.Host)); err != nil {
+	if err := errors.Join(ranges.CheckNodeAddress(node.Address), ranges.CheckNetwork(node.NodeInfo)); err != nil {
 		return report.Invalid(err)
 	}
 
@@ -112,7 +112,7 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 	}
 
 	if node.Certificate != nil && !bytes.Equal(node.CA, operator.CA) {
-		return errors.New("this server is a node of a cluster already: to replace its control plane, run keel cluster recover")
+		return errors.New("this server is a node of a cluster already: to replace its control plane, run keel cluster restore")
 	}
 
 	clusterCIDR := cmp.Or(s.settings.text(controlPlaneSection, "cluster-cidr"), controlplane.DefaultClusterCIDR)

@@ -24,7 +24,7 @@ import (
 // A candidate is a host that has passed its checks.
 type candidate struct {
 	nodeSettings
-	clusterapi.Host
+	clusterapi.NodeInfo
 
 	controlPlane string
 }
@@ -63,7 +63,7 @@ func (s *server) checkNode(ctx context.Context, set nodeSettings) (node candidat
 		return node, err
 	}
 
-	node.Host, err = linux.DescribeHost(ctx)
+	node.NodeInfo, err = linux.DescribeHost(ctx)
 	if err != nil {
 		return node, err
 	}
@@ -88,7 +88,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 
 	servers := []string{node.controlPlane}
 
-	joined, err := clusterclient.Join(ctx, s.agentDir()+agent.CredentialsFile, servers, token, node.NodeID, node.Host)
+	joined, err := clusterclient.Join(ctx, s.agentDir()+agent.CredentialsFile, servers, token, node.NodeID, node.NodeInfo)
 	if err == nil {
 		err = confirm(ctx, joined, node)
 	}
@@ -143,5 +143,5 @@ func confirm(ctx context.Context, joined clusterclient.Context, node candidate) 
 	client := clusterclient.New(joined, "", jailapi.ResponseTimeout)
 	defer client.Close()
 
-	return client.Call(ctx, jailapi.Renew, "", nil, new(clusterapi.Grant))
+	return client.Call(ctx, jailapi.Renew, "", nil, new(clusterapi.IssuedCertificate))
 }

@@ -54,8 +54,8 @@ func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 
 func timeOf(entry backup.Entry) string { return entry.Created.UTC().Format(time.RFC3339) }
 
-// A recovery is a backup that is about to be restored.
-type recovery struct {
+// A restoration is a backup that is about to be restored.
+type restoration struct {
 	backup.Archive
 
 	repository backup.Repository
@@ -63,7 +63,7 @@ type recovery struct {
 	era        int64 // later than that of any backup
 }
 
-func recoverCluster(ctx context.Context, s *server, set *repositorySettings) error {
+func restoreCluster(ctx context.Context, s *server, set *repositorySettings) error {
 	if len(s.env.Args) > 1 {
 		return usage("specify at most one backup")
 	}
@@ -88,7 +88,7 @@ func recoverCluster(ctx context.Context, s *server, set *repositorySettings) err
 
 	s.printf(`Restored the control plane from backup %.8s, of %s.
 The nodes reconnect once %s leads to this server, and that TCP port is open.
-Repeat any revocation since the backup, and look for Held nodes:
+Repeat any revocation since the backup, and look for nodes that await approval:
   export KEEL_CONTEXT=%s
   keel get nodes
 `, r.entry.ID, timeOf(r.entry), address, s.operatorFile())
@@ -96,7 +96,7 @@ Repeat any revocation since the backup, and look for Held nodes:
 	return nil
 }
 
-func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r recovery, err error) {
+func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r restoration, err error) {
 	r.repository, err = set.repository()
 	if err != nil {
 		return r, err
@@ -125,7 +125,7 @@ func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r recover
 	return r, nil
 }
 
-func (s *server) restore(ctx context.Context, r recovery) error {
+func (s *server) restore(ctx context.Context, r restoration) error {
 	if s.settings.text(controlPlaneSection, "store") == "etcd" {
 		return fmt.Errorf("this command fills the embedded store: remove store and the settings for etcd from %s", s.settings.path)
 	}
@@ -155,7 +155,7 @@ func (s *server) restore(ctx context.Context, r recovery) error {
 	return err
 }
 
-func (s *server) restoreFiles(ctx context.Context, r recovery) error {
+func (s *server) restoreFiles(ctx context.Context, r restoration) error {
 	if err := s.restoreKey(ctx, r.SecretKey); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (s *server) restoreFiles(ctx context.Context, r recovery) error {
 }
 
 // networkOf returns the setting that keeps the encryption of either the backup or this host, or "".
-func (s *server) networkOf(r recovery) string {
+func (s *server) networkOf(r restoration) string {
 	if r.IsEncrypted() || s.settings.text(controlPlaneSection, "network") == "wireguard" {
 		return "wireguard"
 	}

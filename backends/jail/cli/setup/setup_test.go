@@ -75,7 +75,7 @@ func TestInit_breaksNoCluster(t *testing.T) {
 
 	expect("a:1", "<nil>")
 	must(0, credentials.Save(t.Context(), dir+agent.CredentialsFile))
-	expect("a:1", "keel cluster recover")
+	expect("a:1", "keel cluster restore")
 	must(0, credentials.Save(t.Context(), s.operatorFile()))
 	expect("a:1", "<nil>")
 	expect("b:1", "cannot change")
@@ -92,7 +92,7 @@ func TestRestore_replacesNothing(t *testing.T) {
 	old := httptest.NewTLSServer(nil)
 	defer old.Close()
 
-	var r recovery
+	var r restoration
 	r.entry.Cluster = pki.Fingerprint(old.Certificate().Raw)
 	r.Settings.Advertise = []string{old.Listener.Addr().String()}
 	r.SecretKey = "restored"
@@ -138,7 +138,7 @@ func TestNetworkOf_keepsTheEncryptionOfThisHost(t *testing.T) {
 	s, _ := newServer(t)
 	s.settings.sections[controlPlaneSection]["network"] = "wireguard"
 
-	if got := s.networkOf(recovery{}); got != "wireguard" {
+	if got := s.networkOf(restoration{}); got != "wireguard" {
 		t.Errorf("got %q", got)
 	}
 }

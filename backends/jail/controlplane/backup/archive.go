@@ -67,7 +67,7 @@ func Decode(compressed []byte) (archive Archive, err error) {
 		return Archive{}, err
 	}
 	if err != nil || archive.Records[state.CAKey] == nil {
-		return Archive{}, errors.New("not a file from keel cluster backup")
+		return Archive{}, errors.New("not a file from keel cluster export")
 	}
 
 	_, err = state.Decode(archive.stored())

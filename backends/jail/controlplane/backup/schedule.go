@@ -24,7 +24,7 @@ type Support int
 // The levels of Support.
 const (
 	Undecided Support = iota // it has only just begun to lead
-	Deserted
+	NoNodes
 	Minority
 	Majority
 )
@@ -45,7 +45,7 @@ type storage interface {
 }
 
 // A Schedule backs up a control plane during one term. It does so soon after each change, because a node that has
-// seen more than the backup has is held after a restore.
+// seen more than the backup has must be approved after a restore.
 type Schedule struct {
 	Repository storage
 	Source     Source
@@ -104,14 +104,14 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 
 	latest := Latest(entries, version.Cluster)
 
-	hasRival := latest.Era > version.Era
-	if hasRival && support != Majority {
+	hasSuccessor := latest.Era > version.Era
+	if hasSuccessor && support != Majority {
 		return fmt.Errorf("%w: the cluster was restored on the host %q: disable this service, "+
-			"or restart it if that was only a rehearsal", ErrSuperseded, latest.Host)
+			"or restart it if that was only a restore drill", ErrSuperseded, latest.Host)
 	}
 
-	// The rehearsal of a restore must not hide the backups of the real control plane.
-	if support == Deserted {
+	// A restore drill must not hide the backups of the real control plane.
+	if support == NoNodes {
 		return nil
 	}
 
@@ -121,7 +121,7 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 		}
 	}
 
-	if hasRival {
+	if hasSuccessor {
 		return fmt.Errorf("a restored copy on the host %q uses this repository too: stop it, and run restic forget "+
 			"with its backups from keel cluster backups", latest.Host)
 	}

@@ -72,7 +72,7 @@ func TestSchedule(t *testing.T) {
 		want   string
 	}{
 		{"just started", func() {}, "[] <nil>"},
-		{"no node follows", func() { f.support = Deserted }, "[list] <nil>"},
+		{"no node follows", func() { f.support = NoNodes }, "[list] <nil>"},
 		{"no list", func() { f.support, f.failing = Majority, "list" }, "[list] failed"},
 		{"not stored", func() { f.failing = "save" }, "[list save] failed"},
 		{"not readable", func() { f.failing = "read" }, "[list save read] read backup"},
@@ -81,9 +81,9 @@ func TestSchedule(t *testing.T) {
 		{"unchanged", func() { f.entries = []Entry{{Version: f.version}, {Version: Version{"b", 9, 9}}} }, "[] <nil>"},
 		{"changed", func() { f.version.Revision++ }, "[list save read] <nil>"},
 		{"a day later", func() { f.now = f.now.Add(maxAge) }, "[list save read] <nil>"},
-		{"cut off", func() { f.support = Minority }, "[list] <nil>"},
+		{"partitioned", func() { f.support = Minority }, "[list] <nil>"},
 		{"restored elsewhere", func() { f.entries[0].Era++ }, "[list] this is a former"},
-		{"only rehearsed", func() { f.version.Revision++; f.support = Majority }, "[list save read] a restored copy"},
+		{"only a drill", func() { f.version.Revision++; f.support = Majority }, "[list save read] a restored copy"},
 	} {
 		f.calls = nil
 		step.change()
@@ -123,7 +123,7 @@ func TestRepository_ordersByEraAndNotByTime(t *testing.T) {
 
 	entries := must(r.List(t.Context()))
 	if _, err := Choose(entries, ""); err == nil {
-		t.Error("one of two rivals was chosen unasked")
+		t.Error("one of two conflicting control planes was chosen unasked")
 	}
 
 	latest := Latest(entries, "a")

@@ -8,9 +8,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// CheckHandover protects the data of an application that a host ran before it became a node. A new service must
+// CheckAdoption protects the data of an application that a host ran before it became a node. A new service must
 // neither become its second writer, nor start without it. imageVolumes are the paths of VOLUME in its image.
-func (s Services) CheckHandover(document *apijail.Service, imageVolumes []string) error {
+func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string) error {
 	name := document.Metadata.Name
 	if document.Metadata.Application() == "" || s.state.Services[name] != nil {
 		return nil
@@ -20,7 +20,7 @@ func (s Services) CheckHandover(document *apijail.Service, imageVolumes []string
 	hasData := len(declared)+len(imageVolumes) > 0
 
 	for _, node := range s.state.Nodes {
-		isUnheard := !node.Alive() && !node.CutOff() && node.Capability > 0 && node.Report.Platform == ""
+		isUnheard := !node.Alive() && !node.Fenced() && node.Capability > 0 && node.Report.Platform == ""
 		if isUnheard && (len(imageVolumes) > 0 || slices.ContainsFunc(declared, s.isUnlocated)) {
 			return jailapi.Conflict.Errorf("node %s has not reported its volumes, and may have this data: "+
 				"start its agent, or run keel cluster declare-lost %[1]s", node.Name)
@@ -66,7 +66,7 @@ func (i Ingresses) checkLocalName(name string) error {
 // knows neither the files nor the permissions of nodes.
 func (s Services) LocateDirectories(spec *apijail.Spec, node string) {
 	for _, other := range s.state.Nodes {
-		if other.Restored && !other.CutOff() {
+		if other.Restored && !other.Fenced() {
 			return // it may be using them
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
+func TestAdoption_keepsTheDataOfASingleHost(t *testing.T) {
 	s := simulate(1)
 	doc, image := serviceDoc("shop-db", 1, "v1")
 	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
@@ -19,7 +19,7 @@ func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 	check := func(report clusterapi.Report) error {
 		s.state.SetReport(s.state.Nodes["node-1"], &report)
 
-		return s.Services().CheckHandover(doc, []string{"/data"})
+		return s.Services().CheckAdoption(doc, []string{"/data"})
 	}
 	down := clusterapi.Report{Volumes: []jailapi.Volume{{Name: volume}}}
 
@@ -34,7 +34,7 @@ func TestHandover_keepsTheDataOfASingleHost(t *testing.T) {
 	contains(t, s.Ingresses().Check(ingressDoc("site", "a.test", "")), "its own ingress")
 
 	s.restart()
-	contains(t, s.Services().CheckHandover(doc, []string{"/other"}), "has not reported")
+	contains(t, s.Services().CheckAdoption(doc, []string{"/other"}), "has not reported")
 
 	doc.Spec.Template.Volumes[0].HostPath = "/srv"
 	s = simulate(3)
@@ -51,7 +51,7 @@ func TestAccept_isRefusedByAFormerControlPlane(t *testing.T) {
 	s.run(2)
 
 	contains(t, must(s.Nodes().Get("node-1")).Message, "former control plane")
-	contains(t, second(s.Nodes().Accept("node-1")), "restored later")
+	contains(t, second(s.Nodes().Approve("node-1")), "restored later")
 }
 
 func TestMesh_isKeptForANodeWithIPv6(t *testing.T) {
@@ -60,17 +60,17 @@ func TestMesh_isKeptForANodeWithIPv6(t *testing.T) {
 	contains(t, second(New(testConfig(), "term", records)), "keep network: wireguard")
 }
 
-func TestHandover_waitsForASilentHost(t *testing.T) {
+func TestAdoption_waitsForAnUnreachableHost(t *testing.T) {
 	s := simulate(2)
 	s.run(2)
 	s.restore(s.disk)
 
 	doc, _ := serviceDoc("shop-db", 1, "v1")
 	doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
-	contains(t, s.Services().CheckHandover(doc, []string{"/data"}), "has not reported")
+	contains(t, s.Services().CheckAdoption(doc, []string{"/data"}), "has not reported")
 
 	doc.Spec.Template.Volumes = []apijail.Volume{{Name: "data", HostPath: "/srv", Shared: true}}
 
 	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")
-	contains(t, s.Services().CheckHandover(doc, nil), "has not reported")
+	contains(t, s.Services().CheckAdoption(doc, nil), "has not reported")
 }

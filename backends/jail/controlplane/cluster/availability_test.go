@@ -111,7 +111,7 @@ func TestSoakAvailability(t *testing.T) {
 		}
 
 		o := observer{simulation: s, failing: map[[2]string]int{}}
-		if err := o.silentFaults(random); err != nil {
+		if err := o.heartbeatFaults(random); err != nil {
 			return fmt.Errorf("without a fault of a jail or the network: %w", err)
 		}
 
@@ -123,8 +123,8 @@ func TestSoakAvailability(t *testing.T) {
 	})
 }
 
-// silentFaults are those of the control plane and of agents. They must fail no request.
-func (o observer) silentFaults(random *rand.Rand) error {
+// heartbeatFaults are those of the control plane and of agents. They must fail no request.
+func (o observer) heartbeatFaults(random *rand.Rand) error {
 	never := func(*simulatedHost, string) bool { return false }
 
 	for range 10 {
@@ -157,7 +157,7 @@ func (o observer) silentFaults(random *rand.Rand) error {
 func (o observer) allFaults(random *rand.Rand, replicas int) error {
 	versions := []string{"v1", "v2", neverReady, exitsLater, exitsAtOnce, unpullable, rejected}
 
-	// A host that is cut off cannot learn where an operator has moved a service.
+	// A host that is partitioned cannot learn where an operator has moved a service.
 	hopeless := func(client *simulatedHost, service string) bool { return client.cut || !o.findable(service) }
 
 	for range 10 {
@@ -256,7 +256,7 @@ func (s *simulation) nodesOf(service string) (nodes []string) {
 	return nodes
 }
 
-func TestSilentNode_keepsItsTrafficAcrossALeaderChange(t *testing.T) {
+func TestUnreachableNode_keepsItsTrafficAcrossALeaderChange(t *testing.T) {
 	s := deployed(t)
 	s.hosts[0].setAgent(false)
 	s.restart()
@@ -319,7 +319,7 @@ func TestReplica_servesAlthoughItsNodeRejectsTheNextGeneration(t *testing.T) {
 	contains(t, len(s.monitor.Network().Services["web"].Replicas), "1")
 }
 
-func TestManySilentNodes(t *testing.T) {
+func TestManyUnreachableNodes(t *testing.T) {
 	s := deployed(t)
 	s.hosts[1].cut = true
 	s.run(1)
@@ -334,7 +334,7 @@ func TestManySilentNodes(t *testing.T) {
 
 	s.run(20)
 	contains(t, fmt.Sprint(s.nodesOf("web"), s.Isolated()), "[node-1 node-1 node-1] false")
-	contains(t, s.events("cluster"), "MovesSuspended: 2 of 3 nodes are silent")
+	contains(t, s.events("cluster"), "MovesSuspended: 2 of 3 nodes are unreachable")
 
 	s.hosts[1].cut = false
 	s.hosts[2].cut = false
@@ -473,7 +473,7 @@ func TestNewKey(t *testing.T) {
 		must(0, s.Identities().AddToken(secret, "", token, s.clock))
 
 		key := bytes.Repeat([]byte{7}, 32)
-		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: host.name, PublicKey: key, Host: clusterapi.Host{Address: host.heartbeat.Address}}, s.clock)
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: host.name, PublicKey: key, NodeInfo: clusterapi.NodeInfo{Address: host.heartbeat.Address}}, s.clock)
 
 		return err
 	}
@@ -494,7 +494,7 @@ func TestNewKey(t *testing.T) {
 	contains(t, must(s.Services().Get("db")).Message, "a volume is missing")
 	contains(t, fmt.Sprint(s.working("db"), s.Volumes().Lost("db-0-data", host.name)), "0 true")
 
-	must(s.Volumes().ChooseEmpty("db-0-data"))
+	must(s.Volumes().PromoteEmpty("db-0-data"))
 	contains(t, s.converge("db"), "true")
 }
 

@@ -105,14 +105,14 @@ func (c *Cluster) Recoveries() Recoveries {
 func (c *Cluster) Tags() state.Tags { return c.state.Tags }
 
 // Forecast is [scheduler.Forecast] for the present state.
-func (c *Cluster) Forecast(wishes []scheduler.Wish, leaving []string) []scheduler.Prospect {
-	return scheduler.Forecast(c.state, wishes, leaving)
+func (c *Cluster) Forecast(proposals []scheduler.Proposal, leaving []string) []scheduler.Placement {
+	return scheduler.Forecast(c.state, proposals, leaving)
 }
 
 // Events is the log of decisions.
 func (c *Cluster) Events() *state.Events { return c.state.Events }
 
-// Frozen reports whether nothing moves, because many nodes are silent.
+// Frozen reports whether nothing moves, because many nodes are unreachable.
 func (c *Cluster) Frozen() bool { return c.monitor.Frozen() }
 
 // Isolated reports whether another control plane should try to reach the nodes.

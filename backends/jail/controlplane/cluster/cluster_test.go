@@ -116,8 +116,8 @@ func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(10)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2]")
-	must(s.Nodes().Accept("node-1"))
-	must(s.Nodes().Accept("node-2"))
+	must(s.Nodes().Approve("node-1"))
+	must(s.Nodes().Approve("node-2"))
 	s.run(5)
 	contains(t, s.running(), "map[web-0:node-2]")
 }
@@ -131,7 +131,7 @@ func TestOlderStore_leavesVirtualIPsOnNodesWithoutNewJails(t *testing.T) {
 	s.run(10)
 	contains(t, s.running(), "map[web-0:node-1]")
 	contains(t, s.hosts[1].network.Services, "web:")
-	must(s.Nodes().Accept("node-2"))
+	must(s.Nodes().Approve("node-2"))
 	s.run(3)
 	contains(t, s.hosts[1].network.Services, "map[]")
 }
@@ -179,7 +179,7 @@ func TestJoin(t *testing.T) {
 		{"guess", "a", 0, "invalid"}, {"hunter2", "a", time.Hour, "expired"}, {"hunter2", "node-1", 0, "belongs to another node"},
 		{"hunter2", "a", 0, "<nil>"}, {"hunter2", "a", 0, "<nil>"}, {"hunter2", "b", 0, "used"},
 	} {
-		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), Host: clusterapi.Host{Address: address}}, now.Add(tt.after))
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), NodeInfo: clusterapi.NodeInfo{Address: address}}, now.Add(tt.after))
 		contains(t, err, tt.want)
 	}
 	if strings.Contains(fmt.Sprintf("%s", s.Journal().TakeWrites()), "hunter2") {

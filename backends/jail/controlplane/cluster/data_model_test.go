@@ -35,15 +35,15 @@ type dataModel struct {
 	t        rapid.TB
 	replicas int
 
-	contents [][]int                   // a copy or a backup has an index of this
-	labels   map[string]metadata.Label // by host
-	backups  []restic.Backup           // Data is the content
+	contents [][]int                    // a copy or a backup has an index of this
+	labels   map[string]metadata.Volume // by host
+	backups  []restic.Backup            // Data is the content
 	made     int
 	store    map[string][]byte
 }
 
 func newDataModel(t rapid.TB, s *simulation) *dataModel {
-	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]metadata.Label{}}
+	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]metadata.Volume{}}
 
 	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: "hunter2"}
 	must(s.Secrets().Apply(secretDoc("backups", values)))
@@ -173,7 +173,7 @@ func (d *dataModel) Append(node string, row int) []int {
 	h.rows[dbVolume] = len(d.contents)
 	d.contents = append(d.contents, rows)
 
-	// A copy that was cut off keeps its schedule too.
+	// A copy on a partitioned node keeps its schedule too.
 	if row%3 == 0 {
 		for _, running := range d.Running() {
 			d.backUp(d.movers[running], restic.Backup{Ready: true})
@@ -211,8 +211,8 @@ func (d *dataModel) backUp(h *mover, b restic.Backup) string {
 	l.History.Add(b.Writer, b.Created)
 	d.backups = append(d.backups, b)
 
-	if rival, found := l.History.Rival(l.VolumeIdentity, d.backups); found {
-		l.Rival = metadata.Rival{Epoch: rival.Epoch, Host: rival.Host}
+	if duplicate, found := l.History.Conflict(l.VolumeIdentity, d.backups); found {
+		l.Conflict = metadata.ConflictingCopy{Epoch: duplicate.Epoch, Host: duplicate.Host}
 	} else {
 		expired := l.History.Expired(l.ID, d.backups, apijail.Retention{Last: 1})
 		d.backups = slices.DeleteFunc(d.backups, func(b restic.Backup) bool { return slices.Contains(expired, b) })
@@ -316,7 +316,7 @@ func (d *dataModel) Recover() string {
 
 	h.machine.volumes[dbVolume] = true
 	h.rows[dbVolume] = int(from.Data)
-	d.labels[h.name] = metadata.Label{VolumeIdentity: identity, Pending: true, History: backup.Inherit(from, d.backups)}
+	d.labels[h.name] = metadata.Volume{VolumeIdentity: identity, Pending: true, History: backup.Inherit(from, d.backups)}
 
 	d.run(d.made % 3)
 
@@ -344,16 +344,18 @@ func (d *dataModel) RestoreStore(away string) {
 
 	for _, node := range datahistory.Nodes() {
 		if node != away {
-			d.accept(node)
+			d.approve(node)
 		}
 	}
 
 	d.run(6)
 }
 
-func (d *dataModel) accept(node string) {
-	d.await("a heartbeat", func() bool { return d.state.Nodes[node].Alive() || d.state.Nodes[node].Status == clusterapi.Held })
-	d.until("accept "+node, func() error { return second(d.Nodes().Accept(node)) })
+func (d *dataModel) approve(node string) {
+	d.await("a heartbeat", func() bool {
+		return d.state.Nodes[node].Alive() || d.state.Nodes[node].Status == clusterapi.AwaitingApproval
+	})
+	d.until("approve "+node, func() error { return second(d.Nodes().Approve(node)) })
 }
 
 func (d *dataModel) Cut(node string, destroy bool) {
@@ -370,7 +372,7 @@ func (d *dataModel) Cut(node string, destroy bool) {
 
 func (d *dataModel) Return(node string) {
 	d.movers[node].cut = false
-	d.accept(node)
+	d.approve(node)
 	d.await("its return", d.state.Nodes[node].Alive)
 	d.run(3)
 }
@@ -394,9 +396,9 @@ func (d *dataModel) Damage(node string) {
 	}
 }
 
-// choose does what keel volume choose does.
-func (d *dataModel) choose(node string) error {
-	_, epoch, err := d.Volumes().CheckChoice(dbVolume, node)
+// promote does what keel volume promote does.
+func (d *dataModel) promote(node string) error {
+	_, epoch, err := d.Volumes().CheckPromotion(dbVolume, node)
 	if err != nil {
 		return err
 	}
@@ -404,7 +406,7 @@ func (d *dataModel) choose(node string) error {
 	d.labels[node] = d.labels[node].Successor(epoch, d.clock)
 	clear(d.movers[node].fences)
 
-	return d.Volumes().Choose(dbVolume, node, d.labels[node].VolumeIdentity)
+	return d.Volumes().Promote(dbVolume, node, d.labels[node].VolumeIdentity)
 }
 
 // TestSoakDataHistories checks 100 histories, or 5,000 with KEEL_SOAK.
@@ -446,7 +448,7 @@ func TestSoakModel_restoresDuringMoves(t *testing.T) {
 				_, _ = d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: h.name})
 			default:
 				h.cut = false
-				_, _ = d.Nodes().Accept(h.name)
+				_, _ = d.Nodes().Approve(h.name)
 			}
 
 			d.run(1)
@@ -461,12 +463,12 @@ func TestSoakModel_restoresDuringMoves(t *testing.T) {
 			}
 		}
 
-		return d.recoverFromDoubt(written)
+		return d.recoverFromSplitBrain(written)
 	})
 }
 
-// recoverFromDoubt ends all faults, and chooses a complete copy if it is asked to.
-func (d *dataModel) recoverFromDoubt(written int) error {
+// recoverFromSplitBrain ends all faults, and chooses a complete copy if it is asked to.
+func (d *dataModel) recoverFromSplitBrain(written int) error {
 	for _, h := range d.hosts {
 		h.cut = false
 	}
@@ -475,11 +477,11 @@ func (d *dataModel) recoverFromDoubt(written int) error {
 		d.run(8)
 
 		for _, h := range d.hosts {
-			if d.state.Volumes.Doubt(dbVolume) != "" && d.movers[h.name].rows[dbVolume] == written {
-				_ = d.choose(h.name)
+			if d.state.Volumes.BlockReason(dbVolume) != "" && d.movers[h.name].rows[dbVolume] == written {
+				_ = d.promote(h.name)
 			}
 
-			_, _ = d.Nodes().Accept(h.name)
+			_, _ = d.Nodes().Approve(h.name)
 		}
 	}
 

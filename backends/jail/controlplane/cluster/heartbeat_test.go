@@ -56,10 +56,10 @@ func TestHeartbeat_limitsMergedReports(t *testing.T) {
 }
 
 func TestFailover_shortensTheWaitOnlyForAMajority(t *testing.T) {
-	for silent, want := range map[int]string{1: clusterapi.Dead, 2: clusterapi.Unknown} {
+	for unreachable, want := range map[int]string{1: clusterapi.Dead, 2: clusterapi.Unknown} {
 		s := simulate(3)
 		s.restart()
-		for _, h := range s.hosts[silent:] {
+		for _, h := range s.hosts[unreachable:] {
 			s.beat(h, false)
 		}
 		s.Tick(0)

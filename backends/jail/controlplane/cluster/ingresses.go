@@ -139,9 +139,9 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 	i.state.ProbeNewBackends(document)
 
 	// A restored store adopts the Ingress where it runs.
-	held := scheduler.IngressHeldOn(i.state, i.state.Ingresses[name])
-	if held != "" && record.Node == "" && document.Spec.NodeSelector == nil {
-		record.Node = held
+	unapproved := scheduler.UnapprovedNodeOfIngress(i.state, i.state.Ingresses[name])
+	if unapproved != "" && record.Node == "" && document.Spec.NodeSelector == nil {
+		record.Node = unapproved
 		i.state.SaveIngress(record)
 	}
 
@@ -275,7 +275,7 @@ func (i Ingresses) backendProblem(node *state.Node, spec *apijail.IngressSpec) s
 			return "service " + route.Backend.Service + ": " + problem
 		}
 
-		// The node also tries replicas on silent nodes, of which nobody knows whether they work.
+		// The node also tries replicas on unreachable nodes, of which nobody knows whether they work.
 		service := i.state.Services[route.Backend.Service]
 		if service == nil {
 			continue

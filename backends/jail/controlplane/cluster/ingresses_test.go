@@ -99,7 +99,7 @@ func TestIngress_isAdoptedAfterARestore(t *testing.T) {
 	s.serveIngresses()
 	contains(t, must(s.Nodes().Get("node-2")).Ingresses, "[a]")
 	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
-	must(s.Nodes().Accept("node-2"))
+	must(s.Nodes().Approve("node-2"))
 	s.serveIngresses()
 	contains(t, must(s.Ingresses().Get("a")), "node-2 true")
 }

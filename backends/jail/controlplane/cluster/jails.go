@@ -131,7 +131,7 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 		return next, j.checkUpdateFits(next)
 	}
 
-	next.Node = scheduler.HeldOn(j.state, next)
+	next.Node = scheduler.UnapprovedNodeOf(j.state, next)
 	if next.Node == "" && !j.monitor.Waiting() {
 		next.Node, next.Reason = scheduler.Pick(j.state, next)
 	}
@@ -242,10 +242,10 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	}
 
 	reported := node.Report.Jails[jail.Name()]
-	doubt := cluster.Volumes.DoubtOf(jail)
+	blockReason := cluster.Volumes.BlockReasonOf(jail)
 
 	if reported.Generation == jail.Generation {
-		reported.Status.Warning = cmp.Or(doubt, reported.Status.Warning)
+		reported.Status.Warning = cmp.Or(blockReason, reported.Status.Warning)
 		return reported.Status
 	}
 
@@ -255,8 +255,8 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 		return status
 	}
 
-	if doubt != "" && !jail.Deleting {
-		status.Message = doubt
+	if blockReason != "" && !jail.Deleting {
+		status.Message = blockReason
 		return status
 	}
 

@@ -321,7 +321,7 @@ func (s *simulation) findable(service string) bool {
 	return false
 }
 
-// dismissed reports whether a host was told to stop its copy of a jail. If it fell silent before it
+// dismissed reports whether a host was told to stop its copy of a jail. If it became unreachable before it
 // heard that, the copy runs on, but nobody can know.
 func (s *simulation) dismissed(h *simulatedHost, jail string) bool {
 	if !h.cut {

@@ -13,7 +13,7 @@ func TestMesh_isNotBegunWithoutANode(t *testing.T) {
 	encrypted := s.config
 	encrypted.Ranges.Encrypted = true
 
-	for _, step := range []struct{ reported, want string }{{"", "<nil>"}, {"it lacks it", "node-1 would be cut off"}} {
+	for _, step := range []struct{ reported, want string }{{"", "<nil>"}, {"it lacks it", "node-1 would be partitioned"}} {
 		s.hosts[0].report.NoTunnel = step.reported
 		s.run(2)
 		contains(t, second(load(encrypted, "next", s.disk)), step.want)
@@ -23,7 +23,7 @@ func TestMesh_isNotBegunWithoutANode(t *testing.T) {
 	contains(t, second(load(encrypted, "next", s.disk)), "<nil>")
 }
 
-// afterALoss has the dead node-1, and the held node-2.
+// afterALoss has the dead node-1, and the unapproved node-2.
 func afterALoss() *simulation {
 	s := simulate(2)
 	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
@@ -41,20 +41,20 @@ func afterALoss() *simulation {
 	return s
 }
 
-func TestCutOff_reachesHeldNodes(t *testing.T) {
-	for _, cutOff := range []func(*simulation){
+func TestFencing_reachesUnapprovedNodes(t *testing.T) {
+	for _, fenced := range []func(*simulation){
 		func(s *simulation) { must(s.Revoke("node-1")) },
 		func(s *simulation) { must(s.Nodes().DeclareLost("node-1")) },
 		func(s *simulation) { must(s.Nodes().Remove("node-1", true)) },
 	} {
 		s := afterALoss()
-		cutOff(s)
+		fenced(s)
 		s.run(1)
 
 		beat := s.hosts[1].heartbeat
 		beat.Report = new(clusterapi.Report)
 		response, _ := s.Heartbeats().Receive("node-2", beat)
-		contains(t, response.Hold, s.hosts[0].subnet.String())
+		contains(t, response.PendingApproval, s.hosts[0].subnet.String())
 	}
 }
 
@@ -63,19 +63,19 @@ func TestAccept_keepsTheEncryption(t *testing.T) {
 	must(s.Nodes().DeclareLost("node-1"))
 	s.hosts[1].report.Encrypted = true
 	s.run(2)
-	contains(t, second(s.Nodes().Accept("node-2")), "would stop encrypting")
+	contains(t, second(s.Nodes().Approve("node-2")), "would stop encrypting")
 
 	s.config.Ranges.Encrypted = true
 	s.restart()
 	s.run(2)
-	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
+	contains(t, second(s.Nodes().Approve("node-2")), "<nil>")
 }
 
 func TestDeclareLost_countsForTheNextCommand(t *testing.T) {
 	s := afterALoss()
-	contains(t, second(s.Nodes().Accept("node-2")), "has not reported")
+	contains(t, second(s.Nodes().Approve("node-2")), "has not reported")
 
 	s.timing.NodeTimeout = time.Hour // a node can be Dead before the term is that old
 	must(s.Nodes().DeclareLost("node-1"))
-	contains(t, second(s.Nodes().Accept("node-2")), "<nil>")
+	contains(t, second(s.Nodes().Approve("node-2")), "<nil>")
 }

@@ -112,7 +112,7 @@ func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h.heartbeat.Capability = apijail.CapabilityVersion
 	h.heartbeat.Address = netip.MustParseAddrPort("127.0.0.1:7621")
 	must(0, s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
-	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Host: clusterapi.Host{Address: h.heartbeat.Address}}, time.Time{})
+	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), NodeInfo: clusterapi.NodeInfo{Address: h.heartbeat.Address}}, time.Time{})
 	return h, err
 }
 
@@ -122,7 +122,7 @@ func (s *simulation) restart() {
 	s.Cluster = must(load(s.config, strconv.Itoa(s.terms), s.disk))
 }
 
-// restore replaces the store as keel cluster restore does.
+// restore replaces the store as keel cluster import does.
 func (s *simulation) restore(backup map[string][]byte) {
 	s.disk = maps.Clone(backup)
 	must(0, state.MarkRestored(s.disk))

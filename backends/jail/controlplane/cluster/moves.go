@@ -64,7 +64,7 @@ func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.
 	return m.status(m.add(source.Name, target, volumes, jails, request.DiscardSnapshots)), nil
 }
 
-// underWay returns a move that has yet to settle which copy of one of the volumes counts, or nil.
+// underWay returns a move that has yet to settle which copy of one of the volumes is the primary, or nil.
 func (m Moves) underWay(volumes []string) *state.Move {
 	for _, volume := range volumes {
 		move := m.state.LastMove(volume)
@@ -95,7 +95,7 @@ func errUnderWay(move *state.Move) error {
 	default:
 		return jailapi.Conflict.Errorf(
 			"node %s has taken over volume %s, and node %s keeps the old copy until the jails are ready: "+
-				"wait, or give that copy up with keel volume rm %[2]s --node %[3]s --yes", move.To, volume, move.From)
+				"wait, or discard that copy with keel volume rm %[2]s --node %[3]s --yes", move.To, volume, move.From)
 	}
 }
 
@@ -139,7 +139,7 @@ func (m Moves) add(from, to string, volumes []string, jails []*state.Jail, disca
 	return move
 }
 
-// Cancel gives up the move of a volume, unless its target has taken over.
+// Cancel aborts the move of a volume, unless its target has taken over.
 func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 	move := m.state.LastMove(volume)
 
@@ -220,8 +220,8 @@ func (m Moves) jailObstacle(move *state.Move) string {
 	}
 
 	for _, volume := range move.Volumes {
-		if m.state.Volumes.Record(volume).Disputed {
-			return m.state.Volumes.Doubt(volume)
+		if m.state.Volumes.Record(volume).SplitBrain {
+			return m.state.Volumes.BlockReason(volume)
 		}
 	}
 
@@ -266,7 +266,7 @@ func advanceMoves(input scheduler.Input) {
 func advanceMove(cluster *state.State, move *state.Move, phase clusterapi.MovePhase, failure string) {
 	// The record of the previous phase has committed this, so any prefix of these writes is completed later.
 	if phase == clusterapi.MoveStarting {
-		cluster.HandOver(move)
+		cluster.Reassign(move)
 		recordMoveEvent(cluster, move, clusterapi.VolumeMoved, "")
 	}
 

@@ -75,7 +75,7 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 func (c *Cluster) Revoke(name string) (changed bool, err error) {
 	node := c.state.Nodes[name]
 	if node != nil {
-		c.state.CutOffs.Add(node)
+		c.state.FencedSubnets.Add(node)
 	}
 
 	changed, err = c.identities.Revoke(name)
@@ -181,8 +181,8 @@ func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool
 	return changed, nil
 }
 
-// Accept lets a held node converge to this store.
-func (n Nodes) Accept(name string) (changed bool, err error) {
+// Approve lets an unapproved node converge to this store.
+func (n Nodes) Approve(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Alive() {
 		return false, err
@@ -190,10 +190,10 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 
 	if state.EraOf(node.Seen) > state.EraOf(n.state.Position()) {
 		return false, jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this one, "+
-			"or to go back to it, run keel cluster backup here and restore that file", name)
+			"or to go back to it, run keel cluster export here and import that file", name)
 	}
 
-	if node.Status != clusterapi.Held {
+	if node.Status != clusterapi.AwaitingApproval {
 		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
 	}
 
@@ -203,16 +203,16 @@ func (n Nodes) Accept(name string) (changed bool, err error) {
 	}
 
 	// The node would stop the jail on the right copy, or send its clients to the wrong one.
-	if err := checkUndisputed(n.state, state.SortedKeys(n.state.Volumes.Recorded)...); err != nil {
+	if err := checkNoSplitBrain(n.state, state.SortedKeys(n.state.Volumes.Recorded)...); err != nil {
 		return false, err
 	}
 
 	return n.edit(name, func(record *state.NodeRecord) {
-		record.Accepted = node.Seen
+		record.Approved = node.Seen
 	})
 }
 
-// DeclareLost cuts off a dead node until it has returned and stopped the jails that run elsewhere by then.
+// DeclareLost fences a dead node until it has returned and stopped the jails that run elsewhere by then.
 func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Lost {
@@ -224,7 +224,7 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 			"node %s is %s, and only a Dead one can be lost: to leave a node that works, drain it", name, node.Status)
 	}
 
-	n.state.CutOffs.Add(node)
+	n.state.FencedSubnets.Add(node)
 	n.monitor.SetLost(node)
 	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
 
@@ -252,18 +252,18 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 		return false, jailapi.Conflict.Errorf(
 			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
 				"or run keel cluster declare-lost %[1]s and keel volume recover; "+
-				"to give up their data, add --discard-volumes",
+				"to discard their data, add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
 
-	n.state.CutOffs.Add(node)
+	n.state.FencedSubnets.Add(node)
 
 	if _, err := n.identities.Revoke(name); err != nil {
 		return false, err
 	}
 
 	n.monitor.SetRevoked(node, true)
-	n.state.Events.Record("node/"+name, clusterapi.NodeRemoved, "%d volumes were given up", len(volumes))
+	n.state.Events.Record("node/"+name, clusterapi.NodeRemoved, "%d volumes were discarded", len(volumes))
 
 	for _, jail := range state.SortedKeys(node.Jails) {
 		n.state.ForgetJail(node.Jails[jail])
@@ -358,8 +358,8 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 	slices.Sort(ingresses)
 	status.Ingresses = slices.Compact(ingresses)
 
-	if node.Status == clusterapi.Held {
-		status.Message = heartbeat.HeldMessage(node.Name, node.Seen, n.state.Position())
+	if node.Status == clusterapi.AwaitingApproval {
+		status.Message = heartbeat.ApprovalMessage(node.Name, node.Seen, n.state.Position())
 	}
 
 	if node.Lost && node.Status == clusterapi.Dead {
@@ -411,7 +411,7 @@ func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.N
 
 	for _, name := range state.SortedKeys(n.state.Nodes) {
 		node := n.state.Nodes[name]
-		if !node.Alive() && node.Status != clusterapi.Held {
+		if !node.Alive() && node.Status != clusterapi.AwaitingApproval {
 			continue
 		}
 

@@ -11,7 +11,7 @@ import (
 )
 
 // TestSoakOperators checks histories in which no jail and no host fails by itself. Whatever operators
-// do then, and whichever agents are silent, a good version of a stateless service keeps serving.
+// do then, and whichever agents are unreachable, a good version of a stateless service keeps serving.
 func TestSoakOperators(t *testing.T) {
 	forEachHistory(t, 200, func(s *simulation, random *rand.Rand) error {
 		s.useMachines()
@@ -90,7 +90,7 @@ func (s *simulation) operate(random *rand.Rand) string {
 	switch random.IntN(14) {
 	case 0:
 		h.setAgent(false)
-		return "silence " + h.name
+		return "disconnect " + h.name
 	case 1:
 		s.crashLeader(random)
 		return "crash the leader"
@@ -211,7 +211,7 @@ func TestUpdate_duringAnotherKeepsTheGoodReplica(t *testing.T) {
 	contains(t, s.state.Jails["web-0"].Generation == generation, "true")
 }
 
-func TestUpdate_keepsTheExtraReplicaOfASilentNode(t *testing.T) {
+func TestUpdate_keepsTheExtraReplicaOfAnUnreachableNode(t *testing.T) {
 	s := serving(t, 1)
 	s.deploy("web", 1, startsSlowly)
 	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Image.Ref == startsSlowly })
@@ -242,7 +242,7 @@ func TestUpdate_withoutReplicasProvesNothing(t *testing.T) {
 	contains(t, s.working("web", "v1"), "2")
 }
 
-func TestSilentNode_getsNoTrafficAtAnAddressThatHasPassedOn(t *testing.T) {
+func TestUnreachableNode_getsNoTrafficAtAnAddressThatHasPassedOn(t *testing.T) {
 	s := simulate(1).useMachines()
 	host := s.hosts[0]
 	s.deploy("db", 1, "v1")
@@ -309,7 +309,7 @@ func TestUpdate_waitsUntilASlowProbeWouldHaveFailed(t *testing.T) {
 	contains(t, must(s.Services().Get("web")).Failure, "was rolled back")
 }
 
-func TestUpdate_givesUpNoReplicaForOneThatFitsNowhere(t *testing.T) {
+func TestUpdate_stopsNoReplicaForOneThatFitsNowhere(t *testing.T) {
 	s := serving(t, 2)
 	s.deploy("web", 1, rejected)
 	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Node == "" })

@@ -36,14 +36,14 @@ func pathProblem(cluster *state.State, from *state.Node, service *state.Service)
 
 // CountBrokenPaths returns the number of those between live nodes. Each direction counts.
 func (n Nodes) CountBrokenPaths() (count int) {
-	for _, node := range n.state.Survey.Troubled {
+	for _, node := range n.state.NodeSummary.Troubled {
 		count += len(n.state.BrokenPaths(node))
 	}
 
 	return count
 }
 
-// checkNetworkMode refuses a change of the setting that would cut off a node. stored is nil for a new cluster.
+// checkNetworkMode refuses a change of the setting that would partition a node. stored is nil for a new cluster.
 func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 	beginsToEncrypt := cluster.Encrypted && stored != nil && !stored.Encrypted
 
@@ -55,8 +55,8 @@ func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 		}
 
 		// A node from a backup may have made this change already.
-		if beginsToEncrypt && node.NoTunnel != "" && !node.CutOff() && !node.Restored {
-			return fmt.Errorf("node %s would be cut off, because %s; keep network: routed until you have restarted its agent",
+		if beginsToEncrypt && node.NoTunnel != "" && !node.Fenced() && !node.Restored {
+			return fmt.Errorf("node %s would be partitioned, because %s; keep network: routed until you have restarted its agent",
 				name, node.NoTunnel)
 		}
 	}

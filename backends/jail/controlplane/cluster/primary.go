@@ -23,7 +23,7 @@ func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 
 	for _, name := range unsettled {
 		before := cluster.Volumes.Record(name)
-		after := evidence.Judge(name)
+		after := evidence.Elect(name)
 
 		if after.Node != before.Node {
 			cluster.Relocate(takeover(name, after.Node, after.VolumeIdentity))
@@ -33,8 +33,8 @@ func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 
 		cluster.SaveVolume(name, after)
 
-		if after.Disputed && !before.Disputed && !after.Unconfirmed {
-			cluster.Events.Record("volume/"+name, clusterapi.VolumeInDoubt, "%s", after.Doubt)
+		if after.SplitBrain && !before.SplitBrain && !after.Unconfirmed {
+			cluster.Events.Record("volume/"+name, clusterapi.VolumeBlocked, "%s", after.BlockReason)
 		}
 	}
 }
@@ -48,20 +48,20 @@ func takeover(volume, node string, identity jailapi.VolumeIdentity) state.Reloca
 	}
 }
 
-// checkUndisputed fails unless it is known that no other copy than the recorded one may count.
-func checkUndisputed(cluster *state.State, volumes ...string) error {
+// checkNoSplitBrain fails unless it is known that no other copy than the recorded one may be the primary.
+func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	for _, volume := range volumes {
-		if record := cluster.Volumes.Record(volume); record.Disputed || (record.Unconfirmed && record.Doubt == "") {
-			return jailapi.Conflict.Errorf("%s", cluster.Volumes.Doubt(volume))
+		if record := cluster.Volumes.Record(volume); record.SplitBrain || (record.Unconfirmed && record.BlockReason == "") {
+			return jailapi.Conflict.Errorf("%s", cluster.Volumes.BlockReason(volume))
 		}
 	}
 
 	return nil
 }
 
-// CheckChoice returns the node whose copy an operator chooses, and the lowest epoch for that. node may be empty if
+// CheckPromotion returns the node whose copy an operator chooses, and the lowest epoch for that. node may be empty if
 // there is only one copy.
-func (v Volumes) CheckChoice(name, node string) (chosen string, epoch uint64, err error) {
+func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64, err error) {
 	copies := v.state.Volumes.Copies(name)
 	if node == "" && len(copies) == 1 {
 		node = copies[0].Node
@@ -75,7 +75,7 @@ func (v Volumes) CheckChoice(name, node string) (chosen string, epoch uint64, er
 		err = jailapi.Invalid.Errorf("volume %s has %d copies: name a node from keel volume copies %[1]s with --node", name, len(copies))
 	case move != nil && (move.Transfers() || move.Phase == clusterapi.MoveSwitching):
 		err = errUnderWay(move)
-	case home != nil && !home.CutOff() && !home.Alive() && home.Status != clusterapi.Held:
+	case home != nil && !home.Fenced() && !home.Alive() && home.Status != clusterapi.AwaitingApproval:
 		err = errMayWrite(home, name)
 	}
 
@@ -83,17 +83,17 @@ func (v Volumes) CheckChoice(name, node string) (chosen string, epoch uint64, er
 }
 
 func errMayWrite(home *state.Node, volume string) error {
-	if home.Status == clusterapi.Held {
-		return jailapi.Conflict.Errorf("node %s is Held: see keel get nodes", home.Name)
+	if home.Status == clusterapi.AwaitingApproval {
+		return jailapi.Conflict.Errorf("node %s is awaiting approval: see keel get nodes", home.Name)
 	}
 
 	return jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
 		"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 }
 
-// Choose records the identity that the node of CheckChoice has given its copy, and assigns it the volume's jails.
-func (v Volumes) Choose(name, node string, identity jailapi.VolumeIdentity) error {
-	if _, _, err := v.CheckChoice(name, node); err != nil {
+// Promote records the identity that the node of CheckPromotion has given its copy, and assigns it the volume's jails.
+func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) error {
+	if _, _, err := v.CheckPromotion(name, node); err != nil {
 		return err
 	}
 
@@ -102,17 +102,17 @@ func (v Volumes) Choose(name, node string, identity jailapi.VolumeIdentity) erro
 	}
 
 	v.state.Relocate(takeover(name, node, identity))
-	v.state.Events.Record("volume/"+name, clusterapi.VolumeChosen, "the copy on %s counts, at epoch %d", node, identity.Epoch)
+	v.state.Events.Record("volume/"+name, clusterapi.VolumePromoted, "the copy on %s counts, at epoch %d", node, identity.Epoch)
 
 	return nil
 }
 
-// ChooseEmpty lets the jails of a volume that their node lacks start with an empty one.
-func (v Volumes) ChooseEmpty(name string) (jailapi.VolumeIdentity, error) {
+// PromoteEmpty lets the jails of a volume that their node lacks start with an empty one.
+func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	record := v.state.Volumes.Record(name)
 	home := v.state.Nodes[record.Node]
 
-	err := checkUndisputed(v.state, name)
+	err := checkNoSplitBrain(v.state, name)
 
 	switch {
 	case err != nil:

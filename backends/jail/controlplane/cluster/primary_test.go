@@ -25,20 +25,20 @@ func TestDispute_changesNothingUntilAChoice(t *testing.T) {
 	d.labels["node-2"] = d.labels["node-1"]
 	d.run(4)
 
-	contains(t, d.hosts[0].received.Jails["db-0"].Withheld, "is in doubt")
+	contains(t, d.hosts[0].received.Jails["db-0"].Withheld, "split brain")
 	contains(t, d.hosts[0].machine.processes["db-0"] == running, "true")
-	contains(t, second(d.Volumes().Locate(dbVolume, "")), "is in doubt")
-	contains(t, second(d.Volumes().ChooseEmpty(dbVolume)), "is in doubt")
-	contains(t, second(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume})), "is in doubt")
-	contains(t, second(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-3"})), "is in doubt")
-	contains(t, d.choose(""), "has 2 copies")
-	contains(t, d.Volumes().Choose(dbVolume, "node-2", d.labels["node-2"].VolumeIdentity), "has changed meanwhile")
+	contains(t, second(d.Volumes().Locate(dbVolume, "")), "split brain")
+	contains(t, second(d.Volumes().PromoteEmpty(dbVolume)), "split brain")
+	contains(t, second(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume})), "split brain")
+	contains(t, second(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-3"})), "split brain")
+	contains(t, d.promote(""), "has 2 copies")
+	contains(t, d.Volumes().Promote(dbVolume, "node-2", d.labels["node-2"].VolumeIdentity), "has changed meanwhile")
 
 	d.Cut("node-1", false)
-	contains(t, d.choose("node-2"), "may still write")
+	contains(t, d.promote("node-2"), "may still write")
 	d.Return("node-1")
 
-	must(0, d.choose("node-2"))
+	must(0, d.promote("node-2"))
 	d.run(5)
 	contains(t, d.Running(), "[node-2]")
 	contains(t, d.labels["node-1"].CheckCurrent(dbVolume), "has had epoch 2")
@@ -46,10 +46,10 @@ func TestDispute_changesNothingUntilAChoice(t *testing.T) {
 
 func TestChoice_refusals(t *testing.T) {
 	d := withDatabase(t)
-	contains(t, second(d.Volumes().ChooseEmpty(dbVolume)), "has a copy")
+	contains(t, second(d.Volumes().PromoteEmpty(dbVolume)), "has a copy")
 
 	must(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-2"}))
-	contains(t, d.choose("node-1"), "is on its way")
+	contains(t, d.promote("node-1"), "is on its way")
 }
 
 func TestAccept_waitsForEveryNode(t *testing.T) {
@@ -60,7 +60,7 @@ func TestAccept_waitsForEveryNode(t *testing.T) {
 
 	d.restore(d.store)
 	d.run(8)
-	contains(t, second(d.Nodes().Accept("node-1")), "node node-2 has not reported")
+	contains(t, second(d.Nodes().Approve("node-1")), "node node-2 has not reported")
 }
 
 func TestRestore_keepsTheNewestCopyRunning(t *testing.T) {
@@ -74,7 +74,7 @@ func TestRestore_keepsTheNewestCopyRunning(t *testing.T) {
 	contains(t, d.hosts[1].machine.processes["db-0"] == running, "true")
 }
 
-func TestRecovery_givesUpNoOtherNewVolume(t *testing.T) {
+func TestRecovery_discardsNoOtherNewVolume(t *testing.T) {
 	plan := RecoveryPlan{Sources: []BackupSource{{Volume: "data"}, {Volume: "new", optional: true}, {Volume: "wal", optional: true}}}
 
 	chosen := must(plan.Choose(map[string][]jailapi.Backup{"data": {{ID: "1"}}, "wal": {{ID: "2"}}}, nil))

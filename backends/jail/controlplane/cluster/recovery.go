@@ -28,7 +28,7 @@ type RecoveryRequest struct {
 	Node       string             // the destination; empty to let the scheduler choose
 	Secret     string             // for the volumes whose jails declare no backup
 	Values     apijail.SecretData // if set, they are used instead of a stored Secret
-	StartEmpty []string           // volumes that are given up
+	StartEmpty []string           // volumes that are discarded
 }
 
 // A RecoveryPlan says what a node has to restore.
@@ -107,7 +107,7 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	plan := RecoveryPlan{request: request, jails: jails, Identities: map[string]jailapi.VolumeIdentity{}}
 	plan.Epoch = primary.NextEpoch(r.state, volumes...)
 
-	if err := checkUndisputed(r.state, volumes...); err != nil {
+	if err := checkNoSplitBrain(r.state, volumes...); err != nil {
 		return plan, err
 	}
 
@@ -126,7 +126,7 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 
 	for _, volume := range missing {
 		neverCreated := volume != request.Volume && !r.state.Volumes.HasData(volume)
-		waitsForChoice := r.awaitsChoice(volume)
+		waitsForChoice := r.awaitsPromotion(volume)
 
 		if (neverCreated && !waitsForChoice) || slices.Contains(request.StartEmpty, volume) {
 			plan.empty = append(plan.empty, volume)
@@ -147,8 +147,8 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	return plan, err
 }
 
-// awaitsChoice reports whether a live node may refuse to create a volume, because its repository has backups.
-func (r Recoveries) awaitsChoice(volume string) bool {
+// awaitsPromotion reports whether a live node may refuse to create a volume, because its repository has backups.
+func (r Recoveries) awaitsPromotion(volume string) bool {
 	record := r.state.Volumes.Record(volume)
 
 	return record.Empty && record.Backup.Secret != "" && r.state.Nodes[record.Node].Alive()
@@ -171,7 +171,7 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 			err = r.requireIsolated(home)
 		case !home.Alive():
 			err = errMayWrite(home, volume)
-		case Volumes{r.state}.Lost(volume, home.Name), r.awaitsChoice(volume):
+		case Volumes{r.state}.Lost(volume, home.Name), r.awaitsPromotion(volume):
 			plan.From = home.Name
 			missing = append(missing, volume)
 			err = plan.confineTo(home.Name, volume)
@@ -236,10 +236,10 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 
 		switch {
 		case service == nil:
-			return jailapi.Conflict.Errorf("jail %s has taken an update back: delete it, recover each of its volumes "+
+			return jailapi.Conflict.Errorf("jail %s has rolled an update back: delete it, recover each of its volumes "+
 				"with --secret and --node, and apply a version that works", jail.Name())
 		case service.Template == jail.Template:
-			return jailapi.Conflict.Errorf("jail %s has taken an update back: apply a version that works first",
+			return jailapi.Conflict.Errorf("jail %s has rolled an update back: apply a version that works first",
 				jail.Name())
 		}
 	}
@@ -314,7 +314,7 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request Recover
 			volume)
 	default:
 		return source, jailapi.Conflict.Errorf("no jail declares a backup for volume %s: "+
-			"name its repository with --secret, or give up its data with --start-empty %[1]s", volume)
+			"name its repository with --secret, or discard its data with --start-empty %[1]s", volume)
 	}
 
 	values, err := r.state.Secrets.Lookup(source.Secret)

@@ -29,7 +29,7 @@ func TestRecovery_isCheckedAgainBeforeItCompletes(t *testing.T) {
 		want      string
 	}{
 		{
-			name:      "a node falls silent",
+			name:      "a node becomes unreachable",
 			meanwhile: func(_ *simulation, bystander *simulatedHost) { bystander.cut = true },
 			want:      "may still send traffic",
 		},
@@ -94,7 +94,7 @@ func TestRecovery_takesTheVolumesOfAJailFromOneInstant(t *testing.T) {
 	contains(t, chosen[0].ID, "files-a1")
 }
 
-func TestLostNode_staysCutOffWhileItMayRunASecondCopy(t *testing.T) {
+func TestLostNode_staysFencedWhileItMayRunASecondCopy(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		synced bool
@@ -149,7 +149,7 @@ func withReturnedNode() (*simulation, *simulatedHost) {
 	return s, old
 }
 
-func TestLostNode_staysCutOffWhileItHasARouteToAnotherLostOne(t *testing.T) {
+func TestLostNode_staysFencedWhileItHasARouteToAnotherLostOne(t *testing.T) {
 	s, old := withReturnedNode()
 
 	old.cut = true

@@ -29,7 +29,7 @@ func (s *simulation) deployData() *simulation {
 	return s
 }
 
-// lose cuts a host off from the control plane, while its jails keep running, and declares it lost.
+// lose partitions a host from the control plane, while its jails keep running, and declares it lost.
 func (s *simulation) lose(h *simulatedHost) {
 	h.cut = true
 	s.run(6)
@@ -280,7 +280,7 @@ func TestLostNode_thatReturnsDuringARecoveryKeepsItsJail(t *testing.T) {
 	contains(t, s.running()["db-0"], old.name)
 }
 
-func TestRecovery_givesUpOnlyWhatIsNamed(t *testing.T) {
+func TestRecovery_discardsOnlyWhatIsNamed(t *testing.T) {
 	s := withData()
 	directory := func(spec *apijail.Spec) {
 		spec.Volumes = append(spec.Volumes, apijail.Volume{Name: "media", HostPath: "/srv/media"})
@@ -292,7 +292,7 @@ func TestRecovery_givesUpOnlyWhatIsNamed(t *testing.T) {
 
 	for _, tt := range []struct{ startEmpty, want string }{
 		{"", "volume media is the directory /srv/media of the lost host"},
-		{"media", "give up its data with --start-empty cache"},
+		{"media", "discard its data with --start-empty cache"},
 		{"media cache db-0-dat", "volume db-0-dat was not lost with files"},
 		{"media cache", "<nil>"},
 	} {
@@ -342,11 +342,11 @@ func TestRecovery_doesNotSpreadAHaltedUpdate(t *testing.T) {
 
 // takeUpdateBack makes the host of a jail report that it has returned to the previous version.
 func (s *simulation) takeUpdateBack(jail string) {
-	s.hostOf(jail).machine.processes[jail].failedUpdate = "the update was taken back"
+	s.hostOf(jail).machine.processes[jail].failedUpdate = "the update was rolled back"
 	s.run(3)
 }
 
-func TestRecovery_doesNotStartAVersionThatWasTakenBack(t *testing.T) {
+func TestRecovery_doesNotStartAVersionThatWasRolledBack(t *testing.T) {
 	s := withData()
 	request := RecoveryRequest{Volume: "files"}
 
@@ -354,12 +354,12 @@ func TestRecovery_doesNotStartAVersionThatWasTakenBack(t *testing.T) {
 
 	s.takeUpdateBack("writer")
 	s.lose(home)
-	contains(t, s.recover(request), "jail writer has taken an update back")
+	contains(t, s.recover(request), "jail writer has rolled an update back")
 
 	// The lost node cannot tell a new leader.
 	s.restart()
 	s.run(4)
-	contains(t, s.recover(request), "jail writer has taken an update back")
+	contains(t, s.recover(request), "jail writer has rolled an update back")
 
 	must(0, s.Jails().Delete("writer", ""))
 	s.run(3)
@@ -385,7 +385,7 @@ func TestRecovery_ofAReplicaThatHasTakenItsUpdateBack(t *testing.T) {
 
 	s.takeUpdateBack("db-0")
 	s.lose(s.hostOf("db-0"))
-	contains(t, s.recover(request), "jail db-0 has taken an update back")
+	contains(t, s.recover(request), "jail db-0 has rolled an update back")
 
 	must(0, s.applyService("db", 1, "v1", backedUp))
 	s.run(3)
@@ -439,7 +439,7 @@ func TestRecovery_inANewCluster(t *testing.T) {
 	contains(t, s.hosts[0].machine.created["old"], "0")
 }
 
-func TestLostNode_givesUpItsStandaloneJails(t *testing.T) {
+func TestLostNode_discardsItsStandaloneJails(t *testing.T) {
 	s := withData()
 	must(0, s.applyJail("stateless", ""))
 	s.run(3)

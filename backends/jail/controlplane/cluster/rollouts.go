@@ -39,7 +39,7 @@ func beginUpdate(cluster *state.State, service *state.Service, next state.Servic
 		previous.Rollout.Failure = "" // it is that of another revision
 	}
 
-	next.Proof = service.ProofOf(next.Template)
+	next.PassedProbe = service.PassedProbeOf(next.Template)
 	next.Rollout = state.Rollout{
 		Revision: service.NextRevision(),
 		Created:  cluster.Clock().UTC(),
@@ -59,7 +59,7 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	record := service.ServiceRecord
 	record.Rollout.State = clusterapi.Complete
 	record.Rollout.Failure = ""
-	record.Proof = service.NewProof()
+	record.PassedProbe = service.NewPassedProbe()
 	cluster.SaveService(record)
 
 	if record.Rollout.Revision > 1 || hadFailed {
@@ -117,7 +117,7 @@ func withRevision(record state.ServiceRecord, revision state.RevisionRecord) sta
 	record.Secrets = revision.Secrets
 	record.Template = revision.ID
 	record.Restart = revision.Restart
-	record.Proof = revision.Proof
+	record.PassedProbe = revision.PassedProbe
 
 	return record
 }

@@ -103,7 +103,7 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Services().Restart("web", "v1", clusterapi.Image{})), "being deleted")
 		},
 		"a new node with the address of a jail": func(t *testing.T, s *simulation) {
-			request := clusterapi.JoinRequest{Name: "new", Host: clusterapi.Host{Address: netip.MustParseAddrPort("10.0.22.5:1")}}
+			request := clusterapi.JoinRequest{Name: "new", NodeInfo: clusterapi.NodeInfo{Address: netip.MustParseAddrPort("10.0.22.5:1")}}
 			contains(t, second(s.Nodes().subnetFor(request)), "outside cluster-cidr")
 		},
 		"a dead node": func(t *testing.T, s *simulation) {
@@ -112,7 +112,7 @@ func TestSafety(t *testing.T) {
 			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "2" }), "which is Dead")
 			must(0, s.applyJail("new", "node-1"))
 			contains(t, must(s.Jails().Get("new")).Message, "no node fits: Dead")
-			contains(t, second(s.Nodes().Accept("node-1")), "wait for its heartbeat")
+			contains(t, second(s.Nodes().Approve("node-1")), "wait for its heartbeat")
 			contains(t, must(s.Jails().Get("app")).Phase, "Unknown")
 			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:{127.0.0.1 } 10.0.131.0/24:{127.0.0.1 }] [10.0.131.1:80]")
 			contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
@@ -247,7 +247,7 @@ func TestSafety(t *testing.T) {
 			for want, r := range map[string]clusterapi.JoinRequest{
 				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
 				"Ed25519":         {Name: "a"},
-				"the role viewer": {Name: "a", PublicKey: make([]byte, 32), Host: clusterapi.Host{Address: s.hosts[0].heartbeat.Address}},
+				"the role viewer": {Name: "a", PublicKey: make([]byte, 32), NodeInfo: clusterapi.NodeInfo{Address: s.hosts[0].heartbeat.Address}},
 			} {
 				r.Secret = "t"
 				_, _, err := s.Join(r, time.Time{})

@@ -278,7 +278,7 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 		return status
 	}
 
-	for _, node := range s.state.Survey.Troubled {
+	for _, node := range s.state.NodeSummary.Troubled {
 		problem := cmp.Or(serviceProblem(node, service.Name()), pathProblem(s.state, node, service))
 		if problem != "" {
 			status.Message = max(status.Message, "node "+node.Name+": "+problem)
@@ -315,8 +315,8 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 			return replica.Name() + ": " + replicaProblem(cluster, replica)
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
-		case updated && proving == "" && !cluster.Proven(service, replica):
-			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.ProofTime(replica))
+		case updated && proving == "" && !cluster.Available(service, replica):
+			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.MinReadyTime(replica))
 		}
 	}
 

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-func TestManySilentNodes_suspendAnUpdateAndItsDeadline(t *testing.T) {
+func TestManyUnreachableNodes_suspendAnUpdateAndItsDeadline(t *testing.T) {
 	s := simulate(4).useMachines()
 	s.deploy("web", 1, "v1")
 	contains(t, s.converge("web"), "true")
@@ -25,7 +25,7 @@ func TestManySilentNodes_suspendAnUpdateAndItsDeadline(t *testing.T) {
 	contains(t, s.state.Jails["web-0"].Image.Ref, "v2")
 }
 
-func TestDrain_keepsTheCopyThatASilentNodeUses(t *testing.T) {
+func TestDrain_keepsTheCopyThatAnUnreachableNodeUses(t *testing.T) {
 	s := serving(t, 1)
 	s.hosts[2].setAgent(false)
 	s.run(6)
@@ -44,8 +44,8 @@ func TestDrain_keepsTheCopyUntilAllNodesUseItsSuccessor(t *testing.T) {
 	contains(t, s.running()["web-0"], drained.name)
 }
 
-func TestUpdate_countsNoTimeInWhichANodeIsSilent(t *testing.T) {
-	for _, silence := range []int{3, 8} {
+func TestUpdate_countsNoTimeInWhichANodeIsUnreachable(t *testing.T) {
+	for _, outage := range []int{3, 8} {
 		s := deployed(t)
 		db := s.hostOf("db-0")
 
@@ -54,7 +54,7 @@ func TestUpdate_countsNoTimeInWhichANodeIsSilent(t *testing.T) {
 		s.run(3)
 
 		db.cut = true
-		s.run(silence)
+		s.run(outage)
 		contains(t, s.state.Services["db"].Rollout.State, clusterapi.Progressing)
 
 		if s.state.Nodes[db.name].Alive() {

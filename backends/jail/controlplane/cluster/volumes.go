@@ -44,7 +44,7 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	volume.Node = node.Name
 	volume.Missing = v.Lost(name, node.Name)
 	volume.VolumeIdentity = v.state.Volumes.Record(name).VolumeIdentity
-	volume.Problem = v.state.Volumes.Doubt(name)
+	volume.Problem = v.state.Volumes.BlockReason(name)
 	volume.Copies = v.state.Volumes.Copies(name)
 
 	return volume, nil
@@ -64,7 +64,7 @@ func (v Volumes) Locate(name, node string) (string, error) {
 			name, strings.Join(nodes, " and "))
 	}
 
-	return nodes[0], checkUndisputed(v.state, name)
+	return nodes[0], checkNoSplitBrain(v.state, name)
 }
 
 // LocateImport is Locate for a request that may create the volume. It refuses a second copy, which no jail
@@ -130,7 +130,7 @@ func (v Volumes) Lost(name, nodeName string) bool {
 	}
 
 	record := v.state.Volumes.Record(name)
-	isUnusable := record.Doubt != "" && !record.Disputed
+	isUnusable := record.BlockReason != "" && !record.SplitBrain
 
 	return node.HasInventory() && (!node.Lists(name) || isUnusable)
 }

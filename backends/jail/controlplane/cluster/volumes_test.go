@@ -25,15 +25,15 @@ func TestForget_onlyAnUnusedVolumeOnItsNode(t *testing.T) {
 	contains(t, s.Volumes().Forget("db-0-log", "node-1"), "true")
 }
 
-func TestRemove_givesUpOnlyWhatTheNodeHad(t *testing.T) {
+func TestRemove_discardsOnlyWhatTheNodeHad(t *testing.T) {
 	s := simulate(2)
 	must(s.Services().Apply(serviceDoc("db", 2, "v1")))
 	s.run(10)
 
 	s.state.SetReport(s.state.Nodes["node-1"], &clusterapi.Report{Volumes: []jailapi.Volume{{Name: "db-0-data"}}})
-	s.state.Nodes["node-1"].Status = clusterapi.Held
-	contains(t, second(s.Nodes().Remove("node-1", true)), "is Held")
-	contains(t, second(s.Nodes().DeclareLost("node-1")), "is Held")
+	s.state.Nodes["node-1"].Status = clusterapi.AwaitingApproval
+	contains(t, second(s.Nodes().Remove("node-1", true)), "is awaiting approval")
+	contains(t, second(s.Nodes().DeclareLost("node-1")), "is awaiting approval")
 
 	s.state.Nodes["node-1"].Status = clusterapi.Dead
 	contains(t, second(s.Nodes().Remove("node-1", false)), "has the volumes db-0-data:")

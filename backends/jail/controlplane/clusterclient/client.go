@@ -59,7 +59,7 @@ func (c *Client) SetAlternatives(servers []string) {
 	c.servers.Store(&all)
 }
 
-// NewTransport returns a transport that gives up quickly on an unreachable or paused server.
+// NewTransport returns a transport that times out quickly on an unreachable or paused server.
 func NewTransport(config *tls.Config, timeout time.Duration) *http.Transport {
 	return &http.Transport{
 		DialContext:           (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
@@ -83,7 +83,7 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 		return nil
 	}
 
-	var grant clusterapi.Grant
+	var grant clusterapi.IssuedCertificate
 	if err := c.Call(ctx, jailapi.Renew, "", nil, &grant); err != nil {
 		return err
 	}

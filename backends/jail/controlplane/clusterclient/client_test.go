@@ -114,7 +114,7 @@ func TestJoin_protectsTheTokenAndTheKey(t *testing.T) {
 
 	join := func(server, issuer pki.Credentials, name, secret string, handler http.HandlerFunc) error {
 		servers := []string{serve(t, server, "controlplane", handler)}
-		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.CA)+"."+secret, name, clusterapi.Host{})
+		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.CA)+"."+secret, name, clusterapi.NodeInfo{})
 
 		return err
 	}
@@ -123,7 +123,7 @@ func TestJoin_protectsTheTokenAndTheKey(t *testing.T) {
 	expect(t, "reports a refusal", join(ca, ca, "a", "hunter2", answer(401, nil)) != nil, true)
 
 	key := must(Load(path)).PublicKey()
-	grant := clusterapi.Grant{Certificate: must(ca.Sign(key, "node", "a", time.Now()))}
+	grant := clusterapi.IssuedCertificate{Certificate: must(ca.Sign(key, "node", "a", time.Now()))}
 
 	must(0, join(ca, ca, "a", "hunter2", answer(200, grant)))
 	must(0, join(ca, ca, "a", "hunter2", unreached(t)))
@@ -146,7 +146,7 @@ func TestRenew_savesTheCertificateWhenItIsDue(t *testing.T) {
 	must(0, nodeClient(t, ca, serve(t, ca, "controlplane", unreached(t))).Renew(t.Context(), time.Now()))
 
 	for status, want := range map[int]bool{200: true, 401: false} {
-		grant := clusterapi.Grant{Certificate: must(ca.Issue("node", "a", time.Now())).Certificate}
+		grant := clusterapi.IssuedCertificate{Certificate: must(ca.Issue("node", "a", time.Now())).Certificate}
 		client := nodeClient(t, ca, serve(t, ca, "controlplane", answer(status, grant)))
 
 		err := client.Renew(t.Context(), time.Now().Add(pki.Lifetime))

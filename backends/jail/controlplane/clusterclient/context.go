@@ -73,7 +73,7 @@ func Load(path string) (Context, error) {
 // Join redeems a token and saves the credentials at path. Repeating it has no effect. Only nodes
 // describe their host.
 func Join(
-	ctx context.Context, path string, servers []string, token, name string, node clusterapi.Host,
+	ctx context.Context, path string, servers []string, token, name string, node clusterapi.NodeInfo,
 ) (Context, error) {
 	caFingerprint, secret, wellFormed := strings.Cut(token, ".")
 	if !wellFormed || len(servers) == 0 {
@@ -138,7 +138,7 @@ func fetchCA(ctx context.Context, servers []string, fingerprint string) (ca []by
 	return ca, err
 }
 
-func redeem(ctx context.Context, joining Context, node clusterapi.Host, secret string) (grant clusterapi.Grant, err error) {
+func redeem(ctx context.Context, joining Context, node clusterapi.NodeInfo, secret string) (grant clusterapi.IssuedCertificate, err error) {
 	joining.Certificate = nil // it may have expired
 
 	client := New(joining, "", jailapi.ResponseTimeout)
@@ -148,7 +148,7 @@ func redeem(ctx context.Context, joining Context, node clusterapi.Host, secret s
 		Secret:    secret,
 		Name:      joining.Name,
 		PublicKey: joining.PublicKey(),
-		Host:      node,
+		NodeInfo:  node,
 		TunnelKey: joining.TunnelKey.Public(),
 		Subnet:    joining.Subnet,
 	}, &grant)

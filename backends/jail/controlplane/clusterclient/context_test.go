@@ -28,7 +28,7 @@ func TestNewerCredentials_areRefusedAndUntouched(t *testing.T) {
 	}
 
 	_, loadErr := Load(path)
-	_, joinErr := Join(t.Context(), path, []string{"127.0.0.1:1"}, "0000.secret", "a", clusterapi.Host{})
+	_, joinErr := Join(t.Context(), path, []string{"127.0.0.1:1"}, "0000.secret", "a", clusterapi.NodeInfo{})
 	saveErr := Context{}.Save(t.Context(), path)
 
 	for action, err := range map[string]error{"load": loadErr, "join": joinErr, "save": saveErr} {

@@ -14,7 +14,7 @@ import (
 // Stage captures what nodes need to know. Call publish once all queued writes are durable, and
 // before the next Stage. publish needs no serialisation.
 func (m *Monitor) Stage() (publish func()) {
-	shared := &view{position: m.state.Position(), cutOff: m.state.CutOffs.Subnets()}
+	shared := &view{position: m.state.Position(), fenced: m.state.FencedSubnets.Subnets()}
 	if !m.Waiting() {
 		shared.network = m.network.feed
 	}
@@ -34,7 +34,7 @@ func (m *Monitor) Stage() (publish func()) {
 		assignments.LostHosts = lostHosts()
 
 		deliveries[member.mailbox] = delivery{
-			accepted:    node.Accepted,
+			approved:    node.Approved,
 			assignments: assignments,
 			capability:  node.Capability,
 		}
@@ -117,13 +117,13 @@ func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) cl
 func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assignment {
 	assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
 	values, err := m.state.Secrets.Values(jail)
-	doubt := m.state.Volumes.DoubtOf(jail)
+	blockReason := m.state.Volumes.BlockReasonOf(jail)
 
 	switch {
 	case !node.Understands(jail.Needs):
 		assignment.Withheld = jail.Needs.Unmet(node.Name)
-	case doubt != "":
-		assignment.Withheld = doubt
+	case blockReason != "":
+		assignment.Withheld = blockReason
 	case jail.Waiting:
 		assignment.Withheld = "it waits for its dependencies"
 	case err != nil:

@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// minClaims gives a node that was only cut off from the control plane time to speak first. An agent that is
+	// minClaims gives a node that was only partitioned from the control plane time to speak first. An agent that is
 	// refused tries every second.
 	minClaims = 10
 	// maxOverlaps allows for heartbeats that were still under way from the old address.
 	maxOverlaps = 2
 )
 
-// A rival sends the heartbeats of a node from another IP address. It is either that node after a move, or a clone.
-type rival struct {
+// A duplicate sends the heartbeats of a node from another IP address. It is either that node after a move, or a clone.
+type duplicate struct {
 	address  netip.Addr
 	claims   int // its heartbeats since the last one from the known address
 	overlaps int // how often the known address has spoken after it
@@ -27,22 +27,22 @@ func (m *mailbox) checkSender(node string, sender netip.AddrPort) error {
 	const remedy = "each host needs its own --node-id and state directory"
 
 	if sender == m.address {
-		m.rival.overlaps += min(m.rival.claims, 1)
-		m.rival.claims = 0
+		m.duplicate.overlaps += min(m.duplicate.claims, 1)
+		m.duplicate.claims = 0
 
 		return nil
 	}
 
 	hasMoved := sender.Addr() != m.address.Addr()
 	if hasMoved {
-		m.rival.claim(sender.Addr())
+		m.duplicate.claim(sender.Addr())
 	}
 
 	switch {
-	case hasMoved && m.rival.overlaps > maxOverlaps:
+	case hasMoved && m.duplicate.overlaps > maxOverlaps:
 		return jailapi.Conflict.Errorf("this host is a clone of node %s, which was already active at %s: %s; "+
 			"to replace that host, join with a token from keel cluster token --node %[1]s", node, m.address, remedy)
-	case m.dead && (!hasMoved || m.rival.claims >= minClaims):
+	case m.dead && (!hasMoved || m.duplicate.claims >= minClaims):
 		return nil
 	case state.SameHost(sender, m.address):
 		// A Conflict would make it leave the mesh.
@@ -53,10 +53,10 @@ func (m *mailbox) checkSender(node string, sender netip.AddrPort) error {
 	}
 }
 
-func (r *rival) claim(address netip.Addr) {
-	if address != r.address {
-		*r = rival{address: address}
+func (d *duplicate) claim(address netip.Addr) {
+	if address != d.address {
+		*d = duplicate{address: address}
 	}
 
-	r.claims++
+	d.claims++
 }

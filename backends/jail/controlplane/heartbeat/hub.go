@@ -52,18 +52,18 @@ type Hub struct {
 type view struct {
 	position clusterapi.Position
 	network  *networkFeed // nil while scheduling is suspended
-	cutOff   []netip.Prefix
+	fenced   []netip.Prefix
 }
 
-// hold answers a node that has seen a position which the store lacks. A former control plane cuts off nobody.
-func (v *view) hold(node string, seen clusterapi.Position) (*clusterapi.Hold, error) {
-	reason := HeldMessage(node, seen, v.position)
+// pendingApproval answers a node that has seen a position which the store lacks. A former control plane fences nobody.
+func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clusterapi.PendingApproval, error) {
+	reason := ApprovalMessage(node, seen, v.position)
 
 	if state.EraOf(seen) > state.EraOf(v.position) {
 		return nil, jailapi.Unavailable.Errorf("%s", reason)
 	}
 
-	return &clusterapi.Hold{Reason: reason, CutOff: v.cutOff}, nil
+	return &clusterapi.PendingApproval{Reason: reason, Fenced: v.fenced}, nil
 }
 
 // Pause returns the minimum time between extra scheduling passes. With more of them, a node would
@@ -112,10 +112,10 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 	published := h.view.Load()
 	box.deposit(beat)
 
-	box.held = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.accepted
-	if box.held {
+	box.awaitsApproval = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.approved
+	if box.awaitsApproval {
 		var err error
-		response.Hold, err = published.hold(node, beat.Store)
+		response.PendingApproval, err = published.pendingApproval(node, beat.Store)
 
 		return response, err
 	}
@@ -153,13 +153,13 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// HeldMessage tells an operator why a node is held, and what to do. seen is the node's position, and own the store's.
-func HeldMessage(node string, seen, own clusterapi.Position) string {
+// ApprovalMessage tells an operator why a node awaits approval, and what to do. seen is the node's position, and own the store's.
+func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this one, and check its DNS name"
 	}
 
-	return "the store is older than this node: apply your documents again, then run keel cluster accept " + node
+	return "the store is older than this node: apply your documents again, then run keel cluster approve " + node
 }
 
 // A Response is an update whose network section was encoded once for all nodes.

@@ -28,7 +28,7 @@ func (m *Monitor) CheckIsolated(lost *state.Node) error {
 		peer := member.node
 
 		switch {
-		case peer.CutOff():
+		case peer.Fenced():
 		case !peer.Alive():
 			return fmt.Errorf("node %s is %s, and may still send traffic to %s: "+
 				"wait until it is Alive, or declare it lost too", peer.Name, peer.Status, lost.Name)

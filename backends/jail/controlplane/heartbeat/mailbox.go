@@ -16,22 +16,22 @@ type mailbox struct {
 	mu sync.Mutex
 
 	// Written by the Hub.
-	address    netip.AddrPort
-	last       clusterapi.Heartbeat // with the complete report
-	deltaBytes int                  // merged since the last complete report
-	unread     bool
-	held       bool
-	sent       *clusterapi.Assignments
+	address        netip.AddrPort
+	last           clusterapi.Heartbeat // with the complete report
+	deltaBytes     int                  // merged since the last complete report
+	unread         bool
+	awaitsApproval bool
+	sent           *clusterapi.Assignments
 
 	// Written by the Monitor.
-	dead     bool
-	rival    rival
-	outgoing delivery
+	dead      bool
+	duplicate duplicate
+	outgoing  delivery
 }
 
 // A delivery is what has been published for one node.
 type delivery struct {
-	accepted    clusterapi.Position // see state.NodeRecord
+	approved    clusterapi.Position // see state.NodeRecord
 	assignments *clusterapi.Assignments
 	capability  int // of the agent for which the assignments were prepared
 }

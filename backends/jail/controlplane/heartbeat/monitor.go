@@ -65,7 +65,7 @@ func (m *Monitor) Waiting() bool { return m.state.Now < m.graceUntil }
 
 // Add starts to accept the heartbeats of a node.
 func (m *Monitor) Add(node *state.Node) {
-	box := &mailbox{address: node.Address, outgoing: delivery{accepted: node.Accepted}}
+	box := &mailbox{address: node.Address, outgoing: delivery{approved: node.Approved}}
 	node.Heard = m.state.Now
 	m.members = append(m.members, &member{node: node, mailbox: box})
 	m.network.routes.update(node)
@@ -91,7 +91,7 @@ func (m *Monitor) Rejoin(node *state.Node, address netip.AddrPort, key clusterap
 	defer box.mu.Unlock()
 
 	box.address = address
-	box.rival = rival{}
+	box.duplicate = duplicate{}
 }
 
 // SetRevoked takes away the route and the endpoints of a node at once, or gives them back.
@@ -102,14 +102,14 @@ func (m *Monitor) SetRevoked(node *state.Node, revoked bool) {
 
 	node.Revoked = revoked
 	m.state.SetStatus(node, clusterapi.Dead)
-	m.noteSilence(node)
+	m.noteUnreachable(node)
 	m.network.routes.update(node)
 }
 
-func (m *Monitor) noteSilence(node *state.Node) {
-	if node.SilentSince.IsZero() {
+func (m *Monitor) noteUnreachable(node *state.Node) {
+	if node.UnreachableSince.IsZero() {
 		record := node.NodeRecord
-		record.SilentSince = m.state.Clock().UTC()
+		record.UnreachableSince = m.state.Clock().UTC()
 		m.state.UpdateNode(node, record)
 	}
 }
@@ -128,19 +128,19 @@ func (m *Monitor) Remove(node *state.Node) {
 func (m *Monitor) Observe(elapsed time.Duration) {
 	m.state.Now += elapsed
 
-	survey := state.Survey{OldestNetwork: math.MaxUint64}
+	survey := state.NodeSummary{OldestNetwork: math.MaxUint64}
 	term := m.state.Position().Term
 
-	var count attendance
+	var count nodeCounts
 	for _, member := range m.members {
-		silent := !member.reported
+		unreachable := !member.reported
 		m.collect(member)
 
-		if silent && member.reported {
+		if unreachable && member.reported {
 			count.arrived++
 		}
 
-		if member.node.CutOff() && member.node.Status != clusterapi.Held {
+		if member.node.Fenced() && member.node.Status != clusterapi.AwaitingApproval {
 			continue
 		}
 
@@ -152,14 +152,14 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 			if len(node.Report.Errors)+len(node.Report.BrokenPaths) > 0 {
 				survey.Troubled = append(survey.Troubled, node)
 			}
-		case clusterapi.Held:
-			survey.Held = append(survey.Held, node)
+		case clusterapi.AwaitingApproval:
+			survey.AwaitingApproval = append(survey.AwaitingApproval, node)
 		default:
 			count.missing++
 		}
 	}
 
-	m.state.Survey = survey
+	m.state.NodeSummary = survey
 	m.adjustGracePeriod(count)
 	m.watchForOutage()
 }
@@ -173,14 +173,14 @@ func (m *member) networkRevision(term string) uint64 {
 	return m.network.Revision
 }
 
-// attendance counts nodes.
-type attendance struct {
+// nodeCounts counts nodes.
+type nodeCounts struct {
 	alive   int
 	missing int // dead, or not heard from yet
 	arrived int // have just reported for the first time in this term
 }
 
-func (m *Monitor) adjustGracePeriod(count attendance) {
+func (m *Monitor) adjustGracePeriod(count nodeCounts) {
 	timeout := m.hub.timing.NodeTimeout
 
 	switch {
@@ -239,7 +239,7 @@ func (m *Monitor) collect(member *member) {
 	record.Hostname = document.Cut(beat.Report.Hostname, 255)
 	record.NoTunnel = document.Cut(beat.Report.NoTunnel, 255)
 	record.Capability = beat.Capability
-	record.SilentSince = time.Time{}
+	record.UnreachableSince = time.Time{}
 	record.Restored = record.Restored && !node.Alive()
 
 	if m.state.UpdateNode(node, record) {
@@ -257,19 +257,19 @@ const failureMemory = 5 * time.Minute
 // changeStatus records an event unless a node merely has the status that it had in the last term.
 func (m *Monitor) changeStatus(node *state.Node, status string) {
 	object := "node/" + node.Name
-	wasSilent := !node.SilentSince.IsZero()
+	wasUnreachable := !node.UnreachableSince.IsZero()
 
 	m.state.SetStatus(node, status)
 
 	switch {
-	case node.CutOff() && status != clusterapi.Held:
-	case status == clusterapi.Dead && !wasSilent:
-		silence := (m.state.Now - node.Heard).Round(time.Second)
-		m.state.Events.Record(object, clusterapi.NodeDead, "no heartbeat for %s; its jails may still run", silence)
-		m.noteSilence(node)
-	case status == clusterapi.Held:
-		m.state.Events.Record(object, clusterapi.NodeHeld, "%s", HeldMessage(node.Name, node.Seen, m.state.Position()))
-	case status == clusterapi.Alive && wasSilent:
+	case node.Fenced() && status != clusterapi.AwaitingApproval:
+	case status == clusterapi.Dead && !wasUnreachable:
+		elapsed := (m.state.Now - node.Heard).Round(time.Second)
+		m.state.Events.Record(object, clusterapi.NodeDead, "no heartbeat for %s; its jails may still run", elapsed)
+		m.noteUnreachable(node)
+	case status == clusterapi.AwaitingApproval:
+		m.state.Events.Record(object, clusterapi.NodeAwaitingApproval, "%s", ApprovalMessage(node.Name, node.Seen, m.state.Position()))
+	case status == clusterapi.Alive && wasUnreachable:
 		m.state.Events.Record(object, clusterapi.NodeAlive, "it sends heartbeats again")
 	}
 }
@@ -284,8 +284,8 @@ func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread
 	switch {
 	case member.node.Revoked:
 		status = clusterapi.Dead
-	case box.unread && box.held:
-		status = clusterapi.Held
+	case box.unread && box.awaitsApproval:
+		status = clusterapi.AwaitingApproval
 	case box.unread && !member.node.Lost:
 		status = clusterapi.Alive
 	case box.unread, m.overdue(member):

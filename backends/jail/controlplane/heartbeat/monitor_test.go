@@ -221,18 +221,18 @@ func TestReceive_limitsDeltas(t *testing.T) {
 	expect(t, "second", must(f.send("a")).NeedReport, true)
 }
 
-func TestHeldNode_waitsForAnOperator(t *testing.T) {
+func TestUnapprovedNode_waitsForAnOperator(t *testing.T) {
 	f := newFixture()
 	a := f.state.Nodes["a"]
 	a.Restored = true
 
 	f.beats["a"].Store.Term = "lost"
 	f.round(0, "a")
-	expect(t, "status", a.Status, clusterapi.Held)
+	expect(t, "status", a.Status, clusterapi.AwaitingApproval)
 	expect(t, "may adopt jails", a.Restored, true)
 
 	record := a.NodeRecord
-	record.Accepted = a.Seen
+	record.Approved = a.Seen
 	f.state.UpdateNode(a, record)
 	f.round(0)
 	f.round(0, "a")
@@ -276,7 +276,7 @@ func TestCheckIsolated_needsEveryOtherNode(t *testing.T) {
 	must(0, f.CheckIsolated(c))
 
 	f.round(nodeTimeout, "a")
-	expect(t, "isolated while b is silent", f.CheckIsolated(c) == nil, false)
+	expect(t, "isolated while b is unreachable", f.CheckIsolated(c) == nil, false)
 }
 
 func TestLostNode_returnsOnlyWithoutSecondCopies(t *testing.T) {
@@ -306,7 +306,7 @@ func TestLostNode_returnsOnlyWithoutSecondCopies(t *testing.T) {
 	}
 }
 
-func TestObserve_suspendsMovesWhileManyNodesAreSilent(t *testing.T) {
+func TestObserve_suspendsMovesWhileManyNodesAreUnreachable(t *testing.T) {
 	f := newFixture()
 
 	f.round(nodeTimeout-1, "a", "b")
@@ -400,18 +400,18 @@ func TestFormerControlPlane_saysSo(t *testing.T) {
 	expect(t, "sends nothing", response.Assignments == nil && response.Network == nil, true)
 }
 
-func TestHeldNode_onlyLearnsWhoIsCutOff(t *testing.T) {
+func TestUnapprovedNode_onlyLearnsWhoIsFenced(t *testing.T) {
 	f := newFixture()
 	f.beats["a"].Store.Term = "lost"
 	f.round(0, "a")
 
 	c := f.state.Nodes["c"]
-	f.state.CutOffs.Add(c)
+	f.state.FencedSubnets.Add(c)
 	f.SetRevoked(c, true)
 	f.round(0)
 
 	response := must(f.send("a"))
-	expect(t, "cut off", fmt.Sprint(response.Hold.CutOff), "["+c.Subnet.String()+"]")
+	expect(t, "fenced", fmt.Sprint(response.PendingApproval.Fenced), "["+c.Subnet.String()+"]")
 	expect(t, "sends nothing else", response.Assignments == nil && response.Network == nil, true)
 
 	f.beats["a"].Store.Term = "restored@1"

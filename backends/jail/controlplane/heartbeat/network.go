@@ -63,10 +63,10 @@ type routeTable struct {
 	shared    bool
 }
 
-// routeTo returns none for a node that is cut off. A silent node keeps its route, as its jails may work.
+// routeTo returns none for a fenced node. An unreachable node keeps its route, as its jails may work.
 func (t *routeTable) routeTo(node *state.Node) clusterapi.NodeRoute {
 	switch {
-	case node.CutOff():
+	case node.Fenced():
 		return clusterapi.NodeRoute{}
 	case t.encrypted:
 		return clusterapi.NodeRoute{Address: node.Address.Addr(), Key: node.TunnelKey}

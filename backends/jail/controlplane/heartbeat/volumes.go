@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// addVolumes tells a node which copies count, of the volumes that it has or needs.
+// addVolumes tells a node which copies are the primaries, of the volumes that it has or needs.
 func (m *Monitor) addVolumes(all *clusterapi.Assignments, node *state.Node) {
 	add := func(volume string) {
 		if m.state.Volumes.Recorded[volume] == "" {
@@ -36,7 +36,7 @@ func (m *Monitor) volumeAssignment(volume string, node *state.Node) clusterapi.V
 	record := m.state.Volumes.Record(volume)
 	assignment := clusterapi.VolumeAssignment{Node: record.Node}
 
-	if record.ID != "" && !record.Unconfirmed && !record.Disputed {
+	if record.ID != "" && !record.Unconfirmed && !record.SplitBrain {
 		assignment.Identity = record.VolumeIdentity
 		assignment.StartsEmpty = record.Empty
 	}

@@ -29,7 +29,7 @@ func TestVolumes_tellEachNodeOnlyWhatIsSettledAndItsOwn(t *testing.T) {
 	user := apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{Name: "shared"}}}}
 	withheld := f.assignment(f.state.Nodes["a"], f.state.NewJail(state.JailRecord{Document: user, Node: "a"})).Withheld
 
-	expect(t, "jail", withheld, f.state.Volumes.Doubt("shared"))
+	expect(t, "jail", withheld, f.state.Volumes.BlockReason("shared"))
 	expect(t, "unconfirmed identity", f.volumeAssignment("shared", f.state.Nodes["a"]).Identity.ID, "")
 }
 

@@ -43,7 +43,7 @@ func newScene(t *testing.T, restored bool) *scene {
 	return s
 }
 
-// report takes words about a node, and its copy as ID and epoch, such as "held x2 used".
+// report takes words about a node, and its copy as ID and epoch, such as "unapproved x2 used".
 func (s *scene) report(name, text string) {
 	node := s.Nodes[name]
 	words := strings.Fields(text)
@@ -53,8 +53,8 @@ func (s *scene) report(name, text string) {
 	node.Revoked = has("revoked")
 	node.Restored = node.Restored && !has("new")
 
-	if has("held") {
-		node.Status = clusterapi.Held
+	if has("unapproved") {
+		node.Status = clusterapi.AwaitingApproval
 		node.FirstSubnets = 1
 	}
 
@@ -80,18 +80,18 @@ func (s *scene) report(name, text string) {
 		report.Volumes = []jailapi.Volume{v}
 	}
 
-	if !has("silent") {
+	if !has("unreachable") {
 		s.SetReport(node, report)
 	}
 }
 
-func (s *scene) judge() string {
+func (s *scene) evaluate() string {
 	s.SaveVolume("data", s.record)
 
-	switch record := Gather(s.State, time.Minute).Judge("data"); {
-	case record.Disputed:
-		return "disputed"
-	case record.Doubt != "":
+	switch record := Gather(s.State, time.Minute).Elect("data"); {
+	case record.SplitBrain:
+		return "split brain"
+	case record.BlockReason != "":
 		return "unusable"
 	default:
 		return fmt.Sprint(record.Node, " ", record.ID, record.Epoch)
@@ -104,61 +104,61 @@ func (s *scene) reportAll(nodes string) {
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestElect(t *testing.T) {
 	for nodes, want := range map[string]struct{ normally, restored string }{
-		"x2 used | |":                            {"a x2", "a x2"},
-		"x2 used | x1 |":                         {"a x2", "a x2"},
-		"x2 pending | x1 fenced |":               {"a x2", "a x2"},
-		"x2 used | x3 pending |":                 {"a x2", "a x2"},
-		"x2 used | revoked x3 |":                 {"a x2", "a x2"},
-		"x2 used | lost x2 |":                    {"a x2", "disputed"},
-		"x2 used | | silent":                     {"a x2", "disputed"},
-		"x2 used | | held lost silent":           {"a x2", "disputed"},
-		"held x2 used | held | lost silent":      {"a x2", "a x2"},
-		"x2 used | held | lost silent":           {"a x2", "disputed"},
-		"x2 used | x2 |":                         {"disputed", "disputed"},
-		"x2 used | x9 |":                         {"disputed", "disputed"},
-		"x2 used | y1 |":                         {"a x2", "disputed"},
-		"x2 | held y3 used |":                    {"disputed", "disputed"},
-		"x2 replaced | held y4 used |":           {"disputed", "b y4"},
-		"| y4 used |":                            {"a x2", "disputed"},
-		"| held y4 |":                            {"disputed", "disputed"},
-		"x2 | held x3 used |":                    {"disputed", "b x3"},
-		"x2 used | held lost x3 used |":          {"disputed", "b x3"},
-		"| held x3 |":                            {"disputed", "b x3"},
-		"| held new x3 used |":                   {"disputed", "disputed"},
-		"x3 used | |":                            {"disputed", "a x3"},
-		"x2 fenced | x3 pending |":               {"disputed", "disputed"},
-		"x1 | |":                                 {"unusable", "unusable"},
-		"y2 | |":                                 {"unusable", "disputed"},
-		"x2 damaged | |":                         {"unusable", "unusable"},
-		"x2 replaced damaged | x3 | lost silent": {"disputed", "unusable"},
-		"| |":                                    {"a x2", "unusable"},
+		"x2 used | |":                                        {"a x2", "a x2"},
+		"x2 used | x1 |":                                     {"a x2", "a x2"},
+		"x2 pending | x1 fenced |":                           {"a x2", "a x2"},
+		"x2 used | x3 pending |":                             {"a x2", "a x2"},
+		"x2 used | revoked x3 |":                             {"a x2", "a x2"},
+		"x2 used | lost x2 |":                                {"a x2", "split brain"},
+		"x2 used | | unreachable":                            {"a x2", "split brain"},
+		"x2 used | | unapproved lost unreachable":            {"a x2", "split brain"},
+		"unapproved x2 used | unapproved | lost unreachable": {"a x2", "a x2"},
+		"x2 used | unapproved | lost unreachable":            {"a x2", "split brain"},
+		"x2 used | x2 |":                                     {"split brain", "split brain"},
+		"x2 used | x9 |":                                     {"split brain", "split brain"},
+		"x2 used | y1 |":                                     {"a x2", "split brain"},
+		"x2 | unapproved y3 used |":                          {"split brain", "split brain"},
+		"x2 replaced | unapproved y4 used |":                 {"split brain", "b y4"},
+		"| y4 used |":                                        {"a x2", "split brain"},
+		"| unapproved y4 |":                                  {"split brain", "split brain"},
+		"x2 | unapproved x3 used |":                          {"split brain", "b x3"},
+		"x2 used | unapproved lost x3 used |":                {"split brain", "b x3"},
+		"| unapproved x3 |":                                  {"split brain", "b x3"},
+		"| unapproved new x3 used |":                         {"split brain", "split brain"},
+		"x3 used | |":                                        {"split brain", "a x3"},
+		"x2 fenced | x3 pending |":                           {"split brain", "split brain"},
+		"x1 | |":                                             {"unusable", "unusable"},
+		"y2 | |":                                             {"unusable", "split brain"},
+		"x2 damaged | |":                                     {"unusable", "unusable"},
+		"x2 replaced damaged | x3 | lost unreachable":        {"split brain", "unusable"},
+		"| |": {"a x2", "unusable"},
 	} {
 		for restored, want := range map[bool]string{false: want.normally, true: want.restored} {
 			s := newScene(t, restored)
 			s.reportAll(nodes)
 
-			if got := s.judge(); got != want {
+			if got := s.evaluate(); got != want {
 				t.Errorf("%s, restored %v: got %s, want %s", nodes, restored, got, want)
 			}
 		}
 	}
 }
 
-func TestJudge_waits(t *testing.T) {
+func TestElect_waits(t *testing.T) {
 	for name, prepare := range map[string]func(*scene){
 		"for a node that was lost at the backup": func(s *scene) {
-			s.reportAll("x2 | | lost silent")
+			s.reportAll("x2 | | lost unreachable")
 			s.Now = time.Second
 		},
-		"for the node that has caused a doubt": func(s *scene) {
-			s.reportAll("x2 | | silent")
+		"for the node that has caused a split brain": func(s *scene) {
+			s.reportAll("x2 | | unreachable")
 			s.record.Unconfirmed = false
-			s.record.Disputed = true
+			s.record.SplitBrain = true
 		},
 		"before it gives Secrets to a node that the jail excludes": func(s *scene) {
-			s.reportAll("| held x3 used |")
+			s.reportAll("| unapproved x3 used |")
 
 			spec := apijail.Spec{NodeSelector: map[string]string{"zone": "safe"}, Volumes: []apijail.Volume{{Name: "data"}}}
 			s.SaveJail(s.NewJail(state.JailRecord{Document: apijail.Jail{Spec: spec}}))
@@ -166,14 +166,14 @@ func TestJudge_waits(t *testing.T) {
 	} {
 		s := newScene(t, true)
 
-		if prepare(s); s.judge() != "disputed" {
+		if prepare(s); s.evaluate() != "split brain" {
 			t.Errorf("it does not wait %s", name)
 		}
 	}
 }
 
 func TestNextEpoch(t *testing.T) {
-	for nodes, want := range map[string]uint64{"| |": 3, "| x7 pending |": 8, "x1 replaced | |": 5, "| | lost silent": 1001} {
+	for nodes, want := range map[string]uint64{"| |": 3, "| x7 pending |": 8, "x1 replaced | |": 5, "| | lost unreachable": 1001} {
 		s := newScene(t, true)
 		s.Clock = func() time.Time { return time.Unix(1000, 0) }
 		s.reportAll(nodes)

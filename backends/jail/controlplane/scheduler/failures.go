@@ -86,7 +86,7 @@ func (d *draft) losesNothing(jail *state.Jail) bool {
 	}
 
 	// It would wait for the same choice anywhere, and a recovery may be under way here.
-	if report.Jails[jail.Name()].Status.Blocked || d.cluster.Volumes.DoubtOf(jail) != "" {
+	if report.Jails[jail.Name()].Status.Blocked || d.cluster.Volumes.BlockReasonOf(jail) != "" {
 		return false
 	}
 

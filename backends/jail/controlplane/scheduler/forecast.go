@@ -7,29 +7,29 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A Wish is a workload that is about to be applied.
-type Wish struct {
+// A Proposal is a workload that is about to be applied.
+type Proposal struct {
 	ID    string // such as service/web
 	Jails []state.JailRecord
 	// Unfit has the nodes that have refused it.
 	Unfit map[string]bool
 }
 
-// A Prospect is where the jails of a Wish would run.
-type Prospect struct {
+// A Placement is where the jails of a Wish would run.
+type Placement struct {
 	Nodes []string
 	// Obstacle is why one of them fits nowhere, or "".
 	Obstacle string
 }
 
 // Forecast returns a Prospect for each wish, once the workloads with the IDs in leaving are gone. It leaves out a
-// jail that is tied to a silent node, which must not hold up the others.
-func Forecast(cluster *state.State, wishes []Wish, leaving []string) []Prospect {
+// jail that is tied to an unreachable node, which must not hold up the others.
+func Forecast(cluster *state.State, proposals []Proposal, leaving []string) []Placement {
 	d := newDraft(cluster)
 
 	vacating := slices.Clone(leaving)
-	for _, wish := range wishes {
-		vacating = append(vacating, wish.ID)
+	for _, proposal := range proposals {
+		vacating = append(vacating, proposal.ID)
 	}
 
 	for _, jail := range cluster.Jails {
@@ -38,19 +38,19 @@ func Forecast(cluster *state.State, wishes []Wish, leaving []string) []Prospect 
 		}
 	}
 
-	prospects := make([]Prospect, len(wishes))
-	for i, wish := range wishes {
-		prospects[i] = d.forecast(wish, slices.Contains(leaving, wish.ID))
+	placements := make([]Placement, len(proposals))
+	for i, proposal := range proposals {
+		placements[i] = d.forecast(proposal, slices.Contains(leaving, proposal.ID))
 	}
 
-	return prospects
+	return placements
 }
 
-func (d *draft) forecast(wish Wish, isNew bool) (prospect Prospect) {
+func (d *draft) forecast(proposal Proposal, isNew bool) (placement Placement) {
 	siblings := map[string]int{}
-	d.unfit = wish.Unfit
+	d.unfit = proposal.Unfit
 
-	for _, record := range wish.Jails {
+	for _, record := range proposal.Jails {
 		jail := d.cluster.NewJail(record)
 
 		var home *state.Node
@@ -60,7 +60,7 @@ func (d *draft) forecast(wish Wish, isNew bool) (prospect Prospect) {
 
 		node, obstacle := d.destination(jail, home, siblings)
 		if obstacle != "" {
-			prospect.Obstacle = jail.Name() + ": " + obstacle
+			placement.Obstacle = jail.Name() + ": " + obstacle
 			break
 		}
 
@@ -71,9 +71,9 @@ func (d *draft) forecast(wish Wish, isNew bool) (prospect Prospect) {
 		}
 	}
 
-	prospect.Nodes = state.SortedKeys(siblings)
+	placement.Nodes = state.SortedKeys(siblings)
 
-	return prospect
+	return placement
 }
 
 // destination prefers the node of a jail's current version, which may be nil.

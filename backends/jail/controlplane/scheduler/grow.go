@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// grow gives a further replica the last good template while the current one has yet to prove itself. It then has
-// its turn in the update.
+// grow gives a further replica the last good template while the current one has yet to prove itself. The update
+// replaces that replica later.
 func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
 	if good != nil && d.mayStartGood(good) {
@@ -30,7 +30,7 @@ func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
 		return len(d.cluster.Volumes.Nodes(volume)) > 0
 	})
 
-	if isExtra || hasData || d.heldOn(good) != "" {
+	if isExtra || hasData || d.unapprovedNodeOf(good) != "" {
 		return false
 	}
 

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// spreadIngress keeps an Ingress on all nodes that its selector names. Those that are cordoned or silent count too,
+// spreadIngress keeps an Ingress on all nodes that its selector names. Those that are cordoned or unreachable count too,
 // because DNS points at them.
 func (d *draft) spreadIngress(ingress *state.Ingress) {
 	selected := SelectedNodes(d.cluster, &ingress.Document.Spec)
@@ -47,7 +47,7 @@ const NoSelectedNode = "no node has the labels of nodeSelector: set them with ke
 // SelectedNodes returns those that the selector of an Ingress names, in order.
 func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []*state.Node) {
 	for _, node := range cluster.Nodes {
-		if !node.CutOff() && node.Labels.Match(spec.NodeSelector) {
+		if !node.Fenced() && node.Labels.Match(spec.NodeSelector) {
 			selected = append(selected, node)
 		}
 	}
@@ -57,14 +57,14 @@ func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []
 	return selected
 }
 
-// orderPatience is how long a node keeps its role although its orders fail. The cause may affect all nodes.
-const orderPatience = time.Hour
+// orderTimeout is how long a node keeps its role although its orders fail. The cause may affect all nodes.
+const orderTimeout = time.Hour
 
 // fitnessToOrder ranks the nodes that could order the certificate. Each quality outweighs all later ones.
 func fitnessToOrder(node *state.Node, ingress *state.Ingress, now time.Duration) (fitness int) {
 	reported := node.Report.Ingress.States[ingress.Name()]
-	hasHadItsTurn := reported.OrderFailed && now-ingress.Since > orderPatience
-	works := !reported.Failed && !hasHadItsTurn
+	orderTimedOut := reported.OrderFailed && now-ingress.Since > orderTimeout
+	works := !reported.Failed && !orderTimedOut
 	hasCertificate := !reported.Expires.IsZero()
 
 	for _, quality := range []bool{node.Alive(), node.Report.Ingress.ACME, works, node.Name == ingress.Node, hasCertificate} {

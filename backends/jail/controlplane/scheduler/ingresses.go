@@ -87,9 +87,9 @@ func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	return candidate.ingressCount > best.ingressCount
 }
 
-// IngressHeldOn is like [HeldOn].
-func IngressHeldOn(cluster *state.State, ingress *state.Ingress) (name string) {
-	for _, node := range cluster.Survey.Held {
+// UnapprovedNodeOfIngress is like [HeldOn].
+func UnapprovedNodeOfIngress(cluster *state.State, ingress *state.Ingress) (name string) {
+	for _, node := range cluster.NodeSummary.AwaitingApproval {
 		_, served := node.Report.Ingress.States[ingress.Name()]
 		if served && mayAdopt(node, ingress.Needs) && ingressObstacle(newHost(node), &ingress.Document.Spec) == "" {
 			name = max(name, node.Name)

@@ -119,13 +119,13 @@ func (d *draft) canForget(jail *state.Jail) bool {
 	return toldToDelete && reported.Generation == 0 && !unreadable
 }
 
-// HeldOn returns the held node that already runs a jail which a restored store lacks, or "".
-func HeldOn(cluster *state.State, jail *state.Jail) string {
-	return newDraft(cluster).heldOn(jail)
+// UnapprovedNodeOf returns the unapproved node that already runs a jail which a restored store lacks, or "".
+func UnapprovedNodeOf(cluster *state.State, jail *state.Jail) string {
+	return newDraft(cluster).unapprovedNodeOf(jail)
 }
 
-func (d *draft) heldOn(jail *state.Jail) (name string) {
-	for _, node := range d.cluster.Survey.Held {
+func (d *draft) unapprovedNodeOf(jail *state.Jail) (name string) {
+	for _, node := range d.cluster.NodeSummary.AwaitingApproval {
 		allowed := jail.Requested == "" || jail.Requested == node.Name
 		if !allowed || !mayAdopt(node, jail.Needs) || node.Report.Jails[jail.Name()].Generation == 0 {
 			continue
@@ -139,7 +139,7 @@ func (d *draft) heldOn(jail *state.Jail) (name string) {
 	return name
 }
 
-// mayAdopt reports whether a held node is believed. Any node can claim to have seen another store,
+// mayAdopt reports whether an unapproved node is believed. Any node can claim to have seen another store,
 // and would get the secrets of whatever it says it runs.
 func mayAdopt(node *state.Node, needs state.Requirement) bool {
 	return node.Restored && !node.Cordoned && node.Understands(needs)

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// NextPhase returns the phase that a move should be in, and the cause if it has to be given up.
+// NextPhase returns the phase that a move should be in, and the cause if it has to be aborted.
 func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	cluster := input.State
 	source := cluster.Nodes[move.From]
@@ -105,8 +105,8 @@ func transferFailure(input Input, move *state.Move) string {
 		return "the volumes or their jails have changed meanwhile"
 	}
 
-	if doubt := doubtOf(cluster, volumes); doubt != "" {
-		return doubt
+	if blockReason := blockReasonOf(cluster, volumes); blockReason != "" {
+		return blockReason
 	}
 
 	target := cluster.Nodes[move.To]
@@ -152,7 +152,7 @@ func nodeFailure(input Input, move *state.Move, name string) string {
 }
 
 // nextTakeoverPhase never goes back by itself, because the target may have acknowledged writes. It only does
-// once an operator has given up the target's volumes.
+// once an operator has discarded the target's volumes.
 func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	target := cluster.Nodes[move.To]
 	if target == nil {
@@ -165,7 +165,7 @@ func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi
 
 	for _, volume := range move.Volumes {
 		if cluster.Volumes.Recorded[volume] != move.To || !cluster.Volumes.HasData(volume) {
-			return clusterapi.MoveReverting, fmt.Sprintf("volume %s was given up on node %s", volume, move.To)
+			return clusterapi.MoveReverting, fmt.Sprintf("volume %s was discarded on node %s", volume, move.To)
 		}
 	}
 
@@ -173,7 +173,7 @@ func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi
 		return move.Phase, ""
 	}
 
-	if doubtOf(cluster, move.Volumes) != "" {
+	if blockReasonOf(cluster, move.Volumes) != "" {
 		return move.Phase, ""
 	}
 
@@ -184,12 +184,12 @@ func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi
 	return move.Phase, ""
 }
 
-func doubtOf(cluster *state.State, volumes []string) (doubt string) {
+func blockReasonOf(cluster *state.State, volumes []string) (blockReason string) {
 	for _, volume := range volumes {
-		doubt = cmp.Or(doubt, cluster.Volumes.Doubt(volume))
+		blockReason = cmp.Or(blockReason, cluster.Volumes.BlockReason(volume))
 	}
 
-	return doubt
+	return blockReason
 }
 
 // Unready returns the first jail of a move that is not ready on the target, or nil.
@@ -245,8 +245,8 @@ func Immovable(cluster *state.State, source *state.Node, volumes []string, jails
 		}
 	}
 
-	if doubt := doubtOf(cluster, volumes); doubt != "" {
-		return doubt
+	if blockReason := blockReasonOf(cluster, volumes); blockReason != "" {
+		return blockReason
 	}
 
 	for _, name := range volumes {
@@ -289,7 +289,7 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 	case service == nil && spec.Restart() != apijail.Always:
 		return "would run its command a second time: delete it first"
 	case jail.FailedUpdate != "":
-		return "has taken an update back: apply a version that works first"
+		return "has rolled an update back: apply a version that works first"
 	case jail.Deleting || jail.Waiting || isUpdating:
 		return "is being changed: try again afterwards"
 	case running != 0 && running != jail.Generation:

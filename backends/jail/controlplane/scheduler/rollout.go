@@ -45,7 +45,7 @@ func (d *serviceDraft) lastProgress() time.Duration {
 
 	for _, replica := range d.service.Replicas {
 		if replica.Template == d.service.Template && d.proven(replica) {
-			last = max(last, replica.Observed.ReadySince+d.service.ProofTime(replica))
+			last = max(last, replica.Observed.ReadySince+d.service.MinReadyTime(replica))
 		}
 	}
 
@@ -105,16 +105,16 @@ func (d *serviceDraft) deadline() time.Duration {
 }
 
 func (d *serviceDraft) longestProofTime() time.Duration {
-	longest := d.service.ProofTime(nil)
+	longest := d.service.MinReadyTime(nil)
 	for _, replica := range d.service.Replicas {
-		longest = max(longest, d.service.ProofTime(replica))
+		longest = max(longest, d.service.MinReadyTime(replica))
 	}
 
 	return longest
 }
 
 func (d *serviceDraft) proven(replica *state.Jail) bool {
-	return d.cluster.Proven(&d.service, replica)
+	return d.cluster.Available(&d.service, replica)
 }
 
 // anyProving reports whether a new replica is ready, and only has to stay so. It gets the time for that,
@@ -175,8 +175,8 @@ func (d *serviceDraft) dropCopies(wanted int) {
 }
 
 func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool {
-	// A silent node may know of no other address than that of the copy.
-	if !d.proven(successor) || d.input.Frozen || d.cluster.Survey.Silent {
+	// An unreachable node may know of no other address than that of the copy.
+	if !d.proven(successor) || d.input.Frozen || d.cluster.NodeSummary.Unreachable {
 		return false
 	}
 
@@ -202,7 +202,7 @@ func Recheck(input Input, service *state.Service) time.Duration {
 			return input.Now + input.ErrorTimeout
 		}
 
-		provenAt = max(provenAt, replica.Observed.ReadySince+service.ProofTime(replica))
+		provenAt = max(provenAt, replica.Observed.ReadySince+service.MinReadyTime(replica))
 	}
 
 	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {

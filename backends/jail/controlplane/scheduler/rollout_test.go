@@ -38,7 +38,7 @@ func TestRollout_completesOnlyWithProof(t *testing.T) {
 		"one is missing":   {func(d *serviceDraft, _ *state.Jail) { d.service.Document.Spec.Replicas = 2 }, ""},
 		"none is declared": {func(d *serviceDraft, _ *state.Jail) { d.service.Document.Spec.Replicas = 0 }, ""},
 		"crashed":          {func(_ *serviceDraft, j *state.Jail) { j.Observed.Crash = "exited" }, FailUpdate},
-		"taken back":       {func(_ *serviceDraft, j *state.Jail) { j.FailedUpdate = "not ready" }, FailUpdate},
+		"rolled back":      {func(_ *serviceDraft, j *state.Jail) { j.FailedUpdate = "not ready" }, FailUpdate},
 		"late":             {stall, FailUpdate},
 		"late in an outage": {func(d *serviceDraft, j *state.Jail) {
 			stall(d, j)
@@ -64,11 +64,11 @@ func TestRollout_completesOnlyWithProof(t *testing.T) {
 
 func TestRollout_keepsACopyThatMayBeInUse(t *testing.T) {
 	for obstacle, change := range map[string]func(stage, *serviceDraft){
-		"none":          func(stage, *serviceDraft) {},
-		"no successor":  func(s stage, _ *serviceDraft) { clear(s.a.Report.Jails) },
-		"an outage":     func(_ stage, d *serviceDraft) { d.input.Frozen = true },
-		"a silent node": func(s stage, _ *serviceDraft) { s.State.Survey.Silent = true },
-		"old endpoints": func(s stage, _ *serviceDraft) { s.b.Since = s.Now - s.MinWithdrawal },
+		"none":                func(stage, *serviceDraft) {},
+		"no successor":        func(s stage, _ *serviceDraft) { clear(s.a.Report.Jails) },
+		"an outage":           func(_ stage, d *serviceDraft) { d.input.Frozen = true },
+		"an unreachable node": func(s stage, _ *serviceDraft) { s.State.NodeSummary.Unreachable = true },
+		"old endpoints":       func(s stage, _ *serviceDraft) { s.b.Since = s.Now - s.MinWithdrawal },
 		"it has just returned": func(s stage, d *serviceDraft) {
 			s.b.Since = s.Now
 			d.service.Published = state.Published{Endpoints: s.State.Endpoints(&d.service)}

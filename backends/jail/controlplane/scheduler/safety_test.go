@@ -44,7 +44,7 @@ func moving(t *testing.T, phase clusterapi.MovePhase) stage {
 	s.move.Phase = phase
 
 	if phase == clusterapi.MoveStarting {
-		s.State.HandOver(s.move)
+		s.State.Reassign(s.move)
 		s.run(s.State.Jails["db"].Next(), s.b)
 		s.b.Report.Volumes = s.a.Report.Volumes
 	}
@@ -94,11 +94,11 @@ var mishaps = map[string]func(stage){
 	"db is a job":      func(s stage) { s.db.Document.Spec.RestartPolicy = apijail.Never },
 	"db went back":     func(s stage) { s.db.FailedUpdate = "its trial has failed" },
 	"db is for b":      func(s stage) { s.db.Requested = "b" },
-	"it is given up": func(s stage) {
+	"it is discarded": func(s stage) {
 		s.State.SaveVolume("data", state.VolumeRecord{Node: s.State.Volumes.Recorded["data"], Empty: true})
 	},
-	"it is in doubt": func(s stage) {
-		s.State.SaveVolume("data", state.VolumeRecord{Node: s.State.Volumes.Recorded["data"], Doubt: "it is in doubt"})
+	"it is blocked": func(s stage) {
+		s.State.SaveVolume("data", state.VolumeRecord{Node: s.State.Volumes.Recorded["data"], BlockReason: "it is blocked"})
 	},
 	"it is elsewhere": func(s stage) { s.State.Volumes.Recorded["data"] = "c" },
 	"a is cordoned":   func(s stage) { s.a.Cordoned = true },
@@ -124,16 +124,16 @@ func TestNextPhase_neverRisksTheOnlyCopy(t *testing.T) {
 		{"Copying", "Stopping", []string{"nothing"}},
 		{"Copying", "Copying", []string{"b is busy", "b still pulls", "a is unknown"}},
 		{"Copying", "Reverting", []string{"b fails", "b cannot pull", "b is full", "b is removed", "a is deaf"}},
-		{"Stopping", "Reverting", []string{"it is in doubt"}},
-		{"Starting", "Starting", []string{"it is in doubt"}},
+		{"Stopping", "Reverting", []string{"it is blocked"}},
+		{"Starting", "Starting", []string{"it is blocked"}},
 		{"Stopping", "Switching", []string{"nothing"}},
 		{"Stopping", "Stopping", []string{"a is busy", "b is busy", "b has caught up", "a is unknown", "b is unknown"}},
-		{"Stopping", "Reverting", []string{"a is dead", "b is dead", "db is updated", "it is given up", "it is elsewhere"}},
+		{"Stopping", "Reverting", []string{"a is dead", "b is dead", "db is updated", "it is discarded", "it is elsewhere"}},
 		{"Switching", "Starting", []string{"nothing", "b is dead"}},
 		{"Starting", "Cleaning", []string{"nothing", "db is unready, a lacks it"}},
 		{"Starting", "Starting", []string{"b is busy", "b is dead, a lacks it", "b lacks it", "b fails"}},
 		{"Starting", "Starting", []string{"db is unready", "db is unready, a is unknown", "db is unready, a lists nothing"}},
-		{"Starting", "Reverting", []string{"b is removed", "it is given up", "it is elsewhere"}},
+		{"Starting", "Reverting", []string{"b is removed", "it is discarded", "it is elsewhere"}},
 		{"Cleaning", "Done", []string{"nothing", "a is removed"}},
 		{"Cleaning", "Cleaning", []string{"a is busy"}},
 		{"Reverting", "Discarding", []string{"nothing"}},
@@ -159,7 +159,7 @@ func TestNextPhase_neverRisksTheOnlyCopy(t *testing.T) {
 
 func TestMove_doesNotBegin(t *testing.T) {
 	for _, name := range []string{
-		"nothing", "a is dead", "a lacks it", "it is given up", "it is elsewhere", "a local jail uses it",
+		"nothing", "a is dead", "a lacks it", "it is discarded", "it is elsewhere", "a local jail uses it",
 		"db has a hostPath", "db is a job", "db went back", "db is deleted", "db waits", "db is updated",
 		"b is dead", "b is cordoned", "b is full", "b is too old", "b is FreeBSD", "b is unselected",
 		"b has another", "b has a local db", "b cleans up",
@@ -178,14 +178,14 @@ func TestMove_doesNotBegin(t *testing.T) {
 	}
 }
 
-func TestHeldOn_believesOnlyARestoredNode(t *testing.T) {
+func TestUnapprovedNodeOf_believesOnlyARestoredNode(t *testing.T) {
 	for _, name := range []string{"nothing", "no restore", "a is cordoned", "a lacks db", "db is for b", "it is elsewhere"} {
 		s := newStage(t)
 		s.a.Restored = true
-		s.State.Survey.Held = []*state.Node{s.a}
+		s.State.NodeSummary.AwaitingApproval = []*state.Node{s.a}
 		mishaps[name](s)
 
-		if got := HeldOn(s.State, s.db); (got == "a") != (name == "nothing") {
+		if got := UnapprovedNodeOf(s.State, s.db); (got == "a") != (name == "nothing") {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}
@@ -346,23 +346,23 @@ func TestSelectedNodes_areTheOnlyOnesWithTheKeyOfASite(t *testing.T) {
 	}
 }
 
-func TestImmovable_inDoubt(t *testing.T) {
+func TestImmovable_blocked(t *testing.T) {
 	s := newStage(t)
-	mishaps["it is in doubt"](s)
+	mishaps["it is blocked"](s)
 
-	if got := Immovable(s.State, s.a, []string{"data"}, nil); got != "it is in doubt" {
+	if got := Immovable(s.State, s.a, []string{"data"}, nil); got != "it is blocked" {
 		t.Errorf("got %q", got)
 	}
 }
 
 func TestLosesNothing_notWhileItWaitsForAChoice(t *testing.T) {
-	for _, waits := range []string{"", "on its node", "in doubt"} {
+	for _, waits := range []string{"", "on its node", "blocked"} {
 		s := newScene(t)
 		node := s.node("a", 8)
 		s.declare(1, 1, withVolume)
 
 		replica := s.replica(0, node)
-		s.State.SaveVolume(replica.Name()+"-data", state.VolumeRecord{Node: "a", Empty: true, Unconfirmed: waits == "in doubt"})
+		s.State.SaveVolume(replica.Name()+"-data", state.VolumeRecord{Node: "a", Empty: true, Unconfirmed: waits == "blocked"})
 
 		node.Report.Problem = "it has answered"
 		node.Report.Jails[replica.Name()] = clusterapi.JailState{Status: jailapi.JailStatus{Blocked: waits == "on its node"}}
@@ -379,7 +379,7 @@ func TestFitnessToOrder_passesOverANodeThatKeepsFailing(t *testing.T) {
 	failing, other := s.node("a", 1), s.node("b", 1)
 	failing.Report.Ingress.States = map[string]clusterapi.IngressState{"": {OrderFailed: true}}
 
-	for now, want := range map[time.Duration]bool{time.Minute: true, 2 * orderPatience: false} {
+	for now, want := range map[time.Duration]bool{time.Minute: true, 2 * orderTimeout: false} {
 		if keeps := fitnessToOrder(failing, ingress, now) > fitnessToOrder(other, ingress, now); keeps != want {
 			t.Errorf("after %s, it keeps its role: %t", now, keeps)
 		}

@@ -16,7 +16,7 @@ type Input struct {
 	State *state.State
 	Now   time.Duration // on the clock of state.State.Now
 
-	// Frozen keeps replicas on their nodes and suspends updates, because many nodes are silent.
+	// Frozen keeps replicas on their nodes and suspends updates, because many nodes are unreachable.
 	Frozen bool
 
 	// ErrorTimeout is how long a node may report an error about a jail before that counts as a failure.

@@ -270,7 +270,7 @@ func TestDecide(t *testing.T) {
 			setUp: func(s scene) {
 				s.declare(0, 1)
 				s.withdrawn(s.replica(0, s.node("a", 4)), s.MinWithdrawal)
-				s.State.Survey.OldestNetwork = 1
+				s.State.NodeSummary.OldestNetwork = 1
 			},
 			want: []string{"withdraw web-0", "stop web-0"},
 		},

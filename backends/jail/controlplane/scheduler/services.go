@@ -130,7 +130,7 @@ func (d *serviceDraft) extra() *state.Jail {
 func (d *serviceDraft) wanted() int {
 	declared := d.service.Document.Spec.Replicas
 
-	// Also on a silent node, it may be the only one that works.
+	// Also on an unreachable node, it may be the only one that works.
 	extraCovers := d.extra() != nil && d.canCover(d.extra())
 
 	for index := range declared {
@@ -211,7 +211,7 @@ func (d *serviceDraft) anyReliable(wanted int) bool {
 			continue
 		}
 
-		if neverGood || d.doubt(replica) == 0 {
+		if neverGood || d.unreliability(replica) == 0 {
 			return true
 		}
 	}
@@ -245,7 +245,7 @@ func (d *serviceDraft) placeMissing(wanted int) {
 }
 
 // placeOutdated gives a pending replica the current template, unless a copy of it may still be serving, or
-// it has data from the last good revision. It then waits for its turn in the update, as if it had
+// it has data from the last good revision. It then waits for the update to reach it, as if it had
 // never moved.
 func (d *serviceDraft) placeOutdated(replica *state.Jail) {
 	hasData := slices.ContainsFunc(slices.Collect(replica.BoundVolumes), d.cluster.Volumes.HasData)
@@ -267,7 +267,7 @@ func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
 		return false
 	}
 
-	return node.CutOff() || !d.input.Frozen
+	return node.Fenced() || !d.input.Frozen
 }
 
 // checkStart moves a replica that its node cannot start. If no other node can, its update fails.
@@ -290,7 +290,7 @@ func (d *serviceDraft) checkStart(replica *state.Jail) {
 func (d *serviceDraft) create(index int) {
 	replica := d.service.Replica(index)
 
-	replica.Node = d.heldOn(replica)
+	replica.Node = d.unapprovedNodeOf(replica)
 	if replica.Node == "" {
 		replica.Node, replica.Reason = d.pickReplica(replica)
 	}

@@ -9,7 +9,7 @@ import (
 
 // progress describes a rolling update or a drain.
 type progress struct {
-	next    *state.Jail // the outdated replica whose turn it is, or nil
+	next    *state.Jail // the outdated replica to replace next, or nil
 	halted  bool        // another replica is unavailable or unproven, so a bad version goes no further
 	pending bool        // a replica has no node
 }
@@ -42,7 +42,7 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	}
 }
 
-// progress gives the turn to the replica that can be relied on least.
+// progress starts with the replica that can be relied on least.
 func (d *serviceDraft) progress(wanted int) (update progress) {
 	for index := range wanted {
 		replica := d.service.Replicas[index]
@@ -54,7 +54,7 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 			update.halted = true
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.proven(replica)
-		case update.next == nil, d.doubt(replica) > d.doubt(update.next):
+		case update.next == nil, d.unreliability(replica) > d.unreliability(update.next):
 			update.next = replica
 		}
 	}
@@ -62,9 +62,9 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 	return update
 }
 
-// doubt is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
+// unreliability is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
 // those that are ready but may not stay so: the later their revision, the less it has been tried.
-func (d *serviceDraft) doubt(replica *state.Jail) int {
+func (d *serviceDraft) unreliability(replica *state.Jail) int {
 	switch {
 	case !d.cluster.Ready(replica):
 		return math.MaxInt
@@ -75,7 +75,7 @@ func (d *serviceDraft) doubt(replica *state.Jail) int {
 	}
 }
 
-// successor returns the replacement of the replica whose turn it is, or nil if that has to stay.
+// successor returns the replacement of the replica to replace next, or nil if that has to stay.
 func (d *serviceDraft) successor(update progress) *state.Jail {
 	old := update.next
 	next := d.service.Replica(old.Index)

@@ -31,12 +31,12 @@ func TestCertificate_comesOnlyFromTheNodeThatOrders(t *testing.T) {
 		node, status string
 		pair         []byte
 	}{
-		"good":         {"a", clusterapi.Alive, good},
-		"another node": {"b", clusterapi.Alive, good},
-		"a held node":  {"a", clusterapi.Held, good},
-		"another host": {"a", clusterapi.Alive, issue("b.test")},
-		"no key":       {"a", clusterapi.Alive, good[:len(good)-50]},
-		"too large":    {"a", clusterapi.Alive, slices.Concat(good, make([]byte, maxCertificate))},
+		"good":               {"a", clusterapi.Alive, good},
+		"another node":       {"b", clusterapi.Alive, good},
+		"an unapproved node": {"a", clusterapi.AwaitingApproval, good},
+		"another host":       {"a", clusterapi.Alive, issue("b.test")},
+		"no key":             {"a", clusterapi.Alive, good[:len(good)-50]},
+		"too large":          {"a", clusterapi.Alive, slices.Concat(good, make([]byte, maxCertificate))},
 	} {
 		records := &Records{Nodes: map[string]NodeRecord{"a": {Name: "a"}, "b": {Name: "b"}}}
 		journal := must(BeginTerm("term", Ranges{}, records))

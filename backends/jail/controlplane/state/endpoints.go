@@ -72,7 +72,7 @@ func (s *State) replicaAddresses(service *Service) []netip.Addr {
 // addressOfJail returns the last known address of a jail on its node, or the zero value.
 func (s *State) addressOfJail(jail *Jail) netip.Addr {
 	node := s.Nodes[jail.Node]
-	if node == nil || node.CutOff() || jail.Deleting {
+	if node == nil || node.Fenced() || jail.Deleting {
 		return netip.Addr{}
 	}
 
@@ -124,15 +124,15 @@ func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
 }
 
 func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) bool {
-	// A held node gets no assignments, so any generation that it runs has to do.
-	if node.Status == clusterapi.Held {
+	// An unapproved node gets no assignments, so any generation that it runs has to do.
+	if node.Status == clusterapi.AwaitingApproval {
 		return reported.Generation != 0 && reported.Status.Ready
 	}
 
 	return node.Alive() && !replica.Deleting && reported.Generation == replica.Generation && reported.Status.Ready
 }
 
-// standbyEndpoints returns what has been ready and is not known to have failed: replicas on silent
+// standbyEndpoints returns what has been ready and is not known to have failed: replicas on unreachable
 // nodes, those that are about to be replaced, and copies that wait for a successor.
 func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) {
 	add := func(node *Node, name string) {
@@ -180,11 +180,11 @@ func (s *State) MayServe(replica *Jail) bool {
 	return s.Ready(replica) || serves(s.Nodes[replica.Node]) || slices.ContainsFunc(s.Copies(replica), serves)
 }
 
-// mayServe is false if the last word on a jail is that it does not work. The jails of a silent node
+// mayServe is false if the last word on a jail is that it does not work. The jails of an unreachable node
 // may have recovered since its last report, so the proxies get to try them.
 func (n *Node) mayServe(name string) bool {
 	switch {
-	case n.CutOff():
+	case n.Fenced():
 		return false
 	case n.Status == clusterapi.Dead, n.Status == clusterapi.Unknown:
 		return true
@@ -199,5 +199,5 @@ func (n *Node) mayServe(name string) bool {
 func (s *State) Propagated(service *Service) bool {
 	published := &service.Published
 
-	return s.Survey.OldestNetwork >= published.Revision && published.Endpoints.Equal(s.Endpoints(service))
+	return s.NodeSummary.OldestNetwork >= published.Revision && published.Endpoints.Equal(s.Endpoints(service))
 }

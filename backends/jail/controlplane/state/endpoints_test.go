@@ -49,7 +49,7 @@ func TestEndpoints_leaveOutWhatMustGetNoTraffic(t *testing.T) {
 	}
 }
 
-func TestEndpoints_keepTheReplicasOfASilentNode(t *testing.T) {
+func TestEndpoints_keepTheReplicasOfAnUnreachableNode(t *testing.T) {
 	s, service := readyService()
 	s.SetStatus(s.Nodes["a"], clusterapi.Dead)
 

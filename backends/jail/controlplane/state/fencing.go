@@ -7,38 +7,38 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// CutOffKey holds a [CutOffRecord].
-const CutOffKey = "cutoff"
+// FencedKey holds a [FencedRecord].
+const FencedKey = "fenced"
 
-// A CutOffRecord has the subnets of the nodes that were cut off after a restore.
-type CutOffRecord struct {
+// A FencedRecord has the subnets of the nodes that were fenced after a restore.
+type FencedRecord struct {
 	Subnets []netip.Prefix `json:"subnets"`
 }
 
-// CutOffs are the decisions that even held nodes follow. Those in the backup do not count, because the nodes know
+// FencedSubnets are the decisions that even unapproved nodes follow. Those in the backup do not count, because the nodes know
 // better what has become of them.
-type CutOffs struct {
+type FencedSubnets struct {
 	state  *State
-	record CutOffRecord
+	record FencedRecord
 }
 
 // Add must be called before a node is revoked, removed or declared lost.
-func (c *CutOffs) Add(node *Node) {
+func (c *FencedSubnets) Add(node *Node) {
 	for _, other := range c.state.Nodes {
-		mayBeHeld := other.Restored || other.Status == clusterapi.Held
+		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval
 
 		if mayBeHeld && !slices.Contains(c.record.Subnets, node.Subnet) {
 			c.record.Subnets = append(c.record.Subnets, node.Subnet)
-			c.state.journal.Put(CutOffKey, c.record)
+			c.state.journal.Put(FencedKey, c.record)
 		}
 	}
 }
 
-// Subnets returns those that are still cut off, in a new slice.
-func (c *CutOffs) Subnets() []netip.Prefix {
+// Subnets returns those that are still fenced, in a new slice.
+func (c *FencedSubnets) Subnets() []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(c.record.Subnets), func(subnet netip.Prefix) bool {
 		node := c.state.subnets[subnet]
 
-		return node != nil && !node.CutOff()
+		return node != nil && !node.Fenced()
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestCutOffs_areThoseSinceTheRestore(t *testing.T) {
+func TestFencedSubnets_areThoseSinceTheRestore(t *testing.T) {
 	subnet := netip.MustParsePrefix("10.0.1.0/24")
 	stored := map[string][]byte{NodePrefix + "a": Encode(NodeRecord{Name: "a", Subnet: subnet, Lost: true, Restored: true})}
 
@@ -16,13 +16,13 @@ func TestCutOffs_areThoseSinceTheRestore(t *testing.T) {
 		return must(New(must(BeginTerm("term", Ranges{}, records)), Ranges{}, CurrentRequirements(), nil, time.Now, records))
 	}
 	expect := func(when string, s *State, want int) {
-		if got := s.CutOffs.Subnets(); len(got) != want {
+		if got := s.FencedSubnets.Subnets(); len(got) != want {
 			t.Errorf("%s: got %v", when, got)
 		}
 	}
 
 	s := load()
-	s.CutOffs.Add(s.Nodes["a"])
+	s.FencedSubnets.Add(s.Nodes["a"])
 
 	for _, write := range s.journal.TakeWrites() {
 		stored[write.Key] = write.Value

@@ -81,8 +81,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 	case RelocationKey:
 		records.Relocation = new(Relocation)
 		return s.decode(key, data, records.Relocation)
-	case CutOffKey:
-		return s.decode(key, data, &records.CutOffs)
+	case FencedKey:
+		return s.decode(key, data, &records.FencedSubnets)
 	case NodePrefix:
 		return addTo(s, &records.Nodes, key, data)
 	case JailPrefix:
@@ -201,7 +201,7 @@ func MarkRestored(stored map[string][]byte) error {
 
 	for name, volume := range records.Volumes {
 		volume.Unconfirmed = true
-		volume.Doubt = ""
+		volume.BlockReason = ""
 
 		// The permission to start empty has probably been used.
 		if volume.Empty {
@@ -212,7 +212,7 @@ func MarkRestored(stored map[string][]byte) error {
 	}
 
 	delete(stored, RelocationKey) // it would confirm its volumes
-	delete(stored, CutOffKey)     // those nodes may have returned
+	delete(stored, FencedKey)     // those nodes may have returned
 
 	// The nodes may have got further with a move, so its steps could delete the wrong copy.
 	for id := range records.Moves {

@@ -12,7 +12,7 @@ import (
 )
 
 // An AccessRecord has the jails that a node has last reported, except those with the zero Access. Without it, a
-// new leader would cut the jails of a silent node off from their applications.
+// new leader would separate the jails of an unreachable node from their applications.
 type AccessRecord struct {
 	Jails map[netip.Addr]apijail.Access `json:"jails"`
 }

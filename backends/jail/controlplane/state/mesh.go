@@ -15,7 +15,7 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 		return err
 	}
 
-	if err := s.CheckNetwork(request.Host); err != nil {
+	if err := s.CheckNetwork(request.NodeInfo); err != nil {
 		return err
 	}
 
@@ -49,7 +49,7 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 const newKeyRemedy = "delete cluster-credentials.json in the state directory, and join again"
 
 // CheckNetwork returns why a host cannot be part of the cluster's network.
-func (r Ranges) CheckNetwork(host clusterapi.Host) error {
+func (r Ranges) CheckNetwork(host clusterapi.NodeInfo) error {
 	if r.Encrypted && host.NoTunnel != "" {
 		return jailapi.Invalid.Errorf("the cluster's network is encrypted, but %s", host.NoTunnel)
 	}

@@ -130,7 +130,7 @@ func (s *State) LastMove(volume string) (last *Move) {
 }
 
 // IsMoving reports whether the volumes of a jail are being transferred. It must not be updated meanwhile,
-// because a node that has removed it could not take the update back.
+// because a node that has removed it could not roll the update back.
 func (s *State) IsMoving(jail *Jail) bool {
 	for _, move := range s.Moves {
 		if move.Transfers() && move.Carries(jail) {
@@ -172,9 +172,9 @@ func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure stri
 	}
 }
 
-// HandOver assigns the volumes of a move and their jails to its target. It continues where an earlier term
+// Reassign assigns the volumes of a move and their jails to its target. It continues where an earlier term
 // was interrupted.
-func (s *State) HandOver(move *Move) {
+func (s *State) Reassign(move *Move) {
 	for _, volume := range move.Volumes {
 		if record := s.Volumes.Record(volume); record.Node == move.From {
 			s.SaveVolume(volume, record.At(move.To, jailapi.VolumeIdentity{ID: record.ID, Epoch: move.Epoch}))

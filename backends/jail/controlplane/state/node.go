@@ -181,7 +181,7 @@ func (s *State) unsettleServiceOf(replica string) {
 // SetReport records a node's complete report, which must not be modified afterwards.
 func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	if s.Volumes.replaceReported(node.Name, node.Report.Volumes, report.Volumes) {
-		s.journal.Fence() // its next assignments say whether that copy counts, and need a position of their own
+		s.journal.Fence() // its next assignments say whether that copy is the primary, and need a position of their own
 		node.Changed = s.journal.Revision()
 	}
 

@@ -58,7 +58,7 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	o.restarts = status.Restarts
 }
 
-// interrupt forgets what a silent node can no longer vouch for.
+// interrupt forgets what an unreachable node can no longer vouch for.
 func (o *Observation) interrupt() {
 	o.ready = false
 	o.counting = false
@@ -80,9 +80,9 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// ProofTime returns how long a replica, which may be nil, must be reported as ready. It is longer than
+// MinReadyTime returns how long a replica, which may be nil, must be reported as ready. It is longer than
 // minReadySeconds, unless that is 0, because probes and reports take time to show a failure.
-func (s *Service) ProofTime(replica *Jail) time.Duration {
+func (s *Service) MinReadyTime(replica *Jail) time.Duration {
 	minReady := s.Document.Spec.MinReady()
 	if minReady == 0 {
 		return 0
@@ -104,9 +104,9 @@ func (s *Service) ProofTime(replica *Jail) time.Duration {
 
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
-// Proven reports whether a replica is ready and, during an update, has been for long enough. Only
+// Available reports whether a replica is ready and, during an update, has been for long enough. Only
 // time that a heartbeat has confirmed counts.
-func (s *State) Proven(service *Service, replica *Jail) bool {
+func (s *State) Available(service *Service, replica *Jail) bool {
 	if !s.Ready(replica) {
 		return false
 	}
@@ -120,7 +120,7 @@ func (s *State) Proven(service *Service, replica *Jail) bool {
 		return true
 	}
 
-	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.ProofTime(replica)
+	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.MinReadyTime(replica)
 }
 
 // noteFailedUpdate stores what a node reports about the trial of this generation of a jail.

@@ -27,7 +27,7 @@ func TestProofTime(t *testing.T) {
 		var service Service
 		service.Document.Spec = apijail.ServiceSpec{MinReadySeconds: &tt.minReady, Template: tt.template}
 
-		if got := service.ProofTime(nil); got != tt.want {
+		if got := service.MinReadyTime(nil); got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestProofTime_followsTheLagThatTheAgentReports(t *testing.T) {
 		var replica Jail
 		replica.Observed.observe(&tt.status, 0)
 
-		if got := service.ProofTime(&replica); got != tt.want {
+		if got := service.MinReadyTime(&replica); got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}
 	}

@@ -28,15 +28,15 @@ func TestVolumes_areUnconfirmedIfAnotherCopyMayCount(t *testing.T) {
 			db := apijail.Jail{Metadata: apijail.Metadata{Name: "db"}, Spec: apijail.Spec{Volumes: []apijail.Volume{dataVolume}}}
 			s.SaveJail(s.NewJail(JailRecord{Document: db, Node: "a"}))
 		},
-		"a held node returns with one": func(s *State) {
+		"an unapproved node returns with one": func(s *State) {
 			place(s, "db", "a", dataVolume)
-			s.Nodes["b"].Status = clusterapi.Held
+			s.Nodes["b"].Status = clusterapi.AwaitingApproval
 			s.SetReport(s.Nodes["b"], listingEpoch(1))
 		},
 	} {
 		s := twoNodes()
 		prepare(s)
-		expect(t, name, s.Volumes.DoubtOf(s.Jails["db"]) != "", true)
+		expect(t, name, s.Volumes.BlockReasonOf(s.Jails["db"]) != "", true)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestVolumes_leadToTheHighestEpoch(t *testing.T) {
 	expect(t, "record", s.Volumes.Recorded["data"], "")
 
 	place(s, "db", "b", dataVolume)
-	expect(t, "a jail elsewhere is withheld", s.Volumes.DoubtOf(place(s, "other", "a", dataVolume)) != "", true)
+	expect(t, "a jail elsewhere is withheld", s.Volumes.BlockReasonOf(place(s, "other", "a", dataVolume)) != "", true)
 }
 
 func TestMarkRestored_trustsNoVolume(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 // defaultProbe returns the readiness probe for a template without one, or nil. The agent adds the image's
 // HEALTHCHECK in both cases.
-func (s *State) defaultProbe(service *apijail.Service, proof *Proof) *apijail.Probe {
+func (s *State) defaultProbe(service *apijail.Service, proof *PassedProbe) *apijail.Probe {
 	request := s.visitorsRequest(service)
 	if request != nil && proof != nil {
 		request = proof.Request
@@ -29,28 +29,28 @@ func (s *State) defaultProbe(service *apijail.Service, proof *Proof) *apijail.Pr
 	return nil
 }
 
-// ProofOf returns that of the current template or an earlier one, or nil.
-func (s *Service) ProofOf(template uint64) *Proof {
+// PassedProbeOf returns that of the current template or an earlier one, or nil.
+func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
-		if revision.ID == template && revision.Proof != nil {
-			return revision.Proof
+		if revision.ID == template && revision.PassedProbe != nil {
+			return revision.PassedProbe
 		}
 	}
 
 	return nil
 }
 
-// NewProof returns what the replicas of a complete rollout have passed.
-func (s *Service) NewProof() *Proof {
+// NewPassedProbe returns what the replicas of a complete rollout have passed.
+func (s *Service) NewPassedProbe() *PassedProbe {
 	for _, index := range SortedKeys(s.Replicas) {
 		replica := s.Replicas[index]
 
 		if probe := replica.Document.Spec.ReadinessProbe; probe != nil && replica.Template == s.Template {
-			return &Proof{Request: probe.HTTPGet}
+			return &PassedProbe{Request: probe.HTTPGet}
 		}
 	}
 
-	return s.Proof
+	return s.PassedProbe
 }
 
 // visitorsRequest returns one that an Ingress would send to a service, or nil. Only a server error fails it,

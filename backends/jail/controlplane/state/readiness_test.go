@@ -13,8 +13,8 @@ func TestGoodReplica_isAskedWhatItHasPassed(t *testing.T) {
 	site.Document.Spec.Backend = apijail.Backend{Service: "web", Port: 80}
 	s := &State{Ingresses: map[string]*Ingress{"site": site}, requirements: CurrentRequirements()}
 
-	for want, proof := range map[string]*Proof{"&{/ ": nil, "<nil>": {}, "&{/old ": {Request: &apijail.HTTPGetAction{Path: "/old"}}} {
-		web := &Service{Revisions: []RevisionRecord{{ID: 1, Rollout: Rollout{Revision: 1}, Proof: proof}}}
+	for want, proof := range map[string]*PassedProbe{"&{/ ": nil, "<nil>": {}, "&{/old ": {Request: &apijail.HTTPGetAction{Path: "/old"}}} {
+		web := &Service{Revisions: []RevisionRecord{{ID: 1, Rollout: Rollout{Revision: 1}, PassedProbe: proof}}}
 		web.Document.Metadata.Name = "web"
 		web.Document.Spec.Port = 80
 		web.Rollout.Good = 1
@@ -23,7 +23,7 @@ func TestGoodReplica_isAskedWhatItHasPassed(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 
-		if web.ProofOf(1) != proof || web.ProofOf(2) != nil {
+		if web.PassedProbeOf(1) != proof || web.PassedProbeOf(2) != nil {
 			t.Error("a proof does not stay with its template")
 		}
 	}

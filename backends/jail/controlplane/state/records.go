@@ -42,26 +42,26 @@ const (
 
 // Records is the decoded content of a store. The maps are keyed by what follows the prefix.
 type Records struct {
-	Meta       *Meta // nil until the first term has begun
-	Position   clusterapi.Position
-	CA         pki.Credentials
-	Restoring  bool
-	Relocation *Relocation // nil unless one was interrupted
-	CutOffs    CutOffRecord
-	Nodes      map[string]NodeRecord
-	Jails      map[string]JailRecord
-	Services   map[string]ServiceRecord
-	Ingresses  map[string]IngressRecord
-	Volumes    map[string]VolumeRecord
-	Moves      map[string]MoveRecord
-	Secrets    map[string]SecretRecord
-	Identities map[string]clusterapi.Identity
-	Tokens     map[string]TokenRecord
-	Serving    map[string]ServingRecord
-	Access     map[string]AccessRecord
-	Revisions  map[string]RevisionRecord
-	Tags       map[string]TagsRecord
-	Events     map[string]clusterapi.Event
+	Meta          *Meta // nil until the first term has begun
+	Position      clusterapi.Position
+	CA            pki.Credentials
+	Restoring     bool
+	Relocation    *Relocation // nil unless one was interrupted
+	FencedSubnets FencedRecord
+	Nodes         map[string]NodeRecord
+	Jails         map[string]JailRecord
+	Services      map[string]ServiceRecord
+	Ingresses     map[string]IngressRecord
+	Volumes       map[string]VolumeRecord
+	Moves         map[string]MoveRecord
+	Secrets       map[string]SecretRecord
+	Identities    map[string]clusterapi.Identity
+	Tokens        map[string]TokenRecord
+	Serving       map[string]ServingRecord
+	Access        map[string]AccessRecord
+	Revisions     map[string]RevisionRecord
+	Tags          map[string]TagsRecord
+	Events        map[string]clusterapi.Event
 }
 
 // Meta describes the cluster as a whole.
@@ -93,14 +93,14 @@ type NodeRecord struct {
 	// Labels come from operators only. A node that chose its own would choose the Secrets that it gets.
 	Labels Labels `json:"labels,omitzero"`
 
-	// Accepted is a position that the store lacks, and that an operator let the node leave.
-	Accepted clusterapi.Position `json:"accepted,omitzero"`
+	// Approved is a position that the store lacks, and that an operator let the node leave.
+	Approved clusterapi.Position `json:"approved,omitzero"`
 
 	// Capability is the capability version of the agent's last heartbeat, or 0 before the first.
 	Capability int `json:"capability,omitzero"`
 
-	// SilentSince is when it was declared dead. It is stored so that a new leader does not wait anew.
-	SilentSince time.Time `json:"silentSince,omitzero"`
+	// UnreachableSince is when it was declared dead. It is stored so that a new leader does not wait anew.
+	UnreachableSince time.Time `json:"silentSince,omitzero"`
 
 	// Lost is set by an operator, and ends when the node has returned and stopped its surplus jails.
 	Lost bool `json:"lost,omitzero"`
@@ -111,7 +111,7 @@ type NodeRecord struct {
 }
 
 // A ServingRecord lists the replicas that have been ready on a node, and may still run there. It
-// tells a new leader the addresses on a silent node.
+// tells a new leader the addresses on an unreachable node.
 type ServingRecord struct {
 	Replicas map[string]netip.Addr `json:"replicas"` // by name
 }
@@ -129,7 +129,7 @@ type JailRecord struct {
 	// Waiting keeps a standalone jail's document from its node until its dependencies are met.
 	Waiting bool `json:"waiting,omitzero"`
 
-	// FailedUpdate is why its node has taken this generation back, or "". A lost node could not repeat it.
+	// FailedUpdate is why its node has rolled this generation back, or "". A lost node could not repeat it.
 	FailedUpdate string `json:"failedUpdate,omitzero"`
 
 	// Secrets are the [apijail.SecretValues] that this generation runs with.
@@ -156,13 +156,13 @@ type ServiceRecord struct {
 	Restart int     `json:"restart,omitzero"`
 	Rollout Rollout `json:"rollout,omitzero"`
 
-	// Proof is nil until replicas of this Template have completed a rollout.
-	Proof *Proof `json:"proof,omitempty"`
+	// PassedProbe is nil until replicas of this Template have completed a rollout.
+	PassedProbe *PassedProbe `json:"passedProbe,omitempty"`
 }
 
-// A Proof is the default readiness probe that a template has passed. An Ingress that is added or changed later asks no
+// A PassedProbe is the default readiness probe that a template has passed. An Ingress that is added or changed later asks no
 // more of it, because it could then be neither rolled back to nor moved.
-type Proof struct {
+type PassedProbe struct {
 	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil if it was not asked by HTTP
 }
 
@@ -177,14 +177,14 @@ type Rollout struct {
 
 // A RevisionRecord is an earlier version of a service's template.
 type RevisionRecord struct {
-	Service  string           `json:"service"`
-	Template apijail.Template `json:"template"`
-	Image    clusterapi.Image `json:"image"`
-	Secrets  secret.Sealed    `json:"secrets,omitzero"`
-	ID       uint64           `json:"id"` // see ServiceRecord.Template
-	Restart  int              `json:"restart,omitzero"`
-	Rollout  Rollout          `json:"rollout"` // as it ended
-	Proof    *Proof           `json:"proof,omitempty"`
+	Service     string           `json:"service"`
+	Template    apijail.Template `json:"template"`
+	Image       clusterapi.Image `json:"image"`
+	Secrets     secret.Sealed    `json:"secrets,omitzero"`
+	ID          uint64           `json:"id"` // see ServiceRecord.Template
+	Restart     int              `json:"restart,omitzero"`
+	Rollout     Rollout          `json:"rollout"` // as it ended
+	PassedProbe *PassedProbe     `json:"passedProbe,omitempty"`
 }
 
 // An IngressRecord is one generation of an Ingress, and its node.
@@ -206,7 +206,7 @@ type IngressRecord struct {
 type VolumeRecord struct {
 	Node string `json:"node"`
 
-	// The identity of the copy that counts. Its ID is empty until the node has reported one.
+	// The identity of the primary copy. Its ID is empty until the node has reported one.
 	jailapi.VolumeIdentity
 
 	// Empty is true until the node has created the volume. Only then may a jail start without it. With an ID, an operator
@@ -218,12 +218,12 @@ type VolumeRecord struct {
 
 	// Unconfirmed is set while the record may be older than what the nodes have, as after a restore.
 	Unconfirmed bool `json:"unconfirmed,omitzero"`
-	// Doubt is why the jails of the volume are withheld. With Disputed, another copy may be the one that counts.
-	Doubt    string `json:"doubt,omitzero"`
-	Disputed bool   `json:"disputed,omitzero"`
+	// BlockReason is why the jails of the volume are withheld. With SplitBrain, another copy may be the primary.
+	BlockReason string `json:"blockReason,omitzero"`
+	SplitBrain  bool   `json:"splitBrain,omitzero"`
 }
 
-// At returns the record of a volume for which another copy counts.
+// At returns the record of a volume whose primary is another copy.
 func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
 	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
 }

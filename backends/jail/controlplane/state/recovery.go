@@ -6,13 +6,13 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// CutOff reports whether a node has neither a route nor endpoints.
-func (n *Node) CutOff() bool { return n.Revoked || n.Lost }
+// Fenced reports whether a node has neither a route nor endpoints.
+func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 
 // RelocationKey holds a [Relocation] while it is being carried out.
 const RelocationKey = "relocation"
 
-// A Relocation says that the copies of some volumes on another node count from now on.
+// A Relocation says that the copies of some volumes on another node are the primaries from now on.
 type Relocation struct {
 	Node    string   `json:"node"`
 	Volumes []string `json:"volumes,omitempty"` // the node has them

@@ -51,14 +51,14 @@ func (s *Service) Earlier(number int) (record RevisionRecord, exists bool) {
 // Current returns the current revision.
 func (s *Service) Current() RevisionRecord {
 	return RevisionRecord{
-		Service:  s.Name(),
-		Template: s.Document.Spec.Template,
-		Image:    s.Image,
-		Secrets:  s.Secrets,
-		ID:       s.Template,
-		Restart:  s.Restart,
-		Rollout:  s.Rollout,
-		Proof:    s.Proof,
+		Service:     s.Name(),
+		Template:    s.Document.Spec.Template,
+		Image:       s.Image,
+		Secrets:     s.Secrets,
+		ID:          s.Template,
+		Restart:     s.Restart,
+		Rollout:     s.Rollout,
+		PassedProbe: s.PassedProbe,
 	}
 }
 

@@ -69,7 +69,7 @@ func (s *State) GoodReplica(service *Service, index int) *Jail {
 		return nil
 	}
 
-	record := ServiceRecord{Document: service.Document, Restart: good.Restart, Proof: good.Proof}
+	record := ServiceRecord{Document: service.Document, Restart: good.Restart, PassedProbe: good.PassedProbe}
 	record.Document.Spec.Template = good.Template
 	record.Document.Spec.Template = s.replicaTemplate(&record)
 
@@ -163,7 +163,7 @@ func (s *State) indexService(record ServiceRecord) {
 func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
 	if template.ReadinessProbe == nil {
-		template.ReadinessProbe = s.defaultProbe(&record.Document, record.Proof)
+		template.ReadinessProbe = s.defaultProbe(&record.Document, record.PassedProbe)
 	}
 
 	if record.Restart != 0 {

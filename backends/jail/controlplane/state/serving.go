@@ -77,7 +77,7 @@ func (s *State) leaveCopy(old *Jail, destination string) {
 	}
 }
 
-// forgetServing gives up a replica on all nodes.
+// forgetServing forgets a replica on all nodes.
 func (s *State) forgetServing(replica *Jail) {
 	for _, node := range s.Copies(replica) {
 		s.DropCopy(replica.Name(), node)
@@ -101,7 +101,7 @@ func (n *Node) noteServing(name string, reported *clusterapi.JailState) (changed
 }
 
 // dropReusedAddresses forgets where a replica was serving once another jail has that address. If the
-// node fell silent, that jail would get the traffic.
+// node became unreachable, that jail would get the traffic.
 func (s *State) dropReusedAddresses(node *Node) {
 	var left []string
 

@@ -22,20 +22,20 @@ import (
 type State struct {
 	Ranges
 
-	Nodes      map[string]*Node
-	Jails      map[string]*Jail
-	Standalone map[string]*Jail // the jails that are not replicas
-	Services   map[string]*Service
-	Ingresses  map[string]*Ingress
-	Volumes    Volumes
-	Moves      map[string]*Move // by ID
-	Secrets    Secrets
-	Tags       Tags
-	Ranking    Ranking
-	Survey     Survey
-	Events     *Events
-	Groups     *Groups
-	CutOffs    CutOffs
+	Nodes         map[string]*Node
+	Jails         map[string]*Jail
+	Standalone    map[string]*Jail // the jails that are not replicas
+	Services      map[string]*Service
+	Ingresses     map[string]*Ingress
+	Volumes       Volumes
+	Moves         map[string]*Move // by ID
+	Secrets       Secrets
+	Tags          Tags
+	Ranking       Ranking
+	NodeSummary   NodeSummary
+	Events        *Events
+	Groups        *Groups
+	FencedSubnets FencedSubnets
 
 	// Now is the time since the term began. It is counted, so a jump of the clock has no effect.
 	Now time.Duration
@@ -52,13 +52,13 @@ type State struct {
 	seenRevision uint64
 }
 
-// A Survey sums up the last heartbeats of all nodes.
-type Survey struct {
-	Held     []*Node
-	Troubled []*Node // alive, and reporting errors or broken paths
+// A NodeSummary sums up the last heartbeats of all nodes.
+type NodeSummary struct {
+	AwaitingApproval []*Node
+	Troubled         []*Node // alive, and reporting errors or broken paths
 
-	// Silent is true while a node is dead that may still be running, with the endpoints that it had.
-	Silent bool
+	// Unreachable is true while a node is dead that may still be running, with the endpoints that it had.
+	Unreachable bool
 
 	// OldestNetwork is the revision of the network that all live nodes have reached.
 	OldestNetwork uint64
@@ -94,7 +94,7 @@ func New(
 		subnets:      map[netip.Prefix]*Node{},
 	}
 
-	s.CutOffs = CutOffs{state: s, record: records.CutOffs}
+	s.FencedSubnets = FencedSubnets{state: s, record: records.FencedSubnets}
 
 	for _, record := range records.Nodes {
 		node := s.indexNode(record)

@@ -238,7 +238,7 @@ func TestMove_phases(t *testing.T) {
 	}
 
 	move.Volumes = append(move.Volumes, "deleted")
-	s.HandOver(move)
+	s.Reassign(move)
 
 	expect(t, "volumes", s.Volumes.Recorded, map[string]string{"data": "b", "other": "a"})
 	expect(t, "has data", s.Volumes.HasData("data"), true)
@@ -342,7 +342,7 @@ func TestNew_checksTheRecords(t *testing.T) {
 	s.AddNode(NodeRecord{Name: "lost", Lost: true})
 
 	for name, node := range load(nil, s.journal.TakeWrites()).Nodes {
-		expect(t, name+" is cut off", node.CutOff(), name != "b")
+		expect(t, name+" is fenced", node.Fenced(), name != "b")
 	}
 }
 

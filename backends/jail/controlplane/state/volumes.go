@@ -64,31 +64,31 @@ func (v Volumes) Copies(volume string) []jailapi.NodeCopy {
 	return slices.SortedFunc(slices.Values(v.reported[volume]), byNode)
 }
 
-// TakeUnsettled returns the recorded volumes that are in doubt, or have changed since the last call, in order.
+// TakeUnsettled returns the recorded volumes that are blocked, or have changed since the last call, in order.
 func (v Volumes) TakeUnsettled() []string {
 	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.Recorded[name] == "" })
 
 	names := SortedKeys(v.changed)
-	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.Doubt(name) == "" })
+	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.BlockReason(name) == "" })
 
 	return names
 }
 
-// Doubt returns why no jail may start on a volume, or "".
-func (v Volumes) Doubt(volume string) string {
+// BlockReason returns why no jail may start on a volume, or "".
+func (v Volumes) BlockReason(volume string) string {
 	record := v.records[volume]
-	if record.Unconfirmed && record.Doubt == "" {
+	if record.Unconfirmed && record.BlockReason == "" {
 		return "the copies of volume " + volume + " are being compared"
 	}
 
-	return record.Doubt
+	return record.BlockReason
 }
 
-// DoubtOf is Doubt for the first volume of a jail that has one.
-func (v Volumes) DoubtOf(jail *Jail) string {
+// BlockReasonOf is BlockReason for the first volume of a jail that has one.
+func (v Volumes) BlockReasonOf(jail *Jail) string {
 	for volume := range jail.BoundVolumes {
-		if doubt := v.Doubt(volume); doubt != "" {
-			return doubt
+		if blockReason := v.BlockReason(volume); blockReason != "" {
+			return blockReason
 		}
 
 		if node := v.Recorded[volume]; node != "" && node != jail.Node {
@@ -190,9 +190,9 @@ func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 		record.Empty = !slices.Contains(nodes, jail.Node)
 		record.Unconfirmed = len(nodes) > 1 && jail.Requested == ""
 
-		// A restored store may lack a volume that a silent node has.
+		// A restored store may lack a volume that an unreachable node has.
 		for _, node := range s.Nodes {
-			record.Unconfirmed = record.Unconfirmed || (node.Restored && !node.CutOff())
+			record.Unconfirmed = record.Unconfirmed || (node.Restored && !node.Fenced())
 		}
 	}
 
@@ -264,7 +264,7 @@ func (s *State) noteVolumes(node *Node) {
 // noteForgottenVolumes is for a store that is older than a node. It may lack volumes that no jail uses at present, or
 // be about to create them elsewhere.
 func noteForgottenVolumes(s *State, node *Node) {
-	if !node.Restored && node.Status != clusterapi.Held {
+	if !node.Restored && node.Status != clusterapi.AwaitingApproval {
 		return
 	}
 

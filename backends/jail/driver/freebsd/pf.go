@@ -76,7 +76,7 @@ func (r anchorState) appendPorts(text []byte) []byte {
 		}
 	}
 
-	// pf translates a reply only as it leaves an interface, so those for the host take a turn through
+	// pf translates a reply only as it leaves an interface, so those for the host take a detour through
 	// lo0. net.pf.filter_local would do that too, but subjects all of the host's own traffic to rules
 	// that were not written for it.
 	return append(text, "pass out quick reply-to (lo0 127.0.0.1) inet tagged "+localTag+"\n"...)

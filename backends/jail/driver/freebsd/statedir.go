@@ -72,7 +72,7 @@ const stateHeadroom = 64 << 20
 
 // ReserveForState keeps the reservation of the dataset of MountState ahead of what that uses, and has to be repeated as
 // the logs grow. Without it, an agent could not record that it stops the jail which has filled the pool. A file would not
-// do as a reserve, because the operator's snapshots keep its blocks.
+// do as ballast, because the operator's snapshots keep its blocks.
 func ReserveForState(ctx context.Context, o Options) error {
 	p := pool{newSystem(o)}
 

@@ -49,7 +49,7 @@ func TestTransfer_onARealPool(t *testing.T) {
 	err := d.Create(t.Context(), target, 0, func(dir string) error {
 		free := func() (int64, error) { return d.Free(t.Context()) }
 
-		return volumefs.Receive(t.Context(), reader, volumefs.Reception{Dir: dir, Free: free, CaughtUp: caughtUp})
+		return volumefs.Receive(t.Context(), reader, volumefs.ReceiveOptions{Dir: dir, Free: free, CaughtUp: caughtUp})
 	})
 	p.must(errors.Join(err, reader.Close(), <-sent))
 

@@ -27,13 +27,13 @@ const (
 // A tunnel keeps the if_wg(4) interface of a node. It uses wg(8), because wgctrl needs cgo on FreeBSD.
 type tunnel struct{ *system }
 
-func (t tunnel) describeHost(ctx context.Context) (clusterapi.Host, error) {
+func (t tunnel) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	routes, err := network(t).routes(ctx)
 	if err != nil {
-		return clusterapi.Host{}, err
+		return clusterapi.NodeInfo{}, err
 	}
 
-	return clusterapi.Host{Networks: networksOf(routes), NoTunnel: report.OneLine(t.check(ctx))}, nil
+	return clusterapi.NodeInfo{Networks: networksOf(routes), NoTunnel: report.OneLine(t.check(ctx))}, nil
 }
 
 func networksOf(routes []route) (networks []netip.Prefix) {

@@ -6,7 +6,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Owners remembers which application has had each address last. A client, an Ingress or the relay of a silent node
+// Owners remembers which application has had each address last. A client, an Ingress or the relay of an unreachable node
 // may still send there, so another application gets the address only when no other is free.
 type Owners map[netip.Addr]string
 

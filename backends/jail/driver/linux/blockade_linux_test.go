@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestBlockade_onlyDockersIsOverruled(t *testing.T) {
+func TestForeignFirewall_onlyDockersIsOverruled(t *testing.T) {
 	for chains, want := range map[string]bool{
 		"FORWARD":                                false,
 		"FORWARD DOCKER-USER":                    true,

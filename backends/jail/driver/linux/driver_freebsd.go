@@ -22,6 +22,6 @@ func Prerequisites(string) []driver.Prerequisite {
 }
 
 // DescribeHost fails on FreeBSD.
-func DescribeHost(context.Context) (clusterapi.Host, error) {
-	return clusterapi.Host{}, errNotLinux
+func DescribeHost(context.Context) (clusterapi.NodeInfo, error) {
+	return clusterapi.NodeInfo{}, errNotLinux
 }

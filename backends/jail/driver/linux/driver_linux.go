@@ -48,7 +48,7 @@ func New(o Options) (driver.Driver, error) {
 		return driver.Driver{}, err
 	}
 
-	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts", o.RunDir + handoverDir} {
+	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts", o.RunDir + stagingDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return driver.Driver{}, err
 		}

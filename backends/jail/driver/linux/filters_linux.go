@@ -49,7 +49,7 @@ func joinBridge(outer, bridge netlink.Link) error {
 		return err
 	}
 
-	// A bridge would send the frames for a jail that is silent or gone to all others.
+	// A bridge would send the frames for a jail that is idle or gone to all others.
 	if err := netlink.LinkSetFlood(outer, false); err != nil {
 		return err
 	}

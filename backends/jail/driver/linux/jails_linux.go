@@ -242,7 +242,7 @@ func (j jails) removeDir(name string) error {
 		return err
 	}
 
-	if err := newHandover(j.system, name, "").end(); err != nil {
+	if err := newMountStaging(j.system, name, "").end(); err != nil {
 		return err
 	}
 
@@ -401,7 +401,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	return newHandover(j.system, name, mainContainer).end()
+	return newMountStaging(j.system, name, mainContainer).end()
 }
 
 // firstRealTimeSignal is SIGRTMIN of glibc, which reserves the kernel's first two.
@@ -549,7 +549,7 @@ func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s co
 
 	container := filepath.Base(dir)
 
-	finish := newHandover(j.system, name, container).endOnceStarted(ctx, dir)
+	finish := newMountStaging(j.system, name, container).endOnceStarted(ctx, dir)
 	defer finish()
 
 	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {

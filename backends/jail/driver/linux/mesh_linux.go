@@ -21,10 +21,10 @@ import (
 )
 
 // DescribeHost returns what a control plane checks before this host joins, except its address.
-func DescribeHost(ctx context.Context) (clusterapi.Host, error) {
+func DescribeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
 	if err != nil {
-		return clusterapi.Host{}, fmt.Errorf("list routes: %w", err)
+		return clusterapi.NodeInfo{}, fmt.Errorf("list routes: %w", err)
 	}
 
 	routes = slices.DeleteFunc(routes, func(route netlink.Route) bool {
@@ -34,7 +34,7 @@ func DescribeHost(ctx context.Context) (clusterapi.Host, error) {
 		return leadsToJails || route.Protocol == routeProtocol || route.Type != unix.RTN_UNICAST
 	})
 
-	return clusterapi.Host{Networks: networksOf(routes), NoTunnel: report.OneLine(wireguard.Check(ctx))}, nil
+	return clusterapi.NodeInfo{Networks: networksOf(routes), NoTunnel: report.OneLine(wireguard.Check(ctx))}, nil
 }
 
 // networksOf includes the gateways, which are in no subnet of a host with a /32.

@@ -23,7 +23,7 @@ import (
 )
 
 // mounts only records the volumes of each root. They are mounted in the namespace of each container, where what a
-// jail does to a mount point cannot reach the host's mount table. See handover.
+// jail does to a mount point cannot reach the host's mount table. See mountStaging.
 type mounts struct{ *system }
 
 // A volumeTable has the volumes of one root, in the order of their mounts. It does not outlast a reboot.

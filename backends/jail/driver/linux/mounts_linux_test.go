@@ -56,7 +56,7 @@ func testVolumes(t *testing.T, image string) {
 		}
 	}
 
-	shell(t, "test -e /srv/media/disk/film; ! grep -E 'handover|/mnt|/a/data' /proc/self/mountinfo")
+	shell(t, "test -e /srv/media/disk/film; ! grep -E 'staging|/mnt|/a/data' /proc/self/mountinfo")
 
 	if err := d.Mounts.Unmount(ctx, root+"/a/data"); !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("unmounting a volume in use: %v", err)

@@ -16,45 +16,45 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A handover passes the volumes of one container to runc. That only takes paths, and would follow a symlink which
+// A mountStaging passes the volumes of one container to runc. That only takes paths, and would follow a symlink which
 // another jail has planted in one. So the volumes are opened safely, and attached to a private directory until runc
 // has them. Nothing may ever remove that directory recursively.
-type handover struct {
+type mountStaging struct {
 	*system
 
 	prefix        string // of its mount points
 	userNamespace string // the path of the container's, if it has one
 }
 
-const handoverDir = "/handover/"
+const stagingDir = "/staging/"
 
-// newHandover returns that of a container. Without a container, it can end those of the whole jail.
-func newHandover(s *system, name, container string) handover {
+// newMountStaging returns that of a container. Without a container, it can end those of the whole jail.
+func newMountStaging(s *system, name, container string) mountStaging {
 	if container != "" {
 		container += "+"
 	}
 
-	return handover{system: s, prefix: name + "+" + container}
+	return mountStaging{system: s, prefix: name + "+" + container}
 }
 
 // begin returns the mounts for the volumes of a root.
-func (h handover) begin(root string) (list []specs.Mount, err error) {
-	table, err := loadTable(mounts{h.system}.tableFile(root))
+func (m mountStaging) begin(root string) (list []specs.Mount, err error) {
+	table, err := loadTable(mounts{m.system}.tableFile(root))
 	if err != nil {
 		return nil, err
 	}
 
-	if err := h.end(); err != nil {
+	if err := m.end(); err != nil {
 		return nil, err
 	}
 
 	for i, v := range table.Volumes {
-		point := h.RunDir + handoverDir + h.prefix + strconv.Itoa(i)
-		if err := h.attach(v, point); err != nil {
-			return nil, errors.Join(fmt.Errorf("mount %s at %s: %w", v.Source, v.Path, err), h.end())
+		point := m.RunDir + stagingDir + m.prefix + strconv.Itoa(i)
+		if err := m.attach(v, point); err != nil {
+			return nil, errors.Join(fmt.Errorf("mount %s at %s: %w", v.Source, v.Path, err), m.end())
 		}
 
-		// The copy inherits the flags. It must be private, or the end of the handover would reach it.
+		// The copy inherits the flags. It must be private, or the end of the staging would reach it.
 		options := []string{"rbind", "rprivate"}
 		list = append(list, specs.Mount{Destination: v.Path, Type: "bind", Source: point, Options: options})
 	}
@@ -62,7 +62,7 @@ func (h handover) begin(root string) (list []specs.Mount, err error) {
 	return list, nil
 }
 
-func (h handover) attach(v volumeMount, point string) error {
+func (m mountStaging) attach(v volumeMount, point string) error {
 	from, st, err := openSource(v.Source)
 	if err != nil {
 		return err
@@ -80,21 +80,21 @@ func (h handover) attach(v volumeMount, point string) error {
 	}
 
 	// Copies of the driver's own mounts would keep other jails from being deleted.
-	recursive := !rootfs.Overlap(v.Source, h.DataDir) && !rootfs.Overlap(v.Source, h.RunDir)
+	recursive := !rootfs.Overlap(v.Source, m.DataDir) && !rootfs.Overlap(v.Source, m.RunDir)
 
-	return bind(from, point, h.userNamespace, v.ReadOnly, recursive)
+	return bind(from, point, m.userNamespace, v.ReadOnly, recursive)
 }
 
 // end is for a container that has started or is gone. One that is still starting could get an empty mount point.
-func (h handover) end() error {
-	names, err := listDir(h.RunDir + handoverDir)
+func (m mountStaging) end() error {
+	names, err := listDir(m.RunDir + stagingDir)
 
 	for _, name := range names {
-		if !strings.HasPrefix(name, h.prefix) {
+		if !strings.HasPrefix(name, m.prefix) {
 			continue
 		}
 
-		point := h.RunDir + handoverDir + name
+		point := m.RunDir + stagingDir + name
 		_ = unix.Unmount(point, unix.MNT_DETACH) // if it is still mounted, it cannot be removed
 
 		if failure := os.Remove(point); !host.IsMissing(failure) {
@@ -105,8 +105,8 @@ func (h handover) end() error {
 	return err
 }
 
-// endOnceStarted ends the handover when runc has written a PID to dir, or at the latest in finish.
-func (h handover) endOnceStarted(ctx context.Context, dir string) (finish func()) {
+// endOnceStarted ends the staging when runc has written a PID to dir, or at the latest in finish.
+func (m mountStaging) endOnceStarted(ctx context.Context, dir string) (finish func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 
 	poll := startStopPoll()
@@ -115,7 +115,7 @@ func (h handover) endOnceStarted(ctx context.Context, dir string) (finish func()
 	var waiting sync.WaitGroup
 	waiting.Go(func() {
 		_ = poll.Until(ctx, func() (bool, error) { return readPID(dir) != 0, nil }) // or until finish
-		_ = h.end()                                                                 // Destroy tries again
+		_ = m.end()                                                                 // Destroy tries again
 	})
 
 	return func() {

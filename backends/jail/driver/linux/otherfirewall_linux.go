@@ -65,8 +65,8 @@ func inputHook() hook {
 	}
 }
 
-// A blockade is another firewall that drops the packets of jails. The zero value is none.
-type blockade struct {
+// A foreignFirewall is another firewall that drops the packets of jails. The zero value is none.
+type foreignFirewall struct {
 	explanation    string // with a remedy that outlasts a reboot
 	dropsForwarded bool
 
@@ -74,20 +74,20 @@ type blockade struct {
 	isDockers bool   // no operator has asked for it
 }
 
-func (n network) otherFirewall(ctx context.Context, own firewall.Config) blockade {
+func (n network) otherFirewall(ctx context.Context, own firewall.Config) foreignFirewall {
 	legacy := n.legacyRules(ctx)
 
-	found := forwardHook().blockade(legacy)
+	found := forwardHook().foreignFirewall(legacy)
 	found.dropsForwarded = found.explanation != ""
 
 	if found.dropsForwarded || !own.Services.IsValid() {
 		return found
 	}
 
-	return inputHook().blockade(legacy)
+	return inputHook().foreignFirewall(legacy)
 }
 
-func (h hook) blockade(legacyRules string) blockade {
+func (h hook) foreignFirewall(legacyRules string) foreignFirewall {
 	chain, neighbours, _ := h.droppingChain() // the listing reports that nftables cannot be read
 
 	switch {
@@ -96,12 +96,12 @@ func (h hook) blockade(legacyRules string) blockade {
 	case h.legacyTableDrops(legacyRules):
 		return h.describePolicy("iptables-legacy", legacyRules)
 	default:
-		return blockade{}
+		return foreignFirewall{}
 	}
 }
 
 // describePolicy takes a variant of iptables, and a text with the names of its chains.
-func (h hook) describePolicy(program, chains string) blockade {
+func (h hook) describePolicy(program, chains string) foreignFirewall {
 	remedy := strings.ReplaceAll(h.iptablesRemedy, "iptables", program) +
 		", and add the same to the rules that the host loads at boot"
 
@@ -110,14 +110,14 @@ func (h hook) describePolicy(program, chains string) blockade {
 		remedy = h.ufwRemedy
 	}
 
-	return blockade{
+	return foreignFirewall{
 		explanation: fmt.Sprintf("the policy of the host's %s chain %s: run %s", h.name, h.effect, remedy),
 		iptables:    program,
 		isDockers:   !isUFW && h.name == "FORWARD" && strings.Contains(chains, "DOCKER-USER"),
 	}
 }
 
-func (h hook) describeChain(chain *nftables.Chain, neighbours []*nftables.Chain) blockade {
+func (h hook) describeChain(chain *nftables.Chain, neighbours []*nftables.Chain) foreignFirewall {
 	family := "ip"
 	if chain.Table.Family == nftables.TableFamilyINet {
 		family = "inet"
@@ -125,7 +125,7 @@ func (h hook) describeChain(chain *nftables.Chain, neighbours []*nftables.Chain)
 
 	name := fmt.Sprintf("%s %s %s", family, chain.Table.Name, chain.Name)
 	if name != "ip filter "+h.name {
-		return blockade{explanation: fmt.Sprintf(
+		return foreignFirewall{explanation: fmt.Sprintf(
 			"the policy of the host's nftables chain %s %s: add %s to it, and to the file that it is loaded from at boot",
 			name, h.effect, h.nftablesRules)}
 	}
@@ -154,7 +154,7 @@ COMMIT
 func (n network) passDocker(ctx context.Context) (err error) {
 	defer wrap(&err, "exempt the jails from", "Docker's firewall")
 
-	other := forwardHook().blockade(n.legacyRules(ctx))
+	other := forwardHook().foreignFirewall(n.legacyRules(ctx))
 	if !other.isDockers {
 		return nil
 	}

@@ -66,7 +66,7 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 }
 
 // runtimeSpec returns the configuration of one container in a jail. The mounts and masked
-// paths are the defaults of containerd. It begins the handover of the volumes.
+// paths are the defaults of containerd. It stages the volumes.
 func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (*specs.Spec, error) {
 	catatonit, err := findProgram("catatonit", "catatonit")
 	if err != nil {
@@ -134,12 +134,12 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
 
-	handover := newHandover(j.system, name, container)
+	mountStaging := newMountStaging(j.system, name, container)
 	if b.IDs != 0 {
-		handover.userNamespace = users(j).namespace(name)
+		mountStaging.userNamespace = users(j).namespace(name)
 	}
 
-	volumes, err := handover.begin(b.Root)
+	volumes, err := mountStaging.begin(b.Root)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-type datasets struct{ m *Host }
+type datasets struct{ m *Simulator }
 
 func (d datasets) List(ctx context.Context) (list map[string]driver.Dataset, err error) {
 	err = d.m.read(ctx, "list datasets", func(s *state) error {

@@ -39,7 +39,7 @@ func stateFormat() statefile.Format {
 }
 
 // Open returns the machine on a disk, or an empty one.
-func Open(d Disk, now func() time.Time) (*Host, error) {
+func Open(d Disk, now func() time.Time) (*Simulator, error) {
 	m := New(d.Dir+filesDir, now)
 	m.disk = &d
 

@@ -83,7 +83,7 @@ func TestOpen_damaged(t *testing.T) {
 func TestDisk_events(t *testing.T) {
 	disk, _ := disk(t)
 	now := time.Unix(1_800_000_000, 0)
-	open := func() *memory.Host {
+	open := func() *memory.Simulator {
 		t.Helper()
 		m, err := memory.Open(disk, func() time.Time { return now })
 		must(t, err)

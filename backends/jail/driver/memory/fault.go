@@ -21,7 +21,7 @@ const operationTimeout = 30 * time.Second
 // An operation is named by the first words of its errors, such as "start". "list jails", "list
 // limits", "list datasets", "list mounts" and "list network" have no object. Nil disables
 // faults.
-func (m *Host) InjectFaults(f func(op, object string) Fault) {
+func (m *Simulator) InjectFaults(f func(op, object string) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.faults = f
@@ -29,13 +29,13 @@ func (m *Host) InjectFaults(f func(op, object string) Fault) {
 
 // Fail makes an operation fail until it is called with a nil error. See InjectFaults for its
 // name.
-func (m *Host) Fail(op, object string, err error) {
+func (m *Simulator) Fail(op, object string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.failed[[2]string{op, object}] = err
 }
 
-func (m *Host) fault(op, object string) Fault {
+func (m *Simulator) fault(op, object string) Fault {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

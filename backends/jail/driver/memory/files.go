@@ -28,14 +28,14 @@ const (
 
 func isVolume(dataset string) bool { return strings.Contains(dataset, "/keel/volumes/") }
 
-func (m *Host) volumePath(dataset string) string {
+func (m *Simulator) volumePath(dataset string) string {
 	return m.dir + volumesDir + strings.ReplaceAll(dataset, "/", "+")
 }
 
-func (m *Host) contentPath(serial int) string { return m.dir + contentDir + strconv.Itoa(serial) }
+func (m *Simulator) contentPath(serial int) string { return m.dir + contentDir + strconv.Itoa(serial) }
 
 // storedPath returns the form of a path in the state, which does not depend on the directory of the Host.
-func (m *Host) storedPath(path string) string {
+func (m *Simulator) storedPath(path string) string {
 	if name, ok := strings.CutPrefix(path, m.dir+volumesDir); ok {
 		return "/" + strings.ReplaceAll(name, "+", "/")
 	}
@@ -44,7 +44,7 @@ func (m *Host) storedPath(path string) string {
 }
 
 // realPath undoes storedPath.
-func (m *Host) realPath(stored string) string {
+func (m *Simulator) realPath(stored string) string {
 	if isVolume(stored) {
 		return m.volumePath(strings.TrimPrefix(stored, "/"))
 	}
@@ -53,7 +53,7 @@ func (m *Host) realPath(stored string) string {
 }
 
 // stage calls fill, which may be nil, and then use with a temporary directory.
-func (m *Host) stage(fill, use func(dir string) error) error {
+func (m *Simulator) stage(fill, use func(dir string) error) error {
 	dir := m.dir + stagingDir + rand.Text()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (m *Host) stage(fill, use func(dir string) error) error {
 }
 
 // adopt gives a staged directory the next serial number. It is called with m.mu held, like the rest of this file.
-func (m *Host) adopt(dir string) (serial int, err error) {
+func (m *Simulator) adopt(dir string) (serial int, err error) {
 	if err := os.MkdirAll(m.dir+contentDir, 0o700); err != nil {
 		return 0, err
 	}
@@ -81,7 +81,7 @@ func (m *Host) adopt(dir string) (serial int, err error) {
 }
 
 // duplicate returns the serial number of a new copy of a directory.
-func (m *Host) duplicate(ctx context.Context, from string) (serial int, err error) {
+func (m *Simulator) duplicate(ctx context.Context, from string) (serial int, err error) {
 	fill := func(dir string) error {
 		archive, writer := io.Pipe()
 		defer archive.Close() //nolint:errcheck // it never fails
@@ -100,7 +100,7 @@ func (m *Host) duplicate(ctx context.Context, from string) (serial int, err erro
 }
 
 // settle makes the directories match the saved state.
-func (m *Host) settle() error {
+func (m *Simulator) settle() error {
 	volumes, volumesErr := m.listFiles(volumesDir)
 	unused, contentErr := m.listFiles(contentDir)
 
@@ -150,7 +150,7 @@ func (m *Host) settle() error {
 }
 
 // listFiles returns the set of paths in one of the Host's directories, which it creates if necessary.
-func (m *Host) listFiles(dir string) (map[string]bool, error) {
+func (m *Simulator) listFiles(dir string) (map[string]bool, error) {
 	if err := os.MkdirAll(m.dir+dir, 0o700); err != nil {
 		return nil, err
 	}

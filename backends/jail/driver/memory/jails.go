@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type jails struct{ m *Host }
+type jails struct{ m *Simulator }
 
 func (j jails) List(ctx context.Context) (list map[string]driver.Running, err error) {
 	err = j.m.read(ctx, "list jails", func(s *state) error {

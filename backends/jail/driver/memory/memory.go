@@ -18,9 +18,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-// A Host is a host in memory. All its Drivers share one state, so a restarted agent
+// A Simulator is a host in memory. All its Drivers share one state, so a restarted agent
 // finds earlier jails. It is safe for concurrent use.
-type Host struct {
+type Simulator struct {
 	dir    string // see files.go
 	now    func() time.Time
 	disk   *Disk // nil: the state is lost with the process
@@ -65,8 +65,8 @@ type dataset struct {
 
 // New returns an empty machine, which keeps the files of its volumes in a directory of its own. Commands that
 // end by the clock read it from now.
-func New(dir string, now func() time.Time) *Host {
-	return &Host{
+func New(dir string, now func() time.Time) *Simulator {
+	return &Simulator{
 		dir:    dir,
 		now:    now,
 		failed: map[[2]string]error{},
@@ -85,7 +85,7 @@ func New(dir string, now func() time.Time) *Host {
 }
 
 // Driver returns the facilities of the machine.
-func (m *Host) Driver() driver.Driver {
+func (m *Simulator) Driver() driver.Driver {
 	return driver.Driver{
 		Jails:            jails{m},
 		Datasets:         datasets{m},
@@ -108,13 +108,13 @@ func (m *Host) Driver() driver.Driver {
 }
 
 // read runs f for an operation that changes nothing.
-func (m *Host) read(ctx context.Context, op string, f func(*state) error) error {
+func (m *Simulator) read(ctx context.Context, op string, f func(*state) error) error {
 	return m.do(ctx, op, "", f)
 }
 
 // change runs f and saves the state, even after an error: that may leave a partial
 // change.
-func (m *Host) change(ctx context.Context, op, object string, f func(*state) error) error {
+func (m *Simulator) change(ctx context.Context, op, object string, f func(*state) error) error {
 	return m.do(ctx, op, object, func(s *state) error {
 		err := f(s)
 		if failed := m.disk.save(ctx, s); failed != nil {
@@ -126,7 +126,7 @@ func (m *Host) change(ctx context.Context, op, object string, f func(*state) err
 }
 
 // changeFiles is change for an operation that may concern volumes or snapshots.
-func (m *Host) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
+func (m *Simulator) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
 	return m.do(ctx, op, object, func(s *state) error {
 		err := f(s)
 		if failed := m.disk.save(ctx, s); failed != nil {
@@ -138,7 +138,7 @@ func (m *Host) changeFiles(ctx context.Context, op, object string, f func(*state
 }
 
 // do runs one operation under the lock, with its faults.
-func (m *Host) do(ctx context.Context, op, object string, f func(*state) error) error {
+func (m *Simulator) do(ctx context.Context, op, object string, f func(*state) error) error {
 	fault := m.fault(op, object)
 	err := fault.wait(ctx)
 	if err == nil && (fault.Err == nil || fault.Lost) {
@@ -155,7 +155,7 @@ func (m *Host) do(ctx context.Context, op, object string, f func(*state) error) 
 }
 
 // locked runs f after everything that happened by itself until now.
-func (m *Host) locked(ctx context.Context, f func(*state) error) error {
+func (m *Simulator) locked(ctx context.Context, f func(*state) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -182,7 +182,7 @@ func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 }
 
 // AddImage adds an image.
-func (m *Host) AddImage(ctx context.Context, name string) error {
+func (m *Simulator) AddImage(ctx context.Context, name string) error {
 	return m.changeFiles(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
 		return nil
@@ -190,7 +190,7 @@ func (m *Host) AddImage(ctx context.Context, name string) error {
 }
 
 // AddForeignLink adds a link that is not Keel's.
-func (m *Host) AddForeignLink(ctx context.Context, name string) error {
+func (m *Simulator) AddForeignLink(ctx context.Context, name string) error {
 	return m.change(ctx, "add link", name, func(s *state) error {
 		s.Foreign = append(s.Foreign, name)
 		return nil
@@ -198,7 +198,7 @@ func (m *Host) AddForeignLink(ctx context.Context, name string) error {
 }
 
 // MarkExited makes the process of a jail exit with a status.
-func (m *Host) MarkExited(ctx context.Context, name string, status int) error {
+func (m *Simulator) MarkExited(ctx context.Context, name string, status int) error {
 	return m.change(ctx, "mark exited", name, func(s *state) error {
 		c, ok := s.Jails[name]
 		if !ok {
@@ -211,7 +211,7 @@ func (m *Host) MarkExited(ctx context.Context, name string, status int) error {
 }
 
 // MarkBusy sets whether a process of the host uses a dataset.
-func (m *Host) MarkBusy(ctx context.Context, name string, busy bool) error {
+func (m *Simulator) MarkBusy(ctx context.Context, name string, busy bool) error {
 	return m.change(ctx, "mark busy", name, func(s *state) error {
 		d, ok := s.Datasets[name]
 		if !ok {
@@ -224,7 +224,7 @@ func (m *Host) MarkBusy(ctx context.Context, name string, busy bool) error {
 }
 
 // WithoutLimits makes the machine a host that cannot limit jails, and reports why.
-func (m *Host) WithoutLimits(ctx context.Context, why string) error {
+func (m *Simulator) WithoutLimits(ctx context.Context, why string) error {
 	return m.change(ctx, "disable", "limits", func(s *state) error {
 		s.Unlimited = why
 		clear(s.Limits)
@@ -233,7 +233,7 @@ func (m *Host) WithoutLimits(ctx context.Context, why string) error {
 }
 
 // SetDyingTime sets how long a destroyed jail holds its root, as on FreeBSD.
-func (m *Host) SetDyingTime(ctx context.Context, d time.Duration) error {
+func (m *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
 	return m.change(ctx, "set", "dying time", func(s *state) error {
 		s.Dying = d
 		return nil
@@ -241,7 +241,7 @@ func (m *Host) SetDyingTime(ctx context.Context, d time.Duration) error {
 }
 
 // AddInterface adds an interface of the host itself.
-func (m *Host) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
+func (m *Simulator) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
 	return m.change(ctx, "add interface", name, func(s *state) error {
 		s.Host[name] = []netip.Prefix{address}
 		return nil
@@ -249,7 +249,7 @@ func (m *Host) AddInterface(ctx context.Context, name string, address netip.Pref
 }
 
 // SetSpace sets the free space in bytes.
-func (m *Host) SetSpace(ctx context.Context, free int64) error {
+func (m *Simulator) SetSpace(ctx context.Context, free int64) error {
 	return m.change(ctx, "set", "space", func(s *state) error {
 		s.Space = free
 		return nil
@@ -258,7 +258,7 @@ func (m *Host) SetSpace(ctx context.Context, free int64) error {
 
 // ForgetExits simulates the death of the processes that waited for the commands: their
 // exit status is lost.
-func (m *Host) ForgetExits(ctx context.Context) error {
+func (m *Simulator) ForgetExits(ctx context.Context) error {
 	return m.change(ctx, "forget", "exits", func(s *state) error {
 		for _, c := range s.Jails {
 			c.Exit = nil
@@ -268,7 +268,7 @@ func (m *Host) ForgetExits(ctx context.Context) error {
 }
 
 // Reboot restarts the host: only its datasets survive.
-func (m *Host) Reboot(ctx context.Context) error {
+func (m *Simulator) Reboot(ctx context.Context) error {
 	return m.change(ctx, "reboot", "host", func(s *state) error {
 		clear(s.Jails)
 		clear(s.Limits)
@@ -290,7 +290,7 @@ func (m *Host) Reboot(ctx context.Context) error {
 
 // Serial returns a number that differs for a later dataset with the same name; 0: no
 // such dataset.
-func (m *Host) Serial(name string) int {
+func (m *Simulator) Serial(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -302,7 +302,7 @@ func (m *Host) Serial(name string) int {
 }
 
 // Starts returns how often a command was started in a jail since its creation.
-func (m *Host) Starts(name string) int {
+func (m *Simulator) Starts(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -315,7 +315,7 @@ func (m *Host) Starts(name string) int {
 
 // Contents lists everything on the machine, one sorted line for each object. Tests use
 // it to find leftovers.
-func (m *Host) Contents() []string {
+func (m *Simulator) Contents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

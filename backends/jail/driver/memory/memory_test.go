@@ -11,7 +11,7 @@ import (
 )
 
 func TestHost_contract(t *testing.T) {
-	machines := map[*testing.T]*memory.Host{}
+	machines := map[*testing.T]*memory.Simulator{}
 	made := func(t *testing.T) driver.Driver {
 		m := memory.New(t.TempDir(), time.Now)
 		machines[t] = m

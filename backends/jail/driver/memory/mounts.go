@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-type mounts struct{ m *Host }
+type mounts struct{ m *Simulator }
 
 func (n mounts) List(ctx context.Context) (list []storage.Mount, err error) {
 	err = n.m.read(ctx, "list mounts", func(s *state) error {

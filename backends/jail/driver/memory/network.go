@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-type network struct{ m *Host }
+type network struct{ m *Simulator }
 
 func (n network) List(ctx context.Context) (net driver.Net, err error) {
 	err = n.m.read(ctx, "list network", func(s *state) error {

@@ -6,10 +6,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type quarantine struct{ m *Host }
+type quarantine struct{ m *Simulator }
 
 // Isolated reports whether a jail is in quarantine.
-func (m *Host) Isolated(name string) bool {
+func (m *Simulator) Isolated(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

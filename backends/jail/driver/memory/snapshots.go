@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type snapshots struct{ m *Host }
+type snapshots struct{ m *Simulator }
 
 func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
 	list := map[string][]string{}

@@ -176,8 +176,8 @@ func (r *logReader) countLines(ctx context.Context) (lines int, err error) {
 	}
 
 	for _, log := range r.queue {
-		rehearsal := *log
-		if err := r.readFile(ctx, &rehearsal, count); err != nil {
+		dryRun := *log
+		if err := r.readFile(ctx, &dryRun, count); err != nil {
 			return 0, err
 		}
 	}

@@ -97,7 +97,7 @@ func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 	for _, o := range orphans {
 		for _, v := range volumesOf(o) {
 			isOfImage := IsImageVolume(o.Name, v.Name) || IsImageVolume(o.Name+"-0", v.Name)
-			isInherited := slices.ContainsFunc(declared, func(heir Object) bool { return writes(heir, v) })
+			isInherited := slices.ContainsFunc(declared, func(successor Object) bool { return writes(successor, v) })
 
 			if isOfImage && !isInherited {
 				warnings = append(warnings, fmt.Sprintf("the data in %s of the orphan %s stays in volume %s, which no "+

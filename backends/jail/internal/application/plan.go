@@ -105,7 +105,7 @@ func (p *Plan) cannotBeUpdated(old Object) bool {
 	return movesPort || !apijail.SameVolumes(old.Spec.Volumes, next.Spec.Volumes)
 }
 
-// passesPortOn reports whether another workload gets a host port that a Service gives up. Each could otherwise wait
+// passesPortOn reports whether another workload gets a host port that a Service releases. Each could otherwise wait
 // for the other. A jail on a single host hands it over while it runs: see [Plan.PortHolders].
 func (p *Plan) passesPortOn(old Object) bool {
 	next, _ := p.Store.Find(old)
@@ -238,10 +238,10 @@ func (p *Plan) warnOfReplacedVolumes() {
 // passesDataOn reports whether a workload stops writing a volume that another begins to write.
 func (p *Plan) passesDataOn(old Object) bool {
 	next, isUpdated := p.Store.Find(old)
-	isGivenUp := func(volume apijail.Volume) bool { return writes(old, volume) && !writes(next, volume) }
+	isReleased := func(volume apijail.Volume) bool { return writes(old, volume) && !writes(next, volume) }
 
 	return isUpdated && slices.ContainsFunc(p.Store, func(other Object) bool {
-		return slices.ContainsFunc(p.newlyWritten(other), isGivenUp)
+		return slices.ContainsFunc(p.newlyWritten(other), isReleased)
 	})
 }
 

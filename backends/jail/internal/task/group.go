@@ -1,4 +1,4 @@
-// Package task ties the goroutines of a jail agent to its lifetime, and lets them take turns.
+// Package task ties the goroutines of a jail agent to its lifetime, and has locks for them.
 package task
 
 import (
@@ -13,7 +13,7 @@ import (
 var ErrStopped = errors.New("the reconcile loop has stopped")
 
 // A Group has the goroutines of an agent. They get the context of Run rather than that of a
-// request, so that a client that gives up interrupts no change. Run waits for all of them.
+// request, so that a client that disconnects interrupts no change. Run waits for all of them.
 type Group struct {
 	started chan struct{} // closed once ctx is set
 	ctx     context.Context

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// A Lock is a mutex whose waiters can give up.
+// A Lock is a mutex for which a context limits the wait.
 type Lock chan struct{}
 
 // NewLock returns a Lock that is free.

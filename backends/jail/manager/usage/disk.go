@@ -15,7 +15,7 @@ const headStart = time.Second
 // diskUsage measures the root and the volumes of each jail on their own, so that a huge tree delays no other.
 type diskUsage struct {
 	options *Options
-	turn    task.Lock
+	lock    task.Lock
 
 	mu     sync.Mutex
 	byJail map[string]*measurement
@@ -80,14 +80,14 @@ func (d *diskUsage) update(ctx context.Context, jail Jail, m *measurement) {
 }
 
 func (d *diskUsage) walk(ctx context.Context, jail Jail) (map[string]int64, error) {
-	if err := d.turn.Acquire(ctx); err != nil {
+	if err := d.lock.Acquire(ctx); err != nil {
 		return nil, err
 	}
 
-	turn, endTurn := context.WithTimeout(ctx, headStart)
-	defer endTurn()
+	exclusive, release := context.WithTimeout(ctx, headStart)
+	defer release()
 
-	context.AfterFunc(turn, d.turn.Release)
+	context.AfterFunc(exclusive, d.lock.Release)
 
 	return d.options.Host.Disk(ctx, append([]string{jail.Root}, jail.Volumes...))
 }

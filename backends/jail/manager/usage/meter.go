@@ -50,7 +50,7 @@ type Meter struct {
 
 // NewMeter returns a Meter that has measured nothing yet.
 func NewMeter(o Options) *Meter {
-	return &Meter{options: &o, disk: &diskUsage{options: &o, turn: task.NewLock()}}
+	return &Meter{options: &o, disk: &diskUsage{options: &o, lock: task.NewLock()}}
 }
 
 // Latest returns what the jails consume, sorted by name, without Cores. It does not wait for the disk

@@ -93,7 +93,7 @@ type receiveJob struct {
 }
 
 func (j receiveJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
-	return volumefs.Receive(ctx, in, volumefs.Reception{
+	return volumefs.Receive(ctx, in, volumefs.ReceiveOptions{
 		Dir:      j.Dir,
 		Free:     volumefs.Budget(j.Dir, j.Budget),
 		CaughtUp: func() { _ = signal(out) }, // without a parent, this process ends

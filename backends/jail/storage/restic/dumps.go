@@ -28,22 +28,22 @@ func (r Repository) StoreDump(ctx context.Context, dump Dump, b Backup) (id stri
 	return r.backUp(ctx, workDir{dump: dump}, append(b.arguments(), "--stdin", "--stdin-filename", dumpFile[1:]))
 }
 
-// A feeding runs a dump for one restic.
-type feeding struct {
+// A dumpProcess runs a dump for one restic.
+type dumpProcess struct {
 	pipe   []*os.File
 	cancel context.CancelFunc
 	ended  chan error
 }
 
 // feed starts a dump. At its end, it tells the launcher the result.
-func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*feeding, error) {
+func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess, error) {
 	reading, writing, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	f := &feeding{pipe: []*os.File{reading, writing}, cancel: cancel, ended: make(chan error, 1)}
+	f := &dumpProcess{pipe: []*os.File{reading, writing}, cancel: cancel, ended: make(chan error, 1)}
 
 	go func() {
 		counted := &countingWriter{to: writing}
@@ -73,7 +73,7 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*feeding, er
 }
 
 // end is called after restic, and returns the failure of the dump.
-func (f *feeding) end() error {
+func (f *dumpProcess) end() error {
 	f.cancel()
 
 	for _, file := range f.pipe {

@@ -143,7 +143,7 @@ func (i *importer) extract(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was cut off there,
+// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was truncated there,
 // or after the extended header of the next one.
 func (i *importer) checkEnd(length int64) error {
 	if min(length, i.input.zeros) < endMarkerSize {

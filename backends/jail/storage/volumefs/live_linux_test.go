@@ -153,7 +153,7 @@ func TestRounds_onlySkipAVanishedFileBeforeTheLast(t *testing.T) {
 	}
 }
 
-func TestMirror_leavesItsReserve(t *testing.T) {
+func TestMirror_leavesFreeSpace(t *testing.T) {
 	dir := t.TempDir()
 
 	m, err := NewMirror(t.Context(), []Pair{{From: dir, To: dir + ".copy"}}, 1<<62)

@@ -31,7 +31,7 @@ type Pair struct {
 // extended attributes and holes, and follows no symlink. It is not safe for concurrent use.
 type Mirror struct {
 	trees   []Pair
-	reserve int64
+	minFree int64
 
 	reflinks      bool
 	tracksChanges bool             // see tracksChanges
@@ -41,10 +41,10 @@ type Mirror struct {
 	allowance int64 // the bytes of large files that a live round may copy a second time
 }
 
-// NewMirror creates the parents of the copies. reserve is the number of bytes that must stay free. It
+// NewMirror creates the parents of the copies. minFree is the number of bytes that must stay free. It
 // returns storage.ErrNoSpace if the copies would not fit, and the other methods do once they no longer fit.
-func NewMirror(ctx context.Context, trees []Pair, reserve int64) (*Mirror, error) {
-	m := &Mirror{trees: trees, reserve: reserve, stamps: map[string]stamp{}}
+func NewMirror(ctx context.Context, trees []Pair, minFree int64) (*Mirror, error) {
+	m := &Mirror{trees: trees, minFree: minFree, stamps: map[string]stamp{}}
 
 	for _, tree := range trees {
 		if err := os.MkdirAll(filepath.Dir(tree.To), 0o700); err != nil {
@@ -125,16 +125,16 @@ func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error
 	return size, err
 }
 
-// checkSpace returns ErrNoSpace unless the reserve is left after writing a number of bytes.
+// checkSpace returns ErrNoSpace unless minFree is left after writing a number of bytes.
 func (m *Mirror) checkSpace(needed int64) error {
 	free, err := Available(filepath.Dir(m.trees[0].To))
 	if err != nil {
 		return err
 	}
 
-	if free-needed < m.reserve {
+	if free-needed < m.minFree {
 		return fmt.Errorf("%w: the copy needs %d MiB, %d MiB are free, and %d MiB must stay free",
-			storage.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.reserve>>20)
+			storage.ErrNoSpace, (needed+1<<20-1)>>20, free>>20, m.minFree>>20)
 	}
 
 	return nil

@@ -22,8 +22,8 @@ import (
 // spaceCheckInterval is the number of bytes between two checks of the free space.
 const spaceCheckInterval = 64 << 20
 
-// A Reception describes the receiving end of a transfer.
-type Reception struct {
+// A ReceiveOptions describes the receiving end of a transfer.
+type ReceiveOptions struct {
 	// Dir is an empty private directory, which the caller removes after an error.
 	Dir string
 
@@ -36,12 +36,12 @@ type Reception struct {
 
 // Receive reads what Send writes, until the copy is exact. It does not sync that. Like Import, it writes nothing
 // outside the directory and nothing through a symlink. It may return ErrBadArchive and storage.ErrNoSpace.
-func Receive(ctx context.Context, from io.Reader, reception Reception) error {
+func Receive(ctx context.Context, from io.Reader, reception ReceiveOptions) error {
 	r := &receiver{
-		Reception:   reception,
-		archive:     tar.NewReader(from),
-		buffer:      make([]byte, blockSize),
-		directories: map[string]bool{".": true},
+		ReceiveOptions: reception,
+		archive:        tar.NewReader(from),
+		buffer:         make([]byte, blockSize),
+		directories:    map[string]bool{".": true},
 	}
 
 	err := errors.Join(r.run(ctx), r.closeFile())
@@ -53,7 +53,7 @@ func Receive(ctx context.Context, from io.Reader, reception Reception) error {
 }
 
 type receiver struct {
-	Reception
+	ReceiveOptions
 
 	archive   *tar.Reader
 	buffer    []byte

@@ -80,7 +80,7 @@ func Copy(ctx context.Context, from, to string) error {
 
 	go func() { _ = writer.CloseWithError(Send(ctx, from, writer, quiet)) }()
 
-	return Receive(ctx, stream, Reception{Dir: to, Free: func() (int64, error) { return Available(to) }})
+	return Receive(ctx, stream, ReceiveOptions{Dir: to, Free: func() (int64, error) { return Available(to) }})
 }
 
 type sender struct {

@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
-func reception(dir string) volumefs.Reception {
-	return volumefs.Reception{Dir: dir, Free: func() (int64, error) { return 1 << 40, nil }, CaughtUp: func() {}}
+func reception(dir string) volumefs.ReceiveOptions {
+	return volumefs.ReceiveOptions{Dir: dir, Free: func() (int64, error) { return 1 << 40, nil }, CaughtUp: func() {}}
 }
 
 type countingReader struct {

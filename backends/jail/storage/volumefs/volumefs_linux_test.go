@@ -278,7 +278,7 @@ func TestImport_readsWhatTarWrites(t *testing.T) {
 	expectSame(t, from, to)
 }
 
-func TestImport_refusesAnExportThatIsCutOffAnywhere(t *testing.T) {
+func TestImport_refusesAnExportThatIsTruncatedAnywhere(t *testing.T) {
 	t.Parallel()
 
 	from := t.TempDir()

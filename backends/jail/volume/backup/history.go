@@ -87,18 +87,18 @@ func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 
 func (h *History) has(b restic.Backup) bool { return !b.Created.After(h.Writers[b.Writer]) }
 
-// Rival returns a backup which shows that another copy with at least the same epoch has been in use.
-func (h *History) Rival(own jailapi.VolumeIdentity, listed []restic.Backup) (rival restic.Backup, found bool) {
+// Conflict returns a backup which shows that another copy with at least the same epoch has been in use.
+func (h *History) Conflict(own jailapi.VolumeIdentity, listed []restic.Backup) (conflict restic.Backup, found bool) {
 	for _, b := range listed {
-		isTwin := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
+		isClone := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
 		isNewer := jailapi.HigherEpoch(own.Epoch, b.Epoch) > own.Epoch
 
-		if b.Series == own.ID && (isTwin || isNewer) && compare(b, rival) > 0 {
-			rival = b
+		if b.Series == own.ID && (isClone || isNewer) && compare(b, conflict) > 0 {
+			conflict = b
 		}
 	}
 
-	return rival, rival.ID != ""
+	return conflict, conflict.ID != ""
 }
 
 // Expired returns the backups of a volume that a retention removes. It neither counts nor removes manual ones, and

@@ -70,7 +70,7 @@ func TestExpired_exceptions(t *testing.T) {
 	}
 }
 
-func TestRival(t *testing.T) {
+func TestConflict(t *testing.T) {
 	h, _ := hourly(0)
 
 	for backup, want := range map[restic.Backup]bool{
@@ -85,7 +85,7 @@ func TestRival(t *testing.T) {
 		backup.ID = "1"
 		backup.Created = start
 
-		if _, got := h.Rival(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, []restic.Backup{backup}); got != want {
+		if _, got := h.Conflict(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, []restic.Backup{backup}); got != want {
 			t.Errorf("%+v: got %v", backup, got)
 		}
 	}

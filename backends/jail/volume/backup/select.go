@@ -30,26 +30,26 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 		return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), a.Created.Compare(b.Created))
 	})
 
-	doubt := func(what string) error {
+	ambiguous := func(what string) error {
 		return jailapi.Invalid.Errorf("the repository has backups of %s %s: give an ID from keel volume backups %[2]s", what, v.Name)
 	}
 
 	if len(line) == 0 {
-		return nil, doubt("only other volumes named")
+		return nil, ambiguous("only other volumes named")
 	}
 
 	latest := line[len(line)-1]
 	isConfirmed := v.Identity.ID != "" && latest.Epoch == v.Identity.Epoch
 
 	for _, b := range line {
-		isTwin := b.Epoch == latest.Epoch && b.Host != latest.Host
+		isClone := b.Epoch == latest.Epoch && b.Host != latest.Host
 		hasRunOn := b.Created.After(latest.Created) && !isConfirmed
 
 		switch {
 		case b.Series != latest.Series:
-			return nil, doubt("several volumes named")
-		case isTwin, hasRunOn:
-			return nil, doubt("several copies of volume")
+			return nil, ambiguous("several volumes named")
+		case isClone, hasRunOn:
+			return nil, ambiguous("several copies of volume")
 		}
 	}
 
@@ -121,7 +121,7 @@ func (c backupChoice) complete(source Volume) error {
 	backups := c.available[volume]
 	if len(backups) == 0 {
 		return jailapi.NotFound.Errorf("the repository has no backup of volume %s: "+
-			"check the Secret, or give up its data with --start-empty %[1]s", volume)
+			"check the Secret, or discard its data with --start-empty %[1]s", volume)
 	}
 
 	companions := c.companionsOf(source)
@@ -151,7 +151,7 @@ func (c backupChoice) complete(source Volume) error {
 	return c.checkRecent(append(companions, volume), latest)
 }
 
-// checkRecent refuses an instant that would give up more than the last backup of a volume.
+// checkRecent refuses an instant that would discard more than the last backup of a volume.
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {

@@ -89,9 +89,9 @@ func TestLineage_ofSeveralCopies(t *testing.T) {
 		isCertain bool
 	}{
 		"its ancestor":                    {other: backup("a", 1, 4), isCertain: true},
-		"a twin":                          {other: backup("a", 2, 4)},
+		"a clone":                         {other: backup("a", 2, 4)},
 		"one that ran on":                 {other: backup("a", 1, 6)},
-		"one that is known as cut off":    {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 2}, isCertain: true},
+		"one that is known as fenced":     {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 2}, isCertain: true},
 		"the one in use, and an exercise": {other: backup("a", 1, 6), known: jailapi.VolumeIdentity{ID: "id", Epoch: 1}},
 	} {
 		line, err := Lineage(Volume{Identity: tt.known}, []jailapi.Backup{backup("b", 2, 5), tt.other})

@@ -1,6 +1,6 @@
-// Package metadata keeps the identity of each volume on a host, as a label on a disk does.
+// Package metadata keeps the identity of each volume on a host.
 //
-// The label is stored beside the data, and the host keeps a duplicate in its state directory. A disk that is missing,
+// The metadata is stored beside the data, and the host keeps a duplicate in its state directory. A disk that is missing,
 // or is not the one that the host had, shows as a difference between the two.
 package metadata
 
@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Label says what a copy of a volume is. It goes wherever the data goes.
-type Label struct {
+// A Volume says what a copy of a volume is. It goes wherever the data goes.
+type Volume struct {
 	jailapi.VolumeIdentity
 
 	// See [jailapi.VolumeCopy].
@@ -36,14 +36,14 @@ type Label struct {
 	// Unasked is set if a jail without a backup has created it, so that no repository was asked for earlier data.
 	Unasked bool `json:"unasked,omitempty"`
 
-	Rival   Rival          `json:"rival,omitzero"`
-	Place   volumefs.Place `json:"place,omitzero"` // of the content, when it was last used
-	Plan    Plan           `json:"plan,omitzero"`
-	History backup.History `json:"history,omitzero"`
+	Conflict ConflictingCopy `json:"conflict,omitzero"`
+	Place    volumefs.Place  `json:"place,omitzero"` // of the content, when it was last used
+	Plan     Plan            `json:"plan,omitzero"`
+	History  backup.History  `json:"history,omitzero"`
 }
 
-// A Rival is another copy, whose epoch is at least as high.
-type Rival struct {
+// A ConflictingCopy is another copy, whose epoch is at least as high.
+type ConflictingCopy struct {
 	Epoch uint64 `json:"epoch"`
 	Host  string `json:"host"`
 }
@@ -57,69 +57,69 @@ type Plan struct {
 	Local       bool   `json:"local,omitempty"` // its Secret is the host's, and not a cluster's
 }
 
-// New returns the label of a new volume.
-func New(now time.Time) Label {
-	return Label{VolumeIdentity: jailapi.VolumeIdentity{ID: strings.ToLower(rand.Text()), Epoch: 1}, Since: now.UTC()}
+// New returns the metadata of a new volume.
+func New(now time.Time) Volume {
+	return Volume{VolumeIdentity: jailapi.VolumeIdentity{ID: strings.ToLower(rand.Text()), Epoch: 1}, Since: now.UTC()}
 }
 
-// Successor returns the label of a copy that takes over from this one. Its epoch is at least lowest.
-func (l Label) Successor(lowest uint64, now time.Time) Label {
-	l.Epoch = max(lowest, jailapi.HigherEpoch(l.Epoch, l.Rival.Epoch)+1)
-	l.Since = now.UTC()
-	l.Pending = false
-	l.Rival = Rival{}
-	l.Place = volumefs.Place{}
+// Successor returns the metadata of a copy that takes over from this one. Its epoch is at least lowest.
+func (v Volume) Successor(lowest uint64, now time.Time) Volume {
+	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.Conflict.Epoch)+1)
+	v.Since = now.UTC()
+	v.Pending = false
+	v.Conflict = ConflictingCopy{}
+	v.Place = volumefs.Place{}
 
-	return l
+	return v
 }
 
-// Following returns the label of a copy on a node that has got an assignment. That may be out of date.
+// Following returns the metadata of a copy on a node that has got an assignment. That may be out of date.
 //
 // A fenced copy is not marked as outdated, because its move can still return to it.
-func (l Label) Following(assigned clusterapi.VolumeAssignment, node string, fenced bool) Label {
+func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fenced bool) Volume {
 	current := assigned.Identity
-	isMeant := current.ID == l.ID || l.Cluster
+	isMeant := current.ID == v.ID || v.Cluster
 
 	switch {
-	case assigned.Node == node && current == l.VolumeIdentity:
-		l.Pending = false
-		l.Cluster = true
-	case isMeant && !fenced && current.Epoch > max(l.Epoch, l.Rival.Epoch):
-		l.Rival = Rival{Epoch: current.Epoch, Host: assigned.Node}
+	case assigned.Node == node && current == v.VolumeIdentity:
+		v.Pending = false
+		v.Cluster = true
+	case isMeant && !fenced && current.Epoch > max(v.Epoch, v.Conflict.Epoch):
+		v.Conflict = ConflictingCopy{Epoch: current.Epoch, Host: assigned.Node}
 	}
 
-	return l
+	return v
 }
 
-// CheckCurrent fails if the copy has a rival.
-func (l Label) CheckCurrent(volume string) error {
-	switch l.Rival.Epoch {
+// CheckCurrent fails if the copy has a conflicting copy.
+func (v Volume) CheckCurrent(volume string) error {
+	switch v.Conflict.Epoch {
 	case 0:
 		return nil
-	case l.Epoch:
+	case v.Epoch:
 		return jailapi.Conflict.Errorf("another copy of volume %s makes backups at the same epoch, on %q, as a cloned disk "+
-			"would: run keel volume choose %[1]s for the one that counts, which lacks what was written to the other",
-			volume, l.Rival.Host)
+			"would: run keel volume promote %[1]s for the one to keep, which lacks what was written to the other",
+			volume, v.Conflict.Host)
 	default:
 		return jailapi.Conflict.Errorf("this copy of volume %s has epoch %d, and %q has had epoch %d: go to the latest backup "+
-			"with keel volume recover %[1]s, or give up what was written there with keel volume choose %[1]s",
-			volume, l.Epoch, l.Rival.Host, l.Rival.Epoch)
+			"with keel volume recover %[1]s, or discard what was written there with keel volume promote %[1]s",
+			volume, v.Epoch, v.Conflict.Host, v.Conflict.Epoch)
 	}
 }
 
 // Describe returns what a heartbeat says about the copy, apart from its fence.
-func (l Label) Describe(volume string) jailapi.VolumeCopy {
+func (v Volume) Describe(volume string) jailapi.VolumeCopy {
 	described := jailapi.VolumeCopy{
-		VolumeIdentity: l.VolumeIdentity,
-		Since:          l.Since,
-		Used:           l.Used,
-		Cluster:        l.Cluster,
-		Pending:        l.Pending,
-		Problem:        report.OneLine(l.CheckCurrent(volume)),
+		VolumeIdentity: v.VolumeIdentity,
+		Since:          v.Since,
+		Used:           v.Used,
+		Cluster:        v.Cluster,
+		Pending:        v.Pending,
+		Problem:        report.OneLine(v.CheckCurrent(volume)),
 	}
 
-	if l.Rival.Epoch > l.Epoch {
-		described.Newer = l.Rival.Epoch
+	if v.Conflict.Epoch > v.Epoch {
+		described.Newer = v.Conflict.Epoch
 	}
 
 	return described
@@ -129,11 +129,11 @@ func (l Label) Describe(volume string) jailapi.VolumeCopy {
 var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
 // IsValid reports whether Keel could have made the identity and the plan.
-func (l Label) IsValid() bool {
+func (v Volume) IsValid() bool {
 	const maxEpoch = 1 << 53 // exact as a JSON number
 
-	_, err := l.Plan.Interval()
-	hasValidPlan := err == nil || !l.Plan.IsSet()
+	_, err := v.Plan.Interval()
+	hasValidPlan := err == nil || !v.Plan.IsSet()
 
-	return validID.MatchString(l.ID) && l.Epoch > 0 && l.Epoch < maxEpoch && hasValidPlan
+	return validID.MatchString(v.ID) && v.Epoch > 0 && v.Epoch < maxEpoch && hasValidPlan
 }

@@ -30,13 +30,13 @@ func TestFollowing(t *testing.T) {
 	}{
 		"assigned":            {node: "own", current: identity("a", 2), inUse: true},
 		"an old assignment":   {node: "own", current: identity("a", 1)},
-		"a twin":              {node: "other", current: identity("a", 2)},
+		"a clone":             {node: "other", current: identity("a", 2)},
 		"replaced":            {node: "other", current: identity("a", 3), replaced: true},
 		"during its move":     {node: "other", current: identity("a", 3), fenced: true},
 		"a local namesake":    {node: "other", current: identity("b", 3)},
 		"its empty successor": {node: "other", current: identity("b", 3), cluster: true, replaced: true},
 	} {
-		l := Label{VolumeIdentity: identity("a", 2), Pending: true, Cluster: tt.cluster}
+		l := Volume{VolumeIdentity: identity("a", 2), Pending: true, Cluster: tt.cluster}
 		l = l.Following(clusterapi.VolumeAssignment{Node: tt.node, Identity: tt.current}, "own", tt.fenced)
 
 		got := l.Describe("data")
@@ -60,7 +60,7 @@ func TestStore_Get(t *testing.T) {
 		return fmt.Sprintf(`{"formatVersion": 1, "id": %q, "epoch": %d}`, id, epoch)
 	}
 
-	for name, tt := range map[string]struct{ record, label, want string }{
+	for name, tt := range map[string]struct{ record, meta, want string }{
 		"both":                         {known, beside("a", 2), "a at epoch 2 <nil>"},
 		"neither":                      {"", "", " at epoch 0 <nil>"},
 		"a disk from another host":     {"", beside("a", 2), "a at epoch 2 <nil>"},
@@ -86,7 +86,7 @@ func TestStore_Get(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		for path, content := range map[string]string{"/data" + recordSuffix: tt.record, labelFile: tt.label} {
+		for path, content := range map[string]string{"/data" + recordSuffix: tt.record, metadataFile: tt.meta} {
 			if content != "" {
 				err = errors.Join(err, os.WriteFile(dir+path, []byte(content), 0o600))
 			}
@@ -98,7 +98,7 @@ func TestStore_Get(t *testing.T) {
 		}
 
 		// An update must repair nothing that an operator has to look at.
-		_, _ = store.Update(t.Context(), "data", func(l *Label) { l.Cluster = true })
+		_, _ = store.Update(t.Context(), "data", func(l *Volume) { l.Cluster = true })
 
 		l, getErr := store.Get("data")
 		if got := fmt.Sprintln(l.Text(), errors.Join(getErr, err, files.Close())); !strings.Contains(got, tt.want) {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	labelFile    = "/identity.json"
+	metadataFile = "/identity.json"
 	recordSuffix = ".volume.json"
 )
 
@@ -25,34 +25,34 @@ func format() statefile.Format { return statefile.Format{Version: 1} }
 
 // A record is what the host itself knows of a volume.
 type record struct {
-	Label Label `json:"label,omitzero"`
+	Metadata Volume `json:"label,omitzero"`
 
-	// Arriving is for a dataset that is about to appear, because its label cannot be written before that.
-	Arriving Label `json:"arriving,omitzero"`
+	// Arriving is for a dataset that is about to appear, because its metadata cannot be written before that.
+	Arriving Volume `json:"arriving,omitzero"`
 }
 
-// ErrDamaged is wrapped if the label of a volume is missing, is not one, or is not the one that the host knows.
+// ErrDamaged is wrapped if the metadata of a volume is missing, is malformed, or is not the one that the host knows.
 var ErrDamaged = jailapi.NewError(jailapi.Conflict, "its identity is damaged")
 
-// A Store has the labels of a host. It is safe for concurrent use.
+// A Store has the metadata of a host. It is safe for concurrent use.
 type Store struct {
 	files  *host.Tree
 	beside func(volume string) string
 
 	mu    sync.Mutex // for the files
 	load  sync.Once
-	known sync.Map // the last Label of each volume
+	known sync.Map // the last metadata of each volume
 }
 
-// NewStore keeps the duplicates in the top directory of files. beside returns the directory for the label of a
+// NewStore keeps the duplicates in the top directory of files. beside returns the directory for the metadata of a
 // volume. If it is nil, there are only the duplicates.
 func NewStore(files *host.Tree, beside func(volume string) string) *Store {
 	return &Store{files: files, beside: beside}
 }
 
-// Known returns the labels as the host has last seen them, also of volumes that are missing now. It reads the disk
+// Known returns the metadata as the host has last seen them, also of volumes that are missing now. It reads the disk
 // only once.
-func (s *Store) Known() map[string]Label {
+func (s *Store) Known() map[string]Volume {
 	s.load.Do(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -66,9 +66,9 @@ func (s *Store) Known() map[string]Label {
 		}
 	})
 
-	all := map[string]Label{}
-	for volume, label := range s.known.Range {
-		all[volume.(string)] = label.(Label)
+	all := map[string]Volume{}
+	for volume, meta := range s.known.Range {
+		all[volume.(string)] = meta.(Volume)
 	}
 
 	return all
@@ -78,7 +78,7 @@ func (s *Store) Known() map[string]Label {
 func (s *Store) Had(volume string) bool {
 	stored, err := s.loadRecord(volume)
 
-	return err != nil || stored.Label.ID != ""
+	return err != nil || stored.Metadata.ID != ""
 }
 
 func (s *Store) loadRecord(volume string) (stored record, err error) {
@@ -87,7 +87,7 @@ func (s *Store) loadRecord(volume string) (stored record, err error) {
 	switch {
 	case statefile.IsMissing(err):
 		return record{}, nil
-	case statefile.IsCorrupt(err), err == nil && !stored.Label.IsValid() && !stored.Arriving.IsValid():
+	case statefile.IsCorrupt(err), err == nil && !stored.Metadata.IsValid() && !stored.Arriving.IsValid():
 		return record{}, damaged(volume, volume+recordSuffix+" in the agent's state directory is damaged")
 	default:
 		return stored, err
@@ -96,42 +96,42 @@ func (s *Store) loadRecord(volume string) (stored record, err error) {
 
 func damaged(volume, cause string) error {
 	return ErrDamaged.Withf("%s, so this may not be the data of volume %s: check that the right disk is mounted; "+
-		"to use it anyway, without what another copy may have, run keel volume choose %[2]s", cause, volume)
+		"to use it anyway, without what another copy may have, run keel volume promote %[2]s", cause, volume)
 }
 
-// Get returns the label of an existing volume, which is the zero value if it has never had one. With ErrDamaged, it
+// Get returns the metadata of an existing volume, which is the zero value if it has never had one. With ErrDamaged, it
 // returns what the host knew before.
-func (s *Store) Get(volume string) (Label, error) {
+func (s *Store) Get(volume string) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	label, _, err := s.read(volume)
+	meta, _, err := s.read(volume)
 
-	return label, err
+	return meta, err
 }
 
-// read also reports whether both files have the label.
-func (s *Store) read(volume string) (label Label, isSaved bool, err error) {
+// read also reports whether both files have the metadata.
+func (s *Store) read(volume string) (meta Volume, isSaved bool, err error) {
 	defer func() {
-		if label.ID != "" {
-			s.known.Store(volume, label)
+		if meta.ID != "" {
+			s.known.Store(volume, meta)
 		}
 	}()
 
 	stored, recordErr := s.loadRecord(volume)
 	if recordErr != nil && !errors.Is(recordErr, ErrDamaged) {
-		return Label{}, false, recordErr
+		return Volume{}, false, recordErr
 	}
 
 	path := ""
 	err = fs.ErrNotExist
 
 	if s.beside != nil {
-		path = s.beside(volume) + labelFile
-		err = format().LoadFile(path, &label)
+		path = s.beside(volume) + metadataFile
+		err = format().LoadFile(path, &meta)
 	}
 
-	expected := stored.Label
+	expected := stored.Metadata
 	isMissing := statefile.IsMissing(err)
 
 	switch {
@@ -141,27 +141,27 @@ func (s *Store) read(volume string) (label Label, isSaved bool, err error) {
 		return expected, true, recordErr
 	case isMissing:
 		return expected, false, damaged(volume, path+" is missing")
-	case statefile.IsCorrupt(err), err == nil && !label.IsValid():
+	case statefile.IsCorrupt(err), err == nil && !meta.IsValid():
 		return expected, false, damaged(volume, path+" is damaged")
 	case err != nil:
 		return expected, false, err
-	case expected.ID == "", label.VolumeIdentity == expected.VolumeIdentity, label.VolumeIdentity == stored.Arriving.VolumeIdentity:
-		return label, isSame(stored, record{Label: label}), nil
+	case expected.ID == "", meta.VolumeIdentity == expected.VolumeIdentity, meta.VolumeIdentity == stored.Arriving.VolumeIdentity:
+		return meta, isSame(stored, record{Metadata: meta}), nil
 	default:
-		return expected, false, damaged(volume, fmt.Sprintf("%s has %s, and not %s", path, label.Text(), expected.Text()))
+		return expected, false, damaged(volume, fmt.Sprintf("%s has %s, and not %s", path, meta.Text(), expected.Text()))
 	}
 }
 
-func isSame[T Label | record](a, b T) bool {
+func isSame[T Volume | record](a, b T) bool {
 	first, _ := json.Marshal(a) // plain data
 	second, _ := json.Marshal(b)
 
 	return bytes.Equal(first, second)
 }
 
-// Update changes the label of an existing volume, and returns it. It writes nothing if that stays the same or has no
+// Update changes the metadata of an existing volume, and returns it. It writes nothing if that stays the same or has no
 // ID. change must leave an identity as it is.
-func (s *Store) Update(ctx context.Context, volume string, change func(*Label)) (Label, error) {
+func (s *Store) Update(ctx context.Context, volume string, change func(*Volume)) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -180,8 +180,8 @@ func (s *Store) Update(ctx context.Context, volume string, change func(*Label)) 
 	return after, s.write(ctx, volume, after)
 }
 
-// Announce is called just before a dataset appears. The zero value takes that back.
-func (s *Store) Announce(ctx context.Context, volume string, arriving Label) error {
+// Announce is called just before a dataset appears. The zero value undoes that.
+func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -191,42 +191,42 @@ func (s *Store) Announce(ctx context.Context, volume string, arriving Label) err
 	}
 
 	stored.Arriving = arriving
-	if stored.Label.ID == "" && arriving.ID == "" {
+	if stored.Metadata.ID == "" && arriving.ID == "" {
 		return s.forget(volume)
 	}
 
 	return s.saveRecord(ctx, volume, stored)
 }
 
-// Put replaces the label of an existing volume, even a damaged one. Announce another identity first, so that an
+// Put replaces the metadata of an existing volume, even a damaged one. Announce another identity first, so that an
 // interruption does not look like a foreign disk.
-func (s *Store) Put(ctx context.Context, volume string, label Label) error {
+func (s *Store) Put(ctx context.Context, volume string, meta Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	return s.write(ctx, volume, label)
+	return s.write(ctx, volume, meta)
 }
 
-func (s *Store) write(ctx context.Context, volume string, label Label) error {
+func (s *Store) write(ctx context.Context, volume string, meta Volume) error {
 	if s.beside != nil {
-		save := func() error { return format().SaveFile(ctx, s.beside(volume)+labelFile, label) }
+		save := func() error { return format().SaveFile(ctx, s.beside(volume)+metadataFile, meta) }
 
-		if err := (storage.Space{Files: s.files}).Use(save); err != nil {
+		if err := (storage.Ballast{Files: s.files}).Use(save); err != nil {
 			return err
 		}
 	}
 
-	if err := s.saveRecord(ctx, volume, record{Label: label}); err != nil {
+	if err := s.saveRecord(ctx, volume, record{Metadata: meta}); err != nil {
 		return err
 	}
 
-	s.known.Store(volume, label)
+	s.known.Store(volume, meta)
 
 	return nil
 }
 
 func (s *Store) saveRecord(ctx context.Context, volume string, stored record) error {
-	return storage.Space{Files: s.files}.Use(func() error {
+	return storage.Ballast{Files: s.files}.Use(func() error {
 		return format().Save(ctx, s.files, volume+recordSuffix, stored, host.Attr{Private: true})
 	})
 }

@@ -90,7 +90,7 @@ func choosePeers(own netip.Prefix, network clusterapi.Network) []peer {
 
 	at := slices.Index(ring, own)
 	if at < 0 {
-		return nil // this node is cut off on purpose
+		return nil // this node is fenced
 	}
 
 	peers := make([]peer, min(len(ring)-1, clusterapi.MaxPaths))
@@ -138,7 +138,7 @@ func (c *Checker) round(ctx context.Context, peers []peer) {
 	failures := map[netip.Prefix]int{}
 
 	for _, p := range peers {
-		path := c.judge(p, answered)
+		path := c.evaluate(p, answered)
 		if err != nil {
 			path.Cause = "the path cannot be tested: " + err.Error()
 		}
@@ -155,8 +155,8 @@ func (c *Checker) round(ctx context.Context, peers []peer) {
 	c.broken.Store(&broken)
 }
 
-// judge returns no Cause for a path that works. Replicas count for more than their node, which may ignore pings.
-func (c *Checker) judge(p peer, answered map[echo]bool) clusterapi.BrokenPath {
+// evaluate returns no Cause for a path that works. Replicas count for more than their node, which may ignore pings.
+func (c *Checker) evaluate(p peer, answered map[echo]bool) clusterapi.BrokenPath {
 	targets := p.replicas
 	if len(targets) == 0 {
 		targets = []netip.Addr{p.gateway()}

@@ -1,4 +1,4 @@
-// Package pf turns an isolation policy into rules of pf.conf(5), and judges the operator's ruleset. It does no I/O.
+// Package pf turns an isolation policy into rules of pf.conf(5), and evaluates the operator's ruleset. It does no I/O.
 //
 // The rules that block are quick, so no later rule of the operator opens a path. Those that pass are not, so one can
 // still close it. Nothing here passes a packet to a program of the host, other than the proxy.
@@ -169,7 +169,7 @@ func (c *compiler) otherNodes() []netip.Addr {
 	return gatewaysOf(slices.Collect(maps.Keys(c.Cluster.Peers)))
 }
 
-// blockStrangers lets other machines reach only published ports. It judges them on the bridge, because the operator may
+// blockStrangers lets other machines reach only published ports. It filters them on the bridge, because the operator may
 // have told pf to skip their interface.
 func (c *compiler) blockStrangers() {
 	insiders := table{}.set(true, c.subnets()...).set(true, c.Cluster.Jails)
@@ -213,7 +213,7 @@ func (c *compiler) classes() (classes []class) {
 	return classes
 }
 
-// blockDepartures judges what the jails of this host send. pf translates before it filters, so it must not translate
+// blockDepartures filters what the jails of this host send. pf translates before it filters, so it must not translate
 // what is closed to them.
 func (c *compiler) blockDepartures() {
 	// In a cluster, the news of an address may be on its way. Without a reset, the client tries again.
@@ -276,7 +276,7 @@ func (c *compiler) blockMetadata() {
 	c.add("block return in quick proto udp %s port { %d <> %d, %[2]d >< %[3]d }", match, dnsPort, ntpPort)
 }
 
-// blockArrivals judges what comes from other nodes.
+// blockArrivals filters what comes from other nodes.
 func (c *compiler) blockArrivals() {
 	unused := c.local().setHosts(false, c.jails()...)
 

@@ -85,7 +85,7 @@ func TestForbids_followsTheTableOfPaths(t *testing.T) {
 				// The node of an Ingress knows its backends.
 				arrives = arrives && f.Cluster.Jails.Contains(client) && p.Via == "" && p.From != "nginx"
 				if p.Source == "" && (departs || arrives) && rules.Forbids("tcp", client, scenario.Target(p)) == p.Open {
-					t.Errorf("node %d misjudges %+v", node, p)
+					t.Errorf("node %d is wrong about %+v", node, p)
 				}
 			}
 		}

@@ -13,7 +13,7 @@ type Ruleset struct {
 	Interfaces  string // pfctl -v -s Interfaces
 }
 
-// Remedy returns what an operator must do so that the Anchor judges all traffic of jails, or "".
+// Remedy returns what an operator must do so that the Anchor filters all traffic of jails, or "".
 func (r Ruleset) Remedy() string {
 	const (
 		reload    = " /etc/pf.conf, and run service pf reload: "

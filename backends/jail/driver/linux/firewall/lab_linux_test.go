@@ -170,8 +170,8 @@ func (p path) as(source string) path {
 	return p
 }
 
-// patience is short for what must not happen: the kernel delivers a packet before it returns to the sender.
-func patience(expected bool) time.Duration {
+// timeoutFor is short for what must not happen: the kernel delivers a packet before it returns to the sender.
+func timeoutFor(expected bool) time.Duration {
 	if expected {
 		return 10 * time.Second
 	}
@@ -180,7 +180,7 @@ func patience(expected bool) time.Duration {
 }
 
 func (p path) dial(network string) (conn net.Conn, err error) {
-	dialer := net.Dialer{Timeout: patience(p.open)}
+	dialer := net.Dialer{Timeout: timeoutFor(p.open)}
 
 	if p.source != "" {
 		dialer.LocalAddr = &net.UDPAddr{IP: net.ParseIP(p.source)}
@@ -212,7 +212,7 @@ func (p path) delivers(t *testing.T) bool {
 	defer conn.Close() //nolint:errcheck // only a probe
 
 	token := rand.Text()
-	poll := wait.Poll{Interval: 5 * time.Millisecond, Timeout: patience(p.open)}
+	poll := wait.Poll{Interval: 5 * time.Millisecond, Timeout: timeoutFor(p.open)}
 
 	return poll.Until(t.Context(), func() (bool, error) {
 		_, _ = conn.Write([]byte(token))

@@ -174,7 +174,7 @@ func TestPaths_endWithTheirPermission(t *testing.T) {
 		defer conn.Close() //nolint:errcheck // only a probe
 
 		for _, want := range []bool{true, false} {
-			_ = conn.SetDeadline(time.Now().Add(patience(want)))
+			_ = conn.SetDeadline(time.Now().Add(timeoutFor(want)))
 			_, _ = conn.Write([]byte("x"))
 
 			if _, err := conn.Read(make([]byte, 1)); (err == nil) != want {

@@ -39,8 +39,8 @@ type policyBuilder struct {
 	rules isolation.Rules
 }
 
-// addPolicy judges packets before their destination is translated, so that one rule covers the relay and the kernel
-// path of a virtual IP. It judges all that a client sends, so no connection outlasts its permission.
+// addPolicy filters packets before their destination is translated, so that one rule covers the relay and the kernel
+// path of a virtual IP. It filters all that a client sends, so no connection outlasts its permission.
 func (b policyBuilder) addPolicy() {
 	b.addAddresses(knownSet, b.rules.Known)
 	b.addRefusal("refuse-known", refusedKnownSet)
@@ -78,7 +78,7 @@ func (b policyBuilder) addRefusal(chain, set string) {
 	rule(nft.Drop())
 }
 
-// addDepartures judges what the jails of this host send.
+// addDepartures filters what the jails of this host send.
 func (b policyBuilder) addDepartures() {
 	clients := b.Map("clients", nftables.TypeIPAddr, nftables.TypeVerdict)
 	chains := map[string]string{} // by description
@@ -150,7 +150,7 @@ func (b policyBuilder) addClientChain(name string, jail isolation.Permissions) {
 	}
 }
 
-// addArrivals judges what comes from other nodes. They have allowed it, so a refusal means that one side is not
+// addArrivals filters what comes from other nodes. They have allowed it, so a refusal means that one side is not
 // up to date yet, and the client should try again.
 func (b policyBuilder) addArrivals() {
 	servers := b.Map("servers", nftables.TypeIPAddr, nftables.TypeVerdict)

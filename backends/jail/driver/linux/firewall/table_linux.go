@@ -85,7 +85,7 @@ func (c Config) gateways() []netip.Prefix {
 }
 
 // addForwarding lets other machines and other bridges reach jails only through published ports, and the uplinks
-// reach nothing else. The policy has already judged what comes from a jail.
+// reach nothing else. The policy has already filtered what comes from a jail.
 func (b builder) addForwarding(uplinks []uplink) {
 	inbound := b.Chain("inbound")
 	inbound(nft.Established(), nft.Accept())

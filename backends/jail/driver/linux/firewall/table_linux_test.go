@@ -66,7 +66,7 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 	defer func() { must(t, errors.Join(tcp.Close(), udp.Close())) }()
 
 	jail.do(func() error {
-		dialer := net.Dialer{Timeout: patience(true), LocalAddr: net.UDPAddrFromAddrPort(source)}
+		dialer := net.Dialer{Timeout: timeoutFor(true), LocalAddr: net.UDPAddrFromAddrPort(source)}
 		if network == "tcp" {
 			dialer.LocalAddr = net.TCPAddrFromAddrPort(source)
 		}
@@ -89,7 +89,7 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 		return conn.RemoteAddr().(*net.TCPAddr).AddrPort().Port()
 	}
 
-	must(t, udp.SetDeadline(time.Now().Add(patience(true))))
+	must(t, udp.SetDeadline(time.Now().Add(timeoutFor(true))))
 
 	_, sender, err := udp.ReadFromUDPAddrPort(make([]byte, 1))
 	must(t, err)

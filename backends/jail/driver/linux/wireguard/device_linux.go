@@ -100,7 +100,7 @@ func (d *Device) configure(want driver.Mesh) error {
 	return problem
 }
 
-// listen tries the port first, because wireguard-go gives up its random one even if it fails. With that one, the
+// listen tries the port first, because wireguard-go releases its random one even if it fails. With that one, the
 // node can still call its peers.
 func listen(client *wgctrl.Client) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: clusterapi.TunnelPort})

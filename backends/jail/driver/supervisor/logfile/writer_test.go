@@ -59,7 +59,7 @@ func TestWriter_createsAPrivateFile(t *testing.T) {
 	}
 }
 
-func TestWriter_keepsALineThatWasCutOff(t *testing.T) {
+func TestWriter_keepsALineThatWasTruncated(t *testing.T) {
 	path := t.TempDir() + "/log"
 	must(t, os.WriteFile(path, []byte("cut"), 0o600))
 
