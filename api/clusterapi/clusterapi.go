@@ -1,4 +1,6 @@
-// Package clusterapi defines the messages of the jail control plane. Its endpoints are in package jailapi.
+// Package clusterapi defines the messages between a jail control plane, its nodes and the CLI. For example, a node
+// sends a [Heartbeat] every two seconds, and gets an [Update] with the jails that it has to run. The HTTP endpoints
+// that carry these messages are in package jailapi.
 package clusterapi
 
 import (
@@ -64,13 +66,15 @@ type JoinRequest struct {
 	Subnet    netip.Prefix `json:"subnet"` // of a node that joins again
 }
 
-// An IssuedCertificate is the response to Join and Renew.
+// An IssuedCertificate is the control plane's response when a node or user joins the cluster, or renews its
+// certificate.
 type IssuedCertificate struct {
 	Certificate []byte       `json:"certificate"`
 	Subnet      netip.Prefix `json:"subnet"`
 }
 
-// An Identity is a node or user. Certificates are only accepted for its key.
+// An Identity is a node or user that has joined the cluster, with its role and its public key. The control plane
+// accepts a certificate with this name only if the certificate has this key.
 type Identity struct {
 	Name    string `json:"name"`
 	Role    string `json:"role"`
@@ -78,14 +82,15 @@ type Identity struct {
 	Revoked bool   `json:"revoked"`
 }
 
-// A Position identifies a point in the history of the store. A term lasts from a control
-// plane's start or election until it stops leading.
+// A Position identifies a point in the history of the control plane's store, like a term and an index in Raft. A term
+// lasts from a control plane's start or election until it stops leading.
 type Position struct {
 	Term     string `json:"term"`
 	Revision uint64 `json:"revision"`
 }
 
-// A Heartbeat tells the control plane that a node is alive, and what it has received.
+// A Heartbeat tells the control plane that a node is alive, and which versions of the [Assignments] and the [Network]
+// the node already has.
 type Heartbeat struct {
 	Capability  int            `json:"capability"` // the agent's [jail.CapabilityVersion]
 	Address     netip.AddrPort `json:"address"`
@@ -115,7 +120,7 @@ func (r Resources) Minus(other Resources) Resources {
 	return Resources{CPU: r.CPU - other.CPU, Memory: r.Memory - other.Memory}
 }
 
-// A Report is the observed state of a node.
+// A Report is the part of a [Heartbeat] in which a node describes itself: its capacity, images, volumes and jails.
 type Report struct {
 	Delta    *Delta               `json:"delta,omitempty"`
 	Synced   Position             `json:"synced"` // the assignments that the node last acted on
@@ -166,7 +171,9 @@ type Update struct {
 	PendingApproval *PendingApproval `json:"pendingApproval,omitempty"`
 }
 
-// A PendingApproval is all that a node in the state [AwaitingApproval] takes from an older store.
+// A PendingApproval replaces the assignments in an [Update] while a node is [AwaitingApproval]. That happens when the
+// control plane was restored from a backup that is older than the node's state. The node leaves its jails alone, and
+// only stops routing to the Fenced subnets.
 type PendingApproval struct {
 	Reason string `json:"reason"`
 	// Fenced are the subnets of the nodes that were revoked, removed or declared lost since the restore.
@@ -195,7 +202,8 @@ type Assignments struct {
 	LostHosts []string `json:"lostHosts,omitempty"`
 }
 
-// An Assignment is one version of a jail. Generations are unique, but not ordered.
+// An Assignment tells a node to run one version of a jail. Each version has another Generation, but a higher number
+// does not mean a later version.
 type Assignment struct {
 	Generation uint64     `json:"generation"`
 	Recreate   bool       `json:"recreate"`
@@ -261,7 +269,7 @@ type Port struct {
 // nodes do not serve its VIP.
 func (e Endpoints) Headless() bool { return e.VIP.Port() == 0 && len(e.OtherPorts) == 0 }
 
-// Ports returns all ports, that of the VIP first.
+// Ports returns all ports of the service. The first is the port in VIP.
 func (e Endpoints) Ports() []Port {
 	if e.VIP.Port() == 0 {
 		return e.OtherPorts
@@ -270,7 +278,7 @@ func (e Endpoints) Ports() []Port {
 	return append([]Port{{Number: e.VIP.Port()}}, e.OtherPorts...)
 }
 
-// OnPort returns the addresses with another port.
+// OnPort returns a copy of the addresses in which each has the given port.
 func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
 	for _, address := range addresses {
 		moved = append(moved, netip.AddrPortFrom(address.Addr(), port))
@@ -279,21 +287,24 @@ func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
 	return moved
 }
 
-// An Image is a resolved image reference.
+// An Image is an image reference that is pinned to a digest, such as nginx@sha256:…, so that all replicas run the same
+// content.
 type Image struct {
 	Ref      string `json:"ref"`                // with a digest, unless it is a base image
 	Platform string `json:"platform,omitempty"` // empty: any
 	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
 }
 
-// A Preparation is what a node learns of a jail that it may be about to get.
+// A Preparation asks a node to check a jail and pull its image, before the jail is assigned to any node. It has only
+// the fields of the spec that this needs.
 type Preparation struct {
 	// Spec has only the pinned image, and what the jail needs of its host.
 	Spec   jail.Spec   `json:"spec"`
 	Logins jail.Logins `json:"logins,omitempty"`
 }
 
-// A ResolvedImage is a node's answer to jailapi.ResolveImage.
+// A ResolvedImage is a node's answer to jailapi.ResolveImage: the digest that a tag stands for, and the image's VOLUME
+// paths.
 type ResolvedImage struct {
 	Image
 
@@ -368,7 +379,7 @@ type ScaleRequest struct {
 	Replicas int `json:"replicas"`
 }
 
-// A Change is the response to a write.
+// A Change is the response to a request that applies or edits an object. It says whether the stored object has changed.
 type Change struct {
 	Changed bool `json:"changed"`
 }

@@ -18,7 +18,8 @@ func (u *Update) UnmarshalJSON(data []byte) error {
 	return decodeStrictly(data, (*plain)(u))
 }
 
-// UnmarshalJSON turns an assignment with an unknown field into a withheld one.
+// UnmarshalJSON marks an assignment as Withheld if it has a field that this build does not know. The agent then leaves
+// the jail as it is.
 func (a *Assignment) UnmarshalJSON(data []byte) error {
 	type plain Assignment
 
@@ -31,7 +32,8 @@ func (a *Assignment) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// UnmarshalJSON turns an assignment with an unknown field into a withheld one.
+// UnmarshalJSON marks an assignment as Withheld if it has a field that this build does not know. The agent then leaves
+// the Ingress as it is.
 func (a *IngressAssignment) UnmarshalJSON(data []byte) error {
 	type plain IngressAssignment
 

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// A Group is the jails of all nodes that have the same Access.
+// A Group lists the addresses of all jails in the cluster that have the same [jail.Access], such as the jails of one
+// application on the same networks. Nodes build their firewall rules from the groups.
 type Group struct {
 	Access    jail.Access  `json:"access"`
 	Addresses []netip.Addr `json:"addresses"` // ascending

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// An IngressAssignment is one version of an Ingress. It may contain a private key.
+// An IngressAssignment tells a node to serve one version of an Ingress. It may contain a private key.
 type IngressAssignment struct {
 	Generation uint64        `json:"generation"`
 	Ingress    *jail.Ingress `json:"ingress,omitempty"` // nil if it is withheld
@@ -69,7 +69,7 @@ type Ingress struct {
 	Others []string `json:"others,omitempty" yaml:"others,omitempty"` // the further nodes of a nodeSelector
 }
 
-// Nodes returns all that serve the Ingress, in order. Without any, it has one empty name.
+// Nodes returns the names of the nodes that serve the Ingress, in order. If no node does, the list has one empty name.
 func (i Ingress) Nodes() []string {
 	return slices.Sorted(slices.Values(append([]string{i.Node}, i.Others...)))
 }

@@ -8,7 +8,8 @@ import (
 // TunnelPort is the UDP port of WireGuard on every node.
 const TunnelPort = 7621
 
-// A NodeRoute leads to the subnet of a node.
+// A NodeRoute says how to reach the jails of a node: through the node's address, and in a WireGuard mesh with its
+// public key.
 type NodeRoute struct {
 	Address netip.Addr `json:"address"`
 	Key     TunnelKey  `json:"key,omitempty"` // only in an encrypted network
@@ -35,7 +36,8 @@ func (k TunnelKey) IsValid() bool {
 // MaxHostNetworks keeps a [JoinRequest] small.
 const MaxHostNetworks = 128
 
-// A NodeInfo is what a node says about itself when it joins. It is the zero value for a user.
+// NodeInfo describes the network of a host that wants to join, so that the control plane can refuse one that would not
+// work. It is the zero value for a user.
 type NodeInfo struct {
 	Address netip.AddrPort `json:"address"`
 	// Networks are those that it has routes to, besides Keel's.
@@ -47,7 +49,8 @@ type NodeInfo struct {
 // MaxPaths is the number of other nodes to which a node tests the path.
 const MaxPaths = 8
 
-// A BrokenPath says that the traffic of jails does not get to another node and back.
+// A BrokenPath reports a failed connectivity test: packets from the jail subnet of one node get no answer from the
+// subnet of another node.
 type BrokenPath struct {
 	Subnet netip.Prefix `json:"subnet"`
 	Node   string       `json:"node,omitempty"` // filled in by the control plane

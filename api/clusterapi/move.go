@@ -16,14 +16,14 @@ const (
 // MoveCancelled is the Failure of a move that an operator has cancelled.
 const MoveCancelled = "it was cancelled"
 
-// A MoveRequest names the target of a move. Without one, the control plane chooses.
+// A MoveRequest asks to move a volume to another node. If To is empty, the control plane chooses the node.
 type MoveRequest struct {
 	To string `json:"to,omitempty"`
 	// DiscardSnapshots allows the loss of the snapshots that no retention would remove.
 	DiscardSnapshots bool `json:"discardSnapshots,omitempty"`
 }
 
-// A MovePhase is how far a move has got.
+// A MovePhase is the stage that a [Move] has reached, such as Copying or Stopping.
 type MovePhase string
 
 // The phases of a move that succeeds, in order.
@@ -57,7 +57,8 @@ type Move struct {
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
-// A TransferStep is what one node has to do for a move. A fenced copy of a volume is one that no jail may use.
+// A TransferStep is the task of one node in the current phase of a [Move], such as sending or receiving the data. A
+// fenced copy of a volume is one that no jail may use.
 type TransferStep string
 
 // The steps of a transfer.
@@ -69,7 +70,7 @@ const (
 	Discard TransferStep = "discard" // delete the copies that this move has fenced
 )
 
-// A Transfer is one node's part in a move.
+// A Transfer tells the source node or the target node of a [Move] which step to carry out, on which volumes.
 type Transfer struct {
 	Step    TransferStep `json:"step"`
 	Volumes []string     `json:"volumes"`
@@ -82,14 +83,14 @@ type Transfer struct {
 	Jails []*jail.Jail `json:"jails,omitempty"`
 }
 
-// A Peer is the other node of a transfer.
+// A Peer is the node at the other end of a [Transfer]: the target for the source, and the source for the target.
 type Peer struct {
 	Name    string         `json:"name"`
 	Address netip.AddrPort `json:"address"`
 	Key     string         `json:"key"` // see Identity
 }
 
-// A TransferState is how far a node has got with a step.
+// A TransferState is the progress that a node reports for its [Transfer], such as the bytes sent so far.
 type TransferState struct {
 	Step  TransferStep `json:"step"`
 	Done  bool         `json:"done,omitempty"` // for Finish: the volumes are fenced

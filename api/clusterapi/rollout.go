@@ -27,7 +27,8 @@ type Revision struct {
 	Cause   string    `json:"cause,omitempty"` // of a failure
 }
 
-// An UndoRequest selects a revision. 0 means the last complete one before the current one.
+// An UndoRequest names the revision to which keel rollout undo returns a service. 0 means the last complete one before
+// the current one.
 type UndoRequest struct {
 	Revision int `json:"revision"`
 }
@@ -69,7 +70,8 @@ const (
 	StoreBackupResumed = "StoreBackupResumed"
 )
 
-// StoreBackupFailure returns the event since which the backups of the store fail. It takes events oldest first.
+// StoreBackupFailure returns the event with which the control plane's own backups began to fail, if they still do. It
+// takes events oldest first.
 func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
 	for _, e := range slices.Backward(events) {
 		if e.Reason == StoreBackupFailed || e.Reason == StoreBackupResumed {

@@ -14,7 +14,7 @@ const (
 	VolumePromoted = "VolumePromoted"
 )
 
-// A VolumeAssignment tells a node that has or needs a volume which copy is the primary.
+// A VolumeAssignment tells a node where the primary copy of a volume is. Jails may only start on the primary.
 type VolumeAssignment struct {
 	Node     string                 `json:"node"`
 	Identity jailapi.VolumeIdentity `json:"identity,omitzero"` // zero while it is unknown, and during a split brain
@@ -26,7 +26,8 @@ type VolumeAssignment struct {
 	Repository jail.SecretData `json:"repository,omitempty"`
 }
 
-// SubnetsHash differs between two nodes if one of them has missed that a node was declared lost, or has joined.
+// SubnetsHash returns a hash of the subnets that have a route. Two nodes have different hashes if one of them has
+// missed that a node joined or was declared lost.
 func (n *Network) SubnetsHash() (sum uint64) {
 	for subnet := range n.Routes {
 		sum += uint64(crc32.ChecksumIEEE(subnet.Addr().AsSlice()))

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Access is all that decides whom a jail can connect to, and who can connect to it. The zero value is that of a
-// jail outside all applications.
+// Access is the part of a jail's document that the firewall needs: its application, its networks, and who else may
+// connect to it. A jail that belongs to no application and declares no network has the zero value.
 type Access struct {
 	Application string `json:"application,omitempty"`
 
@@ -21,7 +21,7 @@ type Access struct {
 	Ingress bool `json:"ingress,omitempty"`
 }
 
-// Access returns that of the jail.
+// Access returns the jail's application and network rules.
 func (j *Jail) Access() Access {
 	access := accessOf(j.Metadata, j.Spec.Network)
 	access.Ingress = j.Metadata.Name == IngressJail
@@ -29,7 +29,7 @@ func (j *Jail) Access() Access {
 	return access
 }
 
-// Access returns that of the replicas.
+// Access returns the application and the network rules of the service's replicas.
 func (s *Service) Access() Access { return accessOf(s.Metadata, s.Spec.Template.Network) }
 
 func accessOf(metadata Metadata, network Network) Access {
@@ -63,7 +63,7 @@ func (a Access) IsZero() bool { return a.Equal(Access{}) }
 // maxAccessSize, in bytes, bounds what every node of a cluster is told about one jail.
 const maxAccessSize = 8 << 10
 
-// IsOversized reports whether no valid document has this Access.
+// IsOversized reports whether the Access is larger than that of any valid document can be.
 func (a Access) IsOversized() bool {
 	const punctuation = len(`"",`)
 

@@ -23,7 +23,8 @@ const (
 	maxKeptBackups    = 100_000
 )
 
-// A Backup has restic copy a volume to a repository regularly. The zero value means none.
+// A Backup declares regular backups of a volume to a restic repository, for example every 24h. With the zero value, the
+// volume is not backed up.
 type Backup struct {
 	Secret string    `json:"secret" yaml:"secret"`
 	Every  string    `json:"every" yaml:"every"`
@@ -68,7 +69,8 @@ func (Backup) fields() []field {
 	}
 }
 
-// A Dump is a pair of commands that run in the jail, like its own.
+// A Dump backs up the output of a command, such as pg_dump, in place of a volume's files. Restore is the command that
+// loads such a dump. Both run in the jail, with the user and environment of its main command.
 type Dump struct {
 	Command []string `json:"command" yaml:"command"`
 	Restore []string `json:"restore" yaml:"restore"`
@@ -89,7 +91,8 @@ func (Dump) fields() []field {
 	}
 }
 
-// A Retention keeps every backup that one of its rules selects.
+// A Retention says which backups to keep, like the --keep options of restic forget. With Last 2 and Daily 7, it keeps
+// the two newest backups, and the newest of each of seven days.
 type Retention struct {
 	Last    int `json:"last,omitempty" yaml:"last,omitempty"`
 	Hourly  int `json:"hourly,omitempty" yaml:"hourly,omitempty"`

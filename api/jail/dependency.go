@@ -14,7 +14,7 @@ type Dependency struct {
 	Condition Condition `json:"condition,omitempty" yaml:"condition,omitempty"`
 }
 
-// A Condition is what a Dependency waits for.
+// A Condition is the state that a [Dependency] waits for, such as being ready.
 type Condition string
 
 // The conditions. They are Compose's service_started, service_healthy and

@@ -26,7 +26,8 @@ const (
 	BadEmail     document.Code = "email"
 )
 
-// An ImmutableError is a change that an existing jail does not allow.
+// An ImmutableError reports an attempt to change a field that cannot change while the jail exists, such as its image
+// without --recreate.
 type ImmutableError struct {
 	Path string // "spec.image", "spec.network.address" or "spec.volumes"
 	Old  string

@@ -15,7 +15,7 @@ type FieldDoc struct {
 	Observed    bool   // the agent compares it with the host
 }
 
-// SpecFields documents all fields of a Spec, each before those in it.
+// SpecFields returns the documentation of all fields of a Spec. A field comes before the fields nested in it.
 func SpecFields() []FieldDoc { return fieldDocs("", reflect.TypeFor[Spec](), "") }
 
 func fieldDocs(prefix string, t reflect.Type, parent Change) []FieldDoc {

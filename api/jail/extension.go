@@ -53,7 +53,8 @@ func (ServiceExtension) fields() []field {
 	}
 }
 
-// A BindExtension names a bind directory of a service.
+// A BindExtension is an entry of x-keel.binds in a Compose file. It adds a backup to a directory that the service
+// bind-mounts, such as ./data.
 type BindExtension struct {
 	Source string `json:"source" yaml:"source"`
 	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
@@ -66,8 +67,8 @@ func (BindExtension) fields() []field {
 	}
 }
 
-// An IngressExtension is an IngressSpec whose backend is the service that has it. Its Paths name other services
-// of the Compose file.
+// An IngressExtension is x-keel.ingress on a service of a Compose file. It is like an [IngressSpec] with that service
+// as the backend. Paths can lead to other services of the file.
 type IngressExtension struct {
 	Host    string   `json:"host" yaml:"host"`
 	Port    int      `json:"port" yaml:"port"`

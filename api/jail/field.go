@@ -42,7 +42,8 @@ type field struct {
 	NotInTemplate *document.Problem
 }
 
-// A Change is the effect of changing a field of an existing jail. Its text continues "A change …".
+// A Change says what happens to an existing jail when a field is edited: for example, the edit applies at once, or
+// restarts the command. The reference prints the value after the words "A change".
 type Change string
 
 // The effects.

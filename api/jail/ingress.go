@@ -231,7 +231,7 @@ func (t TLS) Leaf() (*x509.Certificate, error) {
 	return pair.Leaf, err
 }
 
-// CheckValidity keeps a supplied certificate that clients would refuse from replacing a good one.
+// CheckValidity returns an error if clients would refuse the supplied certificate, for example because it has expired.
 func (t TLS) CheckValidity(now time.Time) error {
 	leaf, _ := t.Leaf()
 	if leaf == nil { // the certificate comes from ACME

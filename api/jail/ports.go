@@ -31,7 +31,7 @@ func (ServicePort) fields() []field {
 	}
 }
 
-// IsUDP is false for TCP.
+// IsUDP reports whether the protocol is UDP.
 func (p ServicePort) IsUDP() bool { return p.Protocol == "UDP" }
 
 // String formats the port as 80/TCP.

@@ -112,7 +112,8 @@ func (s *Secret) Values() SecretData {
 	return values
 }
 
-// A ValueSource takes the place of the value of a variable, or of the content of a file.
+// A ValueSource takes the value of an environment variable, or the content of a file, from a Secret. It is valueFrom in
+// a document.
 type ValueSource struct {
 	SecretKeyRef SecretKeyRef `json:"secretKeyRef" yaml:"secretKeyRef"`
 }
@@ -241,16 +242,18 @@ func (s *Spec) UsesSecret(name string) bool {
 	})
 }
 
-// SecretValues has the keys of Secrets that one spec refers to, by the name of the Secret.
+// SecretValues holds the secret values that one spec refers to, by the name of the Secret and then by key, as in
+// values["db"]["password"].
 type SecretValues map[string]SecretData
 
-// BoundSecrets is all that a jail gets from Secrets.
+// BoundSecrets holds everything that one jail gets from Secrets: the values that its spec refers to, and its registry
+// logins.
 type BoundSecrets struct {
 	Values SecretValues `json:"values,omitempty"` // for env and files
 	Logins Logins       `json:"logins,omitempty"` // for the pull of its image
 }
 
-// Logins are the values of [LoginKey], in the order of imagePullSecrets.
+// Logins are registry credentials: the value of [LoginKey] from each Secret in imagePullSecrets, in that order.
 type Logins [][]byte
 
 // WithSecrets returns the spec that the command runs with: each reference has become a sensitive value.

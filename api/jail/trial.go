@@ -17,8 +17,8 @@ const (
 	maxTrialSeconds      = 24 * 60 * 60
 )
 
-// An UpdateTrial makes a new version prove itself before anything can connect to it. If it fails, the
-// previous version gets its data back.
+// An UpdateTrial starts a new version of a jail where no client can reach it, after a snapshot of its volumes. If the
+// new version does not become ready, the agent restores the snapshot and starts the previous version.
 type UpdateTrial struct {
 	TimeoutSeconds  int `json:"timeoutSeconds,omitempty" yaml:"timeoutSeconds,omitempty"`
 	MinReadySeconds int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`

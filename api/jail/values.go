@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// A Value is a part of a spec, as keel diff shows it.
+// A Value is one field of a spec with its path, in the form that keel diff compares and prints.
 type Value struct {
 	Path      []string // such as {"user"} or {"env", "PGDATA"}
 	Value     any      // a string or a []string

@@ -109,8 +109,8 @@ func ImageVolumeName(jail, mountPath string) string {
 	return fmt.Sprintf("%s%.4x", imageVolumePrefix(jail), sha256.Sum256([]byte(mountPath)))
 }
 
-// ImageVolumeName is [ImageVolumeName] for a jail that may belong to an application. There, the second replica of db
-// has the name of a service db-2, and must not get its data.
+// ImageVolumeName is like [ImageVolumeName], but keeps the services of an application apart. The second replica of db
+// and a service named db-2 have the same jail name, and must not get the same volume.
 func (m Metadata) ImageVolumeName(mountPath string) string {
 	if _, _, isNumbered := SplitReplicaName(m.Name); isNumbered {
 		return ImageVolumeName(m.Name, m.Labels[ComponentLabel]+mountPath)

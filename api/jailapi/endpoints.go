@@ -166,7 +166,8 @@ func (e Endpoint) LiftDeadlines(w http.ResponseWriter) error {
 	}
 }
 
-// Callers is a set of roles. Each belongs to one listener, so they also say where an endpoint is served.
+// Callers is the set of roles that may use an [Endpoint], such as operators and nodes. Each role connects through one
+// listener, so the set also decides on which listeners the endpoint is served.
 type Callers uint
 
 // The roles.
@@ -188,8 +189,8 @@ const (
 	ClusterCallers = Members | NamedNode | Anonymous
 )
 
-// A Route says who answers a request to a control plane. With all but NotRouted, the path may have the
-// prefix /nodes/{node}.
+// A Route says whether a control plane answers a request itself, or to which node it forwards the request. The path of
+// a forwarded request may name the node with the prefix /nodes/{node}.
 type Route int
 
 // The routes.

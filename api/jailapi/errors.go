@@ -38,7 +38,7 @@ func NewError(reason Reason, message string) *Error {
 	return &Error{Reason: reason, Message: message}
 }
 
-// Errorf returns an *[Error] with this reason. It takes precedence over that of an error wrapped with %w.
+// Errorf returns an *[Error] with this reason, even if it wraps an error with another reason.
 func (r Reason) Errorf(format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 

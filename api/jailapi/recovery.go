@@ -17,7 +17,8 @@ const (
 // AllVolumes stands for all names in FindBackups.
 const AllVolumes = "_all"
 
-// Recovered is the response to RecoverVolume.
+// Recovered is the response to RecoverVolume. It says which backups were restored on which node, and which jails can
+// now start.
 type Recovered struct {
 	Node    string   `json:"node,omitempty" yaml:"node,omitempty"` // only in a cluster
 	Backups []Backup `json:"backups" yaml:"backups"`               // one for each volume

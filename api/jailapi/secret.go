@@ -36,7 +36,8 @@ type SecretStatus struct {
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
-// A SecretChange is the response of PutSecret.
+// A SecretChange is the response to PutSecret. It says whether the Secret has changed, and which workloads are updated
+// because of that.
 type SecretChange struct {
 	Changed bool `json:"changed" yaml:"changed"`
 	// Updated lists the objects that are getting new values, such as jail/db or service/web.

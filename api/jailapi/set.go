@@ -33,7 +33,8 @@ const NewRoot = "newRoot"
 // MaxSetSize limits the body of a request with a Set, in bytes.
 const MaxSetSize = 8 << 20
 
-// A Set is several documents that are about to be applied. Its IDs are such as jail/db.
+// A Set holds documents that a client is about to apply together, such as those of one Compose file, so that the server
+// can check them first. Its fields name objects by IDs such as jail/db.
 type Set struct {
 	Secrets  []*jail.Secret  `json:"secrets,omitempty" yaml:"secrets,omitempty"`
 	Jails    []*jail.Jail    `json:"jails,omitempty" yaml:"jails,omitempty"`
@@ -53,7 +54,8 @@ type Set struct {
 	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
 }
 
-// A Verdict is the result of CheckSet for one document.
+// A Verdict is the dry-run result for one document of a [Set]: whether the server would refuse the document, and what
+// would change.
 type Verdict struct {
 	ID string `json:"id" yaml:"id"`
 	// Refusal is the error with which it would be refused, or empty. Reason is the status of that response.

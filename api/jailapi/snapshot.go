@@ -39,13 +39,14 @@ type Snapshot struct {
 	Volumes []string  `json:"volumes" yaml:"volumes"`
 }
 
-// Taken is the response of TakeSnapshot.
+// Taken is the response to TakeSnapshot: the new snapshot, and how long the jails were paused for it.
 type Taken struct {
 	Snapshot     `yaml:",inline"`
 	PauseSeconds float64 `json:"pauseSeconds" yaml:"pauseSeconds"` // 0: no jail was paused
 }
 
-// Restored is the response of RestoreVolume and ImportVolume.
+// Restored is the response to RestoreVolume and ImportVolume: the volumes that got new content, and the snapshot of
+// their old content.
 type Restored struct {
 	Volumes []string `json:"volumes" yaml:"volumes"`
 	// Kept is the snapshot of the content that was replaced. It is empty for a new volume.

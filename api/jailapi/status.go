@@ -25,7 +25,7 @@ const (
 	Unknown  Phase = "Unknown"  // the host does not respond, the agent has just started, or the record is unreadable
 )
 
-// A JailStatus is what the agent knew about a jail after its last run.
+// A JailStatus is the state of a jail as the agent last observed it. keel get jails prints it.
 type JailStatus struct {
 	Name   string `json:"name" yaml:"name"`
 	Record Record `json:"record" yaml:"record"`
@@ -82,7 +82,7 @@ type JailStatus struct {
 	Limits    Limits         `json:"limits" yaml:"limits"`
 }
 
-// Labels returns those of the jail's document, or nil if its record is unreadable.
+// Labels returns the labels of the jail's document, or nil if its record is unreadable.
 func (j *JailStatus) Labels() map[string]string {
 	if j.Record.Spec == nil {
 		return nil
@@ -105,7 +105,8 @@ func (j *JailStatus) Cause() string {
 	return ""
 }
 
-// A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
+// A Record is the desired state of a jail as the agent has stored it: the spec, and whether the jail is stopped or
+// being deleted. Spec is nil if the record is unreadable.
 type Record struct {
 	Spec     *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
 	Deleting bool       `json:"deleting" yaml:"deleting"`
@@ -120,13 +121,14 @@ type Exit struct {
 	Output string     `json:"output,omitempty" yaml:"output,omitempty"` // the last lines; empty if the spec has sensitive values
 }
 
-// Backoff reports when the agent acts again. Both are nil if it need not wait.
+// Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not
+// waiting.
 type Backoff struct {
 	RetryIn *int `json:"retry_in_secs" yaml:"retry_in_secs"`
 	Delay   *int `json:"current_delay_secs" yaml:"current_delay_secs"` // the next delay, after another failure
 }
 
-// MountedState is a volume of a jail. Mounted is also false if it is unknown.
+// MountedState says whether one volume of a jail is mounted. Mounted is also false if it is unknown.
 type MountedState struct {
 	Name      string      `json:"name" yaml:"name"`
 	MountPath string      `json:"mountPath" yaml:"mountPath"`
@@ -167,7 +169,7 @@ type Volume struct {
 // SizeText formats Size as documents have it, such as 8G. It is empty without a quota.
 func (v Volume) SizeText() string { return string(jail.MemoryOf(v.Size)) }
 
-// Applied is the response of PutJail.
+// Applied is the response to PutJail: the steps that the agent took, and the jail's status after them.
 type Applied struct {
 	Changed    bool   `json:"changed" yaml:"changed"` // the record or the host
 	Steps      []Step `json:"steps" yaml:"steps"`
@@ -181,7 +183,8 @@ type Step struct {
 	Error  string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
-// A Comparison is the response of DiffJail: both sides, and what PutJail would do.
+// A Comparison is the response to DiffJail: the declared and the observed fields of a jail, and the steps that applying
+// it would take.
 type Comparison struct {
 	Declared []Field `json:"declared" yaml:"declared"`
 	Observed []Field `json:"observed" yaml:"observed"`

@@ -10,7 +10,8 @@ import (
 // VolumeIdentity.
 const PromoteVolume = "POST /volumes/{name}/promote"
 
-// A VolumeIdentity tells apart the copies of a volume, and volumes with the same name.
+// A VolumeIdentity says which volume some data belongs to, and how current the copy is. After a move, for example, the
+// old and the new copy have the same ID, and the new copy has the higher Epoch.
 type VolumeIdentity struct {
 	// ID is the same for all copies and backups of one volume. It is empty while it is unknown.
 	ID string `json:"id,omitempty" yaml:"id,omitempty"`
@@ -18,10 +19,11 @@ type VolumeIdentity struct {
 	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
 }
 
-// Text is for messages.
+// Text formats the ID and the epoch for a message.
 func (i VolumeIdentity) Text() string { return fmt.Sprintf("%.8s at epoch %d", i.ID, i.Epoch) }
 
-// HigherEpoch returns the higher of two epochs, unless the claimed one is so far ahead that it could use up all numbers.
+// HigherEpoch returns the higher of a known epoch and one that a node or a backup claims. It ignores a claim that is
+// implausibly far ahead, which could exhaust the range of epochs.
 func HigherEpoch(known, claimed uint64) uint64 {
 	const maxLead = 1 << 40
 

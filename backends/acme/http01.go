@@ -28,7 +28,8 @@ type Challenge struct {
 // Served lets the order continue. Call it once port 80 has the Response at the Path.
 func (c *Challenge) Served() { c.served.Notify() }
 
-// Challenges returns what the order of a certificate is waiting for. [Manager.Changed] announces them.
+// Challenges returns the HTTP-01 challenges that must be served before the order of a certificate can continue.
+// [Manager.Changed] signals new ones.
 func (m *Manager) Challenges(name string) []*Challenge {
 	m.challengesMu.Lock()
 	defer m.challengesMu.Unlock()

@@ -25,7 +25,7 @@ import (
 // LetsEncrypt is the production directory of Let's Encrypt.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
-// Options of a Manager.
+// Options configure a [Manager]: where it stores certificates, which CA it asks, and which DNS provider it uses.
 type Options struct {
 	Files     *host.Tree     // a private directory
 	Directory string         // the URL of the CA
@@ -60,7 +60,8 @@ type Status struct {
 	LastError string
 }
 
-// A Manager runs one goroutine per certificate, so that none delays another or the caller.
+// A Manager orders and renews certificates. Each certificate has its own goroutine, so a slow order delays neither
+// other orders nor the caller.
 type Manager struct {
 	Options
 	resolver  resolver
@@ -93,7 +94,7 @@ const (
 	maxOrders     = 16
 )
 
-// NewManager does no I/O.
+// NewManager returns a Manager without certificates. It does no I/O.
 func NewManager(o Options) *Manager {
 	return &Manager{
 		Options:    o,

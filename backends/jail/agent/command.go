@@ -1,5 +1,8 @@
-// Package agent implements keel jail-agent, which manages the jails of one host and
-// serves the node API.
+// Package agent implements keel jail-agent, the daemon on each host. It serves the HTTP API that the CLI and the
+// control plane call, and passes the requests to package manager.
+//
+// Its subpackages are the daemon's other jobs: member keeps the host in a cluster, ingress runs nginx, and proxy serves
+// virtual IPs and DNS.
 package agent
 
 import (

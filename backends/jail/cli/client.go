@@ -1,5 +1,8 @@
-// Package cli implements the jail kinds and commands of the CLI on top of the node
-// API.
+// Package cli implements the commands that people run against a jail agent or a control plane, such as keel get jails,
+// keel compose up and keel volume restore. They send their requests through a [Client].
+//
+// Its subpackages convert Compose files (compose), feed keel status and keel ui (overview), and set up the servers of a
+// cluster (setup).
 package cli
 
 import (
@@ -25,7 +28,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Client choose the agent. All kinds and subcommands of this package have them.
+// A Client calls the API of a jail agent through its socket, or the API of a control plane if Context is set. Its
+// exported fields are filled from flags, and the settings of each command embed it.
 type Client struct {
 	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|status|apply|diff|get|delete|logs|exec|top|stop|start|restart|image-*|volume-*|compose-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`

@@ -24,7 +24,8 @@ func ComposeFlags() map[string]string {
 	return map[string]string{"f": "file", "p": "project-name"}
 }
 
-// ProjectSettings find an application. All subcommands of keel compose have them.
+// ProjectSettings are the flags that select a Compose application, such as --file and --project-name. All subcommands
+// of keel compose have them.
 type ProjectSettings struct {
 	Client
 	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`

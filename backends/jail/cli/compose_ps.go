@@ -41,7 +41,7 @@ func composeStatusCommands() []plugin.Command {
 	}
 }
 
-// ListSettings are shared by keel compose ps and ls.
+// ListSettings are the flags that keel compose ps and keel compose ls share.
 type ListSettings struct {
 	All    bool   `flag:"all" short:"a" usage:"include what is stopped"`
 	Quiet  bool   `flag:"quiet" short:"q" usage:"print only the names"`

@@ -48,7 +48,7 @@ command, and standard output has nothing but its output.`,
 	}
 }
 
-// SessionSettings are shared by keel compose exec and run.
+// SessionSettings are the flags that keel compose exec and keel compose run share.
 type SessionSettings struct {
 	Env         []string `flag:"env" short:"e" usage:"NAME=VALUE of a variable, or the NAME of one in this environment"`
 	User        string   `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID"`

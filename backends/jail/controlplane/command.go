@@ -1,5 +1,6 @@
-// Package controlplane implements keel controlplane --backend jail: it serves the cluster API,
-// and runs the scheduler while it leads the store.
+// Package controlplane implements keel controlplane, which schedules jails across hosts. This package serves the HTTP
+// API, takes part in the leader election, and commits writes to the store. The decisions are made in its subpackages;
+// start with package cluster.
 package controlplane
 
 import (

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// Cluster is the network that a host needs as a node of a cluster.
+// Cluster describes the routes, virtual IPs and tunnels that a host must have as a node of a cluster.
 type Cluster struct {
 	Jails    netip.Prefix                `json:"jails"`    // the range of the whole cluster
 	Services netip.Prefix                `json:"services"` // the range of the virtual IPs
@@ -40,7 +40,7 @@ const TunnelOverhead = 80
 // connections to the Frontends, so that their ports stay free for the programs of the host.
 const RelayPort = 7625
 
-// A Frontend is one port of a virtual IP.
+// A Frontend is one port of a service's virtual IP, such as 10.79.0.2:80, with the replicas that get its connections.
 type Frontend struct {
 	Address  netip.AddrPort `json:"address"`
 	Protocol string         `json:"protocol"` // "tcp" or "udp"

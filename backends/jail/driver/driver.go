@@ -1,4 +1,6 @@
-// Package driver defines what an operating system must provide to run jails.
+// Package driver defines what an operating system must provide to run jails: processes, datasets, mounts, a network and
+// snapshots. Its subpackages linux, freebsd and memory implement [Driver]. They share the firewall policy (isolation)
+// and the process that keeps a jail's logs and exit status (supervisor).
 package driver
 
 import (
@@ -127,7 +129,8 @@ type Driver struct {
 	NewImage func(image, dataset string) string
 }
 
-// Jails runs jails. It uses host names of jails and knows nothing of specs.
+// Jails creates, starts and stops jails. It knows nothing of specs, and takes the names that [JailName] returns, such
+// as keel-web.
 type Jails interface {
 	// List returns every jail of the host by name, including those that are not Keel's.
 	List(ctx context.Context) (map[string]Running, error)
@@ -177,7 +180,8 @@ type Config struct {
 	Resolver *Resolver
 }
 
-// A File is provided by the agent. Its content may be secret.
+// A File is a file that the agent mounts into a jail, such as /etc/resolv.conf or an entry of spec.files. Its content
+// may be secret.
 type File struct {
 	Path    string
 	Content string
@@ -249,7 +253,7 @@ type Running struct {
 	Unknown string
 }
 
-// Limits of a whole jail; 0 means none.
+// Limits are the CPU, memory and process limits for all processes of a jail together. 0 means no limit.
 type Limits struct {
 	CPU    int64 `json:"cpu"`    // percent of one core
 	Memory int64 `json:"memory"` // bytes
@@ -288,7 +292,7 @@ type Datasets interface {
 	Destroy(ctx context.Context, name string) error
 }
 
-// Dataset is a separate file system.
+// A Dataset holds the files of one image, root or volume. It is a ZFS dataset on FreeBSD, and a directory on Linux.
 type Dataset struct {
 	Quota  int64  // in bytes; 0: none
 	Origin string // the image that it is a clone of; empty: none
@@ -300,8 +304,9 @@ type Dataset struct {
 	Unknown string
 }
 
-// Directories lets directories of the host be the content of datasets, so that Snapshots covers them. A restore
-// then needs all mounts of the directory, and of those above and below it, to be gone. Datasets.Destroy leaves it.
+// Directories registers an existing directory of the host, such as the ./data of a Compose project, as a dataset, so
+// that it can have snapshots and backups. Before a restore, no jail may have that directory mounted, nor one above or
+// below it. Datasets.Destroy does not delete the directory.
 type Directories interface {
 	// Check returns why a directory, which may be missing, could not be captured or restored.
 	Check(dir string) error

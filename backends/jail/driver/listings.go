@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-// Listings are the calls that tell the state of a host.
+// Listings holds the functions of a driver that read the state of a host: its jails, limits, datasets, mounts and
+// network.
 type Listings struct {
 	Jails    func(context.Context) (map[string]Running, error)
 	Limits   func(context.Context) (map[string]Limits, error)
@@ -30,8 +31,8 @@ func (d Driver) Listings() Listings {
 	}
 }
 
-// A Scope is what narrow listings must include. They also have the addresses of all interfaces, and the
-// state of the firewall if the link exists.
+// A Scope limits [Listings] to the objects of one jail, which is faster than listing the whole host. Such listings
+// still have the addresses of all interfaces, and the state of the firewall if the jail's link exists.
 type Scope struct {
 	Jail      string
 	Link      string

@@ -39,7 +39,8 @@ type JailResolver struct {
 	Internal bool `json:"internal,omitempty"`
 }
 
-// A PortRelay serves a published port on an address from which the kernel does not forward to a jail.
+// A PortRelay forwards a published port to a jail in user space, like docker-proxy. It is for the addresses that NAT
+// does not cover: loopback and IPv6.
 type PortRelay struct {
 	Protocol string         `json:"protocol"` // "tcp" or "udp"
 	Listen   netip.AddrPort `json:"listen"`
@@ -49,7 +50,8 @@ type PortRelay struct {
 // Key names the socket of the relay.
 func (r PortRelay) Key() string { return r.Listen.String() + "/" + r.Protocol }
 
-// Network returns that of the socket for package net. One for IPv6 leaves IPv4 alone.
+// Network returns the network of the relay's socket as package net names it, such as "tcp6". One for IPv6 leaves IPv4
+// alone.
 func (r PortRelay) Network() string {
 	if r.Listen.Addr().Is4() {
 		return r.Protocol + "4"
@@ -83,7 +85,8 @@ func RelaysOf(port apijail.Port, jail netip.Addr) (relays []PortRelay) {
 	return relays
 }
 
-// Local is what a process of the host serves for its jails, whether or not the host is in a cluster.
+// Local lists the DNS resolvers and port relays that the proxy process runs for the jails of this host, with or without
+// a cluster.
 type Local struct {
 	Resolvers []JailResolver `json:"resolvers,omitempty"`
 	Ports     []PortRelay    `json:"ports,omitempty"`
@@ -95,5 +98,6 @@ type Local struct {
 // IsEmpty reports whether no process is needed.
 func (l Local) IsEmpty() bool { return len(l.Resolvers)+len(l.Ports) == 0 && l.Firewall == "" }
 
-// ServeLocal replaces what is being served. It returns why a part is not, by its Namespace or Key.
+// ServeLocal makes the proxy process serve exactly the given resolvers and port relays. It returns the cause for each
+// that failed, keyed by the resolver's Namespace or the relay's Key.
 type ServeLocal func(context.Context, Local) (problems map[string]string, err error)

@@ -5,7 +5,7 @@ import (
 	"net"
 )
 
-// A Quarantine keeps everything from connecting to a jail, including its host and its neighbours.
+// A Quarantine blocks all connections to a jail, even from its host and from other jails, as during an updateTrial.
 type Quarantine interface {
 	// Impose isolates an attached jail that has no process yet. That lasts until Lift, or until the jail is
 	// destroyed, but Network.Attach may end it too. The jail can still reach others if Dialer is not nil.

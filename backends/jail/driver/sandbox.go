@@ -6,7 +6,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Sandbox is how a jail differs from the default one. See the fields of apijail.Spec.
+// A Sandbox holds the security settings of a jail, such as its capabilities, devices and user namespace. See the fields
+// of apijail.Spec.
 type Sandbox struct {
 	// NoInit makes the command itself PID 1.
 	NoInit          bool                 `json:"noInit,omitempty"`

@@ -56,7 +56,8 @@ type Snapshots interface {
 	Destroy(ctx context.Context, name, volume string) error
 }
 
-// TakeOptions are for a driver without atomic snapshots, which copies the volumes and pauses their jails.
+// TakeOptions configure Snapshots.Take on a file system without snapshots, such as ext4. The driver then copies the
+// volumes, and pauses their jails for the last part.
 type TakeOptions struct {
 	// PauseLimit is the time after which the jails resume, even if the agent has been killed.
 	PauseLimit time.Duration
@@ -70,7 +71,8 @@ type TakeOptions struct {
 	Volatile bool
 }
 
-// A Restoration describes a restore.
+// A Restoration holds the arguments of Snapshots.Restore: the snapshot, the volumes to restore from it, and the name
+// under which their present content is kept.
 type Restoration struct {
 	Snapshot string
 	Volumes  []string

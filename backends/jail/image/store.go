@@ -252,7 +252,8 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 	return out, err
 }
 
-// An Entry is one name of an unpacked image. Name is empty if no tag points to it.
+// An Entry is one line of keel image list: an unpacked image under one of its names. Name is empty if no tag points to
+// it.
 type Entry struct {
 	ID     string
 	Name   string

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// Isolate is the driver's, for the parts of the policy other than its Jails.
+// Isolate changes the host's firewall policy. The caller must leave Policy.Jails alone, which the Manager maintains.
 func (m *Manager) Isolate(ctx context.Context, change func(*isolation.Policy)) error {
 	return m.options.Driver.Isolate(ctx, change)
 }

@@ -1,5 +1,5 @@
-// Package manager manages the jails of one host: their records, roots, volumes, network
-// and limits. A Driver has the parts that depend on the operating system.
+// Package manager keeps the jails of one host in their declared state: it creates, starts, restarts and deletes them,
+// with their roots, mounts, network and limits. A Driver has the parts that depend on the operating system.
 //
 // A spec passes through three stages, and never back:
 //
@@ -11,5 +11,5 @@
 //
 // Workers run concurrently. What they share is in listing.go, throttle.go and driver.Share.
 //
-// The data of the jails belongs to package volume. volumes.go and copies.go give that its view of them.
+// The data of the jails belongs to package volume. volumes.go and copies.go implement its interfaces.
 package manager

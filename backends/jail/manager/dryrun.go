@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// A DryRun admits the jails of a set to a copy of the records, so that a client learns of every refusal
-// before it changes anything.
+// A DryRun checks several jails as if they were applied one after the other, on a copy of the host's records. So keel
+// compose up learns of a port conflict, for example, before it changes anything.
 type DryRun struct {
 	set       *jailapi.Set
 	secrets   secret.Lookup
@@ -24,7 +24,8 @@ type DryRun struct {
 	host      *hostCache
 }
 
-// DryRun begins with the host as it will be before the first jail of a set is applied.
+// DryRun starts a dry run for a set of documents, from the host as it will be just before the set's first jail is
+// applied.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
 

@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Options of a Manager.
+// Options configure a [Manager]: its driver, its stores, and what the host allows its jails.
 type Options struct {
 	Driver driver.Driver
 	Store  *Store

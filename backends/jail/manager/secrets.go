@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Secrets manages those that were applied to this host. It is safe for concurrent use.
+// Secrets manages the Secrets that were applied directly to this host, without a control plane. It is safe for
+// concurrent use.
 //
 // A record has its own copy of the values that its jail runs with. Each run compares that with the
 // Secrets, so a change reaches the jails even if the agent is killed right after it was stored.
@@ -159,7 +160,7 @@ func (s *Secrets) Get(name string) (jailapi.SecretStatus, error) {
 	return status, nil
 }
 
-// Delete returns ErrNotFound, or ErrBusy if a jail refers to the Secret.
+// Delete deletes a Secret. It returns ErrNotFound if there is none, and ErrBusy if a jail refers to it.
 func (s *Secrets) Delete(name string) error {
 	status, err := s.Get(name)
 	if err != nil {

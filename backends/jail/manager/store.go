@@ -180,7 +180,7 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 	return nil
 }
 
-// Ballast returns the space that is set aside in its directory.
+// Ballast returns the ballast files in the Store's directory.
 func (s *Store) Ballast() storage.Ballast { return storage.Ballast{Files: s.files} }
 
 // Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A Trial is an update that can still be rolled back with its data. See apijail.UpdateTrial.
+// A Trial is the stored state of an update with spec.updateTrial, while the update can still be rolled back with its
+// data. See apijail.UpdateTrial.
 type Trial struct {
 	Stage TrialStage `json:"stage"`
 
@@ -35,7 +36,8 @@ type Trial struct {
 	Failure string `json:"failure,omitempty"`
 }
 
-// A TrialStage is stored before the agent acts on it, like a Phase.
+// A TrialStage says how far a [Trial] has got. Like a [Phase], it is stored before the agent acts on it, so the next
+// agent continues after a crash.
 type TrialStage string
 
 // The stages. A trial begins in Preparing, and ends after Admitting or Reverting.

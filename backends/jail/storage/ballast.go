@@ -15,12 +15,14 @@ const (
 	portionSize = 256 << 10
 )
 
-// Ballast is kept in the top directory of a tree. The zero value has none. It is safe for concurrent use.
+// Ballast is a set of files that only occupy disk space, and are deleted when the disk is full. The agent can then
+// still write the small records that it needs to stop or delete a jail, or to move a volume. The files are in the top
+// directory of Files; the zero value has none. It is safe for concurrent use.
 type Ballast struct{ Files *host.Tree }
 
 func portion(number int) string { return fmt.Sprint("/.ballast-", number) }
 
-// Fill replaces what was used. The content is random, because the file system may compress it.
+// Fill creates the ballast files that are missing. The content is random, because the file system may compress it.
 func (b Ballast) Fill(ctx context.Context) error {
 	for number := range portions {
 		_, err := b.Files.Lstat(portion(number))

@@ -20,14 +20,15 @@ const answerLifetime = 30 * time.Second
 // ErrPreparing is wrapped by a refusal of the Admission that will end by itself.
 var ErrPreparing = jailapi.NewError(jailapi.Conflict, "the volume is being prepared")
 
-// A Use is a volume as a jail declares it.
+// A Use describes a volume that a jail is about to mount: its name, its backup settings, and whether the jail has used
+// it before.
 type Use struct {
 	DeclaredBackup // only Volume and Jail are set if it has none
 
 	HadData bool // the jail has used it before
 }
 
-// CheckNotLost is the part of an Admission's decision that needs only the record of the jail.
+// CheckNotLost fails if the jail has used the volume before, and the volume no longer exists.
 func (u Use) CheckNotLost(exists bool) error {
 	if !exists && u.HadData && u.HostPath == "" {
 		return errMissing(u.Volume)
@@ -36,7 +37,8 @@ func (u Use) CheckNotLost(exists bool) error {
 	return nil
 }
 
-// An Admission decides whether a jail may start on a volume, and creates new ones. It never waits for a repository.
+// Admission decides whether a jail may start on a volume, and creates new volumes. For example, it refuses to create an
+// empty volume in place of one that had data and is missing. It never waits for a repository.
 type Admission struct {
 	store   *store
 	guard   *Guard
@@ -207,7 +209,8 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 	return err
 }
 
-// PromoteEmpty lets a volume that a jail waits for begin anew, as another volume. The backups so far stay.
+// PromoteEmpty lets a jail start with a new, empty volume in place of the missing one that it waits for. The backups so
+// far stay.
 func (a *Admission) PromoteEmpty(ctx context.Context, volume string) error {
 	exists, err := a.store.hasVolume(ctx, volume)
 

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Backups serves the requests for backups, and restores and recovers volumes from them.
+// Backups takes, lists and restores the restic backups of a host's volumes.
 type Backups struct {
 	store          *store
 	snapshots      *snapshotter
@@ -135,8 +135,8 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 	return volumefs.SetOwner(dir, backup.Root.UID, backup.Root.GID, backup.Root.Mode)
 }
 
-// List returns those of all volumes with this name in the volume's repository, the oldest first.
-// ErrNotFound: it has no backup plan. Like the other methods, it may return restic.ErrFailed.
+// List returns the backups in a volume's repository that have its name, the oldest first. ErrNotFound: it has no backup
+// plan. Like the other methods, it may return restic.ErrFailed.
 func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, error) {
 	declared, err := b.declared(volume)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Cluster has what a control plane says about the volumes of this node. On a single host, it stays empty.
+// Cluster holds the control plane's volume assignments for this node, which say where the primary copy of each volume
+// is. On a single host it stays empty.
 type Cluster struct {
 	store *store
 
@@ -20,8 +21,9 @@ type Cluster struct {
 	inTouchUntil atomic.Pointer[time.Time]
 }
 
-// Follow puts the copies to use that the assignments name, and marks those that others have replaced. Call it
-// before the jails of the assignments are applied, and do not change them afterwards.
+// Follow applies the control plane's assignments: it activates the local copies that are primaries, and marks the
+// replaced ones as outdated. Call it before the jails of the assignments are applied, and do not change them
+// afterwards.
 func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignments) error {
 	c.assigned.Store(assignments)
 	c.inTouchUntil.CompareAndSwap(nil, new(time.Time))

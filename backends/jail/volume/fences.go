@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// DropStaleFences removes those that a killed agent has left without a volume. If it cannot, they stay.
+// DropStaleFences removes the fences that a killed agent has left without a volume. If it cannot, they stay.
 func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	for _, volume := range volumes {
 		if m.store.records().checkUnfenced(volume) == nil {

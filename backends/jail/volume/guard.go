@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Guard decides who may use a volume now. Its claims are not stored: the driver completes an interrupted
-// restore by itself.
+// A Guard keeps operations on a volume from conflicting, such as a deletion during a restore. Its locks are only in
+// memory, because the driver completes an interrupted restore by itself.
 type Guard struct {
 	store *store
 

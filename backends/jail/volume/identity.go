@@ -194,8 +194,8 @@ func (s *store) describe(volume string) jailapi.VolumeCopy {
 	return described
 }
 
-// Promote makes the copy on this host the primary, whatever speaks against it. It gets an epoch above all
-// that are known, and at least lowest.
+// Promote makes this host's copy of a volume the primary, even if another copy conflicts with it. It gets an epoch
+// above all that are known, and at least lowest.
 func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (chosen jailapi.VolumeIdentity, err error) {
 	err = b.snapshots.with(ctx, choosing(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		if _, err := b.store.existingVolumes(ctx, volume); err != nil {

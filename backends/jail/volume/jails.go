@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// Jails is what volumes need of the jails of their host. It is called concurrently.
+// Jails is the interface through which this package lists, pauses and stops the jails that use volumes. Package manager
+// implements it. It is called concurrently.
 type Jails interface {
 	// List returns all jails, sorted by name. It does not wait for any.
 	List() []Jail
@@ -36,7 +37,7 @@ type Jails interface {
 	DatasetsChanged()
 }
 
-// A Jail is a user of volumes.
+// A Jail describes a jail to this package: whether it runs, which volumes it mounts, and which backups it declares.
 type Jail struct {
 	Name    string
 	Ready   bool
@@ -61,7 +62,8 @@ type Jail struct {
 	Trial *Trial
 }
 
-// A DeclaredBackup is the backup that a jail asks for.
+// A DeclaredBackup holds the backup settings of one volume from a jail's spec, with the values of the repository's
+// Secret.
 type DeclaredBackup struct {
 	metadata.Plan
 

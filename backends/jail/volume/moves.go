@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Move is this host's view of volumes that go from one node to another.
+// A Move describes a transfer of volumes between two nodes, of which this host is the source or the target.
 type Move struct {
 	ID      string
 	Volumes []string
@@ -28,7 +28,8 @@ type Move struct {
 	DiscardSnapshots bool
 }
 
-// Moves carries out this host's part of moves. Each step may be repeated.
+// Moves sends volumes to another node, or receives them, when the control plane moves a jail with its data. Each step
+// may be repeated.
 type Moves struct {
 	store     *store
 	guard     *Guard

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// A BackupSecret leads to a repository. The zero value stands for that of the volume's plan.
+// A BackupSecret holds the location and the credentials of a restic repository. The zero value means the repository
+// that is declared for the volume.
 type BackupSecret struct {
 	Name string
 

@@ -10,13 +10,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Snapshots serves the requests for the snapshots that an operator can name.
+// Snapshots takes, lists, restores and deletes the local snapshots of volumes, for commands such as keel volume
+// snapshot.
 type Snapshots struct {
 	store     *store
 	snapshots *snapshotter
 }
 
-// List returns those of a volume, the oldest first. ErrNotFound: there is no trace of the volume.
+// List returns the snapshots of a volume, the oldest first. ErrNotFound: there is no trace of the volume.
 func (s *Snapshots) List(ctx context.Context, volume string) ([]jailapi.Snapshot, error) {
 	all, err := s.snapshots.list(ctx)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
-// Trials keeps and restores the data of a jail whose update can be rolled back.
+// Trials takes a snapshot of a jail's volumes before an update with spec.updateTrial, and restores the snapshot if the
+// update fails.
 type Trials struct {
 	store     *store
 	guard     *Guard

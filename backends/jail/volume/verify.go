@@ -27,7 +27,7 @@ type Copies interface {
 	RemoveAll(ctx context.Context) error
 }
 
-// A Copy is a temporary copy of a jail.
+// A Copy is a temporary copy of a jail, on which a backup is verified or a dump is loaded.
 type Copy interface {
 	// Start calls restore with an empty directory for each volume that declares a backup, and starts the command.
 	Start(ctx context.Context, restore func(volume, dir string) error) error
@@ -49,8 +49,8 @@ type Copy interface {
 	Remove(ctx context.Context) error
 }
 
-// A Verifier starts copies of jails on their backups, one at a time for each jail. It never touches the
-// original volumes.
+// A Verifier tests backups: it restores them into a temporary copy of their jail, and waits for the copy's readiness
+// probe. It runs one test at a time for each jail. It never touches the original volumes.
 type Verifier struct {
 	store   *store
 	backups *Backups

@@ -29,7 +29,7 @@ const interval = 5 * time.Second
 // Dataset returns the dataset of a volume. pool is the parent dataset of Keel's.
 func Dataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
 
-// Options of a Host.
+// Options configure a [Manager].
 type Options struct {
 	Driver driver.Driver
 	Pool   string     // parent dataset of Keel's, such as "zroot"
@@ -78,7 +78,8 @@ type store struct {
 
 func (s *store) records() recordFiles { return recordFiles{files: s.Files} }
 
-// A Manager has the volumes of one host. Its parts are safe for concurrent use.
+// A Manager manages the volumes of one host. Each field serves one kind of request, such as snapshots or backups. Its
+// parts are safe for concurrent use.
 type Manager struct {
 	Guard     *Guard
 	Admission *Admission
@@ -95,7 +96,7 @@ type Manager struct {
 	scheduler   *backupScheduler
 }
 
-// NewManager accesses neither the driver nor the jails.
+// NewManager returns a Manager. It accesses neither the driver nor the jails.
 func NewManager(o Options) *Manager {
 	o.KeepSnapshots = cmp.Or(o.KeepSnapshots, DefaultKeepSnapshots)
 

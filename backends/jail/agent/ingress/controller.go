@@ -1,4 +1,6 @@
-// Package ingress serves the Ingresses of one node with nginx in a system-managed jail.
+// Package ingress serves public HTTPS sites. It writes the nginx configuration for the Ingresses of one host, gets
+// their certificates, and runs nginx in a jail. The Ingresses come from a control plane, or on a single host from
+// [Standalone].
 package ingress
 
 import (
@@ -27,7 +29,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Options of a Controller.
+// Options configure a [Controller]: the nginx jail, the directory for its files, and the source of its certificates.
 type Options struct {
 	Jail         *apijail.Jail // from JailSpec
 	Files        *host.Tree    // the directory that Jail mounts
@@ -49,7 +51,7 @@ type Options struct {
 	Now         func() time.Time
 }
 
-// A Controller converges nginx and the certificates to the assignments of a node.
+// A Controller keeps nginx's configuration and certificates in line with the Ingresses that are assigned to this host.
 type Controller struct {
 	options Options
 	nginx   nginx
@@ -76,7 +78,7 @@ const (
 	waitInterval = 250 * time.Millisecond // while nginx starts or stops
 )
 
-// New does no I/O. Jail must be valid.
+// New returns a Controller without doing any I/O. Options.Jail must be valid.
 func New(o Options) *Controller {
 	percent, _ := o.Jail.Spec.Resources.CPU.Percent()
 	c := &Controller{

@@ -44,7 +44,8 @@ type Standalone struct {
 	node *Controller // see KeepServing; may be nil
 }
 
-// OpenStandalone does no I/O. files is the agent's state directory.
+// OpenStandalone returns the store for the Ingresses of a single host. It does no I/O. files is the agent's state
+// directory.
 func OpenStandalone(files *host.Tree) *Standalone {
 	return &Standalone{files: files, wake: wait.NewSignal()}
 }

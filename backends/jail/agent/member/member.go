@@ -1,6 +1,6 @@
-// Package member is a jail agent's side of a cluster. It sends heartbeats, and converges the
-// host's jails, network and service proxy to the responses. Each has its own goroutine, so that a
-// slow host never delays a heartbeat.
+// Package member connects a jail agent to a control plane, as a kubelet is connected to its API server. It sends
+// heartbeats, and applies the responses to the host's jails, routes and service proxy. Heartbeats have their own
+// goroutine, so that a slow host never delays them.
 package member
 
 import (
@@ -24,7 +24,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Options of a Member.
+// Options configure a [Member]: how it reaches the control plane, and the node's name, address and capacity.
 type Options struct {
 	Client   *clusterclient.Client
 	Name     string

@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// GuardNetwork must be called before the Manager runs. After a boot, jails would otherwise send the cluster's
-// traffic to the default route, in the clear, until the tunnel is there.
+// GuardNetwork keeps the cluster's traffic from leaving unencrypted. Call it before the Manager runs. After a boot,
+// jails would otherwise send the cluster's traffic to the default route, in the clear, until the tunnel is there.
 func (m *Member) GuardNetwork(ctx context.Context) error {
 	if network := m.current().Network; network.Encrypted {
 		return m.guard(ctx, network)

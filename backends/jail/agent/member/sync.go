@@ -238,7 +238,7 @@ func (m *Member) isolate(ctx context.Context, network clusterapi.Network) error 
 	return m.Manager.Isolate(ctx, func(p *isolation.Policy) { p.SetCluster(m.Subnet, network) })
 }
 
-// PolicyChanged must be told of each change of the host's policy. It does not block.
+// PolicyChanged tells the Member that the host's isolation policy has changed. It does not block.
 func (m *Member) PolicyChanged(policy *isolation.Policy) {
 	internal := slices.SortedFunc(maps.Values(policy.Internal()), netip.Addr.Compare)
 

@@ -15,8 +15,9 @@ import (
 // maxProbeRate, in replicas per second, bounds the load that one node causes.
 const maxProbeRate = 200
 
-// A KernelPath chooses the replicas to which the kernel sends flows. The kernel cannot try another
-// one, so they are probed all the time. It is safe for concurrent use.
+// A KernelPath health-checks the replicas of services with dataPath: Kernel, and decides which of them get new
+// connections. Unlike the proxy, the kernel cannot retry a connection on another replica, so the checks run all the
+// time. It is safe for concurrent use.
 type KernelPath struct {
 	dialer  dialer
 	changed func()
@@ -33,8 +34,8 @@ type probed struct {
 	unanswered int       // probes in a row without any answer
 }
 
-// NewKernelPath returns one that probes from source, which is optional. It calls changed when Route
-// would return something else.
+// NewKernelPath returns a KernelPath whose probes come from the address source, which is optional. It calls changed
+// when Route would return something else.
 func NewKernelPath(source netip.Addr, now func() time.Time, changed func()) *KernelPath {
 	return &KernelPath{dialer: dialer{source: source}, changed: changed, now: now, replicas: map[driver.Flow]*probed{}}
 }

@@ -162,7 +162,8 @@ func exchange(ctx context.Context, socket string, message request, sockets *inhe
 	return res, err
 }
 
-// A Process controls a proxy in another process.
+// A Process starts and configures the [Proxy] in a separate process, so that connections survive a restart of the
+// agent.
 type Process struct {
 	Socket string
 	// Version is that of this program. A process of another version is replaced.

@@ -19,7 +19,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// A Finding is a warning or an error. It never contains the value of a variable.
+// A Finding is a warning or an error about one key of a Compose file, such as services.web.privileged. It never
+// contains the value of a variable.
 type Finding struct {
 	Key  string // such as "services.web.privileged"; empty for the whole file
 	Text string
@@ -33,7 +34,7 @@ func (f Finding) Error() string {
 	return f.Key + ": " + f.Text
 }
 
-// A Result has the documents of an application.
+// A Result holds the Keel documents that a Compose application was converted to, and the warnings from the conversion.
 type Result struct {
 	Secrets []*apijail.Secret
 	// Workloads are *apijail.Jail and *apijail.Service, each after those that it depends on.

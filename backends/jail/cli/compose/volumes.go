@@ -36,8 +36,8 @@ func pinnedName(name string) string {
 	}
 }
 
-// CheckPinnedVolumes fails if a volume would begin empty although its name is Docker's for one that exists. With
-// several underscores, the name does not say where that of the project ends.
+// CheckPinnedVolumes fails if the name: of a volume is Docker's name for an existing volume, but Keel would create an
+// empty one. That can happen with a name such as my_shop_data, which does not say where the project's name ends.
 func CheckPinnedVolumes(project *types.Project, existing []string) error {
 	c := &converter{project: project}
 

@@ -1,5 +1,6 @@
-// Package overview has what keel ui and keel status show of a jail cluster or a single host. That is only statuses,
-// because documents may hold secrets in their files, environment or command.
+// Package overview builds the tables and the list of problems that keel status and keel ui show for a jail cluster or a
+// single host. Each problem comes with a command that helps. The package shows only statuses, because documents may
+// hold secrets in their files, environment or command.
 package overview
 
 import (
@@ -32,7 +33,7 @@ func Kinds() []string {
 	return []string{applicationKind, nodeKind, serviceKind, ingressKind, jailKind, volumeKind}
 }
 
-// A Server is a control plane, or the agent of a single host.
+// A Server is where the statuses are read from: a control plane, or the agent of a single host.
 type Server struct {
 	// Get decodes the response of an endpoint. It is called concurrently.
 	Get       func(ctx context.Context, pattern, name string, into any) error
@@ -63,7 +64,7 @@ type fleet struct {
 	halts      map[string]halt                 // by Service
 }
 
-// Read returns the current state.
+// Read fetches the statuses of all objects from a server.
 func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	f := &fleet{Server: server, now: now, halts: map[string]halt{}}
 	lists := map[string]any{jailapi.GetJails: &f.jails, jailapi.GetVolumes: &f.volumes, jailapi.GetIngresses: &f.ingresses}

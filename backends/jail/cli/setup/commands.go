@@ -1,5 +1,6 @@
-// Package setup turns a server with systemd into a part of a cluster with one command. It checks the host, edits the
-// settings file and starts the services, as an operator otherwise would. Each command can be repeated.
+// Package setup implements keel cluster init, join and restore, which each make a server with systemd part of a
+// cluster. It checks the host, edits the settings file and starts the services, as an operator otherwise would. Each
+// command can be repeated.
 package setup
 
 import (

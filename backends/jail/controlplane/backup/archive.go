@@ -1,4 +1,5 @@
-// Package backup saves a control plane to a file or to a restic repository, and brings it back.
+// Package backup backs up and restores the control plane's own store, with a file or a restic repository. The backups
+// of volumes are in package volume.
 package backup
 
 import (
@@ -12,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// An Archive is the state of a control plane. It has the key of the CA.
+// An Archive is the content of one backup of a control plane: its records, and optionally its settings and the key of
+// its Secrets. It has the key of the CA.
 type Archive struct {
 	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
 
@@ -21,7 +23,7 @@ type Archive struct {
 	Settings  Settings `json:"settings,omitzero"`
 }
 
-// Settings are those of a control plane that do not depend on its host, as its flags spell them.
+// Settings are the flags of a control plane that a restore on another server needs too, such as --cluster-cidr.
 type Settings struct {
 	Advertise         []string `json:"advertiseAddr"`
 	ClusterCIDR       string   `json:"clusterCIDR"`
@@ -34,7 +36,7 @@ type Settings struct {
 
 func archiveFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// Encode uses gzip, whose checksum detects damage.
+// Encode returns the archive compressed with gzip, whose checksum detects damage.
 func (a Archive) Encode() ([]byte, error) {
 	data, err := archiveFormat().Encode(a)
 	if err != nil {
@@ -50,7 +52,7 @@ func (a Archive) Encode() ([]byte, error) {
 	return compressed.Bytes(), errors.Join(writeErr, closeErr)
 }
 
-// Decode fails unless this build can load all records.
+// Decode reads the output of [Archive.Encode]. It fails unless this build can load all records.
 func Decode(compressed []byte) (archive Archive, err error) {
 	zip, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
@@ -75,7 +77,7 @@ func Decode(compressed []byte) (archive Archive, err error) {
 	return archive, err
 }
 
-// IsEncrypted reports whether the cluster's network was.
+// IsEncrypted reports whether the cluster used a WireGuard mesh when the backup was made.
 func (a Archive) IsEncrypted() bool {
 	records, err := state.Decode(map[string][]byte{state.MetaKey: a.Records[state.MetaKey]})
 

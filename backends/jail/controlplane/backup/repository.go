@@ -28,7 +28,8 @@ const (
 	timeout = 5 * time.Minute
 )
 
-// A Version orders the states of a cluster, whatever the clocks say.
+// A Version says which state of a cluster a backup holds. Backups are ordered by Version and not by time, because
+// clocks can be wrong.
 type Version struct {
 	Cluster  string // the fingerprint of its CA
 	Era      int64  // see state.Meta

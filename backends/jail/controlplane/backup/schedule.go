@@ -18,7 +18,8 @@ const (
 // ErrSuperseded means that the cluster was restored elsewhere, and that its nodes have followed.
 var ErrSuperseded = errors.New("this is a former control plane")
 
-// Support is how many of its nodes follow a control plane.
+// Support says how many of the cluster's nodes send their heartbeats to this control plane: none, a minority or a
+// majority. It tells the real control plane from a copy that was restored as a drill.
 type Support int
 
 // The levels of Support.
@@ -29,7 +30,7 @@ const (
 	Majority
 )
 
-// A Source is a leading control plane.
+// A Source is the running control plane from which a [Schedule] gets the data to back up.
 type Source interface {
 	Version() (Version, Support)
 	// Archive returns a state that is at least as new as its version.
@@ -44,8 +45,8 @@ type storage interface {
 	Prune(ctx context.Context, version Version) error
 }
 
-// A Schedule backs up a control plane during one term. It does so soon after each change, because a node that has
-// seen more than the backup has must be approved after a restore.
+// A Schedule backs up a control plane for as long as that is the leader. It makes a backup soon after each change:
+// after a restore, every node that has seen a later change must be approved by an operator.
 type Schedule struct {
 	Repository storage
 	Source     Source
@@ -66,7 +67,7 @@ type Status struct {
 	Err     error
 }
 
-// Status is safe for concurrent use.
+// Status returns the last good backup and the last error. It is safe for concurrent use.
 func (s *Schedule) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()

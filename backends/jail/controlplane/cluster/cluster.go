@@ -31,7 +31,8 @@ type Config struct {
 	Clock        func() time.Time // for events, and for how long a node has been dead
 }
 
-// A Cluster is the state of one term.
+// A Cluster is the control plane's state machine, from the moment that the process becomes the leader until it stops
+// leading. That period is called a term.
 type Cluster struct {
 	timing     heartbeat.Timing
 	journal    *state.Journal
@@ -73,7 +74,7 @@ func (c *Cluster) Journal() *state.Journal { return c.journal }
 // Identities manages tokens, and the identities of nodes and users.
 func (c *Cluster) Identities() *identity.Registry { return c.identities }
 
-// Heartbeats answers nodes.
+// Heartbeats returns the Hub that answers the heartbeats of nodes.
 func (c *Cluster) Heartbeats() *heartbeat.Hub { return c.monitor.Hub() }
 
 // Nodes handles the requests about nodes.
@@ -101,7 +102,7 @@ func (c *Cluster) Recoveries() Recoveries {
 	return Recoveries{state: c.state, monitor: c.monitor}
 }
 
-// Tags has what the references of each application mean.
+// Tags returns the digests to which each application's image tags are pinned.
 func (c *Cluster) Tags() state.Tags { return c.state.Tags }
 
 // Forecast is [scheduler.Forecast] for the present state.
@@ -112,7 +113,7 @@ func (c *Cluster) Forecast(proposals []scheduler.Proposal, leaving []string) []s
 // Events is the log of decisions.
 func (c *Cluster) Events() *state.Events { return c.state.Events }
 
-// Frozen reports whether nothing moves, because many nodes are unreachable.
+// Frozen reports whether rescheduling is suspended, because many nodes are unreachable.
 func (c *Cluster) Frozen() bool { return c.monitor.Frozen() }
 
 // Isolated reports whether another control plane should try to reach the nodes.
@@ -171,6 +172,6 @@ func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	}
 }
 
-// Stage captures what nodes need to know. Call publish once all queued writes are durable, and
-// before the next Stage.
+// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call publish once all
+// queued writes are durable, and before the next Stage.
 func (c *Cluster) Stage() (publish func()) { return c.monitor.Stage() }

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Ingresses handles the requests about Ingresses.
+// Ingresses handles the API requests about Ingresses, such as apply, get and delete.
 type Ingresses struct {
 	state *state.State
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Jails handles the requests about jails. Wherever a method takes a node, it may be empty.
+// Jails handles the API requests about jails, such as apply, get and delete. The node argument of its methods is
+// optional.
 type Jails struct {
 	state   *state.State
 	monitor *heartbeat.Monitor

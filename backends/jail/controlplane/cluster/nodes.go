@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Nodes handles the requests about nodes.
+// Nodes handles the API requests about nodes, such as cordon, drain and remove.
 type Nodes struct {
 	state      *state.State
 	identities *identity.Registry

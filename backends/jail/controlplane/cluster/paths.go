@@ -34,7 +34,7 @@ func pathProblem(cluster *state.State, from *state.Node, service *state.Service)
 	}))
 }
 
-// CountBrokenPaths returns the number of those between live nodes. Each direction counts.
+// CountBrokenPaths returns the number of failed connectivity tests between live nodes. Each direction counts.
 func (n Nodes) CountBrokenPaths() (count int) {
 	for _, node := range n.state.NodeSummary.Troubled {
 		count += len(n.state.BrokenPaths(node))

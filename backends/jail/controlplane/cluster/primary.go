@@ -107,7 +107,7 @@ func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) err
 	return nil
 }
 
-// PromoteEmpty lets the jails of a volume that their node lacks start with an empty one.
+// PromoteEmpty lets jails start with a new, empty volume in place of one that their node has lost.
 func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	record := v.state.Volumes.Record(name)
 	home := v.state.Nodes[record.Node]

@@ -14,15 +14,16 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/backup"
 )
 
-// Recoveries brings volumes back from their backups. The caller has a node restore what [Recoveries.Plan]
-// lists, and then calls [Recoveries.Complete]. Nothing is stored in between, so an interrupted recovery is
-// simply repeated.
+// Recoveries handles keel volume recover, which restores lost volumes from their backups. The caller gets a plan from
+// [Recoveries.Plan], tells the plan's node to restore the backups, and then calls [Recoveries.Complete]. Nothing is
+// stored in between, so an interrupted recovery is simply repeated.
 type Recoveries struct {
 	state   *state.State
 	monitor *heartbeat.Monitor
 }
 
-// A RecoveryRequest is what an operator asks for.
+// A RecoveryRequest holds the arguments of keel volume recover: the volume, and optionally the target node and the
+// repository's Secret.
 type RecoveryRequest struct {
 	Volume     string
 	Node       string             // the destination; empty to let the scheduler choose
@@ -31,7 +32,7 @@ type RecoveryRequest struct {
 	StartEmpty []string           // volumes that are discarded
 }
 
-// A RecoveryPlan says what a node has to restore.
+// A RecoveryPlan says which volumes a recovery restores, from which repositories, and on which node.
 type RecoveryPlan struct {
 	From    string // the node that had the volumes; empty if they are new to the cluster
 	Node    string
@@ -46,7 +47,7 @@ type RecoveryPlan struct {
 	jails   []*state.Jail
 }
 
-// A BackupSource is the repository of one volume.
+// A BackupSource says in which restic repository the backups of one volume are.
 type BackupSource struct {
 	Volume string
 	Secret string
@@ -59,7 +60,8 @@ type BackupSource struct {
 	optional bool                   // it is new, and only recovered if it has backups
 }
 
-// Choose is [backup.Select] for the Sources. It first drops those that turn out to be really new.
+// Choose selects a backup for each of the Sources with [backup.Select]. It first drops the volumes that turn out to be
+// new, and so need no backup.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.Volume]) == 0 })
 
@@ -99,8 +101,8 @@ func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupS
 	return node, source, err
 }
 
-// Plan changes nothing. It refuses a recovery that could lead to two copies in use, or to an empty volume that
-// nobody has asked for.
+// Plan works out what a recovery has to restore, and changes nothing. It refuses a recovery that could lead to two
+// copies in use, or to an empty volume that nobody has asked for.
 func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	volumes, jails := r.tiedTo(request.Volume)
 
@@ -266,7 +268,8 @@ func (r Recoveries) requireIsolated(lost *state.Node) error {
 	return nil
 }
 
-// A NotIsolatedError means that other nodes may still reach a lost one. That usually ends within seconds.
+// A NotIsolatedError refuses a recovery while some nodes may still send traffic to the node that was declared lost.
+// They usually drop their routes within seconds, so the caller can retry.
 type NotIsolatedError struct{ error }
 
 // Unwrap returns the rejection.

@@ -107,8 +107,8 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 	return affected, nil
 }
 
-// Apply stores a Secret, and begins to update what has other values. Applying it again therefore repeats
-// an update that was rolled back. For replacing, see [jailapi.Replacing].
+// Apply stores a Secret, and begins to update the workloads that run with other values. Applying it again therefore
+// repeats an update that was rolled back. For replacing, see [jailapi.Replacing].
 func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change jailapi.SecretChange, err error) {
 	affected, err := s.affectedBy(document, replacing)
 	if err != nil {

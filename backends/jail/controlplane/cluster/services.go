@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// Services handles the requests about services.
+// Services handles the API requests about Services, such as apply, scale and undo.
 type Services struct {
 	state *state.State
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Volumes handles the requests about the volumes of cluster jails.
+// Volumes handles the API requests about the volumes of cluster jails: it lists them, finds their nodes and promotes
+// copies.
 type Volumes struct {
 	state *state.State
 }

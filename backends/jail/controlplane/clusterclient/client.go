@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Client fails over between control planes. It is safe for concurrent use.
+// A Client calls the API of a cluster, and fails over between its control planes. It is safe for concurrent use.
 type Client struct {
 	path      string
 	context   atomic.Pointer[Context]

@@ -19,7 +19,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Context is the content of a credentials file.
+// A Context holds the addresses of a cluster and the credentials of one node or user, like a kubeconfig. It is stored
+// in the file that KEEL_CONTEXT names.
 type Context struct {
 	Name      string         `json:"name"`
 	Servers   []string       `json:"servers"`

@@ -16,7 +16,7 @@ func newTunnelKey() TunnelKey {
 	return key.Bytes()
 }
 
-// Public returns "" for a missing or damaged key.
+// Public returns the public key, or "" if the private key is missing or damaged.
 func (k TunnelKey) Public() clusterapi.TunnelKey {
 	key, err := ecdh.X25519().NewPrivateKey(k)
 	if err != nil {

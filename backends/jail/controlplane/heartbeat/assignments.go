@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Stage captures what nodes need to know. Call publish once all queued writes are durable, and
-// before the next Stage. publish needs no serialisation.
+// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call publish once all
+// queued writes are durable, and before the next Stage. publish needs no serialisation.
 func (m *Monitor) Stage() (publish func()) {
 	shared := &view{position: m.state.Position(), fenced: m.state.FencedSubnets.Subnets()}
 	if !m.Waiting() {

@@ -1,4 +1,4 @@
-// Package heartbeat is the control plane's side of the conversation with nodes.
+// Package heartbeat receives the heartbeats of nodes, answers them, and detects dead nodes.
 //
 // The [Hub] answers heartbeats concurrently, from what was last published, so that nodes never wait
 // for scheduling or for the store. The [Monitor] runs between scheduling passes. It moves what
@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Timing holds the settings that concern liveness.
+// Timing says how often nodes send heartbeats, and after how long without one a node counts as dead.
 type Timing struct {
 	Interval    time.Duration // between the heartbeats of a node in a small cluster
 	NodeTimeout time.Duration // without a heartbeat, after which a node is dead
@@ -37,7 +37,8 @@ func (t Timing) intervalFor(nodes int) time.Duration {
 	return max(t.Interval, min(throttled, t.NodeTimeout/3))
 }
 
-// A Hub answers heartbeats. It is safe for concurrent use, and only reveals durable state.
+// A Hub answers the heartbeats of nodes. Its answers only contain changes that the store has committed. It is safe for
+// concurrent use.
 type Hub struct {
 	timing  Timing
 	ranges  state.Ranges
@@ -162,7 +163,8 @@ func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	return "the store is older than this node: apply your documents again, then run keel cluster approve " + node
 }
 
-// A Response is an update whose network section was encoded once for all nodes.
+// A Response is the answer to one heartbeat. All nodes get the same network section, so that section is encoded only
+// once.
 type Response struct {
 	clusterapi.Update
 

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A Monitor connects the [Hub] with the state. The caller serialises its calls with all other
-// access to the state.
+// A Monitor copies the nodes' reports from the [Hub] into the cluster's state, marks nodes without heartbeats as dead,
+// and passes new assignments back to the Hub. The caller serialises its calls with all other access to the state.
 type Monitor struct {
 	state   *state.State
 	hub     *Hub
@@ -57,7 +57,7 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 	return monitor
 }
 
-// Hub may be called concurrently with any method.
+// Hub returns the Hub. It may be called concurrently with any method.
 func (m *Monitor) Hub() *Hub { return m.hub }
 
 // Waiting reports whether scheduling is suspended until nodes have had time to report.

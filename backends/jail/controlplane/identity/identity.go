@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-// A Registry holds the identities and tokens during one term. The caller serialises all calls but
-// those of [Registry.Authenticate].
+// A Registry holds the cluster's join tokens, and the nodes and users that have joined. The caller serialises all calls
+// but those of [Registry.Authenticate].
 type Registry struct {
 	journal  *state.Journal
 	tokens   map[string]state.TokenRecord // by the fingerprint of the secret

@@ -1,7 +1,9 @@
-// Package primary decides which copy of a volume is the primary. Its functions are pure.
+// Package primary elects the primary copy of a volume, the only one on which jails may start. Several nodes can have a
+// copy, for example after a move or after a lost node has returned. Its functions are pure.
 //
-// The record of a volume normally decides, because only the control plane gives out epochs. After its restore, the
-// record is unconfirmed, and what the nodes hold decides. Whatever fits neither is left to an operator.
+// The stored record of a volume normally names the primary. After the control plane was restored from a backup, that
+// record may be outdated, so the copy with the highest epoch wins. If the copies conflict, the volume is blocked as a
+// split brain until an operator runs keel volume promote.
 package primary
 
 import (
@@ -15,7 +17,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Evidence is what is known beside the reported copies.
+// Evidence is the input of an election: the copies that nodes have reported, and which nodes have not reported yet and
+// could have a newer copy.
 type Evidence struct {
 	state *state.State
 
@@ -23,7 +26,8 @@ type Evidence struct {
 	lost        string // one that may have had anything, but is lost
 }
 
-// Gather looks at all nodes. For nodeTimeout, even a lost one is expected: a restored store may not know of its return.
+// Gather collects the Evidence from all nodes. During the first nodeTimeout of a term it also waits for lost nodes,
+// because a restored store may not know that they have returned.
 func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	e := Evidence{state: cluster}
 
@@ -42,7 +46,8 @@ func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	return e
 }
 
-// Elect returns the record that a volume should have. Only that of an unconfirmed one may name another node.
+// Elect returns the record that a volume should have, given the reported copies. The primary only moves to another node
+// if the record is Unconfirmed, as after a restore.
 func (e Evidence) Elect(volume string) state.VolumeRecord {
 	c := election{Evidence: e, volume: volume, record: e.state.Volumes.Record(volume)}
 
@@ -61,7 +66,7 @@ func (e Evidence) Elect(volume string) state.VolumeRecord {
 	return c.check()
 }
 
-// An election is about one volume.
+// An election finds the primary of one volume.
 type election struct {
 	Evidence
 

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A Proposal is a workload that is about to be applied.
+// A Proposal is a Jail or Service that is not stored yet, and for which [Forecast] predicts the nodes.
 type Proposal struct {
 	ID    string // such as service/web
 	Jails []state.JailRecord
@@ -15,15 +15,15 @@ type Proposal struct {
 	Unfit map[string]bool
 }
 
-// A Placement is where the jails of a Wish would run.
+// A Placement lists the nodes on which the jails of a [Proposal] would run, or says why one of the jails fits nowhere.
 type Placement struct {
 	Nodes []string
 	// Obstacle is why one of them fits nowhere, or "".
 	Obstacle string
 }
 
-// Forecast returns a Prospect for each wish, once the workloads with the IDs in leaving are gone. It leaves out a
-// jail that is tied to an unreachable node, which must not hold up the others.
+// Forecast predicts the Placement of each proposal, as if the workloads with the IDs in leaving were gone. It leaves
+// out a jail that is tied to an unreachable node, which must not hold up the others.
 func Forecast(cluster *state.State, proposals []Proposal, leaving []string) []Placement {
 	d := newDraft(cluster)
 
@@ -109,7 +109,8 @@ func (d *draft) refusal(node *state.Node) string {
 	return ""
 }
 
-// Downtime returns why the update of a service's only replica to a new one cannot start a second first, or "".
+// Downtime returns why the update of a service with one replica has to stop that replica before the new one starts, or
+// "" if both can run at once.
 func Downtime(cluster *state.State, next state.JailRecord) string {
 	service := cluster.Services[next.Service]
 	if service == nil || len(service.Replicas) != 1 || service.Stateful() {

@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A Group is jails that must stay together, and go to another node with their volumes.
+// A Group is a set of jails that must run on the same node because they share volumes. The jails can only move
+// together.
 type Group struct {
 	Jails     []*state.Jail
 	Requested string // if it is set, only this node is considered

@@ -44,7 +44,7 @@ func (d *draft) spreadIngress(ingress *state.Ingress) {
 // NoSelectedNode is the reason why an Ingress with a selector has no node.
 const NoSelectedNode = "no node has the labels of nodeSelector: set them with keel cluster label"
 
-// SelectedNodes returns those that the selector of an Ingress names, in order.
+// SelectedNodes returns the nodes that match the nodeSelector of an Ingress, in order.
 func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []*state.Node) {
 	for _, node := range cluster.Nodes {
 		if !node.Fenced() && node.Labels.Match(spec.NodeSelector) {

@@ -87,7 +87,7 @@ func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	return candidate.ingressCount > best.ingressCount
 }
 
-// UnapprovedNodeOfIngress is like [HeldOn].
+// UnapprovedNodeOfIngress is like [UnapprovedNodeOf], for an Ingress.
 func UnapprovedNodeOfIngress(cluster *state.State, ingress *state.Ingress) (name string) {
 	for _, node := range cluster.NodeSummary.AwaitingApproval {
 		_, served := node.Report.Ingress.States[ingress.Name()]

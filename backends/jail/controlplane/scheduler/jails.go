@@ -119,7 +119,8 @@ func (d *draft) canForget(jail *state.Jail) bool {
 	return toldToDelete && reported.Generation == 0 && !unreadable
 }
 
-// UnapprovedNodeOf returns the unapproved node that already runs a jail which a restored store lacks, or "".
+// UnapprovedNodeOf returns the node that awaits approval and already runs a jail, or "". That happens when an operator
+// applies a jail again which the restored store lacked.
 func UnapprovedNodeOf(cluster *state.State, jail *state.Jail) string {
 	return newDraft(cluster).unapprovedNodeOf(jail)
 }

@@ -189,7 +189,8 @@ func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool
 	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
-// Recheck returns when the passing of time alone may call for a step, or 0 if it cannot.
+// Recheck returns when the scheduler must look at a service again even if nothing changes, for example at a deadline.
+// It returns 0 if there is no such time.
 func Recheck(input Input, service *state.Service) time.Duration {
 	soon := input.Now + input.MinWithdrawal/8
 	if !service.Settled {

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// An Input is everything that a decision depends on.
+// An Input is everything that [Decide] reads: the cluster's state, the time and the timeouts.
 type Input struct {
 	State *state.State
 	Now   time.Duration // on the clock of state.State.Now
@@ -28,7 +28,7 @@ type Input struct {
 	MaxWithdrawal time.Duration
 }
 
-// An Action is one kind of step.
+// An Action says what a [Step] does, such as placing a jail on a node.
 type Action string
 
 // The actions on jails.
@@ -58,7 +58,8 @@ const (
 	ExplainIngress Action = "explain ingress"
 )
 
-// A Step is one change to the jail, service or Ingress with this name.
+// A Step is one change that the scheduler asks for, such as "place web-0 on node-2". Name is the jail, service or
+// Ingress to change.
 type Step struct {
 	Action Action
 	Name   string

@@ -12,14 +12,14 @@ type Requirement struct {
 	Field   string // one that needs this version
 }
 
-// Requirements derive the version and the field of a [Requirement] from a spec. A test replaces
-// them to act as a later release.
+// Requirements holds the functions that compute the [Requirement] of a Jail and of an Ingress. Tests replace the
+// functions to imitate a later release.
 type Requirements struct {
 	Jail    func(apijail.Spec) (version int, field string)
 	Ingress func(apijail.IngressSpec) (version int, field string)
 }
 
-// CurrentRequirements returns those of this build.
+// CurrentRequirements returns the Requirements of this build.
 func CurrentRequirements() Requirements {
 	return Requirements{
 		Jail:    apijail.Spec.RequiredCapability,
@@ -39,7 +39,7 @@ func (r Requirements) ofIngress(spec apijail.IngressSpec) Requirement {
 	return Requirement{Version: version, Field: field}
 }
 
-// Unmet explains that the agents of some nodes, given as a list for people, lack the version.
+// Unmet returns the message that the agents of some nodes are too old for a document. The nodes are given as text.
 func (r Requirement) Unmet(nodes string) string {
 	return fmt.Sprintf("the agent on %s is too old for the field %s: upgrade Keel there", nodes, r.Field)
 }

@@ -10,19 +10,20 @@ import (
 // FencedKey holds a [FencedRecord].
 const FencedKey = "fenced"
 
-// A FencedRecord has the subnets of the nodes that were fenced after a restore.
+// A FencedRecord is the stored form of [FencedSubnets].
 type FencedRecord struct {
 	Subnets []netip.Prefix `json:"subnets"`
 }
 
-// FencedSubnets are the decisions that even unapproved nodes follow. Those in the backup do not count, because the nodes know
-// better what has become of them.
+// FencedSubnets tracks the nodes that were revoked, removed or declared lost since the store was restored. Even nodes
+// that await approval stop routing to their subnets. Nodes that were fenced before the backup are left out, because
+// they may have returned since.
 type FencedSubnets struct {
 	state  *State
 	record FencedRecord
 }
 
-// Add must be called before a node is revoked, removed or declared lost.
+// Add records the subnet of a node. Call it before the node is revoked, removed or declared lost.
 func (c *FencedSubnets) Add(node *Node) {
 	for _, other := range c.state.Nodes {
 		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval
@@ -34,7 +35,7 @@ func (c *FencedSubnets) Add(node *Node) {
 	}
 }
 
-// Subnets returns those that are still fenced, in a new slice.
+// Subnets returns the subnets that are still fenced, in a new slice.
 func (c *FencedSubnets) Subnets() []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(c.record.Subnets), func(subnet netip.Prefix) bool {
 		node := c.state.subnets[subnet]

@@ -11,14 +11,15 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// An AccessRecord has the jails that a node has last reported, except those with the zero Access. Without it, a
-// new leader would separate the jails of an unreachable node from their applications.
+// An AccessRecord stores the application and networks of each jail that a node has last reported. A new leader needs it
+// for nodes that are unreachable: otherwise the firewalls of the other nodes would block their jails.
 type AccessRecord struct {
 	Jails map[netip.Addr]apijail.Access `json:"jails"`
 }
 
-// Groups knows the Access of each address. It follows what nodes report, and not what is assigned to them, because
-// a jail needs its connections until it has stopped.
+// Groups tracks the application and networks of each jail address in the cluster, from which nodes build their firewall
+// rules. It follows what nodes report, and not what is assigned to them, because a jail needs its connections until it
+// has stopped.
 type Groups struct {
 	journal *Journal
 	byNode  map[string]AccessRecord

@@ -2,7 +2,7 @@ package state
 
 import "time"
 
-// An Ingress stays on its nodes, because public DNS points there.
+// An Ingress is a stored Ingress with its scheduling state. It stays on its nodes, because public DNS points there.
 type Ingress struct {
 	IngressRecord
 
@@ -12,7 +12,7 @@ type Ingress struct {
 	Since    time.Duration // when this generation was saved
 }
 
-// Name is unique among Ingresses.
+// Name returns the name of the Ingress.
 func (i *Ingress) Name() string { return i.Document.Metadata.Name }
 
 // NodesOf returns the nodes of an Ingress, first the one that orders its certificate.

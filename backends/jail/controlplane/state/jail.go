@@ -47,7 +47,7 @@ func (s *State) loadJail(record JailRecord) *Jail {
 	return &Jail{JailRecord: record, Resources: service.resources, Needs: service.needs}
 }
 
-// Name is unique in the cluster.
+// Name returns the name of the jail, which is unique in the cluster.
 func (j *Jail) Name() string { return j.Document.Metadata.Name }
 
 // Next returns a copy that can be edited, and saved as the next generation.
@@ -60,7 +60,8 @@ func (j *Jail) Next() *Jail {
 	return next
 }
 
-// Movable excludes jails that would lose data or their address, and jobs that would run twice.
+// Movable reports whether the jail can be rescheduled to another node. It cannot if it would lose data or its address,
+// or if it is a job that would run twice.
 func (j *Jail) Movable() bool {
 	spec := &j.Document.Spec
 	pinned := len(spec.Volumes) > 0 || j.Requested != "" || spec.Network.Address != ""

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 )
 
-// History holds the last position of each earlier term, oldest first.
+// History lists the store's earlier leadership terms, each with its last position, oldest first. It shows whether a
+// node has seen writes that this store lacks.
 type History []clusterapi.Position
 
 const maxHistory = 1000
@@ -29,8 +30,8 @@ func (h History) Includes(current, position clusterapi.Position) bool {
 	return within(current) || slices.ContainsFunc(h, within)
 }
 
-// A Journal numbers the writes of one term, and queues them until they are committed. Its users
-// order their writes so that every prefix is a valid state.
+// A Journal queues the writes to the store until they are committed, and gives each a revision. A crash may commit only
+// the first few, so callers order their writes such that the state is valid after each.
 type Journal struct {
 	position clusterapi.Position
 	history  History
@@ -89,7 +90,7 @@ func (j *Journal) add(write store.Write) {
 	j.queue = append(j.queue, write)
 }
 
-// TakeWrites empties the queue.
+// TakeWrites returns the queued writes, and empties the queue.
 func (j *Journal) TakeWrites() []store.Write {
 	writes := j.queue
 	j.queue = nil
@@ -108,13 +109,13 @@ func (j *Journal) TakeWrites() []store.Write {
 	return slices.Insert(writes, at, store.Write{Key: PositionKey, Value: Encode(j.position)})
 }
 
-// Position is that of the last write, even if it is still queued.
+// Position returns the position of the last write, even if that write is still queued.
 func (j *Journal) Position() clusterapi.Position { return j.position }
 
 // Revision counts all writes, including queued ones.
 func (j *Journal) Revision() uint64 { return j.position.Revision }
 
-// History does not change during a term.
+// History returns the earlier terms. It does not change during a term.
 func (j *Journal) History() History { return j.history }
 
 // nextGeneration returns a generation for the next write. It is unique, and not 0.

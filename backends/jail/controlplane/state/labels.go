@@ -7,11 +7,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Labels are those of a node, as KEY=VALUE,KEY=VALUE in the order of the keys. Unlike a map, they keep a
+// Labels are the labels of a node as one string, sorted by key, such as "disk=ssd,zone=a". Unlike a map, they keep a
 // NodeRecord cheap to compare, which every heartbeat does.
 type Labels string
 
-// NewLabels takes labels that are valid, and so contain neither a comma nor an equals sign.
+// NewLabels encodes a map of labels. They must be valid, and so contain neither a comma nor an equals sign.
 func NewLabels(byKey map[string]string) Labels {
 	return Labels(strings.Join(apijail.LabelPairs(byKey), ","))
 }

@@ -73,7 +73,8 @@ func AddressTaken(address netip.AddrPort, holder string) error {
 		address.Addr(), holder)
 }
 
-// BrokenPaths returns those from a live node to other live ones. A simulated node does not answer the test.
+// BrokenPaths returns the failed connectivity tests from a live node to other live nodes. A simulated node does not
+// answer the test.
 func (s *State) BrokenPaths(node *Node) (paths []clusterapi.BrokenPath) {
 	if !node.Alive() {
 		return nil

@@ -32,7 +32,7 @@ type MoveRecord struct {
 	Failure string               `json:"failure,omitzero"`
 }
 
-// A Move is a move during one term.
+// A Move is a [MoveRecord] with the timing that the current leader keeps in memory.
 type Move struct {
 	MoveRecord
 

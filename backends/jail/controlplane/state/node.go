@@ -42,7 +42,8 @@ type Node struct {
 	LostInTerm bool
 }
 
-// A Workload identifies the replicas of one template, or a standalone jail.
+// A Workload is a key for jails that run the same spec: a service's name with its template, such as "web@3fa2", or the
+// name of a standalone jail.
 type Workload string
 
 // WorkloadOf returns the workload to which a jail belongs.

@@ -12,8 +12,9 @@ import (
 // observationLag is how long an agent may take to notice that a command has exited.
 const observationLag = 5 * time.Second
 
-// An Observation is how one generation of a jail has behaved. A new leader starts it anew, so it only ever
-// asks for more proof. Times are on the clock of [State.Now].
+// An Observation records how one version of a jail has behaved, such as since when it is ready and whether it has
+// crashed. A rolling update decides by it whether to go on. It is not stored, so a new leader watches the jail again
+// from the start. Times are on the clock of [State.Now].
 type Observation struct {
 	Since      time.Duration // when the generation was saved
 	ReadySince time.Duration // only valid while the jail is ready

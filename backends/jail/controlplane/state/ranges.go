@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Ranges are the IPv4 networks of a cluster, which never change, and how nodes carry them.
+// Ranges holds the cluster's IPv4 ranges for jails and for virtual IPs, which never change, and whether the traffic
+// between nodes is encrypted.
 type Ranges struct {
 	ClusterCIDR netip.Prefix `json:"clusterCIDR"`        // each node gets a subnet of it
 	ServiceCIDR netip.Prefix `json:"serviceCIDR"`        // each service gets an address of it

@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// A Ranking orders all nodes by headroom in their scarcer resource, then by name, so that a
-// placement usually examines only the first few.
+// A Ranking orders the nodes by their free share of CPU or memory, whichever is scarcer, and then by name. The
+// scheduler then usually examines only the first few.
 type Ranking struct {
 	tree *btree.BTreeG[rank]
 }

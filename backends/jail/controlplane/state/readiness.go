@@ -29,7 +29,7 @@ func (s *State) defaultProbe(service *apijail.Service, proof *PassedProbe) *apij
 	return nil
 }
 
-// PassedProbeOf returns that of the current template or an earlier one, or nil.
+// PassedProbeOf returns the PassedProbe of the current template or an earlier one, or nil.
 func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
 		if revision.ID == template && revision.PassedProbe != nil {
@@ -40,7 +40,7 @@ func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	return nil
 }
 
-// NewPassedProbe returns what the replicas of a complete rollout have passed.
+// NewPassedProbe returns the default probe that the replicas of a complete rollout have passed.
 func (s *Service) NewPassedProbe() *PassedProbe {
 	for _, index := range SortedKeys(s.Replicas) {
 		replica := s.Replicas[index]
@@ -87,7 +87,8 @@ func (s *State) refreshBackends(ingress *Ingress) {
 	}
 }
 
-// ProbeNewBackends also gives that probe to the replicas of new services, which were stored just before their Ingress.
+// ProbeNewBackends gives the default HTTP probe of an Ingress to the replicas of new services, which were stored just
+// before that Ingress.
 func (s *State) ProbeNewBackends(ingress *apijail.Ingress) {
 	for _, route := range ingress.Spec.Routes() {
 		service := s.Services[route.Backend.Service]

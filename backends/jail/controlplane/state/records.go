@@ -40,7 +40,8 @@ const (
 	EventPrefix    = "event/"    // and its place in a ring of MaxEvents
 )
 
-// Records is the decoded content of a store. The maps are keyed by what follows the prefix.
+// Records is the decoded content of a store. Each map is keyed by the store's key without its prefix, which is usually
+// the object's name.
 type Records struct {
 	Meta          *Meta // nil until the first term has begun
 	Position      clusterapi.Position
@@ -64,7 +65,7 @@ type Records struct {
 	Events        map[string]clusterapi.Event
 }
 
-// Meta describes the cluster as a whole.
+// Meta is the stored record about the cluster itself: its address ranges, its earlier terms, and its last restore.
 type Meta struct {
 	Ranges
 	History History `json:"history"`
@@ -73,7 +74,7 @@ type Meta struct {
 	Era int64 `json:"era,omitzero"`
 }
 
-// A NodeRecord is a host that has joined.
+// A NodeRecord is the stored record of a node that has joined the cluster.
 type NodeRecord struct {
 	Name     string         `json:"name"`
 	Address  netip.AddrPort `json:"address"`
@@ -116,7 +117,8 @@ type ServingRecord struct {
 	Replicas map[string]netip.Addr `json:"replicas"` // by name
 }
 
-// A JailRecord is one generation of a jail, and its node.
+// A JailRecord is the stored record of a jail: the current version of its document, and the node that it is assigned
+// to.
 type JailRecord struct {
 	Document   apijail.Jail     `json:"document"`
 	Image      clusterapi.Image `json:"image"`
@@ -141,7 +143,8 @@ type JailRecord struct {
 	Template uint64 `json:"template,omitzero"` // see ServiceRecord
 }
 
-// A ServiceRecord is a set of replicas behind a virtual IP.
+// A ServiceRecord is the stored record of a Service: its document, its pinned image, its virtual IP and the state of
+// its rollout.
 type ServiceRecord struct {
 	Document apijail.Service  `json:"document"`
 	Image    clusterapi.Image `json:"image"`
@@ -160,8 +163,9 @@ type ServiceRecord struct {
 	PassedProbe *PassedProbe `json:"passedProbe,omitempty"`
 }
 
-// A PassedProbe is the default readiness probe that a template has passed. An Ingress that is added or changed later asks no
-// more of it, because it could then be neither rolled back to nor moved.
+// A PassedProbe is the default readiness probe with which a revision of a service completed its rollout. The revision
+// keeps that probe even if an Ingress is added or changed later. A stricter probe could make a rollback to the revision
+// fail.
 type PassedProbe struct {
 	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil if it was not asked by HTTP
 }
@@ -187,7 +191,8 @@ type RevisionRecord struct {
 	PassedProbe *PassedProbe     `json:"passedProbe,omitempty"`
 }
 
-// An IngressRecord is one generation of an Ingress, and its node.
+// An IngressRecord is the stored record of an Ingress: the current version of its document, its nodes and its
+// certificate.
 type IngressRecord struct {
 	Document   apijail.Ingress `json:"document"`
 	Node       string          `json:"node,omitzero"` // empty while it is pending
@@ -202,7 +207,7 @@ type IngressRecord struct {
 	Certificate secret.Sealed `json:"certificate,omitzero"`
 }
 
-// A VolumeRecord is the location of a volume. It outlives the jails that use the volume.
+// A VolumeRecord stores which node has the primary copy of a volume. It outlives the jails that use the volume.
 type VolumeRecord struct {
 	Node string `json:"node"`
 
@@ -223,12 +228,13 @@ type VolumeRecord struct {
 	SplitBrain  bool   `json:"splitBrain,omitzero"`
 }
 
-// At returns the record of a volume whose primary is another copy.
+// At returns a copy of the record in which the given node has the primary.
 func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
 	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
 }
 
-// A VolumeBackup is what a jail has last declared about the backups of a volume.
+// A VolumeBackup stores the backup settings that a jail has last declared for a volume, so that the volume can be
+// recovered without the jail.
 type VolumeBackup struct {
 	Secret string `json:"secret"`
 	Every  string `json:"every"`

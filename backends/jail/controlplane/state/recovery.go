@@ -6,13 +6,15 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Fenced reports whether a node has neither a route nor endpoints.
+// Fenced reports whether the node is revoked or declared lost. Other nodes then have no route to it, and send its
+// replicas no traffic.
 func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 
 // RelocationKey holds a [Relocation] while it is being carried out.
 const RelocationKey = "relocation"
 
-// A Relocation says that the copies of some volumes on another node are the primaries from now on.
+// A Relocation makes the copies of some volumes on Node the primaries, as after a recovery. It is stored first, so that
+// a new leader can finish an interrupted one.
 type Relocation struct {
 	Node    string   `json:"node"`
 	Volumes []string `json:"volumes,omitempty"` // the node has them

@@ -14,7 +14,7 @@ type Secrets struct {
 	key *secret.Key // may be nil
 }
 
-// A Secret is a record with its decrypted values.
+// A Secret is a [SecretRecord] together with its decrypted values.
 type Secret struct {
 	SecretRecord
 

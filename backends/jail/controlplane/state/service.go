@@ -10,7 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Service is a service with its replicas.
+// A Service is a [ServiceRecord] together with its replicas, its earlier revisions and the progress of its update.
 type Service struct {
 	ServiceRecord
 
@@ -35,14 +35,14 @@ type Service struct {
 // what makes an agent restart them.
 const RestartVariable = "KEEL_RESTARTED_AT_REVISION"
 
-// Published is what nodes are told about a service.
+// Published holds the endpoints of a service as they were last sent to the nodes.
 type Published struct {
 	Endpoints clusterapi.Endpoints
 	Revision  uint64            // of the network that introduced Endpoints
 	Digest    [sha256.Size]byte // of the name and Endpoints
 }
 
-// Name is unique among services.
+// Name returns the name of the service.
 func (s *Service) Name() string { return s.Document.Metadata.Name }
 
 // Replica returns a replica of the current template, which has no node and is not saved.

@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// A State is the nodes and workloads during one term. Change it only through its methods, which
-// keep the store and the indexes in step. All maps are keyed by name.
+// A State is the leading control plane's in-memory view of the cluster: its nodes, workloads and volumes. Change it
+// only through its methods, which keep the store and the indexes in step. All maps are keyed by name.
 type State struct {
 	Ranges
 
@@ -52,7 +52,8 @@ type State struct {
 	seenRevision uint64
 }
 
-// A NodeSummary sums up the last heartbeats of all nodes.
+// A NodeSummary lists the nodes that need attention according to their last heartbeats, so that the scheduler need not
+// look at all nodes.
 type NodeSummary struct {
 	AwaitingApproval []*Node
 	Troubled         []*Node // alive, and reporting errors or broken paths
@@ -134,7 +135,7 @@ func New(
 	return s, nil
 }
 
-// Position is that of the last write, even if it is still queued.
+// Position returns the position of the last write, even if that write is still queued.
 func (s *State) Position() clusterapi.Position { return s.journal.Position() }
 
 // Reached reports whether a position, which a node has reported, includes a revision of this term.

@@ -10,19 +10,19 @@ import (
 // maxTags is how many references an application keeps. Those that were pulled longest ago are forgotten.
 const maxTags = 128
 
-// A TagsRecord has the references that an application has pulled, the latest last. It outlives the workloads, as the
-// images of a host do.
+// A TagsRecord stores the image tags that an application has pulled, the latest last. It stays after keel compose down,
+// as the images of a Docker host do.
 type TagsRecord struct {
 	Tags []Tag `json:"tags"`
 }
 
-// A Tag is a reference with what it meant at the last pull.
+// A Tag is an image reference, such as nginx:1.27, with the digest that it had at the last pull.
 type Tag struct {
 	Name  string                   `json:"name"`
 	Image clusterapi.ResolvedImage `json:"image"`
 }
 
-// Tags has the records of all applications.
+// Tags holds the [TagsRecord] of each application.
 type Tags struct {
 	journal *Journal
 	records map[string]TagsRecord
@@ -35,7 +35,7 @@ func newTags(journal *Journal, records map[string]TagsRecord) Tags {
 	return tags
 }
 
-// Lookup returns what a reference means in an application.
+// Lookup returns the digest to which an application has pinned an image tag.
 func (t Tags) Lookup(application, ref string) (image clusterapi.ResolvedImage, exists bool) {
 	for _, tag := range t.records[application].Tags {
 		if tag.Name == ref {
@@ -46,7 +46,7 @@ func (t Tags) Lookup(application, ref string) (image clusterapi.ResolvedImage, e
 	return image, false
 }
 
-// Move sets what a reference means in an application. It does nothing for the empty name.
+// Move pins an image tag to a digest, for one application. It does nothing for the empty name.
 func (t Tags) Move(application, ref string, image clusterapi.ResolvedImage) {
 	if old, _ := t.Lookup(application, ref); application == "" || old.Image == image.Image {
 		return

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Volumes knows where volumes are.
+// Volumes indexes the cluster's volumes by name: the recorded node of each, and the copies that nodes report.
 type Volumes struct {
 	Recorded map[string]string // the node of each volume that a cluster jail has used
 
@@ -54,7 +54,7 @@ func (v Volumes) index(name string, record VolumeRecord) {
 	}
 }
 
-// Record returns the zero value for an unknown volume.
+// Record returns the stored record of a volume, or the zero value if there is none.
 func (v Volumes) Record(volume string) VolumeRecord { return v.records[volume] }
 
 // Copies returns what the nodes have last reported under a name, sorted by node.

@@ -26,7 +26,8 @@ type Store interface {
 	Close() error
 }
 
-// Commit makes writes durable, in order. After an error any prefix of them may be stored.
+// Commit is the function with which a leader writes to the [Store]. It makes the writes durable, in order. After an
+// error any prefix of them may be stored.
 type Commit func(ctx context.Context, writes []Write) error
 
 // ErrCorrupt means that retrying cannot help.

@@ -22,7 +22,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Options of a driver.
+// Options configure the FreeBSD driver: its ZFS pool, its directories, and how it runs commands.
 type Options struct {
 	Run  Runner                 // on the host
 	Root string                 // of the host's file system: "/"

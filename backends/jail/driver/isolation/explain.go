@@ -13,7 +13,7 @@ import (
 // Refusals has the destinations that the firewall has recently kept each jail from, sorted.
 type Refusals map[netip.Addr][]Refusal
 
-// A Refusal is one destination.
+// A Refusal is a destination to which the firewall has refused a jail's connection.
 type Refusal struct {
 	Address netip.Addr
 	// InCluster is true for an address from the range of the cluster's jails.

@@ -15,8 +15,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Policy is what one host knows about jails and virtual IPs. Copies share its maps and lists, so those are
-// replaced and never modified.
+// A Policy lists the jails and virtual IPs that one host knows, each with its application and networks. The host's
+// firewall rules are derived from it. Copies share its maps and lists, so those are replaced and never modified.
 type Policy struct {
 	// Jails are those of this host, by name. One that is missing reaches no other, and no other reaches it.
 	Jails map[string]Jail `json:"jails,omitempty"`
@@ -35,7 +35,7 @@ type Policy struct {
 	Services map[string]Service `json:"services,omitempty"`
 }
 
-// A Jail is one of this host.
+// A Jail is a jail of this host as the firewall sees it: its address, its application and its networks.
 type Jail struct {
 	Address netip.Prefix   `json:"address"`
 	Access  apijail.Access `json:"access,omitzero"`
@@ -44,14 +44,16 @@ type Jail struct {
 	Metadata bool `json:"metadata,omitempty"`
 }
 
-// A Service is reached by those who may reach its replicas.
+// A Service is a virtual IP as the firewall sees it. A jail may connect to it if the jail may connect to the service's
+// replicas.
 type Service struct {
 	VIP    netip.Addr     `json:"vip"`
 	Access apijail.Access `json:"access,omitzero"`
 }
 
-// An Enforce changes the Policy of a host, which lasts until a reboot. When it returns, the change applies to
-// established connections too. It is safe for concurrent use. It may also try change on another Policy.
+// Enforce calls change to edit the Policy of a host, and loads the result into the firewall, where it lasts until a
+// reboot. When it returns, the change applies to established connections too. It is safe for concurrent use. It may
+// also try change on another Policy.
 type Enforce func(ctx context.Context, change func(*Policy)) error
 
 // SetJail adds or replaces a jail. Another that had its address is dropped.

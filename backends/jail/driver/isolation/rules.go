@@ -7,8 +7,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Zone is one reason to allow connections: each of its clients may connect to each of its servers. So the
-// rules grow with the number of jails, and not with that of their pairs.
+// A Zone is a group in which every client may connect to every server, such as one network of a Compose application.
+// With zones, the number of rules grows with the number of jails, and not with the number of pairs.
 type Zone string
 
 const (
@@ -58,8 +58,8 @@ func Allows(client, server apijail.Access) bool {
 	return slices.ContainsFunc(clientZones(client), func(zone Zone) bool { return slices.Contains(served, zone) })
 }
 
-// Rules are a Policy in the terms of a firewall. They apply before a virtual IP is translated, and never to the
-// hosts themselves. Lists of addresses are unordered.
+// Rules are a [Policy] compiled to zones and lists of addresses, which a driver turns into nftables or pf rules. They
+// apply before a virtual IP is translated, and never to the hosts themselves. Lists of addresses are unordered.
 type Rules struct {
 	// Jails are those of this host.
 	Jails map[netip.Addr]Permissions
@@ -72,7 +72,8 @@ type Rules struct {
 	Known []netip.Addr
 }
 
-// Permissions are those of one jail.
+// Permissions say in which zones one jail is a client or a server, and whether it may reach the internet and the
+// cloud's metadata service.
 type Permissions struct {
 	ClientIn []Zone // it may connect to their Servers
 	ServerIn []Zone // their RemoteClients may connect to it

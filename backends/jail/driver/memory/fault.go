@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Fault disturbs one operation.
+// A Fault is a delay or an error that a test injects into one operation of a [Simulator].
 type Fault struct {
 	Delay time.Duration // before the operation
 	Err   error

@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-// A Simulator is a host in memory. All its Drivers share one state, so a restarted agent
-// finds earlier jails. It is safe for concurrent use.
+// A Simulator is a simulated host, whose jails exist only in memory. All its Drivers share one state, so a restarted
+// agent finds earlier jails. It is safe for concurrent use.
 type Simulator struct {
 	dir    string // see files.go
 	now    func() time.Time

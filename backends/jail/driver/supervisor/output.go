@@ -29,7 +29,7 @@ func (r *Supervisor) Print(name, line string) error {
 	return err
 }
 
-// A Selection says which output to copy, and how.
+// A Selection holds the options of keel logs, such as --tail and --follow.
 type Selection struct {
 	Tail       int       // begin with the last lines; negative: with all
 	Since      time.Time // leave out earlier lines, and those without a time

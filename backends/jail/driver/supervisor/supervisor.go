@@ -24,7 +24,7 @@ import (
 //go:embed supervise.sh
 var supervise string
 
-// Supervisor has a directory for each jail:
+// A Supervisor starts the commands of jails, and keeps their output and exit status in a directory for each jail:
 //
 //	output, output.1   of all its commands; see package logfile
 //	last/pid, last/exit of the last command; their values are the texts of symlinks
@@ -88,7 +88,7 @@ func (r *Supervisor) jails() ([]string, error) {
 // Close closes the directory. The commands go on.
 func (r *Supervisor) Close() error { return r.files.Close() }
 
-// A Run is the last command of a jail.
+// A Run is the state of the command that a jail started last: its process ID, its start time and its exit status.
 type Run struct {
 	PID     int       // 0: unknown. The process may have exited without a recorded status
 	Started time.Time // zero: unknown

@@ -1,7 +1,7 @@
 // Package application treats several Jails, Services, Secrets and Ingresses as one thing. An application is
 // the objects that have its name in a label; nothing else about it is stored.
 //
-// [NewPlan] decides what a deployment does, without any I/O. Package client carries that out.
+// [NewPlan] decides what a deployment does, without any I/O. Package cli carries that out.
 package application
 
 import (
@@ -65,7 +65,7 @@ func (o Object) IsOneOff() bool { return o.Labels[apijail.OneOffLabel] != "" }
 // IsWorkload is true for a Jail or Service whose spec is known.
 func (o Object) IsWorkload() bool { return o.Spec != nil }
 
-// IsDeclared is false for an object that a server has reported.
+// IsDeclared reports whether the object comes from a document, and not from a server's status.
 func (o Object) IsDeclared() bool { return o.Document != nil }
 
 // MayRun is false only if all jails of a reported object are known to be stopped.
@@ -83,7 +83,7 @@ func (o Object) DependsOn(other Object) bool {
 // Objects is a list of objects. Its methods do not change it.
 type Objects []Object
 
-// Where returns those that match.
+// Where returns the objects that match.
 func (all Objects) Where(matches func(Object) bool) (some Objects) {
 	for _, o := range all {
 		if matches(o) {
@@ -94,17 +94,18 @@ func (all Objects) Where(matches func(Object) bool) (some Objects) {
 	return some
 }
 
-// OfKind returns those of one kind.
+// OfKind returns the objects of one kind.
 func (all Objects) OfKind(kind string) Objects {
 	return all.Where(func(o Object) bool { return o.Kind == kind })
 }
 
-// OfComponents returns those of some services of the Compose file. "" selects those that belong to none.
+// OfComponents returns the objects that belong to the named services of the Compose file. The name "" selects the
+// objects that belong to no service.
 func (all Objects) OfComponents(names ...string) Objects {
 	return all.Where(func(o Object) bool { return slices.Contains(names, o.Component()) })
 }
 
-// Needs returns the most that any of the objects waits for in a workload, or "".
+// Needs returns the strictest condition for which any of the objects waits on a workload, or "" if none depends on it.
 func (all Objects) Needs(o Object) apijail.Condition {
 	ascending := []apijail.Condition{"", apijail.Started, apijail.Ready, apijail.Completed}
 	most := 0

@@ -29,7 +29,7 @@ type Request struct {
 	NoRecreate bool
 }
 
-// A Plan is what a deployment does, in the order of its fields.
+// A Plan lists the objects that a deployment removes, stops, stores and prunes, in that order.
 type Plan struct {
 	// Orphans belong to services that the Compose file no longer has, and stay.
 	Orphans  Objects

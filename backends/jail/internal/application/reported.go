@@ -77,7 +77,7 @@ type Summary struct {
 	Stopped  int      `json:"stopped"` // on request, or because the command has exited
 }
 
-// Summaries returns one for each application, sorted by name. It is never nil.
+// Summaries returns a Summary for each application, sorted by name. It is never nil.
 func (all Objects) Summaries() []Summary {
 	members := map[string]Objects{}
 

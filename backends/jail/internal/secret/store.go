@@ -83,7 +83,7 @@ func (s *Store) Get(name string) (entry Entry, exists bool) {
 	return entry, exists
 }
 
-// Names returns those of all Secrets, sorted.
+// Names returns the names of all Secrets, sorted.
 func (s *Store) Names() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

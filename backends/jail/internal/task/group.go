@@ -12,8 +12,8 @@ import (
 // ErrStopped is the error for work that is refused or abandoned because the agent is stopping.
 var ErrStopped = errors.New("the reconcile loop has stopped")
 
-// A Group has the goroutines of an agent. They get the context of Run rather than that of a
-// request, so that a client that disconnects interrupts no change. Run waits for all of them.
+// A Group runs the background goroutines of an agent. They get the context of [Group.Run], and not the context of a
+// request, so a client that disconnects interrupts no change. Run waits for all of them.
 type Group struct {
 	started chan struct{} // closed once ctx is set
 	ctx     context.Context

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// A Jail has names, and sees those of others.
+// A Jail holds what is needed to write a jail's /etc/hosts and /etc/resolv.conf: its name, its address and its spec.
 type Jail struct {
 	Name    string
 	Address netip.Prefix

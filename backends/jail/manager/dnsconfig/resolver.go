@@ -101,7 +101,8 @@ func unboundForwarders(text string) (servers string) {
 	return servers
 }
 
-// DNS is how a jail resolves names.
+// DNS is the resolver configuration of one jail: the content of its resolv.conf, and the DNS server that the host runs
+// for it, if any.
 type DNS struct {
 	ResolvConf string           // empty: it has no name server
 	Resolver   *driver.Resolver // nil: it needs none

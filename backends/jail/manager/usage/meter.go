@@ -1,4 +1,4 @@
-// Package usage measures what the jails of a host consume.
+// Package usage measures the CPU, memory and disk space that the jails of a host use, for keel top and the metrics.
 package usage
 
 import (
@@ -26,7 +26,7 @@ const (
 
 var errNoMeter = errors.New("a simulated host measures nothing")
 
-// A Jail names what is measured of one.
+// A Jail tells a [Meter] what to measure for one jail: its processes, its root and its volumes.
 type Jail struct {
 	Name     string
 	HostName string
@@ -34,7 +34,7 @@ type Jail struct {
 	Volumes  []string // datasets
 }
 
-// Options of a Meter.
+// Options configure a [Meter]: the driver that measures, and the function that lists the jails.
 type Options struct {
 	Host  driver.Meter  // nil: nothing can be measured
 	Jails func() []Jail // sorted by name
@@ -42,7 +42,7 @@ type Options struct {
 	Now   func() time.Time
 }
 
-// A Meter measures jails. It is safe for concurrent use.
+// A Meter measures the CPU, memory and disk space that jails use. It is safe for concurrent use.
 type Meter struct {
 	options *Options
 	disk    *diskUsage

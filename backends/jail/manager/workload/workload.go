@@ -13,7 +13,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
-// A Workload is one version of a jail. Its methods change nothing that it points to.
+// A Workload combines a jail's spec with its image and its Secrets, to get the effective command, environment and
+// probes. For example, a spec without a command gets the image's ENTRYPOINT. Its methods change nothing that it points
+// to.
 type Workload struct {
 	Spec    *apijail.Spec
 	Image   *image.Image // nil for a base image

@@ -1,5 +1,5 @@
-// Package confined runs the programs that work on the files of an application: with a budget of memory and time,
-// and with no other files than those.
+// Package confined runs a program such as restic in a sandbox, where it sees only the directories that it has to work
+// on, and has limited memory and time.
 //
 // It guards against files and repositories that mislead or exhaust a program. The program itself is trusted.
 package confined
@@ -22,8 +22,8 @@ const MaxTime = 12 * time.Hour
 // MaxMemory returns the bytes that one program may allocate: a quarter of the host's memory, and at least 1 GiB.
 func MaxMemory() uint64 { return max(hostMemory()/4, 1<<30) }
 
-// A Sandbox is what a program gets besides the host's programs, libraries and certificates. If [Isolates] is false,
-// it gets everything.
+// A Sandbox lists the directories and rights that a confined program gets, besides the host's programs, libraries and
+// certificates. Where [Isolates] is false, the program can access all files anyway.
 type Sandbox struct {
 	// Network is always there on FreeBSD.
 	Network bool

@@ -15,7 +15,8 @@ import (
 
 func systemJobs() []job { return []job{mirrorJob{}, refillJob{}} }
 
-// A Pause calls finish while nothing changes the originals of a copy.
+// A Pause pauses the jails that write to the directories being copied, calls finish to complete the copy, and resumes
+// the jails.
 type Pause func(finish func(context.Context) error) error
 
 // Mirror copies directories with a [volumefs.Mirror], and leaves [storage.MinFreeSpace] free. pause is nil if the

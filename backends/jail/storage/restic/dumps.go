@@ -17,7 +17,7 @@ exec 5<&0
 (exec 3<&- <&5; read -r complete || { kill -INT $$; sleep 10; kill -KILL 0; }; exec 4>&-; cat; kill -INT 0) >/dev/null 2>&1 &
 exec restic "$@" <&3 3<&- 4>&- 5<&-`
 
-// A Dump writes the content of a backup, and returns nil only if that is complete.
+// A Dump writes the data to back up, such as the output of pg_dump. It returns nil only if the data is complete.
 type Dump func(ctx context.Context, out io.Writer) error
 
 // StoreDump is Store for the output of a command. It needs no local space. If the dump fails or is empty, or this

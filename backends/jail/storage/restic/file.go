@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A FileBackup is the backup of one small file, which is no volume.
+// A FileBackup is a restic snapshot of one small file, such as the control plane's archive.
 type FileBackup struct {
 	ID      string    `json:"id"`
 	Host    string    `json:"hostname"`

@@ -17,7 +17,7 @@ type RootDir struct {
 	Mode fs.FileMode
 }
 
-// A Backup is what restic calls a snapshot. No text in it may have a comma.
+// A Backup is one restic snapshot of a volume. Its fields are stored as restic tags, so no text may contain a comma.
 type Backup struct {
 	ID      string
 	Volume  string

@@ -1,4 +1,5 @@
-// Package rootfs reads from the root file system of a jail, which is not trusted.
+// Package rootfs looks into the root file system of a jail or an image, for example to resolve a user name or find a
+// program. It trusts none of the files, and follows no symlink out of the root.
 package rootfs
 
 import (

@@ -26,9 +26,9 @@ const (
 // errUncertain ends a walk.
 var errUncertain = errors.New("a change may not show")
 
-// An Index describes the files of a directory just before and just after a snapshot. Two of them tell whether
-// sizes and modification times reveal all changes between their snapshots. They need not, because a jail can set
-// them, and the copy in a snapshot has neither the inode nor the change time of its original.
+// An Index records the metadata of a volume's files at the time of a snapshot. restic skips a file whose size and
+// modification time are unchanged, but a jail can change a file and keep both. Comparing the indexes of two snapshots
+// shows whether that has happened; see [Index.RevealsChanges].
 //
 // The fields are exported only so that it can be sent to another process.
 type Index struct {

@@ -20,7 +20,7 @@ const (
 	maxStamps = 2_000_000
 )
 
-// A Pair is a directory and the place of its copy.
+// A Pair names a source directory, and the destination to which a [Mirror] copies it.
 type Pair struct {
 	From string
 	To   string // private; all of a Mirror are on one file system

@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// A Place identifies a directory across reboots, which may change the numbers of devices. The zero value is unknown.
+// A Place identifies a directory without its device number, which a reboot may change. A different Place reveals, for
+// example, that the disk of a volume is not mounted. The zero value is unknown.
 type Place struct {
 	Inode  uint64 `json:"inode"`
 	Parent uint64 `json:"parent"` // its inode

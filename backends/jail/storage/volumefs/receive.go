@@ -22,7 +22,8 @@ import (
 // spaceCheckInterval is the number of bytes between two checks of the free space.
 const spaceCheckInterval = 64 << 20
 
-// A ReceiveOptions describes the receiving end of a transfer.
+// ReceiveOptions configure [Receive]: the directory to fill, the space that it may use, and a callback for when the
+// copy has caught up.
 type ReceiveOptions struct {
 	// Dir is an empty private directory, which the caller removes after an error.
 	Dir string

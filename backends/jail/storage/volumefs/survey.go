@@ -37,7 +37,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// A Survey has what decides whether an archive or a backup of a directory can be restored.
+// A Survey is the result of [Examine]: the size of a directory, and any files in it that a backup or an archive could
+// not restore.
 type Survey struct {
 	// Data and Holes are in bytes, and count each file once.
 	Data  int64

@@ -1,5 +1,5 @@
-// Package backup decides which backups in a repository are the past of one copy of a volume, and which of those a
-// retention may remove. It does no I/O.
+// Package backup decides which backups of a volume the retention removes ([History.Expired]), and which backups a
+// recovery restores ([Select]). It does no I/O: package volume takes the backups, with package restic.
 package backup
 
 import (
@@ -15,8 +15,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
-// A History is what a copy knows of its backups. It stays with the data, so a cloned disk knows nothing of the
-// backups that its original makes later. Its methods never change a map or a slice that it shares.
+// A History records which backups in a repository were made from this copy of a volume. The retention removes only
+// those. It stays with the data, so a cloned disk knows nothing of the backups that its original makes later. Its
+// methods never change a map or a slice that it shares.
 type History struct {
 	// Writers has the date of the last backup from each run of an agent that has had this copy, or an ancestor.
 	Writers map[string]time.Time `json:"writers,omitempty"`
@@ -67,7 +68,8 @@ func (h *History) DateAfter(now time.Time) time.Time {
 	return now
 }
 
-// Add claims a backup. Store the history before the backup, which would otherwise look like another copy's.
+// Add records that this copy makes a backup. Store the history before the backup, which would otherwise look like
+// another copy's.
 func (h *History) Add(writer string, dated time.Time) {
 	if writer == "" || !dated.After(h.Writers[writer]) {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// A Volume is one that needs a backup.
+// A Volume is a volume to recover, for which [Select] has to find a backup.
 type Volume struct {
 	Name string
 
@@ -19,8 +19,9 @@ type Volume struct {
 	Schedule string
 }
 
-// Lineage returns the backups of a volume among those with its name, the one to recover last. It fails if that may be from
-// an empty successor, or from one of two copies that were both in use.
+// Lineage filters the backups with a volume's name down to those of the volume itself. The last one is the backup to
+// recover. It fails if that is ambiguous, as when two copies were in use at once, or the name was reused for an empty
+// volume.
 func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	line := slices.DeleteFunc(slices.Clone(backups), func(b jailapi.Backup) bool {
 		return v.Identity.ID != "" && b.Series != v.Identity.ID

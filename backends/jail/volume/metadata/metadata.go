@@ -1,4 +1,4 @@
-// Package metadata keeps the identity of each volume on a host.
+// Package metadata stores the ID, the epoch and the backup settings of each volume on a host.
 //
 // The metadata is stored beside the data, and the host keeps a duplicate in its state directory. A disk that is missing,
 // or is not the one that the host had, shows as a difference between the two.
@@ -18,7 +18,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Volume says what a copy of a volume is. It goes wherever the data goes.
+// A Volume is the metadata of one copy of a volume: its ID and epoch, its backup settings and its backup history. The
+// metadata goes wherever the data goes.
 type Volume struct {
 	jailapi.VolumeIdentity
 
@@ -42,13 +43,15 @@ type Volume struct {
 	History  backup.History  `json:"history,omitzero"`
 }
 
-// A ConflictingCopy is another copy, whose epoch is at least as high.
+// A ConflictingCopy is another copy of the same volume, whose epoch is at least as high. No jail starts on a copy that
+// knows of one.
 type ConflictingCopy struct {
 	Epoch uint64 `json:"epoch"`
 	Host  string `json:"host"`
 }
 
-// A Plan is the backup that a jail has declared last. It outlives the jail.
+// A Plan holds the backup settings that a jail has last declared for a volume. It is stored with the volume, so backups
+// continue after the jail is deleted.
 type Plan struct {
 	apijail.Backup
 
@@ -91,7 +94,7 @@ func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fen
 	return v
 }
 
-// CheckCurrent fails if the copy has a conflicting copy.
+// CheckCurrent fails if a [ConflictingCopy] is known.
 func (v Volume) CheckCurrent(volume string) error {
 	switch v.Conflict.Epoch {
 	case 0:

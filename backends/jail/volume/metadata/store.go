@@ -34,7 +34,7 @@ type record struct {
 // ErrDamaged is wrapped if the metadata of a volume is missing, is malformed, or is not the one that the host knows.
 var ErrDamaged = jailapi.NewError(jailapi.Conflict, "its identity is damaged")
 
-// A Store has the metadata of a host. It is safe for concurrent use.
+// A Store reads and writes the metadata of all volumes of a host. It is safe for concurrent use.
 type Store struct {
 	files  *host.Tree
 	beside func(volume string) string
@@ -50,8 +50,8 @@ func NewStore(files *host.Tree, beside func(volume string) string) *Store {
 	return &Store{files: files, beside: beside}
 }
 
-// Known returns the metadata as the host has last seen them, also of volumes that are missing now. It reads the disk
-// only once.
+// Known returns the last known metadata of all volumes, including volumes that are missing now. It reads the disk only
+// once.
 func (s *Store) Known() map[string]Volume {
 	s.load.Do(func() {
 		s.mu.Lock()
@@ -99,7 +99,7 @@ func damaged(volume, cause string) error {
 		"to use it anyway, without what another copy may have, run keel volume promote %[2]s", cause, volume)
 }
 
-// Get returns the metadata of an existing volume, which is the zero value if it has never had one. With ErrDamaged, it
+// Get returns the metadata of an existing volume, or the zero value if it has never had any. With ErrDamaged, it
 // returns what the host knew before.
 func (s *Store) Get(volume string) (Volume, error) {
 	s.mu.Lock()
@@ -180,7 +180,8 @@ func (s *Store) Update(ctx context.Context, volume string, change func(*Volume))
 	return after, s.write(ctx, volume, after)
 }
 
-// Announce is called just before a dataset appears. The zero value undoes that.
+// Announce records the metadata of a volume whose dataset is about to be created, so that a crash in between does not
+// look like a foreign disk. The zero value withdraws the announcement.
 func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +199,7 @@ func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) er
 	return s.saveRecord(ctx, volume, stored)
 }
 
-// Put replaces the metadata of an existing volume, even a damaged one. Announce another identity first, so that an
+// Put replaces the metadata of an existing volume, even if it is damaged. Announce another identity first, so that an
 // interruption does not look like a foreign disk.
 func (s *Store) Put(ctx context.Context, volume string, meta Volume) error {
 	s.mu.Lock()
@@ -231,7 +232,7 @@ func (s *Store) saveRecord(ctx context.Context, volume string, stored record) er
 	})
 }
 
-// Forget is called after a volume was deleted.
+// Forget removes the metadata of a volume that was deleted.
 func (s *Store) Forget(volume string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -36,7 +36,7 @@ const (
 	unlessRedirected = " ! tagged " + Anchor
 )
 
-// A Filter is what the filter rules are made from.
+// A Filter is the input from which Keel's pf rules are compiled: the isolation policy and the cluster's network.
 type Filter struct {
 	Policy  isolation.Policy `json:"policy,omitzero"`
 	Cluster Cluster          `json:"cluster,omitzero"`
@@ -56,7 +56,7 @@ type Cluster struct {
 	Peers map[netip.Prefix]netip.Addr `json:"peers,omitempty"`
 }
 
-// Rules are a compiled Filter.
+// Rules are the lines of pf.conf that [Filter.Compile] produces.
 type Rules struct {
 	// Head must precede all translation rules of the anchor, and Tail follow them.
 	Head string
@@ -93,7 +93,7 @@ type compiler struct {
 	tables map[string]string // definitions, by reference
 }
 
-// Compile returns no rules for a host that has neither jails nor a cluster.
+// Compile returns the pf rules. A host that has neither jails nor a cluster gets none.
 func (f Filter) Compile() Rules {
 	if len(f.Policy.Jails) == 0 && !f.Cluster.Jails.IsValid() {
 		return Rules{}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A Ruleset is the operator's, as pfctl prints it.
+// A Ruleset is the host's own pf configuration, as pfctl prints it. Keel reads it to find rules that would block jails.
 type Ruleset struct {
 	Translation string // pfctl -s nat
 	Filter      string // pfctl -s rules

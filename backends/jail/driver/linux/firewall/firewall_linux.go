@@ -23,7 +23,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Config is what the table is made from. There is no table before the first bridge.
+// Config is the input from which Keel's nftables table is built: the bridges, the published ports, the isolation policy
+// and the cluster's network. There is no table before the first bridge.
 type Config struct {
 	Bridges []string          `json:"bridges"`
 	Targets map[string]Target `json:"targets"` // by link
@@ -39,7 +40,7 @@ type Config struct {
 	Encrypted []netip.Prefix `json:"encrypted,omitempty"`
 }
 
-// HasJails reports whether there is anything to forward, and to Keep.
+// HasJails reports whether the host has any jails whose packets must be forwarded.
 func (c Config) HasJails() bool { return len(c.Bridges) > 0 && len(c.Policy.Jails) > 0 }
 
 // A Target is a jail with published ports.
@@ -65,7 +66,7 @@ type record struct {
 
 func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
 
-// A Firewall changes the rules of the host, at a cost in the kernel that depends only on the change. It is safe for
+// A Firewall maintains Keel's nftables table. It sends the kernel only the rules that have changed. It is safe for
 // concurrent use, also with one of another process.
 type Firewall struct {
 	path string
@@ -79,10 +80,10 @@ type Firewall struct {
 	verified uint32      // a generation of nftables in which the kernel had that table, or 0
 }
 
-// New does no I/O. dir is private, and disappears at a reboot.
+// New returns a Firewall that keeps its state in dir. It does no I/O. dir is private, and disappears at a reboot.
 func New(dir string) *Firewall { return &Firewall{path: dir + "/firewall.json"} }
 
-// Config returns the one of the last Update. Do not modify it.
+// Config returns the Config of the last Update. Do not modify it.
 func (f *Firewall) Config() (Config, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,14 +121,14 @@ func (f *Firewall) read() error {
 	return nil
 }
 
-// A Status is the firewall as the kernel has it.
+// A Status says whether the rules in the kernel still match the [Config], and which connections they have refused.
 type Status struct {
 	Config   Config
 	Intact   bool // the Config is in effect
 	Refusals isolation.Refusals
 }
 
-// Status changes nothing.
+// Status compares the rules in the kernel with the Config. It changes nothing.
 func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 	err = f.locked(ctx, func(loaded bool) error {
 		status.Config = f.saved.Config

@@ -88,7 +88,8 @@ func awaitPackets() {
 	}
 }
 
-// Digests identify the rules of each chain, both as declared and as read back. The two differ in details.
+// Digests holds two hashes for each chain: of the rules that Keel sent, and of the rules that the kernel returned
+// afterwards. Both are needed to detect an edit, because the kernel returns rules in a slightly different form.
 type Digests map[string]string
 
 // Digests reads back the chains that Load has written, and takes the others from earlier.
@@ -190,15 +191,15 @@ func (s *Set) isLoaded(conn *nftables.Conn) bool {
 	return err == nil && len(loaded) == len(s.elements) && !slices.ContainsFunc(loaded, differs)
 }
 
-// Elements returns those that the kernel has in one of the table's sets.
+// Elements returns the elements that the kernel has in one of the table's sets.
 func (t *Table) Elements(conn *nftables.Conn, set string) ([]nftables.SetElement, error) {
 	return conn.GetSetElements(&t.sets[set].header)
 }
 
-// A Monitor is told of each change of nftables.
+// A Monitor receives the kernel's notifications about changes to nftables, like nft monitor.
 type Monitor struct{ socket *netlink.Conn }
 
-// NewMonitor returns one that misses nothing from now on.
+// NewMonitor returns a Monitor for all changes from now on.
 func NewMonitor() (Monitor, error) {
 	socket, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)})
 

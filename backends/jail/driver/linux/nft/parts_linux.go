@@ -11,10 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Part is a match or an action of a rule. All are what nft(8) would make, so that it can load its own listing.
+// A Part is one match or action of a rule, such as "ip saddr 10.0.0.2" or "drop". Parts are encoded as nft(8) encodes
+// them, so that the output of nft list ruleset can be loaded again.
 type Part = []expr.Any
 
-// A Field is one of a packet.
+// A Field is a value in a packet that rules can match, such as the source address.
 type Field int
 
 // Source and Destination are IPv4 addresses, and Port is that of the destination.
@@ -118,7 +119,7 @@ func matchInterface(key expr.MetaKey, pattern string) Part {
 	return Part{&expr.Meta{Key: key, Register: 1}, equals([]byte(name))}
 }
 
-// Protocol takes "tcp", "udp" or "icmp".
+// Protocol matches the packets of "tcp", "udp" or "icmp".
 func Protocol(name string) Part {
 	protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP}[name]
 

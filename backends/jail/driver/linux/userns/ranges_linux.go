@@ -13,8 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Range is the host's ID for a jail's root, and stands for the Size user and group IDs from there on. The zero
-// value is for a jail that has the host's own IDs.
+// A Range is a block of [Size] user and group IDs on the host, to which the IDs of one jail are mapped. Its value is
+// the first ID, the one that the jail's root user has on the host. The zero value is for a jail that has the host's own
+// IDs.
 type Range uint32
 
 // Size is that of Kubernetes and Podman.
@@ -38,7 +39,7 @@ func (r Range) Check(ids ...int) error {
 	return nil
 }
 
-// A Pool hands out ranges. It is safe for concurrent use for different jails.
+// A Pool gives each jail a [Range] of IDs that no other jail has. It is safe for concurrent use for different jails.
 type Pool struct {
 	// Dir is lost at a reboot. All users must be able to pass its parents, because runc opens a root as the jail's
 	// root.

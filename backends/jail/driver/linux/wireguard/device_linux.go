@@ -29,7 +29,7 @@ const (
 
 var errStuck = errors.New("it does not respond: kill the process " + program + ", which the agent then starts again")
 
-// A Device has the key and the peers of the interface. The zero value is ready for use.
+// A Device configures the private key and the peers of the host's WireGuard interface. The zero value is ready for use.
 type Device struct {
 	busy sync.Mutex
 	// addresses are those that the peers were last given.

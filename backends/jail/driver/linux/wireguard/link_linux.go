@@ -38,7 +38,7 @@ func Check(ctx context.Context) error {
 	return nil
 }
 
-// Link returns nil if there is no interface.
+// Link returns the WireGuard interface, or nil if there is none.
 func Link() (netlink.Link, error) {
 	link, err := netlink.LinkByName(driver.TunnelInterface)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {

@@ -29,7 +29,7 @@ const (
 	TimeFormat = "2006-01-02T15:04:05.000000000Z"
 )
 
-// A Kind says what the text of a record is.
+// A Kind says whether a [Record] is a full line of output, a partial line, or the marker after a rotation.
 type Kind byte
 
 // The kinds of records.
@@ -39,7 +39,7 @@ const (
 	Rotated Kind = 'R' // the FileID of the previous file
 )
 
-// A Record is one line of a file.
+// A Record is one line of a log file: a timestamp, a [Kind] and the text.
 type Record struct {
 	Time []byte // in TimeFormat, which sorts like time; empty if it is unknown
 	Kind Kind
