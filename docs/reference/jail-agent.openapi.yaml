@@ -2,7 +2,7 @@
 components:
     schemas:
         Applied:
-            description: Applied is the response of PutJail.
+            description: 'Applied is the response to PutJail: the steps that the agent took, and the jail''s status after them.'
             properties:
                 address:
                     description: without the prefix length
@@ -107,7 +107,7 @@ components:
                 - steps
             type: object
         Backoff:
-            description: Backoff reports when the agent acts again. Both are nil if it need not wait.
+            description: Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not waiting.
             properties:
                 current_delay_secs:
                     description: the next delay, after another failure
@@ -157,7 +157,7 @@ components:
             required: []
             type: object
         Comparison:
-            description: 'A Comparison is the response of DiffJail: both sides, and what PutJail would do.'
+            description: 'A Comparison is the response to DiffJail: the declared and the observed fields of a jail, and the steps that applying it would take.'
             properties:
                 conflict:
                     description: Conflict is the error with which PutJail would return 409, or empty.
@@ -406,7 +406,7 @@ components:
                 - lastError
             type: object
         JailStatus:
-            description: A JailStatus is what the agent knew about a jail after its last run.
+            description: A JailStatus is the state of a jail as the agent last observed it. keel get jails prints it.
             properties:
                 address:
                     description: without the prefix length
@@ -537,7 +537,7 @@ components:
                 - name
             type: object
         MountedState:
-            description: MountedState is a volume of a jail. Mounted is also false if it is unknown.
+            description: MountedState says whether one volume of a jail is mounted. Mounted is also false if it is unknown.
             properties:
                 mountPath:
                     type: string
@@ -660,7 +660,7 @@ components:
                 - partialBytes
             type: object
         Record:
-            description: A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
+            description: 'A Record is the desired state of a jail as the agent has stored it: the spec, and whether the jail is stopped or being deleted. Spec is nil if the record is unreadable.'
             properties:
                 deleting:
                     type: boolean
@@ -673,7 +673,7 @@ components:
                 - deleting
             type: object
         Recovered:
-            description: Recovered is the response to RecoverVolume.
+            description: Recovered is the response to RecoverVolume. It says which backups were restored on which node, and which jails can now start.
             properties:
                 backups:
                     description: one for each volume
@@ -731,7 +731,7 @@ components:
             required: []
             type: object
         Restored:
-            description: Restored is the response of RestoreVolume and ImportVolume.
+            description: 'Restored is the response to RestoreVolume and ImportVolume: the volumes that got new content, and the snapshot of their old content.'
             properties:
                 kept:
                     description: Kept is the snapshot of the content that was replaced. It is empty for a new volume.
@@ -758,7 +758,7 @@ components:
             required: []
             type: object
         SecretChange:
-            description: A SecretChange is the response of PutSecret.
+            description: A SecretChange is the response to PutSecret. It says whether the Secret has changed, and which workloads are updated because of that.
             properties:
                 changed:
                     type: boolean
@@ -883,7 +883,7 @@ components:
                 - template
             type: object
         Set:
-            description: A Set is several documents that are about to be applied. Its IDs are such as jail/db.
+            description: A Set holds documents that a client is about to apply together, such as those of one Compose file, so that the server can check them first. Its fields name objects by IDs such as jail/db.
             properties:
                 compare:
                     description: Compare asks for the Comparison of each Verdict.
@@ -1082,7 +1082,7 @@ components:
                 - port
             type: object
         Taken:
-            description: Taken is the response of TakeSnapshot.
+            description: 'Taken is the response to TakeSnapshot: the new snapshot, and how long the jails were paused for it.'
             properties:
                 cause:
                     description: manual, before-restore, before-update or failed-update
@@ -1193,7 +1193,7 @@ components:
                 - secretKeyRef
             type: object
         Verdict:
-            description: A Verdict is the result of CheckSet for one document.
+            description: 'A Verdict is the dry-run result for one document of a [Set]: whether the server would refuse the document, and what would change.'
             properties:
                 comparison:
                     $ref: '#/components/schemas/Comparison'
@@ -1248,7 +1248,7 @@ components:
                 - name
             type: object
         VolumeIdentity:
-            description: A VolumeIdentity tells apart the copies of a volume, and volumes with the same name.
+            description: A VolumeIdentity says which volume some data belongs to, and how current the copy is. After a move, for example, the old and the new copy have the same ID, and the new copy has the higher Epoch.
             properties:
                 epoch:
                     description: Epoch begins at 1, and rises whenever another copy takes over. Only the highest may be used.

@@ -276,14 +276,6 @@ components:
                     format: date-time
                     type: string
             type: object
-        Grant:
-            properties:
-                certificate:
-                    contentEncoding: base64
-                    type: string
-                subnet:
-                    type: string
-            type: object
         Group:
             properties:
                 access:
@@ -317,30 +309,6 @@ components:
                     $ref: '#/components/schemas/Position'
                 subnets:
                     type: integer
-            type: object
-        Hold:
-            properties:
-                cutOff:
-                    items:
-                        type: string
-                    type:
-                        - array
-                        - "null"
-                reason:
-                    type: string
-            type: object
-        Host:
-            properties:
-                address:
-                    type: string
-                networks:
-                    items:
-                        type: string
-                    type:
-                        - array
-                        - "null"
-                noTunnel:
-                    type: string
             type: object
         Identity:
             properties:
@@ -449,6 +417,14 @@ components:
                 ready:
                     type: boolean
             type: object
+        IssuedCertificate:
+            properties:
+                certificate:
+                    contentEncoding: base64
+                    type: string
+                subnet:
+                    type: string
+            type: object
         JailState:
             properties:
                 access:
@@ -467,7 +443,7 @@ components:
         JoinRequest:
             properties:
                 "":
-                    $ref: '#/components/schemas/Host'
+                    $ref: '#/components/schemas/NodeInfo'
                 address:
                     type: string
                 name:
@@ -651,6 +627,19 @@ components:
                         - array
                         - "null"
             type: object
+        NodeInfo:
+            properties:
+                address:
+                    type: string
+                networks:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                noTunnel:
+                    type: string
+            type: object
         NodeRoute:
             properties:
                 address:
@@ -665,6 +654,17 @@ components:
                 key:
                     type: string
                 name:
+                    type: string
+            type: object
+        PendingApproval:
+            properties:
+                fenced:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                reason:
                     type: string
             type: object
         Port:
@@ -925,8 +925,6 @@ components:
             properties:
                 assignments:
                     $ref: '#/components/schemas/Assignments'
-                hold:
-                    $ref: '#/components/schemas/Hold'
                 interval:
                     description: nanoseconds
                     type: integer
@@ -934,6 +932,8 @@ components:
                     type: boolean
                 network:
                     $ref: '#/components/schemas/Network'
+                pendingApproval:
+                    $ref: '#/components/schemas/PendingApproval'
                 servers:
                     items:
                         type: string
@@ -1476,7 +1476,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Grant'
+                                $ref: '#/components/schemas/IssuedCertificate'
                     description: Success
                 default:
                     content:
@@ -2639,7 +2639,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Grant'
+                                $ref: '#/components/schemas/IssuedCertificate'
                     description: Success
                 default:
                     content:
@@ -3425,30 +3425,6 @@ paths:
             security:
                 - certificate:
                     - operator
-    /volumes/{name}/promote:
-        parameters:
-            - in: path
-              name: name
-              required: true
-              schema:
-                type: string
-        post:
-            responses:
-                2XX:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/VolumeIdentity
-                    description: Success
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
-                    description: An error
-            security:
-                - certificate:
-                    - operator
     /volumes/{name}/move:
         delete:
             responses:
@@ -3505,6 +3481,30 @@ paths:
                         application/json:
                             schema:
                                 $ref: '#/components/schemas/Move'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes/{name}/promote:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/VolumeIdentity
                     description: Success
                 default:
                     content:

@@ -346,7 +346,7 @@ func TestAdmission_existingVolumes(t *testing.T) {
 			f.fails(f.admit(), "no longer mounted")
 		},
 
-		"a damaged label is reported, and a choice keeps the ID": func(f *fixture) {
+		"damaged metadata is reported, and a promotion keeps the ID": func(f *fixture) {
 			dir := f.withLabelsBeside()
 			before := f.copyOf("data")
 

@@ -57,8 +57,8 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	return err
 }
 
-// Send is volumefs.Send for a volume, after a line with its metadata. The caller closes fenced once Fence has succeeded. It needs
-// no space on this host. Snapshots, restores and backups of the volume are refused meanwhile.
+// Send is volumefs.Send for a volume, after a line with its metadata. The caller closes fenced once Fence has
+// succeeded. It needs no space on this host. Snapshots, restores and backups of the volume are refused meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		exists, err := m.store.hasVolume(ctx, volume)

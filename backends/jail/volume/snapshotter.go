@@ -269,15 +269,15 @@ func (s *snapshotter) replaceContent(
 	for _, volume := range volumes {
 		place, _ := s.store.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
 
-		_, labelErr := s.store.metadata.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Volume) {
+		_, metadataErr := s.store.metadata.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Volume) {
 			l.Unloaded = ""
 			l.Unasked = false
 			l.Place = place
 		})
 
 		// Its jail then waits with the reason, if that matters.
-		if labelErr != nil {
-			s.store.Done(drift.Result{Target: "volume/" + volume, Err: labelErr})
+		if metadataErr != nil {
+			s.store.Done(drift.Result{Target: "volume/" + volume, Err: metadataErr})
 		}
 	}
 

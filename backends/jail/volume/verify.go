@@ -182,10 +182,10 @@ func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *
 	*ends = append(*ends, end)
 
 	source, listErr := v.backups.source(ctx, plan.DeclaredBackup, "")
-	current, labelErr := v.store.metadata.Get(volume)
+	current, metadataErr := v.store.metadata.Get(volume)
 	free, freeErr := v.store.Driver.Datasets.Free(ctx)
 
-	if err := errors.Join(listErr, labelErr, freeErr); err != nil {
+	if err := errors.Join(listErr, metadataErr, freeErr); err != nil {
 		return jailapi.Backup{}, err
 	}
 

@@ -50,7 +50,7 @@ type answer int
 const (
 	accepted answer = iota
 	refused
-	missed
+	unanswered
 	inconclusive // the fault is on this host, which may be out of sockets
 )
 
@@ -69,7 +69,7 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 	case IsRefused(err):
 		return refused
 	case timedOut, noRoute, errors.Is(err, syscall.EHOSTDOWN), errors.Is(err, syscall.EPERM):
-		return missed
+		return unanswered
 	default:
 		return inconclusive
 	}
@@ -77,7 +77,7 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 
 // reaches reports whether a jail may be reachable, without troubling its program.
 func (d dialer) reaches(ctx context.Context, jail netip.Addr) bool {
-	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != missed
+	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != unanswered
 }
 
 // examine probes a replica's own port and another at once. It is unreachable only if neither
@@ -94,7 +94,7 @@ func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, r
 
 	own := d.probe(ctx, address)
 
-	return own == accepted, own != missed || <-reached
+	return own == accepted, own != unanswered || <-reached
 }
 
 // A replica is what the relay has found out about one address. It is probed only while it is avoided,

@@ -531,7 +531,7 @@ func TestLyingNode_getsNoSecrets(t *testing.T) {
 			s.reconcile()
 
 			node := s.state.Nodes[liar.name]
-			contains(t, fmt.Sprint(node.Status, len(node.Jails), len(node.Ingresses)), "Held0 0")
+			contains(t, fmt.Sprint(node.Status, len(node.Jails), len(node.Ingresses)), "AwaitingApproval0 0")
 		})
 	}
 }

@@ -32,8 +32,8 @@ func TestRemove_discardsOnlyWhatTheNodeHad(t *testing.T) {
 
 	s.state.SetReport(s.state.Nodes["node-1"], &clusterapi.Report{Volumes: []jailapi.Volume{{Name: "db-0-data"}}})
 	s.state.Nodes["node-1"].Status = clusterapi.AwaitingApproval
-	contains(t, second(s.Nodes().Remove("node-1", true)), "is awaiting approval")
-	contains(t, second(s.Nodes().DeclareLost("node-1")), "is awaiting approval")
+	contains(t, second(s.Nodes().Remove("node-1", true)), "is AwaitingApproval")
+	contains(t, second(s.Nodes().DeclareLost("node-1")), "is AwaitingApproval")
 
 	s.state.Nodes["node-1"].Status = clusterapi.Dead
 	contains(t, second(s.Nodes().Remove("node-1", false)), "has the volumes db-0-data:")

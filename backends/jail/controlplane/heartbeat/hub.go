@@ -154,7 +154,8 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// ApprovalMessage tells an operator why a node awaits approval, and what to do. seen is the node's position, and own the store's.
+// ApprovalMessage tells an operator why a node awaits approval, and what to do. seen is the node's position, and own
+// the store's.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this one, and check its DNS name"

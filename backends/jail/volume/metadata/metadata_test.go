@@ -52,8 +52,8 @@ func TestFollowing(t *testing.T) {
 
 func TestStore_Get(t *testing.T) {
 	const (
-		known    = `{"formatVersion": 1, "label": {"id": "a", "epoch": 2}}`
-		arriving = `{"formatVersion": 1, "label": {"id": "a", "epoch": 2}, "arriving": {"id": "a", "epoch": 3}}`
+		known    = `{"formatVersion": 1, "metadata": {"id": "a", "epoch": 2}}`
+		arriving = `{"formatVersion": 1, "metadata": {"id": "a", "epoch": 2}, "arriving": {"id": "a", "epoch": 3}}`
 	)
 
 	beside := func(id string, epoch uint64) string {

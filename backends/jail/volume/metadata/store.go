@@ -25,7 +25,7 @@ func format() statefile.Format { return statefile.Format{Version: 1} }
 
 // A record is what the host itself knows of a volume.
 type record struct {
-	Metadata Volume `json:"label,omitzero"`
+	Metadata Volume `json:"metadata,omitzero"`
 
 	// Arriving is for a dataset that is about to appear, because its metadata cannot be written before that.
 	Arriving Volume `json:"arriving,omitzero"`
