@@ -139,8 +139,8 @@ const inEarly = "nsenter --net=/run/keel-jails/jails/keel-early/netns "
 func testOtherFirewall(node, peer host) {
 	node.sh("nft 'add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }'")
 	peer.fails("curl -sS -m 1 192.0.2.1:8080", "imed out|imeout")
-	node.eventually("keel get jail/notes-web | grep 'FORWARD chain drops'")
-	node.prints("keel apply -f early.yaml", "FORWARD chain drops")
+	node.eventually("keel get jail/notes-web | grep 'firewall blocks connections'")
+	node.prints("keel apply -f early.yaml", "firewall blocks connections")
 
 	node.sh(`nft 'add rule ip filter FORWARD iifname "keel*" accept; add rule ip filter FORWARD oifname "keel*" accept'`)
 	peer.servesNewNotes("192.0.2.1:8080")

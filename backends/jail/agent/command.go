@@ -9,16 +9,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
-	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -99,7 +95,7 @@ memory driver simulates a host and needs no privileges.`,
 
 			return a.run(ctx)
 		},
-	}, preflightCommand(), memoryCommand(), enterCommand(), proxyCommand(), consoleCommand()}
+	}, preflightCommand(), testJailCommand(), memoryCommand(), enterCommand(), proxyCommand(), consoleCommand()}
 }
 
 func enterCommand() plugin.Command {
@@ -157,47 +153,5 @@ func (s settings) permissions() permission.Policy {
 		Sysctls:      s.Sysctls,
 		Metadata:     s.Metadata,
 		BackupPaths:  s.BackupPaths,
-	}
-}
-
-type preflightSettings struct {
-	stateSettings
-	Subnet string `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
-	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
-}
-
-// NodePrerequisites returns the checks for a Linux host that gets its subnet from a cluster.
-func NodePrerequisites(stateDir string) []driver.Prerequisite {
-	return append(linux.Prerequisites(stateDir), resticPrerequisite())
-}
-
-func preflightCommand() plugin.Command {
-	return plugin.Command{
-		Name:    "jail-agent preflight",
-		Summary: "check whether this host can run jails",
-		Long: `Check whether this host can run jails, and print a remedy for each missing
-package or setting. It does not read the agent's settings, so repeat those that
-you have changed.
-
-This changes nothing, but some checks require root. The exit code is 14 if
-something is missing, and 13 if a result is unknown.`,
-		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
-		Settings: func() any { return &preflightSettings{defaultState(), defaultSubnet, "text"} },
-		Run: func(ctx context.Context, env plugin.Env, settings any) error {
-			s := settings.(*preflightSettings)
-			subnet, err := parseSubnet(s.Subnet)
-			if err != nil {
-				return err
-			}
-
-			checks := linux.Prerequisites(s.StateDir)
-			if runtime.GOOS == "freebsd" {
-				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
-			}
-
-			checks = append(checks, resticPrerequisite(), driver.UnusedSubnet(subnet))
-
-			return driver.Preflight(ctx, env.Out, s.Output == "json", checks)
-		},
 	}
 }

@@ -21,8 +21,8 @@ type Prerequisite struct {
 	Optional bool
 }
 
-// A Check tests one [Prerequisite]. It returns the remedy, or "" if the prerequisite is met. It changes nothing. An
-// error means that the result is unknown.
+// A Check tests one [Prerequisite]. It returns the remedy, or "" if the prerequisite is met. It leaves nothing
+// behind. An error means that the result is unknown.
 type Check func(context.Context) (remedy string, err error)
 
 // UnusedSubnet requires that no interface of this host, except Keel's bridges, has an address

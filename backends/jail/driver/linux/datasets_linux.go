@@ -206,7 +206,7 @@ func (s *system) mountRoot(root string) error {
 
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", datasets{s}.Path(set.Origin), dir)
 	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
-		return fmt.Errorf("mount the overlay of %s: %w: see keel jail-agent preflight and dmesg", set.Origin, err)
+		return fmt.Errorf("mount the overlay of %s: %w: see dmesg, and put --state-dir on a file system such as ext4 or XFS", set.Origin, err)
 	}
 
 	return nil

@@ -3,6 +3,7 @@ package linux
 import (
 	"context"
 	"errors"
+	"net/netip"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -14,7 +15,7 @@ var errNotLinux = errors.New("the linux driver needs Linux: use --driver freebsd
 func New(Options) (driver.Driver, error) { return driver.Driver{}, errNotLinux }
 
 // Prerequisites reports that this is not Linux.
-func Prerequisites(string) []driver.Prerequisite {
+func Prerequisites(string, netip.Prefix, []string) []driver.Prerequisite {
 	return []driver.Prerequisite{{
 		Name:  "Linux",
 		Check: func(context.Context) (string, error) { return errNotLinux.Error(), nil },
@@ -25,3 +26,6 @@ func Prerequisites(string) []driver.Prerequisite {
 func DescribeHost(context.Context) (clusterapi.NodeInfo, error) {
 	return clusterapi.NodeInfo{}, errNotLinux
 }
+
+// RunTestJail fails on FreeBSD.
+func RunTestJail(context.Context, string) error { return errors.ErrUnsupported }

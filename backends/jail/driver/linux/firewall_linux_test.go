@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
@@ -62,6 +62,7 @@ func echoCluster(t *testing.T, d driver.Driver) driver.Cluster {
 		Subnet:   netip.MustParsePrefix("10.78.0.0/24"),
 		VIPs:     []netip.Addr{echoResolver.Addr(), echoService.Addr()},
 		Frontends: []driver.Frontend{
+			{Address: echoResolver, Protocol: "tcp"},
 			{Address: echoResolver, Protocol: "udp"},
 			{Address: echoService, Protocol: "udp", Replicas: []netip.AddrPort{echoOutside}},
 		},
@@ -139,10 +140,11 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 		expectWarning("")
 
 		t.Log("those of a node do")
-		echoCluster(t, d)
+		must(t, d.ConfigureCluster(t.Context(), echoCluster(t, d), nil)) // again, for the new uplink
 
 		const remedy = `iifname "keel*" meta l4proto { tcp, udp } th dport 7625 accept`
-		expectWarning("inet site input drops incoming packets")
+		expectWarning("from jails to the cluster's DNS")
+		expectWarning("chain inet site input")
 		expectWarning(remedy)
 
 		if echoes(t, echoResolver, 4000, 1) {
@@ -158,30 +160,22 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 
 		t.Log("that remedy does nothing for forwarded packets")
 		shell(t, "nft 'flush chain inet site routed; flush chain inet site user-forward'")
-		expectWarning("inet site routed drops forwarded packets")
+		expectWarning("chain inet site routed")
 	})
-}
-
-func firewallPrerequisite(t *testing.T) driver.Prerequisite {
-	t.Helper()
-
-	prerequisites := linux.Prerequisites(t.TempDir())
-	isFirewall := func(p driver.Prerequisite) bool { return p.Name == "firewall" }
-
-	return prerequisites[slices.IndexFunc(prerequisites, isFirewall)]
 }
 
 func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
-		firewall := firewallPrerequisite(t)
+		firewall := prerequisite("firewall", dataDir)
 
 		shell(t, `nft 'add table inet site
 			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`)
 
-		_, warning := firewall.Check(t.Context())
+		warning, err := firewall.Check(t.Context())
+		must(t, err)
 
 		for _, rule := range []string{`iifname "keel*" accept`, `oifname "keel*" accept`} {
-			if warning == nil || !strings.Contains(warning.Error(), rule) {
+			if !strings.Contains(warning, rule) {
 				t.Errorf("the warning is %v, want the rule %s", warning, rule)
 			}
 
@@ -195,7 +189,7 @@ func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 }
 
 func TestPrerequisites_anUnreadableFirewallIsUnknown(t *testing.T) {
-	firewall := firewallPrerequisite(t)
+	firewall := prerequisite("firewall", dataDir)
 
 	// Capabilities belong to a thread. This one stays locked, so it ends with the test.
 	runtime.LockOSThread()
@@ -205,8 +199,8 @@ func TestPrerequisites_anUnreadableFirewallIsUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := firewall.Check(t.Context()); !errors.Is(err, unix.EPERM) {
-		t.Errorf("got %v, want %v", err, unix.EPERM)
+	if _, err := firewall.Check(t.Context()); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("got %v, want %v", err, os.ErrPermission)
 	}
 }
 

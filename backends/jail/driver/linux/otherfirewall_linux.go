@@ -1,141 +1,190 @@
 package linux
 
 import (
-	"bytes"
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/core/command"
 )
 
-// A hook is a netfilter hook that the packets of jails pass.
-//
-// A packet must pass every table, so Keel's rules cannot overrule another firewall that drops it, as those
-// of Docker and ufw do. A firewall whose rules for a hook name a bridge of Keel was written with the jails
-// in mind, and is not reported.
-type hook struct {
-	number nftables.ChainHook
-	name   string // of its chain in iptables
-	effect string
-
-	others []string // words in the names of chains that its packets do not pass
-
-	ufwRemedy      string
-	iptablesRemedy string
-	nftablesRules  string
+// otherFirewalls describes the firewalls of a host besides Keel's own table. A packet must pass all of them, so Keel
+// cannot overrule one that drops it. Whether one does is found by probes; this type only chooses the remedy.
+type otherFirewalls struct {
+	chains   []*nftables.Chain // those for IPv4
+	iptables string            // the variant that has a FORWARD chain, or ""
+	rules    string            // its output for -S
 }
 
-func forwardHook() hook {
-	return hook{
-		number: *nftables.ChainHookForward,
-		name:   "FORWARD",
-		others: []string{"INPUT", "OUTPUT"},
-		effect: "drops forwarded packets, so other machines reach no published port and no jail reaches them",
+// readOtherFirewalls leaves out what it cannot read. The remedy is then less specific.
+func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewalls) {
+	if conn, err := nft.Connect(); err == nil {
+		defer conn.CloseLasting() //nolint:errcheck // read-only
 
-		ufwRemedy:      "ufw route allow in on keel+; ufw route allow out on keel+",
-		iptablesRemedy: "iptables -I FORWARD -i keel+ -j ACCEPT; iptables -I FORWARD -o keel+ -j ACCEPT",
-		nftablesRules:  `the rules iifname "keel*" accept and oifname "keel*" accept`,
-	}
-}
-
-// inputHook leads to the resolver and the relay of a node.
-func inputHook() hook {
-	admit := func(protocol string) string {
-		return fmt.Sprintf("iptables -I INPUT -i keel+ -p %s --dport %d -j ACCEPT", protocol, driver.RelayPort)
+		for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyINet} {
+			chains, _ := conn.ListChainsOfTableFamily(family)
+			o.chains = append(o.chains, chains...)
+		}
 	}
 
-	return hook{
-		number: *nftables.ChainHookInput,
-		name:   "INPUT",
-		others: []string{"FORWARD", "OUTPUT", "DOCKER"},
-		effect: "drops incoming packets, so the jail reaches neither DNS nor the relay of Services",
+	var variants []string
 
-		ufwRemedy:      fmt.Sprintf("ufw allow in on keel+ to any port %d", driver.RelayPort),
-		iptablesRemedy: admit("tcp") + "; " + admit("udp"),
-		nftablesRules:  fmt.Sprintf(`the rule iifname "keel*" meta l4proto { tcp, udp } th dport %d accept`, driver.RelayPort),
-	}
-}
-
-// A foreignFirewall is another firewall that drops the packets of jails. The zero value is none.
-type foreignFirewall struct {
-	explanation    string // with a remedy that outlasts a reboot
-	dropsForwarded bool
-
-	iptables  string // the variant that manages it, if any
-	isDockers bool   // no operator has asked for it
-}
-
-func (n network) otherFirewall(ctx context.Context, own firewall.Config) foreignFirewall {
-	legacy := n.legacyRules(ctx)
-
-	found := forwardHook().foreignFirewall(legacy)
-	found.dropsForwarded = found.explanation != ""
-
-	if found.dropsForwarded || !own.Services.IsValid() {
-		return found
+	if tables, _ := os.ReadFile("/proc/net/ip_tables_names"); strings.Contains(string(tables), "filter") {
+		variants = append(variants, "iptables-legacy")
 	}
 
-	return inputHook().foreignFirewall(legacy)
+	if slices.ContainsFunc(o.chains, isOfIptables) {
+		variants = append(variants, "iptables")
+	}
+
+	for _, variant := range variants {
+		rules, err := run.Run(ctx, command.Cmd{Argv: []string{variant, "-w", "-S"}, Query: true})
+
+		drops := strings.Contains(string(rules), "DROP") || strings.Contains(string(rules), "REJECT")
+		if err == nil && drops {
+			o.iptables = variant
+			o.rules = string(rules)
+		}
+	}
+
+	return o
 }
 
-func (h hook) foreignFirewall(legacyRules string) foreignFirewall {
-	chain, neighbours, _ := h.droppingChain() // the listing reports that nftables cannot be read
+func isOfIptables(chain *nftables.Chain) bool {
+	return chain.Table.Family == nftables.TableFamilyIPv4 && chain.Table.Name == "filter"
+}
+
+// hasUFW looks for the chains that are removed when ufw is disabled.
+func (o otherFirewalls) hasUFW() bool { return strings.Contains(o.rules, "-N ufw-user-") }
+
+func (o otherFirewalls) hasFirewalld() bool {
+	return slices.ContainsFunc(o.chains, func(chain *nftables.Chain) bool { return chain.Table.Name == "firewalld" })
+}
+
+// effectOf says what users notice of the blocked paths, or returns "". A firewall that only keeps jails from the
+// internet is taken as intended, and so is one that only keeps a lone jail from neighbours.
+func effectOf(blocked firewall.Blocked, jails int) string {
+	isOutboundBlocked, hasUplink := blocked[firewall.Outbound]
+	needsNoNeighbour := jails == 1 && hasUplink && !isOutboundBlocked
+
+	var effects []string
+
+	if blocked[firewall.Inbound] {
+		effects = append(effects, "from other machines to published ports")
+	}
+
+	if blocked[firewall.BetweenJails] && !needsNoNeighbour {
+		effects = append(effects, "between jails")
+	}
+
+	if blocked[firewall.ToRelay] {
+		effects = append(effects, "from jails to the cluster's DNS and Services")
+	}
+
+	if len(effects) == 0 {
+		return ""
+	}
+
+	if isOutboundBlocked {
+		effects = append(effects, "from jails to other machines")
+	}
+
+	return "the host's firewall blocks connections " + strings.Join(effects, ", and ")
+}
+
+// remedy returns how to open the blocked paths, also after a reboot.
+func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) string {
+	blocksForwarding := blocked[firewall.Inbound] || blocked[firewall.BetweenJails] || blocked[firewall.Outbound]
+
+	var ufw, iptables, nftRules []string
+
+	hook := *nftables.ChainHookInput
+
+	if blocked[firewall.ToRelay] {
+		ufw = []string{fmt.Sprint("ufw allow in on keel+ to any port ", driver.RelayPort)}
+		nftRules = []string{fmt.Sprintf(`iifname "keel*" meta l4proto { tcp, udp } th dport %d accept`, driver.RelayPort)}
+
+		for _, protocol := range []string{"tcp", "udp"} {
+			rule := fmt.Sprintf(" -I INPUT -i keel+ -p %s --dport %d -j ACCEPT", protocol, driver.RelayPort)
+			iptables = append(iptables, o.iptables+rule)
+		}
+	}
+
+	if blocksForwarding {
+		hook = *nftables.ChainHookForward
+		ufw = append(ufw, "ufw route allow in on keel+", "ufw route allow out on keel+")
+		nftRules = []string{`iifname "keel*" accept`, `oifname "keel*" accept`}
+		iptables = append(iptables, o.iptables+" -I FORWARD -i keel+ -j ACCEPT", o.iptables+" -I FORWARD -o keel+ -j ACCEPT")
+	}
+
+	// Any of several firewalls may be the one that blocks.
+	var remedies []string
+
+	if o.hasFirewalld() {
+		remedies = append(remedies, "run "+firewalldRemedy(own.Bridges, own.Cluster))
+	}
+
+	chains := o.handwrittenChains(hook)
+	isDockers := strings.Contains(o.rules, "-N DOCKER-USER") && len(remedies)+len(chains) > 0
 
 	switch {
-	case chain != nil:
-		return h.describeChain(chain, neighbours)
-	case h.legacyTableDrops(legacyRules):
-		return h.describePolicy("iptables-legacy", legacyRules)
-	default:
-		return foreignFirewall{}
+	case o.hasUFW():
+		remedies = append(remedies, "run "+strings.Join(ufw, "; "))
+	case o.iptables != "" && !isDockers:
+		remedies = append(remedies, "run "+strings.Join(iptables, "; ")+", and add the same to the rules that the host loads at boot")
 	}
+
+	if len(chains) > 0 {
+		remedies = append(remedies, fmt.Sprintf("insert %s at the top of the nftables chain %s, also in the file that it is loaded from at boot",
+			strings.Join(nftRules, " and "), strings.Join(chains, " or ")))
+	}
+
+	if len(remedies) == 0 {
+		return "let it accept the packets from and to the interfaces keel*"
+	}
+
+	return strings.Join(remedies, ". If that does not help, ")
 }
 
-// describePolicy takes a variant of iptables, and a text with the names of its chains.
-func (h hook) describePolicy(program, chains string) foreignFirewall {
-	remedy := strings.ReplaceAll(h.iptablesRemedy, "iptables", program) +
-		", and add the same to the rules that the host loads at boot"
+// firewalldRemedy trusts the bridges, as Docker's zone does, and the jails of other nodes.
+func firewalldRemedy(bridges []string, cluster netip.Prefix) string {
+	const trust = "firewall-cmd --permanent --zone=trusted "
 
-	isUFW := strings.Contains(chains, "ufw-user-") // its other chains stay when it is disabled
-	if isUFW {
-		remedy = h.ufwRemedy
+	if len(bridges) == 0 {
+		bridges = []string{apijail.DefaultBridge}
 	}
 
-	return foreignFirewall{
-		explanation: fmt.Sprintf("the policy of the host's %s chain %s: run %s", h.name, h.effect, remedy),
-		iptables:    program,
-		isDockers:   !isUFW && h.name == "FORWARD" && strings.Contains(chains, "DOCKER-USER"),
+	commands := []string{trust + "--add-interface=" + strings.Join(bridges, " --add-interface=")}
+	if cluster.IsValid() {
+		commands = append(commands, trust+"--add-source="+cluster.String())
 	}
+
+	return strings.Join(append(commands, "firewall-cmd --reload"), "; ")
 }
 
-func (h hook) describeChain(chain *nftables.Chain, neighbours []*nftables.Chain) foreignFirewall {
-	family := "ip"
-	if chain.Table.Family == nftables.TableFamilyINet {
-		family = "inet"
+// handwrittenChains returns the base chains of a hook that no known program manages, such as "inet filter forward".
+func (o otherFirewalls) handwrittenChains(hook nftables.ChainHook) (names []string) {
+	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyINet: "inet"}
+
+	for _, chain := range o.chains {
+		isManaged := slices.Contains([]string{firewall.TableName, "firewalld", "mangle", "nat"}, chain.Table.Name) ||
+			(isOfIptables(chain) && o.iptables != "")
+
+		if chain.Hooknum != nil && *chain.Hooknum == hook && !isManaged {
+			names = append(names, families[chain.Table.Family]+" "+chain.Table.Name+" "+chain.Name)
+		}
 	}
 
-	name := fmt.Sprintf("%s %s %s", family, chain.Table.Name, chain.Name)
-	if name != "ip filter "+h.name {
-		return foreignFirewall{explanation: fmt.Sprintf(
-			"the policy of the host's nftables chain %s %s: add %s to it, and to the file that it is loaded from at boot",
-			name, h.effect, h.nftablesRules)}
-	}
-
-	var names []string
-	for _, neighbour := range neighbours {
-		names = append(names, neighbour.Name)
-	}
-
-	return h.describePolicy("iptables", strings.Join(names, " "))
+	return names
 }
 
 // dockerExemption exempts the jails from the policy that Docker sets. It comes after all other rules, so those of
@@ -150,120 +199,33 @@ const dockerExemption = `*filter
 COMMIT
 `
 
-// passDocker adds the dockerExemption if it is needed. Any other firewall is left to its operator.
-func (n network) passDocker(ctx context.Context) (err error) {
-	defer wrap(&err, "exempt the jails from", "Docker's firewall")
+// needsDockerExemption reports whether Docker has set the policy to drop, and nobody has written rules for jails.
+func (o otherFirewalls) needsDockerExemption() bool {
+	for rule := range strings.Lines(o.rules) {
+		isForwarding := !strings.HasPrefix(rule, "-A INPUT ") && !strings.HasPrefix(rule, "-A OUTPUT ")
+		namesBridge := strings.Contains(rule, " -i "+bridgePrefix) || strings.Contains(rule, " -o "+bridgePrefix)
 
-	other := forwardHook().foreignFirewall(n.legacyRules(ctx))
-	if !other.isDockers {
-		return nil
-	}
-
-	// The rules must not pile up if they are there, and could not be decoded.
-	rules, err := n.run.Run(ctx, command.Cmd{Argv: []string{other.iptables, "-w", "-S", "FORWARD"}, Query: true})
-	if err != nil || bytes.Contains(rules, []byte("KEEL-FORWARD")) {
-		return err
-	}
-
-	_, err = n.run.Run(ctx, command.Cmd{
-		Argv:  []string{other.iptables + "-restore", "-w", "--noflush"},
-		Stdin: []byte(dockerExemption),
-	})
-
-	return err
-}
-
-// droppingChain returns a chain that drops the hook's IPv4 packets by default, or nil, and those of its family.
-func (h hook) droppingChain() (dropping *nftables.Chain, neighbours []*nftables.Chain, err error) {
-	conn, err := nft.Connect()
-	if err != nil {
-		return nil, nil, err
-	}
-	defer conn.CloseLasting() //nolint:errcheck // read-only
-
-	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyINet} {
-		chains, err := conn.ListChainsOfTableFamily(family)
-		if err != nil {
-			return nil, nil, err
-		}
-
-		chains = slices.DeleteFunc(chains, h.bypasses)
-
-		for _, chain := range chains {
-			drops := chain.Policy != nil && *chain.Policy == nftables.ChainPolicyDrop
-
-			if drops && !mentionsJails(conn.Conn, chain.Table, chains) {
-				return chain, chains, nil
-			}
-		}
-	}
-
-	return nil, nil, nil
-}
-
-// bypasses reports whether a chain is for the packets of another hook.
-func (h hook) bypasses(chain *nftables.Chain) bool {
-	if chain.Hooknum != nil {
-		return *chain.Hooknum != h.number
-	}
-
-	return h.namesOther(chain.Name)
-}
-
-// namesOther recognizes a chain of another hook by its name, such as ufw-user-forward. Following the jumps
-// instead would need every rule to be decoded.
-func (h hook) namesOther(chain string) bool {
-	name := strings.ToUpper(chain)
-
-	return slices.ContainsFunc(h.others, func(word string) bool { return strings.Contains(name, word) })
-}
-
-// mentionsJails reports whether a rule of a table compares something with the name of a bridge.
-func mentionsJails(conn *nftables.Conn, table *nftables.Table, chains []*nftables.Chain) bool {
-	namesBridge := func(e expr.Any) bool {
-		comparison, ok := e.(*expr.Cmp)
-
-		return ok && bytes.HasPrefix(comparison.Data, []byte(bridgePrefix))
-	}
-
-	for _, chain := range chains {
-		if chain.Table.Name != table.Name {
-			continue
-		}
-
-		rules, _ := conn.GetRules(table, chain) // the library cannot decode every rule of other programs
-		for _, rule := range rules {
-			if slices.ContainsFunc(rule.Exprs, namesBridge) {
-				return true
-			}
-		}
-	}
-
-	return false
-}
-
-// legacyRules returns the filter table of the iptables that came before nftables, or "".
-func (n network) legacyRules(ctx context.Context) string {
-	tables, _ := os.ReadFile("/proc/net/ip_tables_names") // missing without the module
-	if !slices.Contains(strings.Fields(string(tables)), "filter") {
-		return ""
-	}
-
-	rules, _ := n.run.Run(ctx, command.Cmd{Argv: []string{"iptables-legacy-save", "-t", "filter"}, Query: true})
-
-	return string(rules)
-}
-
-// legacyTableDrops is droppingChain for the output of iptables-save.
-func (h hook) legacyTableDrops(rules string) bool {
-	for line := range strings.Lines(rules) {
-		chain, rule, _ := strings.Cut(strings.TrimPrefix(line, "-A "), " ")
-
-		namesBridge := strings.Contains(rule, "-i "+bridgePrefix) || strings.Contains(rule, "-o "+bridgePrefix)
-		if namesBridge && !h.namesOther(chain) {
+		if isForwarding && namesBridge {
 			return false
 		}
 	}
 
-	return strings.Contains(rules, ":"+h.name+" DROP")
+	return strings.Contains(o.rules, "-P FORWARD DROP") && strings.Contains(o.rules, "-N DOCKER-USER") && !o.hasUFW()
+}
+
+// passDocker adds the dockerExemption if it is needed. Any other firewall is left to its operator.
+func (n network) passDocker(ctx context.Context) (err error) {
+	defer wrap(&err, "exempt the jails from", "Docker's firewall")
+
+	others := readOtherFirewalls(ctx, n.run)
+	if !others.needsDockerExemption() {
+		return nil
+	}
+
+	_, err = n.run.Run(ctx, command.Cmd{
+		Argv:  []string{others.iptables + "-restore", "-w", "--noflush"},
+		Stdin: []byte(dockerExemption),
+	})
+
+	return err
 }

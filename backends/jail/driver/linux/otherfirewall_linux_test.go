@@ -1,36 +1,80 @@
 package linux
 
-import "testing"
+import (
+	"net/netip"
+	"strings"
+	"testing"
 
-func TestLegacyTableDrops(t *testing.T) {
-	const dropping = "*filter\n:INPUT DROP [0:0]\n:FORWARD DROP [0:0]\n"
+	"github.com/google/nftables"
 
-	tests := []struct {
-		name        string
-		rules       string
-		wantInput   bool
-		wantForward bool
-	}{
-		{"no table", "", false, false},
-		{"Docker", "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n", false, true},
-		{"no rule for jails", dropping + "-A INPUT -i lo -j ACCEPT\n", true, true},
-		{"a route of ufw", dropping + "-A ufw-user-forward -i keel0 -j ACCEPT\n", true, false},
-		{"the relay", dropping + "-A INPUT -i keel+ -p tcp -m tcp --dport 7625 -j ACCEPT\n", false, true},
-		{"a rule of Docker", dropping + "-A DOCKER-USER -i keel+ -j ACCEPT\n", true, false},
-		{"an output rule", dropping + "-A ufw-user-output -o keel0 -j ACCEPT\n", true, true},
-		{"a comment", dropping + "-A INPUT -m comment --comment keel-agent -j ACCEPT\n", true, true},
-		{"a chain for both", dropping + "-A trusted -i keel+ -j ACCEPT\n", false, false},
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
+)
+
+const dockerRules = "-P FORWARD DROP\n-N DOCKER-USER\n"
+
+func TestOtherFirewalls_onlyDockersIsOverruled(t *testing.T) {
+	for rules, want := range map[string]bool{
+		"-P FORWARD DROP\n":                   false,
+		"-P FORWARD ACCEPT\n-N DOCKER-USER\n": false,
+
+		dockerRules:                                                 true,
+		dockerRules + "-N ufw-before-forward\n":                     true,
+		dockerRules + "-A INPUT -i keel+ -j ACCEPT\n":               true,
+		dockerRules + "-N ufw-user-forward\n":                       false,
+		dockerRules + "-A DOCKER-USER -i eth1 -o keel0 -j ACCEPT\n": false,
+		dockerRules + dockerExemption:                               false,
+	} {
+		if got := (otherFirewalls{iptables: "iptables", rules: rules}).needsDockerExemption(); got != want {
+			t.Errorf("got %t for\n%s", got, rules)
+		}
+	}
+}
+
+func TestOtherFirewalls_remedy(t *testing.T) {
+	table := func(name string) []*nftables.Chain {
+		owner := &nftables.Table{Name: name, Family: nftables.TableFamilyINet}
+
+		return []*nftables.Chain{{Table: owner, Name: "routed", Hooknum: nftables.ChainHookForward}}
 	}
 
+	tests := []struct {
+		name   string
+		others otherFirewalls
+		want   string
+	}{
+		{"firewalld", otherFirewalls{chains: table("firewalld")}, "--add-interface=keel0; firewall-cmd --permanent --zone=trusted --add-source=10.78.0.0/16"},
+		{"firewalld and Docker", otherFirewalls{table("firewalld"), "iptables", dockerRules}, "run firewall-cmd"},
+		{"ufw", otherFirewalls{nil, "iptables", dockerRules + "-N ufw-user-input\n"}, "port 7625; ufw route allow in on keel+"},
+		{"legacy", otherFirewalls{nil, "iptables-legacy", "-P FORWARD DROP\n"}, "iptables-legacy -I FORWARD -o keel+"},
+		{"nftables", otherFirewalls{chains: table("site")}, "chain inet site routed"},
+		{"unknown", otherFirewalls{}, "the interfaces keel*"},
+	}
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if got := inputHook().legacyTableDrops(tt.rules); got != tt.wantInput {
-				t.Errorf("drops incoming packets: got %t, want %t", got, tt.wantInput)
-			}
+		blocked := firewall.Blocked{firewall.BetweenJails: true, firewall.ToRelay: true}
+		got := tt.others.remedy(blocked, firewall.Config{Cluster: netip.MustParsePrefix("10.78.0.0/16")})
 
-			if got := forwardHook().legacyTableDrops(tt.rules); got != tt.wantForward {
-				t.Errorf("drops forwarded packets: got %t, want %t", got, tt.wantForward)
-			}
-		})
+		if !strings.Contains(got, tt.want) || strings.Contains(got, "If that does not help") {
+			t.Errorf("%s: got %q, want only %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestEffectOf_isQuietAboutIntendedRules(t *testing.T) {
+	tests := []struct {
+		name      string
+		blocked   firewall.Blocked
+		jails     int
+		wantQuiet bool
+	}{
+		{"no internet", firewall.Blocked{firewall.Outbound: true}, 2, true},
+		{"a lone jail", firewall.Blocked{firewall.BetweenJails: true, firewall.Outbound: false}, 1, true},
+		{"two jails", firewall.Blocked{firewall.BetweenJails: true, firewall.Outbound: false}, 2, false},
+		{"no default route", firewall.Blocked{firewall.BetweenJails: true}, 1, false},
+		{"published ports", firewall.Blocked{firewall.Inbound: true}, 1, false},
+	}
+	for _, tt := range tests {
+		if got := effectOf(tt.blocked, tt.jails); (got == "") != tt.wantQuiet {
+			t.Errorf("%s: got %q", tt.name, got)
+		}
 	}
 }

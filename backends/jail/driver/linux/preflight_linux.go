@@ -3,18 +3,16 @@ package linux
 import (
 	"context"
 	"debug/elf"
-	"errors"
 	"fmt"
+	"net/netip"
 	"os"
-	"path/filepath"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
-	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -33,8 +31,9 @@ func findProgram(name, pkg string) (string, error) {
 	return "", fmt.Errorf("%s is not installed: install the package %s", name, pkg)
 }
 
-// Prerequisites returns the checks for a host whose agent keeps its state in stateDir.
-func Prerequisites(stateDir string) []driver.Prerequisite {
+// Prerequisites returns the checks for a host whose agent keeps its state in stateDir, an absolute path, and
+// gives jails addresses in subnet. testCommand passes its last argument to [RunTestJail], and prints the error.
+func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
 	program := func(name, pkg string) driver.Prerequisite {
 		return driver.Prerequisite{
 			Name: name,
@@ -50,24 +49,15 @@ func Prerequisites(stateDir string) []driver.Prerequisite {
 		{Name: "catatonit", Check: checkInit},
 		program("setsid", "util-linux"),
 		{
-			Name: "kernel",
-			Check: func(context.Context) (string, error) {
-				if errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS) {
-					return "install Linux 5.12 or later", nil
-				}
-				return "", nil
-			},
-		},
-		{
 			Name: "cgroups",
 			Check: func(context.Context) (string, error) {
 				return detectCgroups().missing, nil
 			},
 		},
 		{
-			Name: "state directory",
-			Check: func(context.Context) (string, error) {
-				return checkFileSystem(stateDir)
+			Name: "test jail",
+			Check: func(ctx context.Context) (string, error) {
+				return checkTestJail(ctx, stateDir, testCommand)
 			},
 		},
 		{
@@ -81,7 +71,12 @@ func Prerequisites(stateDir string) []driver.Prerequisite {
 				return driver.SnapshotWarning, nil
 			},
 		},
-		{Name: "firewall", Check: checkFirewall},
+		{
+			Name: "firewall",
+			Check: func(ctx context.Context) (string, error) {
+				return checkFirewall(ctx, subnet)
+			},
+		},
 		{
 			Name:     "user namespaces",
 			Optional: true,
@@ -111,36 +106,29 @@ func checkInit(context.Context) (string, error) {
 	return "", nil
 }
 
-func checkFileSystem(dir string) (string, error) {
-	_, err := os.Stat(dir)
-	if host.IsMissing(err) && dir != filepath.Dir(dir) {
-		return checkFileSystem(filepath.Dir(dir))
+// checkFirewall sends probes through the other firewalls of the host.
+func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err error) {
+	if err := os.MkdirAll(RunDir, 0o700); err != nil {
+		return "", err
 	}
+
+	own := firewall.New(RunDir)
+
+	blocked, err := own.Preflight(ctx, subnet)
 	if err != nil {
 		return "", err
 	}
 
-	if hasType(dir, unix.OVERLAYFS_SUPER_MAGIC) || hasType(dir, unix.NFS_SUPER_MAGIC) {
-		return "put --state-dir on a local file system such as ext4 or XFS, which overlayfs needs", nil
-	}
-
-	return "", nil
-}
-
-// checkFirewall looks for another table that drops forwarded packets, as Docker's and ufw's do.
-// Keel's own table cannot override that.
-func checkFirewall(context.Context) (string, error) {
-	forward := forwardHook()
-
-	chain, neighbours, err := forward.droppingChain()
-	if chain == nil {
+	config, err := own.Config()
+	effect := effectOf(blocked, len(config.Policy.Jails))
+	if err != nil || effect == "" {
 		return "", err
 	}
 
-	other := forward.describeChain(chain, neighbours)
-	if other.isDockers {
-		return "", nil // see passDocker
+	others := readOtherFirewalls(ctx, command.Exec{})
+	if others.needsDockerExemption() {
+		return "", nil // the agent adds that, and then probes again
 	}
 
-	return "", errors.New(other.explanation)
+	return effect + ": " + others.remedy(blocked, config), nil
 }

@@ -62,6 +62,7 @@ type record struct {
 
 	Uplinks []uplink    `json:"uplinks,omitempty"`
 	Digests nft.Digests `json:"digests,omitempty"`
+	Closure closure     `json:"closure,omitzero"`
 }
 
 func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
@@ -78,6 +79,7 @@ type Firewall struct {
 	file     fs.FileInfo // that saved is from
 	table    *nft.Table  // made from saved; nil if it was not needed yet
 	verified uint32      // a generation of nftables in which the kernel had that table, or 0
+	probes   probeCache
 }
 
 // New returns a Firewall that keeps its state in dir. It does no I/O. dir is private, and disappears at a reboot.
@@ -126,9 +128,13 @@ type Status struct {
 	Config   Config
 	Intact   bool // the Config is in effect
 	Refusals isolation.Refusals
+
+	// Blocked has what the other firewalls of the host do to probes, unless ProbeErr says why that is unknown.
+	Blocked  Blocked
+	ProbeErr error
 }
 
-// Status compares the rules in the kernel with the Config. It changes nothing.
+// Status compares the rules in the kernel with the Config, and probes the paths of the jails.
 func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 	err = f.locked(ctx, func(loaded bool) error {
 		status.Config = f.saved.Config
@@ -143,6 +149,10 @@ func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 
 		status.Intact = plan.isDone(f.saved)
 		status.Refusals = f.refusals()
+
+		if status.Intact {
+			status.Blocked, status.ProbeErr = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
+		}
 
 		return nil
 	})
@@ -251,7 +261,7 @@ func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err
 		if err != nil {
 			f.disconnect()
 
-			err = fmt.Errorf("nftables table %s: %w", tableName, err)
+			err = fmt.Errorf("nftables table %s: %w", TableName, err)
 		}
 	}()
 

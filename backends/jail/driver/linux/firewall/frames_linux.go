@@ -22,6 +22,7 @@ const (
 	destinationMAC = 0
 	sourceMAC      = 6
 	etherType      = 12
+	ipHeader       = 14
 	ipSource       = 26
 	arpSenderMAC   = 22
 	arpSender      = 28

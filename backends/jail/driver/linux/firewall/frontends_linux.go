@@ -19,6 +19,7 @@ func (b builder) addVirtualIPs() {
 	vips := b.Chain("vips")
 	vips(nft.Redirected(), nft.Accept())
 	vips(nft.Established(), nft.Accept())
+	vips(isProbe(), nft.Accept())
 	vips(nft.Protocol("icmp"), nft.Accept())
 
 	// A packet misses its translation if it is invalid, or arrives just as the table is replaced.

@@ -35,7 +35,7 @@ func (f *Firewall) keep(ctx context.Context, monitor nft.Monitor) {
 		// The agent meets the same error, and reports it.
 		failed := due && f.Update(ctx, func(*Config) {}) != nil
 
-		due = monitor.AwaitDeletion(tableName, time.Second) || failed || !f.forwardsAsSaved()
+		due = monitor.AwaitDeletion(TableName, time.Second) || failed || !f.forwardsAsSaved()
 	}
 }
 

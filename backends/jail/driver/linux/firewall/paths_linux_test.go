@@ -289,7 +289,7 @@ func TestStatus_noticesEachChange(t *testing.T) {
 		"flush map T clients; add element T clients { 10.78.1.2 : jump metadata }",
 		"flush map T tcp-on-all; add element T tcp-on-all { 8000 : 10.78.1.2 . 81 }",
 	} {
-		host.nft(strings.ReplaceAll(damage, "T", "ip "+tableName))
+		host.nft(strings.ReplaceAll(damage, "T", "ip "+TableName))
 
 		if host.status().Intact {
 			t.Errorf("%s went unnoticed", damage)

@@ -95,6 +95,7 @@ func (b policyBuilder) addDepartures() {
 
 	rule := b.Chain("departure")
 	rule(nft.Reply(), nft.Accept())
+	rule(isProbe(), nft.Accept())
 
 	if b.Cluster.IsValid() {
 		toDNS := nft.Destination.Is(clusterapi.DNSAddress(b.Services))

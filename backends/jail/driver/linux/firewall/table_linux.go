@@ -17,8 +17,10 @@ const (
 	// BridgePrefix begins the names of the bridges of jails.
 	BridgePrefix = "keel"
 
+	// TableName is the name of Keel's table, in the family ip.
+	TableName = "keel-jails"
+
 	anyBridge = BridgePrefix + "*"
-	tableName = "keel-jails"
 )
 
 // A builder makes the table for a Config.
@@ -28,7 +30,7 @@ type builder struct {
 }
 
 func newBuilder(c Config) builder {
-	return builder{Config: c, Table: nft.NewTable(nftables.TableFamilyIPv4, tableName)}
+	return builder{Config: c, Table: nft.NewTable(nftables.TableFamilyIPv4, TableName)}
 }
 
 // A tableCache keeps the two parts of the table that grow with the jails. Most changes concern only one.
@@ -53,6 +55,7 @@ func (cache *tableCache) get(r record) *nft.Table {
 	b.Include(cache.policy.Table)
 	b.Include(cache.ports.Table)
 	b.addForwarding(r.Uplinks)
+	b.addProbes()
 	b.addStamp()
 
 	if b.Cluster.IsValid() {
@@ -97,6 +100,7 @@ func (b builder) addForwarding(uplinks []uplink) {
 	}
 
 	inbound(nft.Redirected(), nft.Accept())
+	inbound(isProbe(), nft.Accept())
 
 	for _, bridge := range b.Bridges {
 		inbound(nft.From(bridge), nft.To(bridge), nft.Destination.InSet(knownSet), nft.Accept())
@@ -125,6 +129,7 @@ func (b builder) addStamp() {
 	rule := b.Filter("stamp", nftables.ChainHookPostrouting, nftables.ChainPriorityRef(10000))
 	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // there is no shorter way to a neighbour
 	rule(nft.To(anyBridge), nft.Mark(stamp))
+	rule(nft.Destination.Is(stranger()), nft.Drop()) // another firewall may answer a probe
 
 	b.Delay("stamp")
 }

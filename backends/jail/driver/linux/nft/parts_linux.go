@@ -131,6 +131,18 @@ func ToPort(protocol string, port uint16) Part {
 	return slices.Concat(Protocol(protocol), load(Port), Part{equals(PortBytes(port))})
 }
 
+// TCPSequence matches the eight bytes of a TCP segment's sequence and acknowledgment numbers.
+func TCPSequence(numbers []byte) Part {
+	field := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 4, Len: 8}
+
+	return append(Protocol("tcp"), field, equals(numbers))
+}
+
+// HasMark matches the packets with a mark.
+func HasMark(value uint32) Part {
+	return Part{&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}, equals(number(value))}
+}
+
 // ICMPRedirect matches a router's advice to bypass it.
 func ICMPRedirect() Part {
 	const redirect = 5

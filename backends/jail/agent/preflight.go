@@ -1,0 +1,95 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type preflightSettings struct {
+	stateSettings
+	Subnet string `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
+	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
+}
+
+// NodePrerequisites returns the checks for a Linux host that gets its subnet from a cluster.
+func NodePrerequisites(stateDir string) []driver.Prerequisite {
+	return append(linuxPrerequisites(stateDir, netip.MustParsePrefix(defaultSubnet)), resticPrerequisite())
+}
+
+func preflightCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "jail-agent preflight",
+		Summary: "check whether this host can run jails",
+		Long: `Check whether this host can run jails, and print a remedy for each missing
+package or setting. It does not read the agent's settings, so repeat those that
+you have changed.
+
+On Linux, this starts a throw-away jail and sends test packets through the
+host's firewall. It downloads nothing, sends nothing to other machines, and
+leaves running jails alone. It needs root.
+
+The exit code is 14 if something is missing, and 13 if a result is unknown.`,
+		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
+		Settings: func() any { return &preflightSettings{defaultState(), defaultSubnet, "text"} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			s := settings.(*preflightSettings)
+			subnet, err := parseSubnet(s.Subnet)
+			if err != nil {
+				return err
+			}
+
+			checks := linuxPrerequisites(s.StateDir, subnet)
+			if runtime.GOOS == "freebsd" {
+				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
+			}
+
+			checks = append(checks, resticPrerequisite(), driver.UnusedSubnet(subnet))
+
+			return driver.Preflight(ctx, env.Out, s.Output == "json", checks)
+		},
+	}
+}
+
+func linuxPrerequisites(stateDir string, subnet netip.Prefix) []driver.Prerequisite {
+	self := "keel"
+	if path, err := os.Executable(); err == nil {
+		self = path
+	}
+
+	if absolute, err := filepath.Abs(stateDir); err == nil {
+		stateDir = absolute
+	}
+
+	return linux.Prerequisites(stateDir, subnet, []string{self, "jail-agent", "test-jail"})
+}
+
+func testJailCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "jail-agent test-jail",
+		Hidden:  true,
+		Args:    "DIR",
+		Summary: "start a throw-away jail, and print why that fails",
+		Long:    "keel jail-agent preflight runs this in namespaces of its own.",
+		Example: "  keel jail-agent test-jail /var/db/keel/.keel-preflight",
+		Run: func(ctx context.Context, env plugin.Env, _ any) error {
+			if len(env.Args) != 1 {
+				return report.Exitf(report.ExitUsage, "specify one directory")
+			}
+
+			_, err := fmt.Fprintln(env.Out, report.OneLine(linux.RunTestJail(ctx, env.Args[0])))
+
+			return err
+		},
+	}
+}

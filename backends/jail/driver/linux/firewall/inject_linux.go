@@ -1,0 +1,104 @@
+package firewall
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// probeSequence fills the sequence and acknowledgment numbers of a probe. Unlike a mark or a port, no other
+	// firewall changes them.
+	probeSequence = "keelprob"
+
+	// probeMAC is the sender of a probe's frame. All other frames that leave a bridge have the bridge's own MAC.
+	probeMAC = "\x06keel\x00"
+)
+
+// A probe is a TCP SYN that the host receives on one of its interfaces, as if a client had sent it.
+type probe struct {
+	path    Path
+	from    netip.AddrPort // the port identifies the probe
+	to      netip.AddrPort
+	ingress int // the index of the interface
+}
+
+// inject sends a probe out of a bridge, from where a temporary tc filter redirects it to its interface.
+func (p probe) inject(socket, bridge int) error {
+	const (
+		priority     = 0x6b65 // after the BridgeFilter
+		senderFromIP = sourceMAC - ipHeader
+	)
+
+	place := netlink.FilterAttrs{LinkIndex: bridge, Parent: netlink.HANDLE_MIN_EGRESS, Priority: priority, Protocol: unix.ETH_P_IP}
+	remove := func() { _ = netlink.FilterDel(&netlink.U32{FilterAttrs: place}) } // it only matches probes
+
+	redirect := netlink.NewMirredAction(p.ingress)
+	redirect.MirredAction = netlink.TCA_INGRESS_REDIR
+
+	isProbe := netlink.TcU32Key{Off: senderFromIP, Val: binary.BigEndian.Uint32([]byte(probeMAC)), Mask: 1<<32 - 1}
+
+	remove() // that of a killed process
+	defer remove()
+
+	err := netlink.FilterAdd(&netlink.U32{
+		FilterAttrs: place,
+		Sel:         &netlink.TcU32Sel{Flags: netlink.TC_U32_TERMINAL, Keys: []netlink.TcU32Key{isProbe}},
+		Actions:     []netlink.Action{redirect},
+	})
+	if err != nil {
+		return fmt.Errorf("add a tc filter, which needs the kernel modules cls_u32 and act_mirred: %w", err)
+	}
+
+	return unix.Sendto(socket, p.frame(), 0, &unix.SockaddrLinklayer{Ifindex: bridge, Protocol: nl.Swap16(unix.ETH_P_IP)})
+}
+
+// frame returns an Ethernet frame with the headers of RFC 791 and RFC 9293.
+func (p probe) frame() []byte {
+	const (
+		headerSize = 20
+		ttl        = 2 // enough for this host, and for no router after it
+		syn        = 0x02
+	)
+
+	addresses := slices.Concat(p.from.Addr().AsSlice(), p.to.Addr().AsSlice())
+
+	ip := make([]byte, headerSize)
+	ip[0] = 4<<4 | headerSize/4
+	ip[3] = 2 * headerSize
+	ip[8] = ttl
+	ip[9] = unix.IPPROTO_TCP
+	copy(ip[12:], addresses)
+	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
+
+	tcp := make([]byte, headerSize)
+	binary.BigEndian.PutUint16(tcp[0:], p.from.Port())
+	binary.BigEndian.PutUint16(tcp[2:], p.to.Port())
+	copy(tcp[4:], probeSequence)
+	tcp[12] = headerSize / 4 << 4
+	tcp[13] = syn
+	tcp[14] = 0xff // the window
+
+	pseudoHeader := append(addresses, 0, unix.IPPROTO_TCP, 0, headerSize)
+	binary.BigEndian.PutUint16(tcp[16:], checksum(slices.Concat(pseudoHeader, tcp)))
+
+	ethernet := binary.BigEndian.AppendUint16([]byte(probeMAC+probeMAC), unix.ETH_P_IP)
+
+	return slices.Concat(ethernet, ip, tcp)
+}
+
+// checksum is that of RFC 1071, for an even number of bytes.
+func checksum(data []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(data, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+		sum = sum&0xffff + sum>>16
+	}
+
+	return ^uint16(sum)
+}

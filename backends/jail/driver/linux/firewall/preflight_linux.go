@@ -1,0 +1,124 @@
+package firewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// temporaryGroup is the interface group of a bridge that only Preflight needs.
+const temporaryGroup = 0x6b656570
+
+// Preflight probes the paths of a host's jails. If there are no jails, it sets up just enough to probe the paths that
+// jails in the subnet would have, and removes that again. After a kill, the next call removes it.
+func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (blocked Blocked, err error) {
+	err = f.locked(ctx, func(loaded bool) (err error) {
+		if loaded {
+			blocked, err = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
+		}
+
+		if len(blocked) == 0 && err == nil {
+			blocked, err = f.probeWithoutJails(ctx, apijail.Gateway(subnet), loaded)
+		}
+
+		return err
+	})
+	if err == nil && len(blocked) == 0 {
+		err = errors.New("no test packet has entered the host: look for a tc filter or a routing rule that diverts them")
+	}
+
+	return blocked, err
+}
+
+func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, loaded bool) (_ Blocked, err error) {
+	table := f.table
+
+	switch {
+	case len(f.saved.Config.Bridges) == 0:
+		b := newBuilder(Config{})
+		b.addProbes()
+		table = b.Table
+
+		if _, err := table.Load(f.conn.Conn, nil); err != nil {
+			return nil, err
+		}
+
+		defer func() { err = errors.Join(err, table.Delete(f.conn.Conn)) }()
+	case !loaded:
+		return nil, errors.New("it was changed or deleted: the agent restores it when it runs a jail")
+	}
+
+	bridge, err := findOrAddBridge()
+	if err != nil {
+		return nil, fmt.Errorf("create the bridge %s: %w", apijail.DefaultBridge, err)
+	}
+
+	if !slices.Contains(f.saved.Config.Bridges, apijail.DefaultBridge) {
+		if bridge.Attrs().Group != temporaryGroup {
+			return nil, fmt.Errorf("the interface %s exists, but no agent uses it: try again, or delete it", apijail.DefaultBridge)
+		}
+
+		defer func() { err = errors.Join(err, netlink.LinkDel(bridge)) }()
+
+		if err := prepareBridge(bridge); err != nil {
+			return nil, err
+		}
+	}
+
+	jail := net.IP(gateway.Addr().Next().AsSlice())
+
+	// A route would take that address from a network of the host.
+	if existing := routeTo(gateway.Addr().Next()); existing.LinkIndex != bridge.Attrs().Index && !isDefault(existing) {
+		return nil, fmt.Errorf("the host already has a route to %s: choose another --subnet", jail)
+	}
+
+	route := &netlink.Route{LinkIndex: bridge.Attrs().Index, Dst: netlink.NewIPNet(jail), Scope: netlink.SCOPE_LINK}
+	if err := netlink.RouteReplace(route); err != nil {
+		return nil, fmt.Errorf("add a route to %s: %w", jail, err)
+	}
+
+	defer func() { err = errors.Join(err, netlink.RouteDel(route)) }()
+
+	return f.probeSubnet(ctx, table, gateway)
+}
+
+// isDefault reports whether a route leads where the default route does, or like it nowhere.
+func isDefault(route netlink.Route) bool {
+	uplink := routeTo(stranger())
+
+	return route.LinkIndex == uplink.LinkIndex && route.Gw.Equal(uplink.Gw)
+}
+
+func findOrAddBridge() (netlink.Link, error) {
+	bridge, err := netlink.LinkByName(apijail.DefaultBridge)
+	if !errors.As(err, new(netlink.LinkNotFoundError)) {
+		return bridge, err
+	}
+
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name = apijail.DefaultBridge
+	attrs.Group = temporaryGroup
+	bridge = &netlink.Bridge{LinkAttrs: attrs}
+
+	return bridge, netlink.LinkAdd(bridge)
+}
+
+func prepareBridge(bridge netlink.Link) error {
+	if err := BridgeFilter().Attach(bridge.Attrs().Index); err != nil {
+		return err
+	}
+
+	if err := setForwarding([]string{bridge.Attrs().Name}, "1"); err != nil {
+		return err
+	}
+
+	return netlink.LinkSetUp(bridge)
+}

@@ -1,0 +1,200 @@
+package firewall
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// setOtherFirewall replaces the operator's chain for forwarded packets.
+func (b *box) setOtherFirewall(rules string) {
+	b.nft(`add table inet site; delete table inet site
+		table inet site { chain forward { type filter hook forward priority 10; ct state established accept; ` + rules + "; }; }")
+}
+
+// watchForProbes returns a function that fails if a probe has arrived, or an answer to one that is for the stranger.
+func (b *box) watchForProbes() (check func()) {
+	b.nft(`table ip watch { chain arrivals { type filter hook prerouting priority -500
+		tcp sequence 0x6b65656c counter; ip daddr 192.0.0.8 counter; }; }`)
+
+	return func() {
+		if counters := b.nft("list table ip watch"); strings.Count(counters, "packets 0 ") != 2 {
+			b.t.Errorf("%s has received a probe:\n%s", b.name, counters)
+		}
+	}
+}
+
+func TestProbes_agreeWithClients(t *testing.T) {
+	t.Parallel()
+
+	lan := newLAN(t)
+	host := newNode(lan, 1)
+	web := host.jail("web", app("shop"))
+	db := host.jail("db", app("shop"))
+	host.publish(web, "", 8080)
+	host.sysctl("ipv4/conf/all/rp_filter", "1")
+
+	defer lan.watchForProbes()()
+	defer web.watchForProbes()()
+
+	for rules, want := range map[string]Blocked{
+		"accept":                       {},
+		"ct state invalid drop":        {},
+		"meta mark set 7":              {},
+		"ip saddr 203.0.113.0/24 drop": {},
+
+		`iifname "keel0" accept; iifname "eth0" oifname "keel0" th dport 80 accept; drop`: {},
+		"ip saddr 10.78.1.0/24 accept; ip daddr 10.78.1.0/24 accept; drop":                {},
+
+		"drop":                          {BetweenJails: true, Outbound: true, Inbound: true},
+		"reject":                        {BetweenJails: true, Outbound: true, Inbound: true},
+		"ct status dnat accept; reject": {BetweenJails: true, Outbound: true}, // firewalld
+		`iifname "keel*" accept; drop`:  {Inbound: true},
+		`oifname "eth0" drop`:           {Outbound: true},
+	} {
+		host.setOtherFirewall(rules)
+
+		want = Blocked{BetweenJails: want[BetweenJails], Outbound: want[Outbound], Inbound: want[Inbound]}
+
+		if status := host.status(); !cmp.Equal(want, status.Blocked) {
+			t.Errorf("%s: got %v, %v, want %v", rules, status.Blocked, status.ProbeErr, want)
+		}
+
+		expect(t, rules,
+			path{from: web, to: db, open: !want[BetweenJails]},
+			path{from: web, to: lan, open: !want[Outbound]},
+			path{from: lan, to: web, open: !want[Inbound]}.at("192.0.2.1:8080"),
+		)
+
+		host.nft("flush set ip keel-jails " + visitedSet)
+	}
+}
+
+func TestProbes_acceptAFirewallThatAdmitsSomeClients(t *testing.T) {
+	t.Parallel()
+
+	lan := newLAN(t)
+	host := newNode(lan, 1)
+	web := host.jail("web", app("shop"))
+	host.publish(web, "", 8080)
+	host.setOtherFirewall(`iifname "eth0" ip saddr != 192.0.2.254 drop`)
+
+	expectBlocked := func(after time.Duration, want bool) {
+		t.Helper()
+
+		host.do(func() error {
+			host.firewall.probes = probeCache{}
+
+			blocked, err := host.firewall.blockedPaths(t.Context(), host.firewall.saved.Closure.Since.Add(after))
+			if blocked[Inbound] != want {
+				t.Errorf("after %s: got %v, want %t", after, blocked, want)
+			}
+
+			return err
+		})
+	}
+
+	host.status()
+	expect(t, "a jail is no visitor", open(web, web).at("192.0.2.1:8080"))
+	expectBlocked(time.Hour, true)
+
+	expect(t, "the office", open(lan, web).at("192.0.2.1:8080"))
+	expectBlocked(visitTimeout/2, true) // that visit could have been before the change
+	expectBlocked(time.Hour, false)
+
+	host.setOtherFirewall("accept")
+	host.status()
+	host.setOtherFirewall(`iifname "eth0" drop`)
+
+	if !host.status().Blocked[Inbound] {
+		t.Error("a later firewall counts as selective too")
+	}
+}
+
+func TestProbes_cannotBeForgedByAJail(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	db := host.jail("db", app("shop"))
+	blog := host.jail("blog", app("blog"))
+
+	defer db.watchForProbes()()
+
+	blog.do(func() error {
+		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_RAW)
+		must(t, err)
+		must(t, unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MARK, stamp))
+
+		forged := probe{from: netip.AddrPortFrom(blog.address, 1), to: netip.AddrPortFrom(db.address, 80)}
+		must(t, unix.Sendto(socket, forged.frame()[ipHeader:], 0, &unix.SockaddrInet4{Addr: db.address.As4()}))
+
+		return unix.Close(socket)
+	})
+
+	expect(t, "a later packet", open(host.box, blog))
+
+	for _, set := range []string{enteredSet, passedSet} {
+		if listed := host.nft("list set ip keel-jails " + set); strings.Contains(listed, "elements") {
+			t.Error(listed)
+		}
+	}
+}
+
+func TestPreflight_leavesAHostWithoutJailsAsItWas(t *testing.T) {
+	t.Parallel()
+
+	host := newBox(t, "a new host", "192.0.2.1")
+	host.ip("link add eth0 up type veth; link set veth0 up; address add 192.0.2.1/24 dev eth0; route add default via 192.0.2.254")
+
+	own := New(t.TempDir())
+	t.Cleanup(own.disconnect)
+
+	preflight := func(subnet string) (blocked Blocked, err error) {
+		host.do(func() error {
+			blocked, err = own.Preflight(t.Context(), netip.MustParsePrefix(subnet))
+			return nil
+		})
+
+		return blocked, err
+	}
+
+	state := func() string {
+		return host.nft("list ruleset") + host.run("", "sh", "-c", "ip -4 route; grep . /proc/sys/net/ipv4/conf/*/forwarding")
+	}
+
+	for rules, want := range map[string]bool{"accept": false, "reject": true, `iifname "keel0" accept; drop`: false} {
+		host.setOtherFirewall(rules)
+		before := state()
+
+		// A killed run has left these.
+		host.ip("link add keel0 group %d up type bridge; route add 10.77.0.2 dev keel0", temporaryGroup)
+		host.nft("add table ip keel-jails")
+
+		for range 2 {
+			if got, err := preflight("10.77.0.0/22"); err != nil || !cmp.Equal(got, Blocked{BetweenJails: want, Outbound: want}) {
+				t.Errorf("%s: got %v, %v", rules, got, err)
+			}
+
+			if diff := cmp.Diff(before, state()); diff != "" {
+				t.Errorf("%s:\n%s", rules, diff)
+			}
+		}
+	}
+
+	if _, err := preflight("192.0.2.0/24"); err == nil {
+		t.Error("an address of the LAN was routed to the bridge")
+	}
+
+	host.ip("link add keel0 type bridge")
+	_, _ = preflight("10.77.0.0/22")
+
+	host.do(func() error {
+		_, err := netlink.LinkByName("keel0") // it is someone else's
+		return err
+	})
+}

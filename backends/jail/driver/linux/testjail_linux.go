@@ -1,0 +1,213 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
+	"github.com/tlspu/keel/backends/jail/internal/netthread"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
+)
+
+// testJail is the name of the throw-away jail. The name of every other jail begins with "keel-".
+const testJail = "preflight"
+
+// checkTestJail runs a command that calls [RunTestJail], and returns what it prints.
+//
+// The command gets its own mount, network and PID namespaces. So it disturbs no other jail, and the kernel removes its
+// mounts, interfaces and processes even after a SIGKILL. Only a directory and a cgroup would stay, until the next run.
+func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem string, err error) {
+	if os.Geteuid() != 0 {
+		return "", unix.EPERM
+	}
+
+	lock, err := os.Open("/run")
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close() //nolint:errcheck // read-only
+
+	err = startStopPoll().Until(ctx, func() (bool, error) { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil, nil })
+	if err != nil {
+		return "", fmt.Errorf("wait for another preflight: %w", err)
+	}
+
+	if err := removeTestJail(ctx, stateDir); err != nil {
+		return "", err
+	}
+
+	defer func() { err = errors.Join(err, removeTestJail(context.WithoutCancel(ctx), stateDir)) }()
+
+	isolated := []string{
+		"setpriv", "--pdeathsig", "KILL",
+		"unshare", "--mount", "--net", "--pid", "--mount-proc", "--kill-child", "--",
+	}
+
+	output, err := command.Exec{}.Run(ctx, command.Cmd{
+		Argv:    slices.Concat(isolated, argv, []string{testJailDir(rootfs.ExistingPart(stateDir))}),
+		Timeout: 2 * time.Minute,
+	})
+	if _, hasFailed := errors.AsType[*command.ExitError](err); hasFailed {
+		return report.OneLine(err) + ": in a container, enable nesting", nil
+	}
+
+	return strings.TrimSpace(string(output)), err
+}
+
+// testJailDir is on the file system of the state directory, which has to support overlayfs.
+func testJailDir(parent string) string { return filepath.Join(parent, ".keel-preflight") }
+
+func removeTestJail(ctx context.Context, stateDir string) error {
+	err := jails{&system{Options: Options{RunDir: RunDir}, cgroups: detectCgroups()}}.RemoveLimits(ctx, testJail)
+
+	// A killed run may have found less of the state directory than exists now.
+	for dir := stateDir; ; dir = filepath.Dir(dir) {
+		if _, statErr := os.Lstat(testJailDir(dir)); statErr == nil {
+			err = errors.Join(err, os.RemoveAll(testJailDir(dir)))
+		}
+
+		if dir == filepath.Dir(dir) {
+			return err
+		}
+	}
+}
+
+// RunTestJail starts a jail with an empty image in a new directory, and connects to its published port. It cleans
+// nothing up, and refuses to run unless it is the first process of a PID namespace.
+func RunTestJail(ctx context.Context, dir string) error {
+	if os.Getpid() != 1 {
+		return errors.New("only keel jail-agent preflight runs this")
+	}
+
+	for _, path := range []string{dir, dir + "/logs"} {
+		if err := os.Mkdir(path, 0o700); err != nil {
+			return err
+		}
+	}
+
+	runs, err := supervisor.Open(ctx, dir+"/logs")
+	if err != nil {
+		return err
+	}
+
+	o := Options{DataDir: dir + "/data", RunDir: dir + "/run", Runs: runs}
+
+	d, err := New(o)
+	if err != nil {
+		return err
+	}
+
+	address := netip.MustParsePrefix("192.0.2.2/24")
+	link := driver.Link{
+		Name:    testJail,
+		Jail:    testJail,
+		Bridge:  apijail.DefaultBridge,
+		Address: address,
+		Gateway: apijail.Gateway(address),
+		MACs:    [2]driver.MAC{{2, 0, 0, 0, 0, 1}, {2, 0, 0, 0, 0, 2}},
+	}
+
+	if err := createTestJail(ctx, d); err != nil {
+		return err
+	}
+
+	if err := attachTestJail(ctx, d, link); err != nil {
+		return fmt.Errorf("%w: the kernel needs bridge, veth, tc and nftables with NAT; after an upgrade of it, reboot", err)
+	}
+
+	if err := d.Jails.Start(ctx, testJail, driver.Command{Argv: driver.Idle()}); err != nil {
+		return err
+	}
+
+	running, err := d.Jails.List(ctx)
+	if err != nil || !running[testJail].Alive {
+		return errors.Join(err, fmt.Errorf("the jail has not started: %s", runs.LastLines(testJail)))
+	}
+
+	return connectToOwnPort(ctx, jails{&system{Options: o}}.netns(testJail), link)
+}
+
+func createTestJail(ctx context.Context, d driver.Driver) error {
+	const (
+		image = Pool + "/keel/base/empty"
+		root  = Pool + "/keel/jails/" + testJail
+	)
+
+	if err := d.Datasets.Create(ctx, image, 0, nil); err != nil {
+		return err
+	}
+
+	if err := d.Datasets.Clone(ctx, image, root, 0); err != nil {
+		return err
+	}
+
+	if err := d.Mounts.Mount(ctx, d.Datasets.Path(image), d.Datasets.Path(root), "/data", true); err != nil {
+		return err
+	}
+
+	if err := d.Jails.Create(ctx, driver.Config{Name: testJail, Hostname: testJail, Root: d.Datasets.Path(root)}); err != nil {
+		return err
+	}
+
+	err := d.Jails.SetLimits(ctx, testJail, driver.Limits{PIDs: apijail.DefaultPIDs})
+	if errors.Is(err, driver.ErrUnsupported) {
+		return nil // the check of the cgroups reports that
+	}
+
+	return err
+}
+
+const testPort = 80
+
+func attachTestJail(ctx context.Context, d driver.Driver, link driver.Link) error {
+	err := d.Isolate(ctx, func(p *isolation.Policy) { p.SetJail(testJail, isolation.Jail{Address: link.Address}) })
+	if err != nil {
+		return err
+	}
+
+	if err := d.Network.EnsureBridge(ctx, link.Bridge); err != nil {
+		return err
+	}
+
+	if err := d.Network.Attach(ctx, link); err != nil {
+		return err
+	}
+
+	return d.Network.Publish(ctx, link, []apijail.Port{{ContainerPort: testPort, HostPort: testPort}})
+}
+
+// connectToOwnPort takes a connection out of a jail and back in: through its link, the bridge, the isolation policy,
+// forwarding and both kinds of NAT.
+func connectToOwnPort(ctx context.Context, namespace string, link driver.Link) error {
+	return netthread.In(namespace, func() error {
+		listener, err := net.ListenTCP("tcp4", &net.TCPAddr{Port: testPort})
+		if err != nil {
+			return err
+		}
+		defer listener.Close() //nolint:errcheck // nothing was sent
+
+		dialer := net.Dialer{Timeout: 5 * time.Second}
+
+		conn, err := dialer.DialContext(ctx, "tcp4", netip.AddrPortFrom(link.Gateway.Addr(), testPort).String())
+		if err != nil {
+			return fmt.Errorf("the jail runs, but its published port does not answer: %w", err)
+		}
+
+		return conn.Close()
+	})
+}
