@@ -7,6 +7,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/test/parts"
 )
 
 // A sandboxCase is a field of a spec, and a script that shows its effect in a running jail.
@@ -155,6 +156,8 @@ func (b *jailFixture) stopSignal() {
 	}
 
 	const killedByHangup = 128 + 1
+
+	parts.DefaultSignals()
 
 	b.jail("ka")
 	b.do(b.d.Jails.Start(b.Context(), "ka", driver.Command{Argv: []string{"sleep", "1000"}, StopSignal: "SIGHUP"}))

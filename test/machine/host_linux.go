@@ -77,6 +77,8 @@ func Boot(t testing.TB, o Options) *Host {
 
 // newHost returns a host that is off.
 func newHost(o Options, disk string) (*Host, error) {
+	parts.DefaultSignals() // for the commands on the host
+
 	h := &Host{name: o.Name, containers: o.Containers, base: parts.Dir(o.root()), disk: disk}
 	if h.name == "" {
 		h.name = "debian"

@@ -28,6 +28,8 @@ type fixture struct {
 
 func open(t testing.TB, dir string) fixture {
 	t.Helper()
+	parts.DefaultSignals()
+
 	r, err := supervisor.Open(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)

@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/parts"
 )
 
 func TestMonitor(t *testing.T) {
+	parts.DefaultSignals()
+
 	// detach runs a script once the command has been reaped.
 	const prelude = `export MONITOR=$PPID
 		detach() { sh -c "while kill -0 $$ 2>/dev/null; do :; done; $1" & printf $! >pid; }
