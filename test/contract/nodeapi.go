@@ -16,7 +16,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -32,6 +31,10 @@ type JailAgent struct {
 	// Talk is a command in the image that copies stdin to stdout, writes a line to stderr, and
 	// exits with status 3.
 	Talk []string
+	// Kinds and Commands are those of the jail command line. An import of it would link Compose
+	// into the tests of every package that has a contract.
+	Kinds    []plugin.Kind
+	Commands []plugin.Command
 }
 
 // NodeAPI runs the contract of the node API, as the kinds and subcommands of the command
@@ -66,7 +69,7 @@ type apiFixture struct {
 
 func (b *apiFixture) kind(name string) plugin.Kind {
 	b.Helper()
-	kinds := cli.Kinds()
+	kinds := b.agent.Kinds
 
 	at := slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })
 	if at < 0 {
@@ -183,7 +186,7 @@ func (b *apiFixture) subcommand(ctx context.Context, in, flag, name string, args
 
 func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
 	b.Helper()
-	subcommands := cli.Commands()
+	subcommands := b.agent.Commands
 
 	at := slices.IndexFunc(subcommands, func(c plugin.Command) bool { return c.Name == name })
 	subcommand := subcommands[at]

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
@@ -88,6 +89,8 @@ func (s *testHost) start() (stop func()) {
 
 func TestNodeAPI(t *testing.T) {
 	contract.NodeAPI(t, contract.JailAgent{
+		Kinds:    cli.Kinds(),
+		Commands: cli.Commands(),
 		Start: func(t *testing.T) string {
 			s := newTestHost(t)
 			s.start()

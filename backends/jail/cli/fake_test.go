@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -303,5 +304,11 @@ func upgrade(w http.ResponseWriter) (net.Conn, *jailapi.Frames) {
 }
 
 func TestNodeAPI(t *testing.T) {
-	contract.NodeAPI(t, contract.JailAgent{Start: newFake, Sleep: []string{"/bin/sleep", "1d"}, Talk: []string{"/bin/talk"}})
+	contract.NodeAPI(t, contract.JailAgent{
+		Kinds:    cli.Kinds(),
+		Commands: cli.Commands(),
+		Start:    newFake,
+		Sleep:    []string{"/bin/sleep", "1d"},
+		Talk:     []string{"/bin/talk"},
+	})
 }
