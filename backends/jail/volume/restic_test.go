@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/restictest"
 )
 
 // withRestic returns a host that backs up the volumes of a jail with the real program.
@@ -20,6 +21,8 @@ func withRestic(t *testing.T, volumes ...string) *fixture {
 	t.Parallel()
 
 	f := newFixture(t)
+	restictest.Init(t, string(f.secret[apijail.RepositoryKey]), string(f.secret[apijail.PasswordKey]))
+
 	f.options.OpenRepository = volume.Restic
 	f.restart()
 	f.declare(volumes...)

@@ -1,18 +1,14 @@
 package restic_test
 
 import (
-	"crypto/aes"
-	"crypto/cipher"
 	"encoding/json"
-	"errors"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
-	"golang.org/x/crypto/poly1305" //nolint:staticcheck // restic's format has it
-
 	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/test/restictest"
 )
 
 // forgeID changes the ID in the repository's configuration, as anyone can who has its password. See "Keys,
@@ -33,33 +29,22 @@ func (f *fixture) forgeID(id string) {
 
 	config["id"] = id
 
-	text, marshalErr := json.Marshal(config)
-	forText, textErr := aes.NewCipher(key.Encrypt)
-	forMAC, macErr := aes.NewCipher(key.MAC.K)
-	expectError(f.T, errors.Join(marshalErr, textErr, macErr), "")
-
-	nonce := []byte("sixteen bytes...")
-	cipher.NewCTR(forText, nonce).XORKeyStream(text, text)
-
-	var macKey [32]byte
-	copy(macKey[:], key.MAC.R)
-	forMAC.Encrypt(macKey[16:], nonce)
-
-	var mac [16]byte
-	poly1305.Sum(&mac, text, &macKey)
+	sealed := restictest.Seal(f.T, slices.Concat(key.Encrypt, key.MAC.K, key.MAC.R), config)
 
 	f.shell(`rm -f "$RESTIC_REPOSITORY/config"`)
-	expectError(f.T, os.WriteFile(f.path+"/config", slices.Concat(nonce, text, mac[:]), 0o600), "")
+	expectError(f.T, os.WriteFile(f.path+"/config", sealed, 0o600), "")
 }
 
 // restic names its cache after the ID, and removes the files from it that the repository lacks.
 func TestRepository_aForgedOneChangesNothingOnTheHost(t *testing.T) {
 	f := newFixture(t)
-	f.shell("restic init")
+	restictest.Init(t, f.path, password)
 
 	victim := t.TempDir()
+	restictest.Init(t, victim, password)
+
 	listVictim := "find " + victim + " -type f | sort"
-	before := f.shell("export RESTIC_REPOSITORY=" + victim + "; (restic init; restic backup .) >/dev/null; " + listVictim)
+	before := f.shell("export RESTIC_REPOSITORY=" + victim + "; restic backup . >/dev/null; " + listVictim)
 
 	f.forgeID(strings.Repeat("../", 20) + victim)
 

@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/restictest"
 )
 
 const password = "correct-horse"
@@ -198,7 +199,7 @@ func TestRepository_keepsAllButWhatIsForgotten(t *testing.T) {
 
 func TestRepository_badInput(t *testing.T) {
 	f := newFixture(t)
-	f.shell("restic init")
+	restictest.Init(t, f.path, password)
 
 	backup, err := f.store("own")
 	expectError(t, err, "")
@@ -275,7 +276,8 @@ func TestRepository_keepsTheTopDirectoryOutOfItsTags(t *testing.T) {
 	parts.Need(t, "root", "mount")
 
 	f := newFixture(t)
-	f.shell("restic init; rm file")
+	restictest.Init(t, f.path, password)
+	f.shell("rm file")
 	expectError(t, volumefs.SetXattrs(f.volume, xattrs), "")
 
 	for {
@@ -325,7 +327,7 @@ func TestRepository_storesOnlyCompleteDumps(t *testing.T) {
 
 	expectError(t, store(ctx, rows, succeed), "Is there a repository")
 
-	f.shell("restic init")
+	restictest.Init(t, f.path, password)
 	expectError(t, store(ctx, rows, func() error { return errors.New("cut short") }), "cut short")
 	expectError(t, store(ctx, "", succeed), "printed nothing")
 	expectError(t, store(ctx, rows, succeed), "")
@@ -346,7 +348,7 @@ func TestRepository_storesOnlyCompleteDumps(t *testing.T) {
 
 func TestList_saysThatOneIsDamaged(t *testing.T) {
 	f := newFixture(t)
-	f.shell("restic init")
+	restictest.Init(t, f.path, password)
 
 	junk := bytes.Repeat([]byte("junk"), 100)
 	expectError(t, os.WriteFile(fmt.Sprintf("%s/snapshots/%x", f.path, sha256.Sum256(junk)), junk, 0o600), "")
