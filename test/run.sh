@@ -58,12 +58,36 @@ run_packages() {
 	export CGO_ENABLED=0
 }
 
+# shm_is_usable succeeds if /dev/shm has 2 GiB free and runs programs. In a container, it often does not.
+shm_is_usable() (
+	probe=$(mktemp /dev/shm/keel.XXXXXX) || exit
+	trap 'rm -f "$probe"' EXIT
+
+	[ "$(df -P -k /dev/shm | awk 'NR == 2 { print $4 }')" -gt 2097152 ] || exit
+	chmod +x "$probe" && "$probe"
+) >/dev/null 2>&1
+
 run_unit_tests() {
 	printf '/test/%s$\n' $suites >"$work/system"
 	go list work | grep -v -f "$work/system" >"$work/unit"
 
-	run -p "$((cores + 1))" $(grep -E "$sequential" "$work/unit")
-	run_packages -skip "$slow_tests" $(grep -v -E "$sequential" "$work/unit")
+	# Collecting garbage less often saves a few percent. The race detector needs the memory itself.
+	is_ci || export GOGC=400
+
+	if is_ci || [ "$(id -u)" = 0 ] || [ -n "${TMPDIR:-}" ] || ! shm_is_usable; then
+		run -p "$((cores + 1))" $(grep -E "$sequential" "$work/unit")
+		run_packages -skip "$slow_tests" $(grep -v -E "$sequential" "$work/unit")
+	else
+		# Keel syncs each file that it writes, which is slow on a disk. But a jail may mount no
+		# directory below /dev, and root's tests need the features of a disk.
+		run_packages -skip "$slow_tests" $(grep /backends/jail "$work/unit")
+
+		export TMPDIR=/dev/shm
+		run_packages -skip "$slow_tests" $(grep -v /backends/jail "$work/unit")
+		unset TMPDIR
+	fi
+
+	unset GOGC
 }
 
 # run_suites PARALLEL PATTERN SUITE... runs the matching tests of system suites. Keel is another
