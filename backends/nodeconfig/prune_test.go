@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/cases"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )
@@ -171,7 +172,7 @@ func TestPrune_restoresEachKindOfChange(t *testing.T) {
 
 // Resources come, go, change and move between two NodeConfigs.
 func TestSoakPruneHistories(t *testing.T) {
-	histories := 10
+	histories := cases.Count(10)
 	if os.Getenv("KEEL_SOAK") != "" {
 		histories = 500
 	}

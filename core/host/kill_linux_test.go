@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/tlspu/keel/test/cases"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -117,7 +118,9 @@ func TestPut_killedAtEverySystemCall(t *testing.T) {
 			}
 			for call, count := range calls {
 				for n := 1; n <= count; n++ {
-					kills <- kill{call, n}
+					if cases.Includes(n) {
+						kills <- kill{call, n}
+					}
 				}
 			}
 			close(kills)

@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/cases"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -218,7 +219,7 @@ func TestPart_properties(t *testing.T) {
 		"an empty block":        {read(readBlock, "content", ""), read(readBlock, "ensure", "absent")},
 	}
 	edits := 0
-	for range 20_000 {
+	for range cases.Count(20_000) {
 		var b strings.Builder
 		for range r.IntN(8) {
 			b.WriteString(pieces[r.IntN(len(pieces))])
@@ -252,7 +253,7 @@ func TestPart_properties(t *testing.T) {
 			}
 		}
 	}
-	if edits < 50_000 {
+	if edits < cases.Count(50_000) {
 		t.Errorf("only %d edits", edits)
 	}
 }

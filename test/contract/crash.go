@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // Crashes describes a run of a product that is killed at every step.
@@ -63,7 +64,7 @@ type crashReport struct {
 // Crash makes runs on a machine in a process that kills itself with SIGKILL in the
 // hook, once for each call: before and after every step. The next run must succeed, the
 // one after it must change nothing, and then Check is called. Only a process that dies
-// drops its locks and runs no defers.
+// drops its locks and runs no defers. Of a long run, cases.Includes selects the calls.
 //
 // The process is this test binary, which runs the calling test again. So code before
 // the call of Crash runs in each process.
@@ -92,7 +93,7 @@ func Crash(t *testing.T, c Crashes) {
 		betweenSteps := at > 0 &&
 			strings.HasPrefix(call, beforeStep) &&
 			strings.HasPrefix(undisturbed.Calls[at-1], afterStep)
-		if c.Steps && betweenSteps {
+		if (c.Steps && betweenSteps) || !cases.Includes(at) {
 			continue
 		}
 

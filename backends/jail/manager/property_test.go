@@ -24,6 +24,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // A chaos is a host with random faults, and an agent that is killed and restarted. Its seed
@@ -53,7 +54,7 @@ type chaos struct {
 
 var errFault, errKilled = errors.New("fault"), errors.New("the agent was killed")
 
-var seeds = flag.Uint64("seeds", 25, "how many sequences FuzzManager tries")
+var seeds = flag.Uint64("seeds", cases.Count(uint64(25)), "how many sequences FuzzManager tries")
 
 // After any sequence of applies, deletes, crashes, reboots, faults and killed agents, the host
 // converges to exactly the declared state once the faults stop.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // faultInjector is an API server and systemd that inject random events around each of the
@@ -120,7 +121,7 @@ func (d *faultInjector) patch(ctx context.Context, n node, changes map[string]an
 // For any interleaving the agent converges: the service runs with the desired file, and
 // further runs are no-ops.
 func TestTarget_anyOrder(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range cases.Count(uint64(300)) {
 		w := newFixture(t, t.TempDir())
 		d := &faultInjector{fakeAPI: fakeAPI{fixture: w}, t: t, random: rand.New(rand.NewPCG(seed, 0)), left: 6, runs: "-", from: "A", ref: true}
 		d.declare()

@@ -16,12 +16,13 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // TestSoakHistories checks the invariants under stale caches, leader changes, lost and late writes,
 // agents that fall silent, and a node that no NodeConfig selects but that reports whatever it likes.
 func TestSoakHistories(t *testing.T) {
-	histories := uint64(500)
+	histories := cases.Count(uint64(500))
 	if os.Getenv("KEEL_SOAK") == "1" {
 		histories = 10_000
 	}

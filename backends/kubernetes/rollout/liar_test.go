@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // Another program may keep rewriting a file. With a drain, each repair needs a turn.
@@ -51,7 +52,7 @@ func TestHalt_staysVisibleWhenANewNodeTakesItsContentForNew(t *testing.T) {
 // A node that has accepted a grant is believed, so it can halt a good revision or vouch for a bad one.
 // It must not get more than that.
 func TestLiarWithAGrant_neitherStarvesOthersNorSkipsAWave(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range cases.Count(uint64(300)) {
 		if err := newGrantedLiar(seed).play(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

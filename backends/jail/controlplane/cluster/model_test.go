@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/test/cases"
 )
 
 func must[T any](value T, err error) T {
@@ -244,7 +245,7 @@ func TestSoakModel(t *testing.T) { forEachHistory(t, 1000, history) }
 // forEachHistory checks a sample of seeds, or 100,000 with KEEL_SOAK. KEEL_SEED is the first one.
 func forEachHistory(t *testing.T, sample uint64, history func(*simulation, *rand.Rand) error) {
 	start, _ := strconv.ParseUint(os.Getenv("KEEL_SEED"), 10, 64)
-	histories := start + sample
+	histories := start + cases.Count(sample)
 	if os.Getenv("KEEL_SOAK") != "" {
 		histories = 100000
 	}

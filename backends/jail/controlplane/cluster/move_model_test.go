@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/cases"
 )
 
 // A moveSimulation adds the content of volumes and the steps of moves to the machines. Its machines ignore
@@ -266,7 +267,7 @@ func TestSoakModel_movesAndRecoveries(t *testing.T) {
 		return s.heal()
 	})
 
-	if recovered < 20 {
+	if recovered < cases.Count(20) {
 		t.Errorf("only %d replicas were recovered", recovered)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/cases"
 )
 
 func backedUp(spec *apijail.Spec) {
@@ -208,7 +209,7 @@ func TestSoakData(t *testing.T) {
 		return nil
 	})
 
-	if recovered < 100 {
+	if recovered < cases.Count(100) {
 		t.Errorf("only %d recoveries were completed", recovered)
 	}
 }
