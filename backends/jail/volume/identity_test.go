@@ -66,7 +66,7 @@ func (f *fixture) withLabelsBeside() (dir string) {
 	f.do(f.Catalog.Delete(f.ctx, "wal"))
 
 	dir = f.TempDir()
-	f.store.Driver.Beside = func(string) string { return dir }
+	f.options.Driver.Beside = func(string) string { return dir }
 	f.restart()
 	f.create("data", "first")
 	f.do(f.admit())
@@ -305,7 +305,7 @@ func TestAdmission_existingVolumes(t *testing.T) {
 			var locked error
 
 			serial := "first"
-			f.store.Driver.Serial = func(context.Context, string) (string, error) { return serial, locked }
+			f.options.Driver.Serial = func(context.Context, string) (string, error) { return serial, locked }
 			f.restart()
 			f.do(f.admit())
 
@@ -322,7 +322,7 @@ func TestAdmission_existingVolumes(t *testing.T) {
 		},
 
 		"a dataset that cannot be mounted is not exported as empty": func(f *fixture) {
-			f.store.Driver.Serial = func(context.Context, string) (string, error) { return "first", nil }
+			f.options.Driver.Serial = func(context.Context, string) (string, error) { return "first", nil }
 			f.restart()
 
 			f.machine.Fail("take snapshot", "", driver.ErrNoSpace)
