@@ -24,7 +24,7 @@ const (
 	// Keel's controller uses it.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
 	// RolloutAnnotation holds NAME/GENERATION of a KataConfig with spec.rollout. The agent then
-	// writes new content only under a grant.
+	// writes new content only while its node has an update slot.
 	RolloutAnnotation = "keel.tlspu.io/kata-config-rollout"
 	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
 	// service for, or Absent.

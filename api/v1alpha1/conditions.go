@@ -8,5 +8,5 @@ const (
 	StalledCondition = "Stalled"
 )
 
-// LeftBehindCondition is present while nodes have something that a NodeConfig no longer declares.
-const LeftBehindCondition = "LeftBehind"
+// OrphanedCondition is present while nodes have something that a NodeConfig no longer declares.
+const OrphanedCondition = "Orphaned"

@@ -52,9 +52,9 @@ func (r *Rollout) Skips(check string) bool {
 	return slices.Contains(r.SkipChecks, name)
 }
 
-// Terms identifies the fields with which an operator answers a failed check. Like Retry they are part of the
+// CheckSettings identifies the fields with which an operator answers a failed check. Like Retry they are part of the
 // revision, so that editing them tries failed content again. It is empty for the defaults.
-func (r *Rollout) Terms() string {
+func (r *Rollout) CheckSettings() string {
 	terms := slices.Sorted(slices.Values(r.SkipChecks))
 	if r.Disruption == DisruptionReboot {
 		terms = append(terms, string(r.Disruption))

@@ -145,7 +145,7 @@ type NodeConfigSpec struct {
 	Secrets []DataRef `json:"secrets,omitempty"`
 	// Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
 	// leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
-	// only reported as left behind.
+	// only reported as orphaned.
 	// +optional
 	Prune bool `json:"prune,omitempty"`
 	// AllowLockout lets a change go ahead although no administrator could log in over SSH afterwards.
@@ -285,7 +285,7 @@ const (
 	ReasonUnitFailed Reason = "UnitFailed"
 	// ReasonDrifted means that the node differs from a NodeConfig in Audit mode.
 	ReasonDrifted Reason = "Drifted"
-	// ReasonWaiting means that the node has not had its turn in a rollout yet.
+	// ReasonWaiting means that the node has not had a slot in a rollout yet.
 	ReasonWaiting Reason = "Waiting"
 	// ReasonRolledBack means that an update failed and the node restored its previous state.
 	ReasonRolledBack Reason = "RolledBack"

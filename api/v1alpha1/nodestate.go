@@ -28,15 +28,15 @@ type NodeState struct {
 
 // NodeStateSpec holds what the controller allows a node to do.
 type NodeStateSpec struct {
-	// Grant is the latest grant. It stays after it was used or revoked, so that an outdated
-	// controller cannot deliver it again.
+	// Slot is the latest update slot that the controller has assigned to the node. It stays after it was used or
+	// revoked, so that an outdated controller cannot deliver it again.
 	// +optional
-	Grant *Grant `json:"grant,omitempty"`
-	// Accepted keeps, for each NodeConfig, the last grant that the agent accepted before Grant
-	// replaced it. A report affects other nodes only if it answers one of these grants.
+	Slot *SlotSpec `json:"slot,omitempty"`
+	// Accepted keeps, for each NodeConfig, the last slot that the agent accepted before Slot
+	// replaced it. A report affects other nodes only if it belongs to one of these slots.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
-	Accepted map[string]Grant `json:"accepted,omitempty"`
+	Accepted map[string]SlotSpec `json:"accepted,omitempty"`
 	// ConfirmedReboot is the last rebootRequest for which the controller found the node empty.
 	// +optional
 	ConfirmedReboot int64 `json:"confirmedReboot,omitempty"`
@@ -57,17 +57,17 @@ type NodeStateStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Rollouts map[string]NodeRollout `json:"rollouts,omitempty"`
-	// AcceptedGrantID is the latest grant that the agent has acted on.
+	// AcceptedSlotID is the latest slot that the agent has acted on.
 	// +optional
-	AcceptedGrantID int64 `json:"acceptedGrantID,omitempty"`
+	AcceptedSlotID int64 `json:"acceptedSlotID,omitempty"`
 	// ObservationRequest asks the controller to look at the node during an update.
 	// +optional
 	ObservationRequest ObservationRequest `json:"observationRequest,omitzero"`
-	// LeftBehind says, by the name of a NodeConfig, what is still on the node although that no longer
+	// Orphaned says, by the name of a NodeConfig, what is still on the node although that no longer
 	// declares it, or no longer exists.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
-	LeftBehind map[string]ObjectList `json:"leftBehind,omitempty"`
+	Orphaned map[string]ObjectList `json:"orphaned,omitempty"`
 }
 
 // ObjectList names objects on a host for people, as in "user ops, /etc/motd".
@@ -79,7 +79,7 @@ type ObjectList string
 type Phase string
 
 const (
-	// PhaseWaiting means that the node needs a grant.
+	// PhaseWaiting means that the node needs a slot.
 	PhaseWaiting Phase = "Waiting"
 	// PhaseUpdating means that the node is applying, verifying or undoing a revision.
 	PhaseUpdating Phase = "Updating"
@@ -116,9 +116,9 @@ type NodeRollout struct {
 	// UpdateRevision is the revision that Phase refers to.
 	// +kubebuilder:validation:MaxLength=64
 	UpdateRevision string `json:"updateRevision"`
-	// GrantID is the grant under which CurrentRevision changed the host. It is 0 if the
+	// SlotID is the slot under which CurrentRevision changed the host. It is 0 if the
 	// host already matched.
-	GrantID int64 `json:"grantID"`
+	SlotID int64 `json:"slotID"`
 	// FailedBefore is true if the node's latest update failed.
 	FailedBefore bool `json:"failedBefore"`
 	// Message is the cause of a failure, or a warning.
@@ -141,10 +141,10 @@ type NodeRollout struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	PreviousRevision string `json:"previousRevision"`
-	// Unproven is true if the node was unhealthy before it committed CurrentRevision. Its
+	// Unverified is true if the node was unhealthy before it committed CurrentRevision. Its
 	// update then says nothing about the revision.
 	// +optional
-	Unproven bool `json:"unproven"`
+	Unverified bool `json:"unverified"`
 	// Error is what has gone wrong with CurrentRevision since the node committed it.
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
@@ -195,21 +195,21 @@ type RevisionRecord struct {
 	Time metav1.Time `json:"time"`
 }
 
-// OpenGrant returns the grant if the agent can still accept it.
-func (s *NodeState) OpenGrant() (Grant, bool) {
-	g := s.Spec.Grant
-	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedGrantID {
+// OpenSlot returns the slot if the agent can still accept it.
+func (s *NodeState) OpenSlot() (SlotSpec, bool) {
+	g := s.Spec.Slot
+	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedSlotID {
 		return *g, true
 	}
 
-	return Grant{}, false
+	return SlotSpec{}, false
 }
 
-// AcceptedGrant returns the last grant for a NodeConfig that the agent has accepted. The agent
+// AcceptedSlot returns the last slot for a NodeConfig that the agent has accepted. The agent
 // cannot forge it. Its ID is 0 if there is none.
-func (s *NodeState) AcceptedGrant(name string) Grant {
-	g := s.Spec.Grant
-	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedGrantID
+func (s *NodeState) AcceptedSlot(name string) SlotSpec {
+	g := s.Spec.Slot
+	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedSlotID
 
 	if accepted && g.Covers(name) {
 		return g.For(name)

@@ -15,7 +15,7 @@ const (
 	// has applied all its NodeConfigs.
 	StartupTaint = "keel.tlspu.io/not-ready"
 	// CordonAnnotation marks a Node that the controller has cordoned. Its value is the ID of
-	// the grant that required the drain.
+	// the slot that required the drain.
 	CordonAnnotation = "keel.tlspu.io/cordoned-for"
 	// ProtectionAnnotation marks a Node that the controller keeps autoscalers from deleting. Its
 	// value lists the annotations that it has set for that, separated by commas. One that had another
@@ -106,9 +106,9 @@ type MaintenanceWindow struct {
 // RolloutPolicyStatus records all slots and rollouts in one object, so that one optimistic
 // lock protects the budgets.
 type RolloutPolicyStatus struct {
-	// LastGrantID is the highest grant ID issued so far.
+	// LastSlotID is the highest slot ID issued so far.
 	// +optional
-	LastGrantID int64 `json:"lastGrantID,omitempty"`
+	LastSlotID int64 `json:"lastSlotID,omitempty"`
 	// Slots are the nodes that are being drained or updated.
 	// +optional
 	// +listType=atomic
@@ -121,14 +121,14 @@ type RolloutPolicyStatus struct {
 	// +optional
 	// +listType=atomic
 	Prunable []Prunable `json:"prunable,omitempty"`
-	// Proven lists the latest revisions of each NodeConfig whose rollouts have completed, oldest first.
+	// Verified lists the latest revisions of each NodeConfig whose rollouts have completed, oldest first.
 	// +optional
 	// +listType=atomic
-	Proven []Proof `json:"proven,omitempty"`
+	Verified []VerifiedRevision `json:"verified,omitempty"`
 }
 
-// Proof records that a revision has passed the health checks. It outlives the nodes on which it did.
-type Proof struct {
+// VerifiedRevision records that a revision has passed the health checks. It outlives the nodes on which it did.
+type VerifiedRevision struct {
 	// UID of the NodeConfig.
 	UID types.UID `json:"uid"`
 	// Revision is its ID.
@@ -186,8 +186,8 @@ type Slot struct {
 	Node string `json:"node"`
 	// NodeUID distinguishes the Node from a later one with the same name.
 	NodeUID types.UID `json:"nodeUID"`
-	// Grant is delivered to the node once it is drained.
-	Grant Grant `json:"grant"`
+	// Spec is copied to spec.slot of the node's NodeState once the node is drained.
+	Spec SlotSpec `json:"spec"`
 	// Draining is true until the node's pods are gone.
 	// +optional
 	Draining bool `json:"draining,omitempty"`
@@ -242,8 +242,8 @@ type RolloutProgress struct {
 	// LastProgressTime is when a node last finished an update.
 	// +optional
 	LastProgressTime *metav1.Time `json:"lastProgressTime,omitempty"`
-	// FirstGrantID separates the updates of this rollout from earlier ones.
-	FirstGrantID int64 `json:"firstGrantID"`
+	// FirstSlotID separates the updates of this rollout from earlier ones.
+	FirstSlotID int64 `json:"firstSlotID"`
 	// Failures lists the first maxFailed+1 failed nodes, even after they are deleted.
 	// +optional
 	// +listType=atomic

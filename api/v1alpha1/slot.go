@@ -2,23 +2,23 @@ package v1alpha1
 
 import "reflect"
 
-// Purpose says why a node gets a turn.
+// Purpose says why a node gets a slot.
 type Purpose string
 
 const (
-	// PurposeTrial tests a revision. A failure counts against it.
-	PurposeTrial Purpose = "Trial"
-	// PurposeJoin gives proven revisions to a new node. A failure is the node's own, and is retried.
+	// PurposeCanary tests a revision. A failure counts against it.
+	PurposeCanary Purpose = "Canary"
+	// PurposeJoin gives verified revisions to a new node. A failure is the node's own, and is retried.
 	PurposeJoin Purpose = "Join"
 	// PurposeRepair undoes or corrects a revision. The damage does not count against the budgets.
 	PurposeRepair Purpose = "Repair"
 )
 
-// Grant gives a node one turn, in which it applies revisions or rolls one back.
-type Grant struct {
-	// ID increases with every grant in the cluster.
+// SlotSpec gives a node one slot, in which it applies revisions or rolls one back.
+type SlotSpec struct {
+	// ID increases with every slot in the cluster.
 	ID int64 `json:"id"`
-	// Purpose is Trial, Join or Repair.
+	// Purpose is Canary, Join or Repair.
 	// +optional
 	Purpose Purpose `json:"purpose,omitempty"`
 	// NodeConfig is the name of the NodeConfig.
@@ -28,7 +28,7 @@ type Grant struct {
 	// With lists the revisions that follow it. All share one reboot, one run of the checks and one outcome.
 	// +optional
 	// +listType=atomic
-	With []GrantedRevision `json:"with,omitempty"`
+	With []SlotRevision `json:"with,omitempty"`
 	// Rollback makes the node return to its previous revision.
 	// +optional
 	Rollback bool `json:"rollback,omitempty"`
@@ -39,26 +39,26 @@ type Grant struct {
 	// success widens no wave.
 	// +optional
 	Starting bool `json:"starting,omitempty"`
-	// Revoked grants can no longer be accepted.
+	// Revoked slots can no longer be accepted.
 	// +optional
 	Revoked bool `json:"revoked,omitempty"`
 }
 
-// GrantedRevision is one revision of a Grant.
-type GrantedRevision struct {
+// SlotRevision is one revision of a Slot.
+type SlotRevision struct {
 	// NodeConfig is the name of the NodeConfig.
 	NodeConfig string `json:"nodeConfig"`
 	// Revision is the revision to apply.
 	Revision string `json:"revision"`
 }
 
-// Revisions returns all revisions of the grant, in order.
-func (g Grant) Revisions() []GrantedRevision {
-	return append([]GrantedRevision{{NodeConfig: g.NodeConfig, Revision: g.Revision}}, g.With...)
+// Revisions returns all revisions of the slot, in order.
+func (g SlotSpec) Revisions() []SlotRevision {
+	return append([]SlotRevision{{NodeConfig: g.NodeConfig, Revision: g.Revision}}, g.With...)
 }
 
 // RevisionOf returns the revision that is granted of a NodeConfig, or "".
-func (g Grant) RevisionOf(name string) string {
+func (g SlotSpec) RevisionOf(name string) string {
 	if g.NodeConfig == name {
 		return g.Revision
 	}
@@ -72,11 +72,11 @@ func (g Grant) RevisionOf(name string) string {
 	return ""
 }
 
-// Covers reports whether the grant concerns a NodeConfig.
-func (g Grant) Covers(name string) bool { return g.NodeConfig == name || g.RevisionOf(name) != "" }
+// Covers reports whether the slot concerns a NodeConfig.
+func (g SlotSpec) Covers(name string) bool { return g.NodeConfig == name || g.RevisionOf(name) != "" }
 
-// For returns the part of the grant that concerns one NodeConfig.
-func (g Grant) For(name string) Grant {
+// For returns the part of the slot that concerns one NodeConfig.
+func (g SlotSpec) For(name string) SlotSpec {
 	g.Revision = g.RevisionOf(name)
 	g.NodeConfig = name
 	g.With = nil
@@ -84,5 +84,5 @@ func (g Grant) For(name string) Grant {
 	return g
 }
 
-// Equal reports whether two grants are the same in all fields.
-func (g Grant) Equal(other Grant) bool { return reflect.DeepEqual(g, other) }
+// Equal reports whether two slots are the same in all fields.
+func (g SlotSpec) Equal(other SlotSpec) bool { return reflect.DeepEqual(g, other) }

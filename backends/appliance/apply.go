@@ -38,7 +38,7 @@ type convergeSettings struct {
 
 // targets returns the targets of the system phase.
 func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec, source string) ([]drift.Planner, error) {
-	h := observe.NewHost(env)
+	h := observe.NewInspector(env)
 	h.Spec = spec
 	h.Run = command.NewReadOnly(env.Run) // uncached, to see the effect of each change
 	h.Staged = map[string]string{}
@@ -106,7 +106,7 @@ The system phase corrects the host name, FQDN, users, locale, alerts,
 monitoring, overlays and firewall, and makes a MariaDB replica read-only. Drift
 in other fields is listed as not corrected and makes the command fail.
 
---dry-run prints a diff of each file, and each command. keel undo takes back
+--dry-run prints a diff of each file, and each command. keel undo reverts
 what an apply has changed. A change that would end remote access is refused,
 unless --confirm-within or --allow-lockout is given.`,
 		Example: "  keel spec apply --system-only --dry-run\n" +

@@ -74,7 +74,7 @@ func TestTargets_brokenCommands(t *testing.T) {
 	root, spec, run := fullHost(t)
 	check := func(run command.Runner) drift.Report {
 		var all drift.Report
-		for _, x := range targets(appliancetest.ParseSpec(t, spec), observe.Host{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }}) {
+		for _, x := range targets(appliancetest.ParseSpec(t, spec), observe.Inspector{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }}) {
 			all = append(all, drift.Check(t.Context(), x).Before...)
 		}
 		return all
@@ -106,7 +106,7 @@ func TestTargets_contractOfAllSections(t *testing.T) {
 	check := func(name string, run command.Runner) {
 		t.Run(name, func(t *testing.T) {
 			contract.Target(t, contract.Targets{Root: root, Run: run, New: func(t testing.TB, run command.Runner) []drift.Target {
-				return targets(appliancetest.ParseSpec(t, spec), observe.Host{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }})
+				return targets(appliancetest.ParseSpec(t, spec), observe.Inspector{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }})
 			}})
 		})
 	}

@@ -314,7 +314,7 @@ func TestCompare_readOnly(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			run := appliancetest.Outputs{"REPLICAS STATUS": tt.status, "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nread_only\t" + tt.readOnly + "\n", "ss": ""}
 			got := ""
-			for _, x := range targets(appliancetest.ParseSpec(t, tt.spec), observe.Host{Root: root, Live: true, Run: run}) {
+			for _, x := range targets(appliancetest.ParseSpec(t, tt.spec), observe.Inspector{Root: root, Live: true, Run: run}) {
 				if x.ID() == "database" {
 					got = verdicts(drift.Check(t.Context(), x).Before)
 				}

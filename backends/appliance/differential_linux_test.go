@@ -129,7 +129,7 @@ func TestSoakDifferential(t *testing.T) {
 		t.Run(f.name, func(t *testing.T) {
 			vm.Exec(t, "cp", f.path, "/saved")
 			defer vm.Exec(t, "cp", "/saved", f.path)
-			offline := observe.Host{Root: vm.Root(), Now: time.Now}
+			offline := observe.Inspector{Root: vm.Root(), Now: time.Now}
 			h := offline
 			h.Live, h.Run = f.live, vm.Runner()
 			try := func(text string) (oracle, keel string) {

@@ -80,7 +80,7 @@ func drifted(t *testing.T, entries []apispec.Entry, root string) (fields []strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, x := range targets(spec, observe.NewHost(env(root, appliancetest.NoCommands{TB: t}))) {
+	for _, x := range targets(spec, observe.NewInspector(env(root, appliancetest.NoCommands{TB: t}))) {
 		for _, f := range drift.Check(t.Context(), x).Before {
 			if f.Verdict == drift.Drift {
 				fields = append(fields, f.Path.String())

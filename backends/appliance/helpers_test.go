@@ -16,7 +16,7 @@ import (
 func reportOf(tb testing.TB, text, root string) drift.Report {
 	tb.Helper()
 	var all drift.Report
-	for _, x := range targets(appliancetest.ParseSpec(tb, text), observe.NewHost(env(root, appliancetest.NoCommands{TB: tb}))) {
+	for _, x := range targets(appliancetest.ParseSpec(tb, text), observe.NewInspector(env(root, appliancetest.NoCommands{TB: tb}))) {
 		if !slices.Contains([]string{"instance", "network"}, x.ID()) && !strings.Contains(text, x.ID()+":") {
 			continue
 		}

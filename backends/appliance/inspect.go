@@ -63,7 +63,7 @@ func (s *inspectSettings) run(ctx context.Context, env plugin.Env) error {
 		return &report.ExitError{Code: report.ExitUsage, Err: err}
 	}
 
-	found, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
+	found, err := inspect(ctx, observe.NewInspector(env), s.SecretsDir)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ type inspection struct {
 }
 
 // inspect runs all readers and builds a valid spec from their readings.
-func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection, err error) {
+func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspection, err error) {
 	identityReader := observe.Reader{Path: "identity", Read: system.ReadIdentity}
 	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{identityReader}))
 	if err != nil {
@@ -246,7 +246,7 @@ func (i *inspection) generate() ([]byte, error) {
 }
 
 // checkDerived returns an error unless the host matches what follows from a generated spec.
-func checkDerived(ctx context.Context, h observe.Host) error {
+func checkDerived(ctx context.Context, h observe.Inspector) error {
 	selection, err := selectOverlays(h)
 	if err != nil {
 		return err

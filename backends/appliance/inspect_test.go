@@ -65,7 +65,7 @@ func TestInspect_roundTrip(t *testing.T) {
 		if strings.Contains(document+summary, "hunter2") {
 			t.Errorf("%s: a secret is in the output:\n%s\n%s", root, document, summary)
 		}
-		for _, x := range targets(appliancetest.ParseSpec(t, document), observe.NewHost(env(root, appliancetest.NoCommands{TB: t}))) {
+		for _, x := range targets(appliancetest.ParseSpec(t, document), observe.NewInspector(env(root, appliancetest.NoCommands{TB: t}))) {
 			r := drift.Check(t.Context(), x)
 			for _, f := range r.Before {
 				explained := f.Verdict == drift.NotDeclared &&

@@ -42,7 +42,7 @@ func withCatalog(action manifestAction) func(context.Context, plugin.Env, any) e
 			return report.Exitf(report.ExitUsage, "specify at most one manifest")
 		}
 
-		h, release, err := observe.NewHost(env).Open()
+		h, release, err := observe.NewInspector(env).Open()
 		if err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 func (s *manifestSettings) printDerived(
 	ctx context.Context,
 	env plugin.Env,
-	h observe.Host,
+	h observe.Inspector,
 	chain *manifest.Chain,
 ) (err error) {
 	selection := chain.SelectDefaults(cmp.Or(s.Mode, "simple"))

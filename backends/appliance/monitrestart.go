@@ -35,7 +35,7 @@ port since the last apply. Monit runs this command.`,
 }
 
 func (s *monitRestartSettings) run(ctx context.Context, env plugin.Env) error {
-	h, release, err := observe.NewHost(env).Open()
+	h, release, err := observe.NewInspector(env).Open()
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (p failingFS) Lstat(name string) (host.Info, error) {
 }
 
 // unknowns returns the Unknowns of all readers by path.
-func unknowns(t *testing.T, h observe.Host) map[string]drift.Unknown {
+func unknowns(t *testing.T, h observe.Inspector) map[string]drift.Unknown {
 	all := map[string]drift.Unknown{}
 	for _, r := range readers() {
 		for _, entry := range r.Read(t.Context(), h) {

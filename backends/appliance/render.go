@@ -54,7 +54,7 @@ type resolver func(reference *document.Value) (string, error)
 
 // renderConf returns the content of inithooks.conf. Without a resolver, secrets are masked.
 func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
-	h := observe.Host{Root: env.Root, Files: files}
+	h := observe.Inspector{Root: env.Root, Files: files}
 	container, problem := h.Exists(network.ContainerMarker)
 	if problem != nil {
 		return "", report.Exitf(report.ExitUnreadable, "%s", problem.Reason)

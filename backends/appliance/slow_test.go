@@ -42,7 +42,7 @@ func TestTargets_slowCommands(t *testing.T) {
 		"hostname": "blog.example.org\n", "REPLICAS STATUS": "", "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "ss": "LISTEN 0 80 [::]:3306 [::]:*\n",
 	}}
 	synctest.Test(t, func(t *testing.T) {
-		all := targets(appliancetest.ParseSpec(t, "version: 1\n"), observe.Host{Root: root, Live: true, Run: run, Now: time.Now})
+		all := targets(appliancetest.ParseSpec(t, "version: 1\n"), observe.Inspector{Root: root, Live: true, Run: run, Now: time.Now})
 		begin := time.Now()
 		drift.CheckAll(t.Context(), all, len(all))
 		if took, result := time.Since(begin), run.result.Load(); took != 10*time.Second || result < 7 {

@@ -25,12 +25,12 @@ type target struct {
 	section  string
 	spec     *apispec.Spec
 	declared drift.State
-	host     observe.Host
+	host     observe.Inspector
 }
 
 // allDiffTargets returns the targets of keel diff: the fields, and what else apply would do.
 func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) {
-	h := observe.NewHost(env)
+	h := observe.NewInspector(env)
 	h.Spec = spec
 
 	fields, err := diffTargets(spec, h)
@@ -51,12 +51,12 @@ func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) 
 	env.Run = command.NewReadOnly(env.Run)
 
 	options := converge.Options{Env: env, Host: h, Selection: selection, Diff: fields}
-	return append(slices.Clip(fields), converge.Unseen(options)), nil
+	return append(slices.Clip(fields), converge.HiddenDrift(options)), nil
 }
 
 // diffTargets returns the targets for the fields of a spec. Unusable manifests make the overlays
 // unknown; a spec that contradicts valid manifests is an error.
-func diffTargets(spec *apispec.Spec, h observe.Host) ([]drift.Target, error) {
+func diffTargets(spec *apispec.Spec, h observe.Inspector) ([]drift.Target, error) {
 	h.Spec = spec
 	selection, err := selectOverlays(h)
 	if err != nil && selection == nil {
@@ -68,7 +68,7 @@ func diffTargets(spec *apispec.Spec, h observe.Host) ([]drift.Target, error) {
 
 // selectOverlays resolves the appliance that h.Spec names and validates the spec against it.
 // The selection is nil if the spec names none or the manifests are unusable.
-func selectOverlays(h observe.Host) (*manifest.Selection, error) {
+func selectOverlays(h observe.Inspector) (*manifest.Selection, error) {
 	if !h.Spec.Has("appliance") {
 		return nil, nil
 	}
@@ -89,7 +89,7 @@ func selectOverlays(h observe.Host) (*manifest.Selection, error) {
 
 // targets returns a target for each section that is declared or readable, in canonical
 // order.
-func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
+func targets(spec *apispec.Spec, h observe.Inspector) []drift.Target {
 	h.Spec = spec
 	declared := map[string]drift.State{}
 	for _, entry := range spec.Entries() {

@@ -30,7 +30,7 @@ A missing spec is reported on standard error and exits 0.`,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*validateSettings)
 			return s.withSpec(ctx, env, !s.NoSecretFiles, func(spec *apispec.Spec, _ *host.View) error {
-				h := observe.NewHost(env)
+				h := observe.NewInspector(env)
 				h.Spec = spec
 				if _, err := selectOverlays(h); err != nil {
 					return inFile(s.Spec, err)

@@ -26,7 +26,7 @@ func opsTree() appliancetest.Tree {
 }
 
 // mismatches returns a line for each field that drifted or is unknown.
-func mismatches(t *testing.T, spec string, h observe.Host) (lines string) {
+func mismatches(t *testing.T, spec string, h observe.Inspector) (lines string) {
 	t.Helper()
 	for _, x := range targets(appliancetest.ParseSpec(t, "version: 1\n"+spec), h) {
 		if !strings.Contains(spec, x.ID()+":") {

@@ -24,12 +24,12 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Host is an opened root file system to which NodeConfigs are applied.
-type Host struct {
+// Applier is an opened root file system to which NodeConfigs are applied.
+type Applier struct {
 	env  plugin.Env
 	Tree *host.Tree
 	// Handlers is the view of the host that handlers share.
-	Handlers *handler.Host
+	Handlers *handler.Executor
 	// Verifier checks that restarted services stay up.
 	Verifier systemd.Verifier
 	// Claims holds the claims of all NodeConfigs on the host.
@@ -46,8 +46,8 @@ type Host struct {
 	listed map[string]bool
 }
 
-// OpenHost opens env.Root. Long-running callers must close Tree.
-func OpenHost(env plugin.Env) (*Host, error) {
+// OpenApplier opens env.Root. Long-running callers must close Tree.
+func OpenApplier(env plugin.Env) (*Applier, error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
@@ -57,10 +57,10 @@ func OpenHost(env plugin.Env) (*Host, error) {
 		env.Note = func(string, string) {}
 	}
 
-	h := &Host{
+	h := &Applier{
 		env:      env,
 		Tree:     tree,
-		Handlers: handler.NewHost(env.Root, tree, env.Run).WithUndo(env.Recorder),
+		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
 	}
 
@@ -69,7 +69,7 @@ func OpenHost(env plugin.Env) (*Host, error) {
 }
 
 // Recording returns a copy of h whose targets tell a recorder about their changes.
-func (h *Host) Recording(recorder host.Recorder) *Host {
+func (h *Applier) Recording(recorder host.Recorder) *Applier {
 	with := *h
 	with.Handlers = h.Handlers.WithUndo(recorder)
 	with.Restarted = 0
@@ -79,11 +79,11 @@ func (h *Host) Recording(recorder host.Recorder) *Host {
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
 // conflict according to h.Claims, every run fails.
-func (h *Host) Target(id string, c *Config) drift.Planner {
+func (h *Applier) Target(id string, c *Config) drift.Planner {
 	return transaction.WithDocument(h.target(id, c), func() *history.Document { return h.document(c) })
 }
 
-func (h *Host) target(id string, c *Config) drift.Planner {
+func (h *Applier) target(id string, c *Config) drift.Planner {
 	err := h.Claims.Conflict(id)
 	if c.Err != nil && id != c.Source {
 		err = errors.Join(c.SourceErr(), err)
@@ -104,7 +104,7 @@ func (h *Host) target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 
-	books := h.ledger(id, c, spec)
+	books := h.inventorySync(id, c, spec)
 
 	s, files, err := h.sequence(id, c, spec, books)
 	if err != nil {
@@ -149,8 +149,8 @@ func (h *Host) target(id string, c *Config) drift.Planner {
 }
 
 // idleTarget returns the target of a NodeConfig that is suspended, or does not select the host.
-func (h *Host) idleTarget(id string, c *Config, reason string) drift.Planner {
-	books := h.ledger(id, c, v1alpha1.NodeConfigSpec{})
+func (h *Applier) idleTarget(id string, c *Config, reason string) drift.Planner {
+	books := h.inventorySync(id, c, v1alpha1.NodeConfigSpec{})
 	if c.Suspend {
 		return books.keeping(idle{id, reason})
 	}
@@ -160,11 +160,11 @@ func (h *Host) idleTarget(id string, c *Config, reason string) drift.Planner {
 
 // sequence returns the resources of a rendered spec, planned up to a restart in the list, and the files
 // that they write.
-func (h *Host) sequence(
+func (h *Applier) sequence(
 	id string,
 	c *Config,
 	spec v1alpha1.NodeConfigSpec,
-	books *ledger,
+	books *inventorySync,
 ) (_ *sequence, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
@@ -203,10 +203,10 @@ func (h *Host) sequence(
 	return s, files, nil
 }
 
-func (h *Host) isUnitFile(name string) bool { return restart.IsUnitFile(&h.Tree.View, name) }
+func (h *Applier) isUnitFile(name string) bool { return restart.IsUnitFile(&h.Tree.View, name) }
 
 // resource returns an entry of a sequence.
-func (h *Host) resource(
+func (h *Applier) resource(
 	s *sequence,
 	c *Config,
 	resourceHandler handler.Handler,
@@ -300,7 +300,7 @@ func FileName(name string) string {
 }
 
 // Journal returns the restart journal in a file of JournalDir.
-func (h *Host) Journal(file string) restart.Journal {
+func (h *Applier) Journal(file string) restart.Journal {
 	return restart.NewFile(h.Tree, path.Join(JournalDir, file))
 }
 
@@ -310,14 +310,14 @@ const OrphanPrefix = "restart/"
 
 // OrphanTarget returns a target that completes the restarts of a deleted or unreadable
 // NodeConfig. name is the journal's file name without Suffix.
-func (h *Host) OrphanTarget(name string) drift.Planner {
+func (h *Applier) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
 	return h.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
-func (h *Host) pending(id, file string, sensitive bool) restart.Pending {
+func (h *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	return restart.Pending{
 		Verifier:   h.verifier(sensitive),
 		Name:       strings.TrimSuffix(file, Suffix),
@@ -333,7 +333,7 @@ func (h *Host) pending(id, file string, sensitive bool) restart.Pending {
 }
 
 // verifier returns the Verifier for a target. A sensitive one shows no unit's log.
-func (h *Host) verifier(sensitive bool) systemd.Verifier {
+func (h *Applier) verifier(sensitive bool) systemd.Verifier {
 	v := h.Verifier
 	if sensitive {
 		v.Sensitive = func(string) bool { return true }
@@ -346,7 +346,7 @@ func (h *Host) verifier(sensitive bool) systemd.Verifier {
 const AgentState = "/var/lib/keel/node-agent"
 
 // unclaimed returns the files that a purge may remove.
-func (h *Host) unclaimed(files []string) (free []string, unknown error) {
+func (h *Applier) unclaimed(files []string) (free []string, unknown error) {
 	free, unknown = h.unclaimedByDocuments(files)
 	if len(free) == 0 || unknown != nil {
 		return free, unknown
@@ -362,7 +362,7 @@ func (h *Host) unclaimed(files []string) (free []string, unknown error) {
 
 // unclaimedByDocuments wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
 // agent has claimed, so that its error lists only removable files.
-func (h *Host) unclaimedByDocuments(files []string) (free []string, unknown error) {
+func (h *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
 	if !h.cli {
 		return h.Claims.Unclaimed(files)
 	}
@@ -380,7 +380,7 @@ func (h *Host) unclaimedByDocuments(files []string) (free []string, unknown erro
 
 // checkSoleManager returns an error if the host may have NodeConfigs besides the CLI's
 // documents.
-func (h *Host) checkSoleManager() error {
+func (h *Applier) checkSoleManager() error {
 	_, err := h.Tree.Lstat(claims.File)
 	switch {
 	case h.env.ReadErr != nil:

@@ -25,7 +25,7 @@ func TestHost_redactsNotes(t *testing.T) {
 	h := w.open(t)
 	c := w.resolve(nodeConfig("one", withSecret+"resources: ["+secretFile+"]"), "hunter2")
 
-	s, _, err := h.sequence("one", c, c.Spec, h.ledger("one", c, c.Spec))
+	s, _, err := h.sequence("one", c, c.Spec, h.inventorySync("one", c, c.Spec))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -78,7 +78,7 @@ func TestRestart_isFollowedByAnAssertionThatHeldBefore(t *testing.T) {
 	}
 }
 
-func TestRestart_isHeldBackByAFailure(t *testing.T) {
+func TestRestart_isBlockedByAFailure(t *testing.T) {
 	w := newRecipeHost(t)
 
 	w.apply(t, recipe(writeConfig, `{type: assert, params: {command: "false"}}`, restartHere,
@@ -196,7 +196,7 @@ func TestArchives_doNotOverwriteEachOther(t *testing.T) {
 	w.expect(t, "/opt/tool", "a\n")
 }
 
-// While two NodeConfigs wait for their turn to change or drop what they share, neither may be in conflict.
+// While two NodeConfigs wait for an update slot to change or drop what they share, neither may be in conflict.
 func TestRetaining_keepsSharing(t *testing.T) {
 	w := newRecipeHost(t)
 
@@ -214,7 +214,7 @@ func TestRetaining_keepsSharing(t *testing.T) {
 		{config("a", "/shared", "new"), config("b", "/shared", "new")},
 		{config("a", "/shared", "old"), config("b", "/other", "old")},
 	} {
-		h, err := OpenHost(w.Env)
+		h, err := OpenApplier(w.Env)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ import (
 const conditionTimeout = 30 * time.Second
 
 // conditions answers what templates ask about a host.
-type conditions struct{ host *Host }
+type conditions struct{ host *Applier }
 
 // HasFile implements template.Host.
 func (c conditions) HasFile(name string) (bool, error) {

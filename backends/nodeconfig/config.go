@@ -1,6 +1,6 @@
 // Package nodeconfig turns a NodeConfig document into a drift.Target, for both the CLI
 // and the node agent. New validates the document, Config.Resolve renders it for a node,
-// and Host.Target builds the target.
+// and Applier.Target builds the target.
 package nodeconfig
 
 import (

@@ -41,7 +41,7 @@ func TestTargets_contract(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m, err := OpenHost(env)
+			m, err := OpenApplier(env)
 			if err != nil {
 				t.Fatal(err)
 			}

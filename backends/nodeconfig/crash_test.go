@@ -46,7 +46,7 @@ func killed(t *testing.T, journal string) {
 		Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
 			s := systemdOf(dir)
 			env := plugin.Env{Root: filepath.Join(dir, "root"), Run: s, Handlers: nodetest.Handlers(nodetest.NewSetting())}
-			m, err := OpenHost(env)
+			m, err := OpenApplier(env)
 			if err != nil {
 				return drift.Result{Err: err}
 			}

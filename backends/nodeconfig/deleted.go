@@ -34,10 +34,10 @@ func (c *Config) leave(list *inventory.List) {
 	c.inputs += " leaving"
 }
 
-func (h *Host) inventory() *inventory.Store { return inventory.Open(h.Tree, h.Handlers) }
+func (h *Applier) inventory() *inventory.Store { return inventory.Open(h.Tree, h.Handlers) }
 
 // inventoryOf returns the list of a NodeConfig, or nil if it has never been applied to the host.
-func (h *Host) inventoryOf(name string) (*inventory.List, error) {
+func (h *Applier) inventoryOf(name string) (*inventory.List, error) {
 	list, err := h.inventory().Load(FileName(name))
 	if err != nil || list.Name == "" {
 		return nil, err
@@ -47,15 +47,15 @@ func (h *Host) inventoryOf(name string) (*inventory.List, error) {
 }
 
 // Inventories returns the lists of the NodeConfigs that came from h.Source.
-func (h *Host) Inventories() ([]*inventory.List, error) {
+func (h *Applier) Inventories() ([]*inventory.List, error) {
 	lists, err := h.inventory().Lists()
 
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
 }
 
-// Disown records that deleting a NodeConfig must not prune it, if c says so. That cannot wait for a
+// RecordPruneOptOut records that deleting a NodeConfig must not prune it, if c says so. That cannot wait for a
 // successful run: there may be none before the deletion.
-func (h *Host) Disown(ctx context.Context, c *Config) error {
+func (h *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	if c.prunesOnDeletion() {
 		return nil
 	}
@@ -71,9 +71,9 @@ func (h *Host) Disown(ctx context.Context, c *Config) error {
 	return h.inventory().Save(ctx, FileName(c.Name), list)
 }
 
-// Tombstone returns the Config that prunes a deleted NodeConfig. With needsGrant it has a rollout, even if
+// Tombstone returns the Config that prunes a deleted NodeConfig. With needsSlot it has a rollout, even if
 // the NodeConfig had none.
-func Tombstone(list *inventory.List, needsGrant bool) *Config {
+func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
 
 	c := &Config{
@@ -89,7 +89,7 @@ func Tombstone(list *inventory.List, needsGrant bool) *Config {
 		AllowLockout: list.Owner.AllowLockout,
 	}
 
-	if needsGrant || list.Owner.Rollout != nil {
+	if needsSlot || list.Owner.Rollout != nil {
 		c.Rollout = nc.Spec.Rollout
 	}
 
@@ -99,19 +99,19 @@ func Tombstone(list *inventory.List, needsGrant bool) *Config {
 }
 
 // Release records that a deleted NodeConfig no longer needs its objects. It returns those that it leaves behind.
-func (h *Host) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
-	labels = h.Abandoned(ctx, list.Name)
+func (h *Applier) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
+	labels = h.OrphanedByDeletion(ctx, list.Name)
 
-	if err := h.storedLedger(list.Name).update(ctx); err != nil || len(labels) > 0 {
+	if err := h.storedInventorySync(list.Name).update(ctx); err != nil || len(labels) > 0 {
 		return labels, err
 	}
 
 	return nil, h.RemoveInventory(ctx, list.Name)
 }
 
-// PrunedWithRemains returns the names of the deleted NodeConfigs of which pruning has kept something. They belong to
+// PartlyPruned returns the names of the deleted NodeConfigs of which pruning has kept something. They belong to
 // no source any more; see RemoveInventory.
-func (h *Host) PrunedWithRemains() (names []string, _ error) {
+func (h *Applier) PartlyPruned() (names []string, _ error) {
 	lists, err := h.inventory().Lists()
 
 	for _, list := range lists {
@@ -123,22 +123,22 @@ func (h *Host) PrunedWithRemains() (names []string, _ error) {
 	return names, err
 }
 
-// Abandoned returns what a deleted NodeConfig still has on the host.
-func (h *Host) Abandoned(ctx context.Context, name string) (labels []string) {
-	for _, e := range h.storedLedger(name).leftBehind(ctx) {
+// OrphanedByDeletion returns what a deleted NodeConfig still has on the host.
+func (h *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels []string) {
+	for _, e := range h.storedInventorySync(name).orphaned(ctx) {
 		labels = append(labels, e.Label)
 	}
 
 	return labels
 }
 
-// storedLedger returns the ledger of a NodeConfig without its document.
-func (h *Host) storedLedger(name string) *ledger {
-	return h.ledger(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
+// storedInventorySync returns the inventorySync of a NodeConfig without its document.
+func (h *Applier) storedInventorySync(name string) *inventorySync {
+	return h.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
 }
 
 // RemoveInventory removes the list of a NodeConfig, except for what pruning has kept.
-func (h *Host) RemoveInventory(ctx context.Context, name string) error {
+func (h *Applier) RemoveInventory(ctx context.Context, name string) error {
 	list, err := h.inventoryOf(name)
 	if list == nil {
 		return err
@@ -153,18 +153,18 @@ func (h *Host) RemoveInventory(ctx context.Context, name string) error {
 }
 
 // Units returns the units that a run of a rendered NodeConfig may restart or reload.
-func (h *Host) Units(c *Config) restart.Units {
+func (h *Applier) Units(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	units, _, _ := h.ledger(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
+	units, _, _ := h.inventorySync(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
 
 	return units
 }
 
 // RequiredUnits returns those of Units that must still be active after the run, if they were before it.
 // Pruning may stop or remove the others.
-func (h *Host) RequiredUnits(c *Config) restart.Units {
+func (h *Applier) RequiredUnits(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	l := h.ledger(c.Name, c, spec)
+	l := h.inventorySync(c.Name, c, spec)
 
 	isPruned := func(unit string) bool {
 		claim := handler.Claim{Kind: handler.KindUnit, Name: systemd.FullName(unit)}

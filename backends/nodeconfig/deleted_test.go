@@ -11,10 +11,10 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-func (w recipeHost) open(t *testing.T) *Host {
+func (w recipeHost) open(t *testing.T) *Applier {
 	t.Helper()
 
-	h, err := OpenHost(w.Env)
+	h, err := OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func (w recipeHost) open(t *testing.T) *Host {
 	return h
 }
 
-func TestDisown_withdrawsTheConsentToPrune(t *testing.T) {
+func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {
 	for c, want := range map[*Config]bool{
 		{Name: "pruning", prune: true}:                  true,
 		{Name: "keeping"}:                               false,
@@ -36,7 +36,7 @@ func TestDisown_withdrawsTheConsentToPrune(t *testing.T) {
 		err := errors.Join(
 			h.inventory().Save(t.Context(), FileName(c.Name), &inventory.List{Name: c.Name, Owner: inventory.Owner{Prune: true}}),
 			h.inventory().Save(t.Context(), "foreign", &inventory.List{Name: "foreign", Owner: inventory.Owner{Source: "other"}}),
-			h.Disown(t.Context(), c),
+			h.RecordPruneOptOut(t.Context(), c),
 		)
 		if err != nil {
 			t.Fatal(err)
@@ -52,7 +52,7 @@ func TestDisown_withdrawsTheConsentToPrune(t *testing.T) {
 	}
 }
 
-func TestTombstone_keepsSecrecyAndTheNeedForAGrant(t *testing.T) {
+func TestTombstone_keepsSecrecyAndTheNeedForASlot(t *testing.T) {
 	for _, want := range []bool{false, true} {
 		c := Tombstone(&inventory.List{Name: "one", Entries: []inventory.Entry{{}, {Sensitive: want}}}, want)
 		if c.Sensitive() != want || (c.Rollout != nil) != want {
@@ -61,7 +61,7 @@ func TestTombstone_keepsSecrecyAndTheNeedForAGrant(t *testing.T) {
 	}
 
 	if Tombstone(&inventory.List{Owner: inventory.Owner{Rollout: new(v1alpha1.Rollout)}}, false).Rollout == nil {
-		t.Error("what was rolled out is pruned without a grant")
+		t.Error("what was rolled out is pruned without a slot")
 	}
 }
 

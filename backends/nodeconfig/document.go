@@ -10,7 +10,7 @@ import (
 )
 
 // document describes a rendered NodeConfig to a transaction.
-func (h *Host) document(c *Config) *history.Document {
+func (h *Applier) document(c *Config) *history.Document {
 	spec, err := c.Unpack()
 	if err != nil || c.Err != nil || c.Idle() != "" { // it changes nothing
 		return &history.Document{Source: c.Source}
@@ -27,11 +27,11 @@ func (h *Host) document(c *Config) *history.Document {
 		d.Units = h.Units(c)
 	}
 
-	d.Sensitive = c.sensitive || h.storedLedger(c.Name).wasSensitive()
+	d.Sensitive = c.sensitive || h.storedInventorySync(c.Name).wasSensitive()
 	d.QuietUnits = slices.ContainsFunc(d.Units.All(), h.Claims.SensitiveUnit)
 
 	if r := c.Rollout; r != nil {
-		d.Trial = &history.Trial{
+		d.HealthChecks = &history.HealthChecks{
 			Checks:           r.HealthChecks,
 			Required:         h.RequiredUnits(c).All(),
 			MinReady:         r.MinReady(),
@@ -46,7 +46,7 @@ func (h *Host) document(c *Config) *history.Document {
 }
 
 // wasSensitive reports whether an earlier version of the NodeConfig, whose files may be replaced now, had Secrets.
-func (l *ledger) wasSensitive() bool {
+func (l *inventorySync) wasSensitive() bool {
 	return l != nil && slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 

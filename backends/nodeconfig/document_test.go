@@ -43,7 +43,7 @@ func TestDocument_passesOnWhatHoldsARolloutBack(t *testing.T) {
 	for _, paused := range []bool{false, true} {
 		doc := strings.Replace(pruned("one", publicFile), "prune", fmt.Sprintf("rollout: {paused: %t}, services: [a], prune", paused), 1)
 
-		if got := w.open(t).document(w.resolve(doc, "")).Trial; got == nil || got.Paused != paused || len(got.Required) != 1 {
+		if got := w.open(t).document(w.resolve(doc, "")).HealthChecks; got == nil || got.Paused != paused || len(got.Required) != 1 {
 			t.Errorf("paused: %t; got %+v", paused, got)
 		}
 	}

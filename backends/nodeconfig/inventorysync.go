@@ -16,9 +16,9 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// A ledger keeps the inventory of one NodeConfig in step with its spec.
-type ledger struct {
-	host   *Host
+// An inventorySync keeps the inventory of one NodeConfig in step with its spec.
+type inventorySync struct {
+	host   *Applier
 	config *Config
 	store  *inventory.Store
 	note   func(string)
@@ -36,18 +36,18 @@ type ledger struct {
 
 	list    *inventory.List
 	loadErr error
-	noted   bool // see noteLeftBehind
+	noted   bool // see noteOrphaned
 }
 
-// ledger returns the ledger for a rendered spec. It is nil for a KataConfig, whose agent removes its one
+// inventorySync returns the inventorySync for a rendered spec. It is nil for a KataConfig, whose agent removes its one
 // file by itself.
-func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledger {
+func (h *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSpec) *inventorySync {
 	if c.isKataConfig() {
 		return nil
 	}
 
 	hidden := redactor{values: c.Hidden}
-	l := &ledger{
+	l := &inventorySync{
 		host:   h,
 		config: c,
 		store:  h.inventory(),
@@ -72,7 +72,7 @@ func (h *Host) ledger(id string, c *Config, spec v1alpha1.NodeConfigSpec) *ledge
 	return l
 }
 
-func (l *ledger) load() {
+func (l *inventorySync) load() {
 	file := FileName(l.config.Name)
 	if l.host.listed != nil && !l.host.listed[file] {
 		l.list = new(inventory.List)
@@ -87,7 +87,7 @@ func (l *ledger) load() {
 }
 
 // declared returns the objects of the spec. A comparison needs them only if the inventory has entries.
-func (l *ledger) declared() []object {
+func (l *inventorySync) declared() []object {
 	l.describe.Do(func() {
 		for _, r := range l.active {
 			for _, o := range l.objects(r) {
@@ -101,16 +101,16 @@ func (l *ledger) declared() []object {
 }
 
 // objects returns what a resource manages.
-func (l *ledger) objects(r v1alpha1.Resource) []object {
+func (l *inventorySync) objects(r v1alpha1.Resource) []object {
 	return l.config.objects(describeResource(r, l.host.env.Handlers))
 }
 
-func (l *ledger) declares(id string) bool {
+func (l *inventorySync) declares(id string) bool {
 	return slices.ContainsFunc(l.declared(), func(o object) bool { return o.ID == id })
 }
 
 // left returns the entries that the spec no longer declares.
-func (l *ledger) left() (entries []inventory.Entry) {
+func (l *inventorySync) left() (entries []inventory.Entry) {
 	for _, e := range l.list.Entries {
 		if !l.declares(e.ID) {
 			entries = append(entries, e)
@@ -121,7 +121,7 @@ func (l *ledger) left() (entries []inventory.Entry) {
 }
 
 // unreadable returns why the inventory is unknown, if that matters. Without root, it matters only for pruning.
-func (l *ledger) unreadable() error {
+func (l *inventorySync) unreadable() error {
 	if l.loadErr == nil || (errors.Is(l.loadErr, fs.ErrPermission) && !l.prune) {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (l *ledger) unreadable() error {
 }
 
 // open loads the history of an entry.
-func (l *ledger) open(e inventory.Entry) (*inventory.Object, error) {
+func (l *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
 	spec, err := l.spec(e)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (l *ledger) open(e inventory.Entry) (*inventory.Object, error) {
 }
 
 // spec returns what the handler of an entry gets, apart from its parameters.
-func (l *ledger) spec(e inventory.Entry) (handler.Spec, error) {
+func (l *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	h, err := l.host.env.Handlers.Lookup(e.Handler)
 
 	return handler.Spec{
@@ -154,7 +154,7 @@ func (l *ledger) spec(e inventory.Entry) (handler.Spec, error) {
 }
 
 // next returns the list with the declared objects. applied is set after a successful run.
-func (l *ledger) next(applied bool) *inventory.List {
+func (l *inventorySync) next(applied bool) *inventory.List {
 	next := &inventory.List{Name: l.config.Name, Owner: l.owner()}
 
 	for _, e := range l.left() {
@@ -179,7 +179,7 @@ func (l *ledger) next(applied bool) *inventory.List {
 }
 
 // known returns the stored entry for a declared object. It is zero if the object is new.
-func (l *ledger) known(id string) inventory.Entry {
+func (l *inventorySync) known(id string) inventory.Entry {
 	if e := l.list.Find(id); e != nil && !e.Left {
 		return *e
 	}
@@ -187,7 +187,7 @@ func (l *ledger) known(id string) inventory.Entry {
 	return inventory.Entry{}
 }
 
-func (l *ledger) owner() inventory.Owner {
+func (l *inventorySync) owner() inventory.Owner {
 	switch {
 	case l.host.Source != "":
 	case l.list.Owner.Source != "": // the CLI does not take it from an agent
@@ -206,7 +206,7 @@ func (l *ledger) owner() inventory.Owner {
 }
 
 // save stores a list, unless nothing has changed.
-func (l *ledger) save(ctx context.Context, next *inventory.List) error {
+func (l *inventorySync) save(ctx context.Context, next *inventory.List) error {
 	if err := l.loadErr; err != nil || l.isStored(next) {
 		return err
 	}
@@ -228,14 +228,14 @@ func (l *ledger) save(ctx context.Context, next *inventory.List) error {
 	return nil
 }
 
-func (l *ledger) isStored(next *inventory.List) bool {
+func (l *inventorySync) isStored(next *inventory.List) bool {
 	neverStored := l.list.Name == "" && len(next.Entries) == 0
 	return neverStored || equality.Semantic.DeepEqual(next, l.list)
 }
 
 // dropStaleHistory forgets an object that has passed into other hands since a NodeConfig declared it.
 // What it is now is then what was there before.
-func (l *ledger) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
+func (l *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
 	o, err := l.open(e)
 	if err != nil || !o.Changed() {
 		return err
@@ -255,7 +255,7 @@ func (l *ledger) dropStaleHistory(ctx context.Context, e inventory.Entry) error 
 }
 
 // listedBy returns another NodeConfig that declared an object in its last run, or "".
-func (l *ledger) listedBy(id string) (string, error) {
+func (l *inventorySync) listedBy(id string) (string, error) {
 	lists, err := l.store.Lists()
 	if name := l.listedIn(lists, id); name != "" {
 		return name, nil
@@ -265,7 +265,7 @@ func (l *ledger) listedBy(id string) (string, error) {
 }
 
 // listedIn is listedBy for lists that were read already.
-func (l *ledger) listedIn(lists []*inventory.List, id string) string {
+func (l *inventorySync) listedIn(lists []*inventory.List, id string) string {
 	for _, list := range lists {
 		if e := list.Find(id); e != nil && !e.Left && list.Name != l.config.Name {
 			return list.Name
@@ -277,7 +277,7 @@ func (l *ledger) listedIn(lists []*inventory.List, id string) string {
 
 // tolerate turns a failure of the inventory into a warning, unless the NodeConfig relies on it. A full
 // disk must not prevent the change that frees it.
-func (l *ledger) tolerate(err error) error {
+func (l *inventorySync) tolerate(err error) error {
 	if err == nil {
 		return nil
 	}

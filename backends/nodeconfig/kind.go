@@ -161,7 +161,7 @@ func (s documents) resolve(in Inputs, env plugin.Env) {
 // targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
 // They share the host's cache. The host stays open while the targets are in use.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	h, err := OpenHost(env)
+	h, err := OpenApplier(env)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +206,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	list = slices.DeleteFunc(list, func(target drift.Target) bool { return target == nil })
 
 	if env.ReadOnly {
-		list = append(list, h.remains(ctx, set.configs)...)
+		list = append(list, h.keptObjects(ctx, set.configs)...)
 	}
 
 	return list, nil

@@ -12,14 +12,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// LeftBehindField is the parent of the fields for what a NodeConfig no longer declares. No resource can
+// OrphanedField is the parent of the fields for what a NodeConfig no longer declares. No resource can
 // have this name.
-const LeftBehindField = "leftBehind"
+const OrphanedField = "orphaned"
 
-// LeftBehind returns what a report lists as left behind.
-func LeftBehind(r drift.Report) (labels []string) {
+// Orphaned returns what a report lists as orphaned.
+func Orphaned(r drift.Report) (labels []string) {
 	for _, f := range r {
-		if len(f.Path) == 2 && f.Path[0] == LeftBehindField {
+		if len(f.Path) == 2 && f.Path[0] == OrphanedField {
 			labels = append(labels, f.Path[1])
 		}
 	}
@@ -27,8 +27,8 @@ func LeftBehind(r drift.Report) (labels []string) {
 	return labels
 }
 
-// leftBehind returns the entries that are no longer declared, and still have to be reported or pruned.
-func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
+// orphaned returns the entries that are no longer declared, and still have to be reported or pruned.
+func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 	entries := l.left()
 	if len(entries) == 0 {
 		return nil
@@ -55,7 +55,7 @@ func (l *ledger) leftBehind(ctx context.Context) []inventory.Entry {
 
 // successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs
 // them, so reading all lists would make it quadratic.
-func (l *ledger) successorLists() []*inventory.List {
+func (l *inventorySync) successorLists() []*inventory.List {
 	var ids []handler.Claim
 	for _, e := range l.left() {
 		ids = append(ids, e.Claim)
@@ -72,7 +72,7 @@ func (l *ledger) successorLists() []*inventory.List {
 }
 
 // isStillKept reports whether what pruning has kept is still on the host, and nobody is known to declare it.
-func (l *ledger) isStillKept(ctx context.Context, e inventory.Entry) bool {
+func (l *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool {
 	if l.isMissing(ctx, e) {
 		return false
 	}
@@ -81,13 +81,13 @@ func (l *ledger) isStillKept(ctx context.Context, e inventory.Entry) bool {
 		return l.host.Claims.Holder(e.Claim) == ""
 	}
 
-	heir, err := l.heirOf(e)
+	successor, err := l.successorOf(e)
 
-	return err != nil || heir.unseen
+	return err != nil || successor.notGiven
 }
 
 // isMissing reports whether the object of an entry certainly does not exist.
-func (l *ledger) isMissing(ctx context.Context, e inventory.Entry) bool {
+func (l *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 	if file := e.Claim.Location(); file != "" {
 		_, err := l.host.Tree.Lstat(file)
 		return host.IsMissing(err)
@@ -106,13 +106,13 @@ func (l *ledger) isMissing(ctx context.Context, e inventory.Entry) bool {
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
-func (l *ledger) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
+func (l *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
 	if l.listedIn(lists, e.ID) != "" || l.isMissing(ctx, e) {
 		return true
 	}
 
 	if e.IsScript() {
-		if heir, _ := l.heirOf(e); heir.id != "" {
+		if successor, _ := l.successorOf(e); successor.id != "" {
 			return true
 		}
 	}
@@ -137,21 +137,21 @@ func (l *ledger) isGone(ctx context.Context, e inventory.Entry, lists []*invento
 func keptField(nodeConfig string, e inventory.Entry) drift.Field {
 	reason := fmt.Sprintf("kept %s; to accept that, run keel node prune --keep %s", e.Kept, nodeConfig)
 
-	return drift.Field{Path: drift.Path{LeftBehindField, e.Label}, Value: drift.Skip{Reason: reason}}
+	return drift.Field{Path: drift.Path{OrphanedField, e.Label}, Value: drift.Skip{Reason: reason}}
 }
 
-// remains is the target that reports what pruning has kept of a NodeConfig that is gone.
-type remains struct {
+// keptObjects is the target that reports what pruning has kept of a NodeConfig that is gone.
+type keptObjects struct {
 	idle
 	fields drift.State
 }
 
-func (r remains) Observe(context.Context) (declared, observed drift.State, err error) {
+func (r keptObjects) Observe(context.Context) (declared, observed drift.State, err error) {
 	return r.fields, nil, nil
 }
 
-// remains returns those targets. They have no documents, so every diff of the host shows them.
-func (h *Host) remains(ctx context.Context, given []*Config) (targets []drift.Target) {
+// keptObjects returns those targets. They have no documents, so every diff of the host shows them.
+func (h *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
 	isGiven := make(map[string]bool, len(given))
 
 	for _, c := range given {
@@ -167,8 +167,8 @@ func (h *Host) remains(ctx context.Context, given []*Config) (targets []drift.Ta
 			continue
 		}
 
-		target := remains{idle: idle{id: list.Name}}
-		for _, e := range h.storedLedger(list.Name).leftBehind(ctx) {
+		target := keptObjects{idle: idle{id: list.Name}}
+		for _, e := range h.storedInventorySync(list.Name).orphaned(ctx) {
 			target.fields = append(target.fields, keptField(list.Name, e))
 		}
 

@@ -15,13 +15,13 @@ import (
 // inventory tells. Pruning and purging both ask here.
 type owners struct {
 	*claims.Registry
-	// unseen names the NodeConfigs that only the inventory has. They may have changed, or no longer exist.
-	unseen []string
-	lists  []*inventory.List
+	// notGiven names the NodeConfigs that only the inventory has. They may have changed, or no longer exist.
+	notGiven []string
+	lists    []*inventory.List
 }
 
 // owners adds the NodeConfigs that were applied separately to a copy of h.Claims.
-func (h *Host) owners() (owners, error) {
+func (h *Applier) owners() (owners, error) {
 	all := owners{Registry: h.Claims.Clone()}
 
 	stored, err := h.inventory().Lists()
@@ -37,7 +37,7 @@ func (h *Host) owners() (owners, error) {
 
 		if declares && !isDeleted && !all.Has(list.Name) {
 			all.Set(list.Name, claimantOf(list))
-			all.unseen = append(all.unseen, list.Name)
+			all.notGiven = append(all.notGiven, list.Name)
 		}
 	}
 
@@ -67,65 +67,66 @@ func claimantOf(list *inventory.List) *claims.Claimant {
 	return claimant
 }
 
-// A decider decides whether what a NodeConfig gives up is restored, or passes to someone who still declares it.
+// A decider decides whether what a NodeConfig no longer declares is restored, or passes to someone who still declares
+// it.
 type decider struct {
-	ledger *ledger
-	// owners lacks the claims that the NodeConfig gives up.
+	inv *inventorySync
+	// owners lacks the claims that the NodeConfig no longer declares.
 	owners owners
 }
 
-func (l *ledger) decider() (decider, error) {
+func (l *inventorySync) decider() (decider, error) {
 	all, err := l.host.owners()
 
 	all.Set(l.config.Name, claimantOf(l.next(false)))
-	all.unseen = slices.DeleteFunc(all.unseen, func(name string) bool { return name == l.config.Name })
+	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == l.config.Name })
 
 	if l.host.cli {
 		all.Complete(l.host.env.ReadErr, l.host.env.Now())
 	}
 
-	return decider{ledger: l, owners: all}, err
+	return decider{inv: l, owners: all}, err
 }
 
-// An heir is a NodeConfig that declares what another gives up. The zero value is nobody.
-type heir struct {
+// A successor is a NodeConfig that declares what another no longer does. The zero value is nobody.
+type successor struct {
 	name string
 	// id is its ID for the object, if that differs.
-	id     string
-	unseen bool // see owners
+	id       string
+	notGiven bool // see owners
 }
 
-func (h heir) sharesHistory() bool { return h.name != "" && h.id == "" }
+func (h successor) sharesHistory() bool { return h.name != "" && h.id == "" }
 
-func (d decider) heirOf(e inventory.Entry) (found heir) {
+func (d decider) successorOf(e inventory.Entry) (found successor) {
 	found.name, found.id = d.owners.Runner(e.Traits...)
 
 	if found.name == "" {
-		found.name = d.ledger.listedIn(d.owners.lists, e.ID)
+		found.name = d.inv.listedIn(d.owners.lists, e.ID)
 	}
 	if found.name == "" {
 		found.name = d.owners.Holder(e.Claim)
 	}
 
-	found.unseen = slices.Contains(d.owners.unseen, found.name)
+	found.notGiven = slices.Contains(d.owners.notGiven, found.name)
 
 	return found
 }
 
-func (l *ledger) heirOf(e inventory.Entry) (heir, error) {
+func (l *inventorySync) successorOf(e inventory.Entry) (successor, error) {
 	d, err := l.decider()
 	if err != nil {
-		return heir{}, err
+		return successor{}, err
 	}
 
-	return d.heirOf(e), nil
+	return d.successorOf(e), nil
 }
 
 // A decision is what becomes of an entry.
 type decision struct {
-	entry inventory.Entry
-	heir  heir
-	// restoration is nil if the heir has the same object, and with that its history.
+	entry     inventory.Entry
+	successor successor
+	// restoration is nil if the successor has the same object, and with that its history.
 	restoration *inventory.Restoration
 }
 
@@ -136,9 +137,9 @@ func (d decision) kept() []string {
 	switch {
 	case d.restoration != nil && len(d.restoration.Kept) > 0:
 		return d.restoration.Kept
-	case d.heir.unseen && !d.acts():
+	case d.successor.notGiven && !d.acts():
 		return []string{fmt.Sprintf("%s: NodeConfig %s declares it; if that no longer exists, run keel node prune %[2]s",
-			d.entry.Label, d.heir.name)}
+			d.entry.Label, d.successor.name)}
 	default:
 		return nil
 	}
@@ -147,21 +148,21 @@ func (d decision) kept() []string {
 func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision, err error) {
 	result.entry = e
 
-	result.heir = d.heirOf(e)
-	if result.heir.sharesHistory() {
+	result.successor = d.successorOf(e)
+	if result.successor.sharesHistory() {
 		return result, nil
 	}
 
-	o, err := d.ledger.open(e)
-	if err == nil && result.heir.name == "" && o.Changed() {
-		result.heir, err = d.heirOfPart(ctx, e, o)
+	o, err := d.inv.open(e)
+	if err == nil && result.successor.name == "" && o.Changed() {
+		result.successor, err = d.successorOfPart(ctx, e, o)
 	}
 
 	switch {
 	case err != nil:
 		return result, err
-	case result.heir.name != "":
-		result.restoration = d.leave(e, o, result.heir)
+	case result.successor.name != "":
+		result.restoration = d.leave(e, o, result.successor)
 	case !o.Changed() && (e.Absent || e.IsScript()):
 		result.restoration = o.LeaveTo(e.Label, "") // there is nothing to keep
 	default:
@@ -174,10 +175,10 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 }
 
 // leave passes an object on. What a command has derived from files that are pruned must still go.
-func (d decider) leave(e inventory.Entry, o *inventory.Object, to heir) *inventory.Restoration {
+func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *inventory.Restoration {
 	restoration := o.LeaveTo(e.Label, to.id)
 
-	hasLostInput := slices.ContainsFunc(d.ledger.list.Entries, func(other inventory.Entry) bool {
+	hasLostInput := slices.ContainsFunc(d.inv.list.Entries, func(other inventory.Entry) bool {
 		return other.Restored && slices.Contains(e.Watches, baseName(other.Resource))
 	})
 	if !hasLostInput || !o.Changed() || !e.IsScript() {
@@ -203,22 +204,22 @@ func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, er
 	return free, err
 }
 
-// heirOfPart finds a declared part of the same file that says the same in other words. One that Keel has
-// changed already is no heir: each of the two has its own edit.
-func (d decider) heirOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (heir, error) {
-	spec, err := d.ledger.spec(e)
+// successorOfPart finds a declared part of the same file that says the same in other words. One that Keel has
+// changed already is no successor: each of the two has its own edit.
+func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (successor, error) {
+	spec, err := d.inv.spec(e)
 
 	editor, ok := spec.Handler.(handler.LineEditor)
 	if !ok || !e.Claim.IsPart() {
-		return heir{}, err
+		return successor{}, err
 	}
 
-	request := d.ledger.host.Handlers.Request(spec)
+	request := d.inv.host.Handlers.Request(spec)
 
 	for _, part := range d.owners.Parts(e.Claim.In) {
 		overlaps, err := editor.Overlaps(request, e.Claim, part.Claim, o.EditedLines())
 		if err != nil {
-			return heir{}, err
+			return successor{}, err
 		}
 
 		id := inventory.IDOf(part.Claim)
@@ -226,29 +227,29 @@ func (d decider) heirOfPart(ctx context.Context, e inventory.Entry, o *inventory
 			continue
 		}
 
-		successor, err := d.ledger.store.Object(id, spec.Handler, request)
+		candidate, err := d.inv.store.Object(id, spec.Handler, request)
 		if err != nil {
-			return heir{}, err
+			return successor{}, err
 		}
-		if !successor.Changed() {
-			return heir{name: part.Holder, id: id}, nil
+		if !candidate.Changed() {
+			return successor{name: part.Holder, id: id}, nil
 		}
 	}
 
-	return heir{}, nil
+	return successor{}, nil
 }
 
 // hasDrift reports whether the NodeConfig itself declares an object, and has yet to change it. Its predecessor
 // may be in the way.
 func (d decider) hasDrift(ctx context.Context, id string) bool {
-	i := slices.IndexFunc(d.ledger.declared(), func(o object) bool { return o.ID == id })
+	i := slices.IndexFunc(d.inv.declared(), func(o object) bool { return o.ID == id })
 	if i < 0 {
 		return false
 	}
 
-	o := d.ledger.declared()[i]
-	spec := handler.Spec{ID: d.ledger.config.Name, Handler: o.handler, Params: o.described.Params}
-	res := drift.Check(ctx, d.ledger.host.Handlers.Target(spec))
+	o := d.inv.declared()[i]
+	spec := handler.Spec{ID: d.inv.config.Name, Handler: o.handler, Params: o.described.Params}
+	res := drift.Check(ctx, d.inv.host.Handlers.Target(spec))
 
 	return res.Err != nil || !res.Before.InSync()
 }

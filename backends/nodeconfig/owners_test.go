@@ -20,16 +20,16 @@ import (
 
 const newDisk = `{name: disk, type: command, params: {unless: test -e disk, command: echo rows >disk, undo: echo lost >disk}}`
 
-func (w recipeHost) expectLeftBehind(t *testing.T, doc string, want ...string) {
+func (w recipeHost) expectOrphaned(t *testing.T, doc string, want ...string) {
 	t.Helper()
 
-	if got := LeftBehind(w.diff(t, doc)); !slices.Equal(got, want) {
-		t.Errorf("left behind: %q, want %q", got, want)
+	if got := Orphaned(w.diff(t, doc)); !slices.Equal(got, want) {
+		t.Errorf("orphaned: %q, want %q", got, want)
 	}
 }
 
 // stored returns the host as keel node prune opens it, and the list of a NodeConfig.
-func (w recipeHost) stored(t *testing.T, name string) (*Host, *inventory.List) {
+func (w recipeHost) stored(t *testing.T, name string) (*Applier, *inventory.List) {
 	t.Helper()
 
 	h := w.open(t)
@@ -51,18 +51,18 @@ func TestKept_isReportedUntilItIsAcknowledged(t *testing.T) {
 
 	for range 2 {
 		w.converge(t, pruned("one"))
-		w.expectLeftBehind(t, pruned("one"), "/etc/kept", "/motd")
+		w.expectOrphaned(t, pruned("one"), "/etc/kept", "/motd")
 	}
 
 	removeFile(t, w.Env.Root+"/motd")
-	w.expectLeftBehind(t, pruned("one"), "/etc/kept")
+	w.expectOrphaned(t, pruned("one"), "/etc/kept")
 
 	h, list := w.stored(t, "one")
-	if err := h.keepLeftBehind(t.Context(), list, false); err != nil {
+	if err := h.keepOrphaned(t.Context(), list, false); err != nil {
 		t.Fatal(err)
 	}
 
-	w.expectLeftBehind(t, pruned("one"))
+	w.expectOrphaned(t, pruned("one"))
 }
 
 func TestKept_outlivesItsNodeConfig(t *testing.T) {
@@ -79,7 +79,7 @@ func TestKept_outlivesItsNodeConfig(t *testing.T) {
 	w.Env.ReadOnly = true
 
 	all, err := targets(t.Context(), w.Env, nil)
-	if len(all) != 1 || len(LeftBehind(drift.Check(t.Context(), all[0]).Before)) != 1 {
+	if len(all) != 1 || len(Orphaned(drift.Check(t.Context(), all[0]).Before)) != 1 {
 		t.Errorf("got %v, %v", all, err)
 	}
 }
@@ -91,8 +91,8 @@ func TestKept_isFoundByAReadOnlyCommand(t *testing.T) {
 
 	w.Env.ReadOnly = true
 
-	w.expectLeftBehind(t, pruned("one"), "/etc/kept")
-	w.expectLeftBehind(t, pruned("new"))
+	w.expectOrphaned(t, pruned("one"), "/etc/kept")
+	w.expectOrphaned(t, pruned("new"))
 }
 
 func TestKept_forANodeConfigThatMayBeRenamed(t *testing.T) {
@@ -101,10 +101,10 @@ func TestKept_forANodeConfigThatMayBeRenamed(t *testing.T) {
 	w.converge(t, pruned("old", publicFile))
 	w.converge(t, pruned("new", publicFile))
 	w.converge(t, pruned("new"))
-	w.expectLeftBehind(t, pruned("new"), "/motd")
+	w.expectOrphaned(t, pruned("new"), "/motd")
 
 	w.converge(t, pruned("new"), pruned("old", publicFile))
-	w.expectLeftBehind(t, pruned("new"))
+	w.expectOrphaned(t, pruned("new"))
 }
 
 func TestPrune_asksBeforeALossUnlessItKnowsAllDocuments(t *testing.T) {
@@ -253,7 +253,7 @@ func TestPrune_units(t *testing.T) {
 		return w.resolve(nodeConfig("one", `prune: true, services: [old, new], type: service, params: {active: true, unit: `+unit+`}`), "")
 	}
 
-	before := h.ledger("one", config("old"), config("old").Spec)
+	before := h.inventorySync("one", config("old"), config("old").Spec)
 	if err := before.save(t.Context(), before.next(true)); err != nil {
 		t.Fatal(err)
 	}
@@ -263,8 +263,8 @@ func TestPrune_units(t *testing.T) {
 		t.Errorf("required: %q", got)
 	}
 
-	p := pruner{ledger: h.ledger("one", renamed, renamed.Spec)}
-	if !p.mustPrecede(drift.Step{Writes: []drift.Path{{"active"}}}, p.ledger.left()[0]) {
+	p := pruner{inv: h.inventorySync("one", renamed, renamed.Spec)}
+	if !p.mustPrecede(drift.Step{Writes: []drift.Path{{"active"}}}, p.inv.left()[0]) {
 		t.Error("the new unit starts while the old one holds its port")
 	}
 }
@@ -298,12 +298,12 @@ func TestInventory_damagedIsNotEmpty(t *testing.T) {
 	errs := map[string]error{
 		"prune":        w.applyAll(t, pruned("one"))[0],
 		"prune itself": w.applyAll(t, pruned("other"))[0],
-		"disown":       h.Disown(t.Context(), &Config{Name: "other"}),
+		"disown":       h.RecordPruneOptOut(t.Context(), &Config{Name: "other"}),
 		"remove":       h.RemoveInventory(t.Context(), "other"),
 	}
 
 	_, errs["list"] = h.Inventories()
-	_, errs["decide"] = h.storedLedger("one").decider()
+	_, errs["decide"] = h.storedInventorySync("one").decider()
 
 	for name, err := range errs {
 		if err == nil {
@@ -335,7 +335,7 @@ func TestKeep_forgetsOnlyWhatHasLeftAndNothingInADryRun(t *testing.T) {
 	for i, dryRun := range []bool{true, false} {
 		h, list := w.stored(t, "one")
 		before := contract.Snapshot(t, w.Env.Root+inventory.Dir)
-		err := h.keepLeftBehind(t.Context(), list, dryRun)
+		err := h.keepOrphaned(t.Context(), list, dryRun)
 
 		if _, list := w.stored(t, "one"); err != nil || len(list.Entries) != 2-i {
 			t.Errorf("dry run: %t; got %+v, %v", dryRun, list.Entries, err)

@@ -19,8 +19,8 @@ import (
 )
 
 // prunes reports whether an entry that is left is to be pruned. A when that asks about the host may be
-// false because of the resource itself, and the two would take turns.
-func (l *ledger) prunes(e inventory.Entry) bool {
+// false because of the resource itself, and the two would alternate.
+func (l *inventorySync) prunes(e inventory.Entry) bool {
 	mayDeclare := func(r v1alpha1.Resource) bool { return l.mayDeclare(r, e) }
 	isOpen := e.Kept == "" || e.Pruned
 
@@ -29,7 +29,7 @@ func (l *ledger) prunes(e inventory.Entry) bool {
 
 // mayDeclare reports whether a resource whose when is false could be that of an entry. Its templates are
 // not rendered, and a default name is only a position.
-func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
+func (l *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
 		return true
 	}
@@ -53,7 +53,7 @@ func (l *ledger) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 }
 
 // withPruned returns the units and the files of a spec, together with those of what it prunes.
-func (l *ledger) withPruned(units restart.Units, files []string) (_ restart.Units, _ []string, prunes bool) {
+func (l *inventorySync) withPruned(units restart.Units, files []string) (_ restart.Units, _ []string, prunes bool) {
 	if l == nil {
 		return units, files, false
 	}
@@ -71,16 +71,16 @@ func (l *ledger) withPruned(units restart.Units, files []string) (_ restart.Unit
 	return units, files, prunes
 }
 
-// A pruner is a target that also reports or prunes what its NodeConfig has left behind.
+// A pruner is a target that also reports or prunes the orphaned objects of its NodeConfig.
 type pruner struct {
 	drift.Planner
-	ledger *ledger
+	inv *inventorySync
 	// resources are told about pruned ones that they watch.
 	resources *sequence
 }
 
 // pruning returns the target with a pruner around it, unless l is nil.
-func (l *ledger) pruning(target drift.Planner, resources *sequence) drift.Planner {
+func (l *inventorySync) pruning(target drift.Planner, resources *sequence) drift.Planner {
 	if l == nil {
 		return target
 	}
@@ -96,9 +96,9 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 		return nil, nil, err
 	}
 
-	if err := p.ledger.unreadable(); err != nil {
-		field := drift.Field{Path: drift.Path{LeftBehindField}, Value: drift.Skip{Reason: err.Error()}}
-		if p.ledger.prune {
+	if err := p.inv.unreadable(); err != nil {
+		field := drift.Field{Path: drift.Path{OrphanedField}, Value: drift.Skip{Reason: err.Error()}}
+		if p.inv.prune {
 			return nil, nil, err
 		}
 
@@ -108,23 +108,23 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 	seen := map[string]bool{}
 
 	// Of two entries with one label, one that has yet to be pruned counts.
-	entries := p.ledger.leftBehind(ctx)
+	entries := p.inv.orphaned(ctx)
 	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(a.Kept, b.Kept) })
 
 	for _, e := range entries {
-		path := drift.Path{LeftBehindField, e.Label}
+		path := drift.Path{OrphanedField, e.Label}
 
 		switch {
 		case seen[e.Label]:
 		case e.Kept != "":
-			declared = append(declared, keptField(p.ledger.config.Name, e))
-		case p.ledger.prunes(e):
+			declared = append(declared, keptField(p.inv.config.Name, e))
+		case p.inv.prunes(e):
 			declared = append(declared, drift.Field{Path: path})
 			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
-		case p.ledger.prune:
-			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "left behind, because when is false"}})
+		case p.inv.prune:
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "orphaned, because when is false"}})
 		default:
-			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: leftBehindHint}})
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: orphanedHint}})
 		}
 
 		seen[e.Label] = true
@@ -133,11 +133,11 @@ func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, er
 	return declared, observed, nil
 }
 
-const leftBehindHint = "left behind; set prune: true to take it back"
+const orphanedHint = "orphaned; set prune: true to prune it"
 
 // Plan prunes after the declared resources have succeeded, except for what mustPrecede one of them.
 func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, err error) {
-	own := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path[0] == LeftBehindField })
+	own := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path[0] == OrphanedField })
 
 	groups := p.groups(ctx)
 	if len(groups) == 0 {
@@ -173,11 +173,11 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 // mustPrecede reports whether an entry has to be pruned before a step: one that may need its place, or runs a
 // command that watches it, and would otherwise run twice.
 func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
-	if s.Recheck || len(s.Writes) == 0 || s.Writes[0][0] == LeftBehindField {
+	if s.Recheck || len(s.Writes) == 0 || s.Writes[0][0] == OrphanedField {
 		return false
 	}
 
-	return slices.ContainsFunc(p.ledger.declared(), func(o object) bool {
+	return slices.ContainsFunc(p.inv.declared(), func(o object) bool {
 		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
 		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In) // the new key comes first
@@ -189,9 +189,9 @@ func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
 // groups returns the entries to prune by their resource, in the reverse order of their declaration.
 // An Undoer follows the files that it reads, and precedes the packages and users that it needs.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
-	stays := func(e inventory.Entry) bool { return e.Pruned || !p.ledger.prunes(e) }
+	stays := func(e inventory.Entry) bool { return e.Pruned || !p.inv.prunes(e) }
 
-	entries := slices.DeleteFunc(p.ledger.leftBehind(ctx), stays)
+	entries := slices.DeleteFunc(p.inv.orphaned(ctx), stays)
 	slices.Reverse(entries)
 	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(p.rank(a), p.rank(b)) })
 
@@ -207,7 +207,7 @@ func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
 }
 
 func (p pruner) rank(e inventory.Entry) int {
-	h, _ := p.ledger.host.env.Handlers.Lookup(e.Handler)
+	h, _ := p.inv.host.env.Handlers.Lookup(e.Handler)
 	_, undoes := h.(handler.Undoer)
 
 	switch {
@@ -222,21 +222,21 @@ func (p pruner) rank(e inventory.Entry) int {
 
 // belongTogether reports whether a handler restores two objects in one step, as it does keys and packages.
 func (p pruner) belongTogether(a, b inventory.Entry) bool {
-	h, _ := p.ledger.host.env.Handlers.Lookup(a.Handler)
+	h, _ := p.inv.host.env.Handlers.Lookup(a.Handler)
 	_, restores := h.(handler.Restorer)
 
 	return restores && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
 func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, error) {
-	h, _ := p.ledger.host.env.Handlers.Lookup(group[0].Handler)
+	h, _ := p.inv.host.env.Handlers.Lookup(group[0].Handler)
 
 	var labels []string
 	var writes []drift.Path
 
 	for _, e := range group {
 		labels = append(labels, e.Label)
-		writes = append(writes, drift.Path{LeftBehindField, e.Label})
+		writes = append(writes, drift.Path{OrphanedField, e.Label})
 	}
 
 	redacted := func(err error) error {
@@ -244,7 +244,7 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 			return err
 		}
 
-		return redactor{values: p.ledger.config.Hidden}.err(err)
+		return redactor{values: p.inv.config.Hidden}.err(err)
 	}
 
 	// An earlier step may remove the cause of an error, so Do decides again.
@@ -281,21 +281,21 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 
 // A LossError refuses to destroy what may only have moved to a document that has yet to be applied.
 type LossError struct {
-	Label  string
-	Loss   string   // see handler.Preview
-	Unseen []string // the NodeConfigs of the host whose documents were not given
+	Label    string
+	Loss     string   // see handler.Preview
+	NotGiven []string // the NodeConfigs of the host whose documents were not given
 }
 
 func (e *LossError) Error() string {
 	return fmt.Sprintf("if %s is pruned, %s, and it may have moved to a NodeConfig that was not given (%s): "+
-		"apply that one first, or all together, or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.Unseen))
+		"apply that one first, or all together, or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.NotGiven))
 }
 
 // preview returns what pruneGroup would do now.
 func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decision, inventory.Preview, error) {
-	l := p.ledger
+	l := p.inv
 
-	decisions, unseen, err := p.decide(ctx, group)
+	decisions, notGiven, err := p.decide(ctx, group)
 	if err != nil || len(acting(decisions)) == 0 {
 		return decisions, inventory.Preview{}, err
 	}
@@ -304,16 +304,16 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 
 	// An agent has all documents, and keel node prune is an order.
 	hasConsent := !l.host.cli || l.config.Deleted || settings(l.host.env).AllowLoss
-	if preview.Loss != "" && len(unseen) > 0 && !hasConsent {
-		err = &LossError{Label: group[0].Label, Loss: preview.Loss, Unseen: unseen}
+	if preview.Loss != "" && len(notGiven) > 0 && !hasConsent {
+		err = &LossError{Label: group[0].Label, Loss: preview.Loss, NotGiven: notGiven}
 	}
 
 	return decisions, preview, err
 }
 
-// decide returns what becomes of the entries, and owners.unseen. It fails unless all claims are known.
-func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, unseen []string, err error) {
-	d, err := p.ledger.decider()
+// decide returns what becomes of the entries, and owners.notGiven. It fails unless all claims are known.
+func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
+	d, err := p.inv.decider()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -330,7 +330,7 @@ func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []deci
 		all = append(all, one)
 	}
 
-	return all, d.owners.unseen, nil
+	return all, d.owners.notGiven, nil
 }
 
 func acting(decisions []decision) (restorations []*inventory.Restoration) {
@@ -346,17 +346,17 @@ func acting(decisions []decision) (restorations []*inventory.Restoration) {
 func (p pruner) noteKept(decisions []decision) {
 	for _, d := range decisions {
 		for _, kept := range d.kept() {
-			p.ledger.note("keeping " + kept)
+			p.inv.note("keeping " + kept)
 		}
 
-		if d.heir.name != "" && d.kept() == nil && !d.acts() {
-			p.ledger.note(fmt.Sprintf("keeping %s: NodeConfig %s declares it", d.entry.Label, d.heir.name))
+		if d.successor.name != "" && d.kept() == nil && !d.acts() {
+			p.inv.note(fmt.Sprintf("keeping %s: NodeConfig %s declares it", d.entry.Label, d.successor.name))
 		}
 	}
 }
 
 func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (changed bool, err error) {
-	if err := p.ledger.host.Claims.Settled(p.ledger.host.env.Now()); err != nil {
+	if err := p.inv.host.Claims.Settled(p.inv.host.env.Now()); err != nil {
 		return false, err
 	}
 
@@ -379,24 +379,24 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 
 // record marks the entries as pruned, and forgets their histories. After a crash, the bookkeeper does the last.
 func (p pruner) record(ctx context.Context, decisions []decision) error {
-	next := p.ledger.next(false)
+	next := p.inv.next(false)
 
 	for _, d := range decisions {
 		e := next.Find(d.entry.ID)
 		e.Pruned = true
 		e.Restored = d.acts()
-		e.Kept = redactor{values: p.ledger.config.Hidden}.text(handler.Listed(d.kept()))
-		e.Shared = d.heir.unseen
+		e.Kept = redactor{values: p.inv.config.Hidden}.text(handler.Listed(d.kept()))
+		e.Shared = d.successor.notGiven
 
-		if d.heir.id == "" {
+		if d.successor.id == "" {
 			continue
 		}
-		if err := d.restoration.CopyHistoryTo(ctx, d.heir.id); err != nil {
+		if err := d.restoration.CopyHistoryTo(ctx, d.successor.id); err != nil {
 			return err
 		}
 	}
 
-	if err := p.ledger.save(ctx, next); err != nil {
+	if err := p.inv.save(ctx, next); err != nil {
 		return err
 	}
 
@@ -413,14 +413,14 @@ func (p pruner) record(ctx context.Context, decisions []decision) error {
 }
 
 func (p pruner) restore(ctx context.Context, group []inventory.Entry, restorations []*inventory.Restoration) error {
-	defer p.ledger.host.Handlers.ForgetQueries()
+	defer p.inv.host.Handlers.ForgetQueries()
 
-	spec, err := p.ledger.spec(group[0])
+	spec, err := p.inv.spec(group[0])
 	if err != nil {
 		return err
 	}
 
-	call := p.ledger.host.Handlers.Call(ctx, spec)
+	call := p.inv.host.Handlers.Call(ctx, spec)
 
 	if inventory.Irreversible(spec.Handler, group[0]) {
 		record := host.UndoRecord{Irreversible: "pruning " + group[0].Label}

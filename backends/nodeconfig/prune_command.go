@@ -23,7 +23,7 @@ type pruneSettings struct {
 	Root        string        `flag:"root" usage:"root directory of the host"`
 	ExecMode    string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
 	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
-	Keep        bool          `flag:"keep" usage:"acknowledge what is kept or left behind: leave the host as it is, and stop reporting it"`
+	Keep        bool          `flag:"keep" usage:"acknowledge what is kept or orphaned: leave the host as it is, and stop reporting it"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 
 	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
@@ -38,11 +38,11 @@ func (s *pruneSettings) Host() (root, execMode string) { return s.Root, s.ExecMo
 func PruneCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node prune",
-		Summary: "take back what a NodeConfig has done on this host",
+		Summary: "prune what a NodeConfig has put on this host",
 		Long: `Remove what a NodeConfig has created on this host, and restore what it has replaced.
 It keeps what another NodeConfig declares, and what someone has changed since,
 and never gives back access. keel diff shows what it keeps until you run it with --keep.
-It is guarded, checked and recorded like keel apply, so keel undo takes it back.
+It is guarded, checked and recorded like keel apply, so keel undo reverts it.
 An agent that still has the NodeConfig applies it again.`,
 		Args:    "NAME",
 		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
@@ -66,7 +66,7 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	env.LockTimeout = s.LockTimeout
 	env.Note = func(_, note string) { _, _ = fmt.Fprintln(env.Out, document.Printable(note)) }
 
-	h, err := OpenHost(env)
+	h, err := OpenApplier(env)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 
 	if s.Keep {
 		return h.locked(ctx, change, list.Name, func(list *inventory.List) error {
-			return h.keepLeftBehind(ctx, list, s.DryRun)
+			return h.keepOrphaned(ctx, list, s.DryRun)
 		})
 	}
 
@@ -102,7 +102,7 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 }
 
 // locked calls f under the host lock, with the list that a NodeConfig has then.
-func (h *Host) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
+func (h *Applier) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
 	unlock, err := change.Lock(ctx)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (h *Host) locked(ctx context.Context, change *transaction.Transaction, name
 }
 
 // namedInventory is inventoryOf with an error that lists the names on the host.
-func (h *Host) namedInventory(name string) (*inventory.List, error) {
+func (h *Applier) namedInventory(name string) (*inventory.List, error) {
 	list, err := h.inventoryOf(name)
 	if err != nil || list != nil {
 		return list, err
@@ -134,7 +134,7 @@ func (h *Host) namedInventory(name string) (*inventory.List, error) {
 	return nil, fmt.Errorf("NodeConfig %s has nothing on this host; these have: [%s]", name, strings.Join(names, ", "))
 }
 
-func (h *Host) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
+func (h *Applier) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
 	dryRun := change.DryRun
 	res := change.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)))
 
@@ -166,9 +166,9 @@ func (h *Host) pruneAll(ctx context.Context, change *transaction.Transaction, li
 	})
 }
 
-// keepLeftBehind drops the entries that a NodeConfig no longer declared in its last run.
-func (h *Host) keepLeftBehind(ctx context.Context, list *inventory.List, dryRun bool) error {
-	l := h.storedLedger(list.Name)
+// keepOrphaned drops the entries that a NodeConfig no longer declared in its last run.
+func (h *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun bool) error {
+	l := h.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
 	for _, e := range list.Entries {

@@ -202,7 +202,7 @@ func TestPrune_restoresWordsExactly(t *testing.T) {
 	}
 }
 
-func TestPrune_keepsALineUntilItsSuccessorsTurn(t *testing.T) {
+func TestPrune_keepsALineUntilItsSuccessorRuns(t *testing.T) {
 	w := newUsedHost(t)
 	pair := successors()["a line gets a match"]
 

@@ -201,14 +201,14 @@ func TestSoakPruneHistories(t *testing.T) {
 	}
 }
 
-func TestLeftBehind_isReportedUntilItIsGone(t *testing.T) {
+func TestOrphaned_isReportedUntilItIsGone(t *testing.T) {
 	w := newUsedHost(t)
 
 	expect := func(want ...string) {
 		t.Helper()
 
 		report := w.diff(t, unpruned("one"))
-		if got := LeftBehind(report); !slices.Equal(got, want) || !report.InSync() {
+		if got := Orphaned(report); !slices.Equal(got, want) || !report.InSync() {
 			t.Errorf("got %q in %v, want %q", got, report, want)
 		}
 	}
@@ -231,7 +231,7 @@ func TestLeftBehind_isReportedUntilItIsGone(t *testing.T) {
 	expect()
 }
 
-func TestLeftBehind_endsWhenAnotherNodeConfigHasTheObject(t *testing.T) {
+func TestOrphaned_endsWhenAnotherNodeConfigHasTheObject(t *testing.T) {
 	for _, name := range []string{"new file", "new line", "directory", "same table"} {
 		t.Run(name, func(t *testing.T) {
 			w := newUsedHost(t)
@@ -241,10 +241,10 @@ func TestLeftBehind_endsWhenAnotherNodeConfigHasTheObject(t *testing.T) {
 			w.converge(t, unpruned("one"), unpruned("two", resource), unpruned("three"))
 			w.converge(t, unpruned("two"))
 
-			if left := LeftBehind(w.diff(t, unpruned("one"))); len(left) > 0 {
+			if left := Orphaned(w.diff(t, unpruned("one"))); len(left) > 0 {
 				t.Errorf("one still reports %q", left)
 			}
-			if left := LeftBehind(w.diff(t, unpruned("two"))); len(left) != 1 {
+			if left := Orphaned(w.diff(t, unpruned("two"))); len(left) != 1 {
 				t.Errorf("two reports %q, want the object", left)
 			}
 		})
@@ -443,7 +443,7 @@ func TestPrune_removesAKeyOnlyAfterItsSuccessorIsThere(t *testing.T) {
 	for file, want := range map[string]bool{"/etc/motd": true, "/root/.ssh/authorized_keys": false} {
 		successor := object{Entry: inventory.Entry{Claim: handler.Part(file, "line", "new")}}
 		old := inventory.Entry{Claim: handler.Part(file, "line", "old"), PruneEarly: true}
-		p := pruner{ledger: &ledger{described: []object{successor}}}
+		p := pruner{inv: &inventorySync{described: []object{successor}}}
 
 		if got := p.mustPrecede(drift.Step{Writes: []drift.Path{{"new"}}}, old); got != want {
 			t.Errorf("%s: pruned first = %t", file, got)

@@ -26,7 +26,7 @@ type Inputs struct {
 	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
 	Find func(key string) (*v1alpha1.Data, error)
 	// Host answers hasFile and the like. Without one, they are false.
-	Host *Host
+	Host *Applier
 }
 
 // Resolve evaluates the selector, renders the templates and validates the result. Errors
@@ -58,7 +58,7 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 }
 
 // exclude completes a Config that does not select the host, which may be nil.
-func (c *Config) exclude(h *Host) error {
+func (c *Config) exclude(h *Applier) error {
 	c.claims = nil
 	c.partial = false
 

@@ -21,7 +21,7 @@ import (
 // A Revision is a NodeConfig as rendered for one node, in a form that can be stored and
 // enforced later. Only ID may leave the host: the other fields derive from Secret data.
 type Revision struct {
-	// ID is the same on all nodes. It covers the UID, resources, units, retry counter and terms of
+	// ID is the same on all nodes. It covers the UID, resources, units, retry counter and CheckSettings of
 	// the NodeConfig, the content of its ConfigMaps, and the versions of its Secrets.
 	ID string `json:"id"`
 	// Checksum covers the rendered resources and units, which also depend on facts.
@@ -179,7 +179,7 @@ func RevisionID(nc *v1alpha1.NodeConfig, find func(key string) (*v1alpha1.Data, 
 }
 
 func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s%s", uid, r.Retry, inputs, r.Terms()))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s%s", uid, r.Retry, inputs, r.CheckSettings()))
 	return hex.EncodeToString(sum[:8])
 }
 

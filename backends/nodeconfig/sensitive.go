@@ -187,10 +187,10 @@ func (r redactor) err(err error) error {
 }
 
 // RemovesSecret reports whether a run of a rendered NodeConfig would remove a file that holds Secret data.
-func (h *Host) RemovesSecret(c *Config) bool {
+func (h *Applier) RemovesSecret(c *Config) bool {
 	spec, _ := c.Unpack() // a run reports the error
 
-	l := h.ledger(c.Name, c, spec)
+	l := h.inventorySync(c.Name, c, spec)
 	if l == nil {
 		return false
 	}

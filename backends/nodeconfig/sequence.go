@@ -240,7 +240,7 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 
 	steps = append(steps, drift.Step{Text: "verify resources", Writes: all, Recheck: true, Do: run.verify})
 
-	// A required reboot is reported last, so that it holds back neither resources nor restarts.
+	// A required reboot is reported last, so that it blocks neither resources nor restarts.
 	steps = append(steps, drift.Step{
 		Text:     "apply resources",
 		Writes:   all,

@@ -137,7 +137,7 @@ func TestResources_onePass(t *testing.T) {
 	}
 }
 
-func TestResources_failureHoldsBackTheRest(t *testing.T) {
+func TestResources_failureBlocksTheRest(t *testing.T) {
 	w := newRecipeHost(t)
 	doc := recipe(cert, `{name: key, type: line, params: {path: /key, line: k}}`, bundle)
 	for range 2 {
@@ -162,7 +162,7 @@ func TestResources_undoneIsAnError(t *testing.T) {
 	newRecipeHost(t).apply(t, recipe(cert, `{type: command, params: {command: mv cert a, creates: /a}}`), "cert was undone")
 }
 
-func TestResources_rebootHoldsBackNothing(t *testing.T) {
+func TestResources_rebootBlocksNothing(t *testing.T) {
 	w := newRecipeHost(t)
 	*w.Handler.Fail = &handler.RebootRequiredError{Reason: "in use"}
 	if err := w.ensure(t, recipe(`{type: setting, params: {path: /a}}`, cert)).Err; !errors.As(err, new(*handler.RebootRequiredError)) {

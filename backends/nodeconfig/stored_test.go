@@ -35,7 +35,7 @@ func TestTriggers_leaveANewerRecordAlone(t *testing.T) {
 	statetest.ExpectNewer(t, pending.save(t.Context(), nil))
 }
 
-// A node enforces the stored revision while it waits for its turn, also after an upgrade of Keel.
+// A node enforces the stored revision while it waits for an update slot, also after an upgrade of Keel.
 func TestRevision_storedFormat(t *testing.T) {
 	spec := v1alpha1.NodeConfigSpec{
 		Type:   "file",

@@ -49,7 +49,7 @@ func (w *fixture) ensure(t testing.TB, doc string) drift.Result {
 // journal opens the journal of the NodeConfig.
 func (w *fixture) journal(t testing.TB) *restart.File {
 	t.Helper()
-	m, err := OpenHost(w.Env)
+	m, err := OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,12 +14,12 @@ import (
 
 // A tracker adds the changes of one resource to the inventory.
 type tracker struct {
-	ledger   *ledger
+	inv      *inventorySync
 	resource v1alpha1.Resource
 }
 
 // tracker returns nil if l is nil.
-func (l *ledger) tracker(r v1alpha1.Resource) handler.Tracker {
+func (l *inventorySync) tracker(r v1alpha1.Resource) handler.Tracker {
 	if l == nil {
 		return nil
 	}
@@ -32,8 +32,8 @@ func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracki
 	r := t.resource
 	r.Params = req.Params
 
-	tracking := &tracking{ledger: t.ledger}
-	tracking.err = tracking.begin(ctx, req, t.ledger.objects(r))
+	tracking := &tracking{inv: t.inv}
+	tracking.err = tracking.begin(ctx, req, t.inv.objects(r))
 
 	if mustWait := errors.As(tracking.err, new(*drift.Wait)); mustWait {
 		return nil, tracking.err
@@ -44,7 +44,7 @@ func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracki
 
 // A tracking follows one call of a handler. Its first error ends it.
 type tracking struct {
-	ledger  *ledger
+	inv     *inventorySync
 	changes []*inventory.Change
 	err     error
 }
@@ -54,7 +54,7 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 		return nil
 	}
 
-	l := t.ledger
+	l := t.inv
 	if err := l.save(ctx, l.next(false)); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 	return nil
 }
 
-func (l *ledger) change(ctx context.Context, req handler.Request, o object, repair bool) (*inventory.Change, error) {
+func (l *inventorySync) change(ctx context.Context, req handler.Request, o object, repair bool) (*inventory.Change, error) {
 	history, err := l.store.Object(o.ID, o.handler, req)
 	if err != nil {
 		return nil, err
@@ -91,8 +91,8 @@ func (l *ledger) change(ctx context.Context, req handler.Request, o object, repa
 
 // failure returns the error that must stop the change.
 func (t *tracking) failure() error {
-	if t.ledger.prune {
-		return t.ledger.tolerate(t.err)
+	if t.inv.prune {
+		return t.inv.tolerate(t.err)
 	}
 
 	return nil
@@ -128,17 +128,17 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 		return nil // it has the same cause, or a more important one
 	}
 
-	return t.ledger.tolerate(t.err)
+	return t.inv.tolerate(t.err)
 }
 
 // bookkeeper is the outermost target of a NodeConfig. It brings the inventory up to date after a run.
 type bookkeeper struct {
 	drift.Planner
-	ledger *ledger
+	inv *inventorySync
 }
 
 // keeping returns the target with bookkeeping, unless l is nil.
-func (l *ledger) keeping(target drift.Planner) drift.Planner {
+func (l *inventorySync) keeping(target drift.Planner) drift.Planner {
 	if l == nil {
 		return target
 	}
@@ -149,46 +149,46 @@ func (l *ledger) keeping(target drift.Planner) drift.Planner {
 func (b bookkeeper) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, b.Planner) }
 
 func (b bookkeeper) Forget() {
-	b.ledger.load()
+	b.inv.load()
 	drift.Forget(b.Planner)
 }
 
 // Bookkeeping implements drift.Bookkeeper.
 func (b bookkeeper) Bookkeeping(ctx context.Context) func(context.Context) error {
-	if b.ledger.loadErr != nil {
+	if b.inv.loadErr != nil {
 		return nil
 	}
 
-	next := b.ledger.afterRun(ctx)
-	if b.ledger.isStored(next) {
-		b.noteLeftBehind(next)
+	next := b.inv.afterRun(ctx)
+	if b.inv.isStored(next) {
+		b.noteOrphaned(next)
 		return nil
 	}
 
 	return func(ctx context.Context) error {
-		b.noteLeftBehind(next)
-		return b.ledger.tolerate(b.ledger.update(ctx))
+		b.noteOrphaned(next)
+		return b.inv.tolerate(b.inv.update(ctx))
 	}
 }
 
-// noteLeftBehind tells the user of keel apply, who sees no status.
-func (b bookkeeper) noteLeftBehind(list *inventory.List) {
+// noteOrphaned tells the user of keel apply, who sees no status.
+func (b bookkeeper) noteOrphaned(list *inventory.List) {
 	var labels []string
 
 	for _, e := range list.Entries {
-		if e.Left && !b.ledger.list.Find(e.ID).Pruned {
+		if e.Left && !b.inv.list.Find(e.ID).Pruned {
 			labels = append(labels, e.Label)
 		}
 	}
 
-	if len(labels) > 0 && b.ledger.host.cli && !b.ledger.noted {
-		b.ledger.noted = true
-		b.ledger.note("left behind: " + handler.Listed(labels))
+	if len(labels) > 0 && b.inv.host.cli && !b.inv.noted {
+		b.inv.noted = true
+		b.inv.note("orphaned: " + handler.Listed(labels))
 	}
 }
 
 // afterRun returns the list after a successful run.
-func (l *ledger) afterRun(ctx context.Context) *inventory.List {
+func (l *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	if l.config.Suspend || l.config.Audit {
 		next := *l.list
 		next.Owner = l.owner()
@@ -200,7 +200,7 @@ func (l *ledger) afterRun(ctx context.Context) *inventory.List {
 	declared := next.Entries[len(l.left()):]
 
 	next.Entries = nil
-	for _, e := range l.leftBehind(ctx) {
+	for _, e := range l.orphaned(ctx) {
 		e.Left = true
 		e.Digest = ""
 		e.Pruned = false
@@ -213,7 +213,7 @@ func (l *ledger) afterRun(ctx context.Context) *inventory.List {
 	return next
 }
 
-func (l *ledger) update(ctx context.Context) error {
+func (l *inventorySync) update(ctx context.Context) error {
 	next := l.afterRun(ctx)
 
 	for _, e := range l.left() {
@@ -239,7 +239,7 @@ func (l *ledger) update(ctx context.Context) error {
 	return l.save(ctx, next)
 }
 
-func (l *ledger) seal(ctx context.Context, o object) error {
+func (l *inventorySync) seal(ctx context.Context, o object) error {
 	spec, err := l.spec(o.Entry)
 	if err != nil {
 		return err
@@ -256,15 +256,15 @@ func (l *ledger) seal(ctx context.Context, o object) error {
 }
 
 // forget removes the history of an entry, or leaves it to the NodeConfig that needs it.
-func (l *ledger) forget(ctx context.Context, e inventory.Entry) error {
-	heir, err := l.heirOf(e)
-	if err != nil || heir.sharesHistory() {
+func (l *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
+	successor, err := l.successorOf(e)
+	if err != nil || successor.sharesHistory() {
 		return err
 	}
 
 	o, err := l.open(e)
-	if err == nil && heir.id != "" {
-		err = o.CopyHistoryTo(ctx, heir.id)
+	if err == nil && successor.id != "" {
+		err = o.CopyHistoryTo(ctx, successor.id)
 	}
 	if err != nil {
 		return err

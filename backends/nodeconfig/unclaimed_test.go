@@ -56,7 +56,7 @@ func TestKind_purge(t *testing.T) {
 // An unreadable claims file is an error, not proof that there is no agent.
 func TestHost_checkSoleManager(t *testing.T) {
 	w := newFixture(t)
-	m, err := OpenHost(w.Env)
+	m, err := OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

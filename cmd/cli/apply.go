@@ -52,7 +52,7 @@ instead. Applying the same documents again changes nothing.
 Jails, Services, Secrets and Ingresses are one set: none is stored until all have
 passed their checks, and --wait begins once all are stored.
 
-Each change to this host goes into keel history, and keel undo takes it back.
+Each change to this host goes into keel history, and keel undo reverts it.
 One that would leave no administrator able to log in is refused. A NodeConfig
 with spec.rollout is rolled back unless it passes its health checks.
 

@@ -21,7 +21,7 @@ func (a *app) command() *cobra.Command {
 		Use:           "keel COMMAND",
 		Short:         "Keep hosts in their declared state",
 		Version:       buildInfo().Version,
-		Long:          "Keel keeps machines in their declared state, and takes back a change that breaks one.",
+		Long:          "Keel keeps machines in their declared state, and rolls back a change that breaks one.",
 		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel undo\n  keel compose up -d\n  keel status",
 		SilenceErrors: true,
 		SilenceUsage:  true,

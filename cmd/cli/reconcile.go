@@ -64,11 +64,11 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind s
 	}
 }
 
-// runAll runs targets in their order. One with a trial has the host to itself.
+// runAll runs targets in their order. One with health checks has the host to itself.
 func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	for _, t := range targets {
 		planner, isPlanner := t.(drift.Planner)
-		if !isPlanner || !b.transaction.HasTrial(t) {
+		if !isPlanner || !b.transaction.HasHealthChecks(t) {
 			b.put(ctx, t)
 			continue
 		}

@@ -20,7 +20,7 @@ func rolloutSummaries() map[plugin.RolloutVerb]string {
 		plugin.RolloutPause:   "Stop a rollout from updating more nodes",
 		plugin.RolloutResume:  "Continue a paused rollout",
 		plugin.RolloutRetry:   "Try the content of a failed rollout again",
-		plugin.RolloutPrune:   "Remove what an object has left behind on the nodes",
+		plugin.RolloutPrune:   "Remove the orphaned files and settings of an object from the nodes",
 	}
 }
 

@@ -318,7 +318,7 @@ func TestCheck(t *testing.T) {
 type slow struct {
 	id           string
 	running, top *atomic.Int32
-	gate         *sync.WaitGroup
+	barrier      *sync.WaitGroup
 }
 
 func (s slow) ID() string { return s.id }
@@ -332,9 +332,9 @@ func (s slow) Observe(context.Context) (declared, observed State, err error) {
 			break
 		}
 	}
-	if s.gate != nil {
-		s.gate.Done()
-		s.gate.Wait()
+	if s.barrier != nil {
+		s.barrier.Done()
+		s.barrier.Wait()
 	}
 	return State{{Path: Path{s.id}, Value: s.id}}, State{{Path: Path{s.id}, Value: s.id}}, nil
 }
@@ -342,14 +342,14 @@ func (s slow) Observe(context.Context) (declared, observed State, err error) {
 func TestCheckAll_keepsOrderAndBound(t *testing.T) {
 	for _, parallel := range []int{-1, 1, 3} {
 		var running, top atomic.Int32
-		var gate *sync.WaitGroup
+		var barrier *sync.WaitGroup
 		if parallel == 3 {
-			gate = new(sync.WaitGroup)
-			gate.Add(3) // passes only if three run concurrently
+			barrier = new(sync.WaitGroup)
+			barrier.Add(3) // passes only if three run concurrently
 		}
 		var ts []Target
 		for i := range 3 {
-			ts = append(ts, slow{fmt.Sprint(i), &running, &top, gate})
+			ts = append(ts, slow{fmt.Sprint(i), &running, &top, barrier})
 		}
 		for i, res := range CheckAll(t.Context(), ts, parallel) {
 			if res.Target != fmt.Sprint(i) || res.Before.Count(Same) != 1 {

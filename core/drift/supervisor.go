@@ -10,7 +10,7 @@ type Supervisor interface {
 	// Admit is called with each plan that acts, also in a dry run. After an error, no step runs.
 	Admit(ctx context.Context, t Target, steps []Step) error
 	// Supervise calls part, which is a part of a run that holds the lock. An error ends the run. reverted
-	// reports that the Supervisor has then taken back all changes of the run.
+	// reports that the Supervisor has then rolled back all changes of the run.
 	Supervise(ctx context.Context, t Target, part func()) (reverted bool, err error)
 	// Conclude gets the error of a finished run, which may be nil, and returns the one to report.
 	Conclude(t Target, err error) error
@@ -49,7 +49,7 @@ func EffectsOf(ctx context.Context, steps []Step) (all []Effect) {
 	return all
 }
 
-// MarkUndone records that the changes of the run were taken back.
+// MarkUndone records that the changes of the run were rolled back.
 func (r *Result) MarkUndone() {
 	r.Changed = false
 	r.After = nil

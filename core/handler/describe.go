@@ -74,7 +74,7 @@ type Object struct {
 // Undo. It is not pruned while a declared script has one of its texts.
 type Script struct {
 	Text string
-	// Undo takes its effect back. It may be empty.
+	// Undo is the script that reverts the effect. It may be empty.
 	Undo string
 	// Guard detects its effect. It may be empty.
 	Guard string

@@ -93,7 +93,7 @@ type Call struct {
 	// It must not contain file content. Notes of Tree go there too.
 	Note func(sentence string)
 	// StillNeeded is set for Undo if another NodeConfig runs the same Script when its resources change. Do
-	// not take its effect back then, but bring it up to date with the pruned files.
+	// not undo its effect then, but bring it up to date with the pruned files.
 	StillNeeded bool
 
 	root   string

@@ -68,7 +68,7 @@ func (l lamp) target(t *testing.T, h Handler, note func(sentence string)) drift.
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = tree.Close() })
-	return NewHost(root, tree, l).Target(Spec{ID: "desk", Handler: h, Note: note})
+	return NewExecutor(root, tree, l).Target(Spec{ID: "desk", Handler: h, Note: note})
 }
 
 // simple is a lamp that cannot observe.

@@ -70,7 +70,7 @@ func TestTarget_labels(t *testing.T) {
 				return nil
 			}}
 			notes := 0
-			target := NewHost(root, tree, c.policy).Target(Spec{ID: "x", Handler: h, Note: func(string) { notes++ }})
+			target := NewExecutor(root, tree, c.policy).Target(Spec{ID: "x", Handler: h, Note: func(string) { notes++ }})
 			report := drift.Report{{Path: drift.Path{"on"}, Verdict: drift.Drift}}
 			steps, err := target.Plan(t.Context(), report)
 			if err != nil {

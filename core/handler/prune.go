@@ -11,7 +11,7 @@ import (
 const PruneVariable = "KEEL_PRUNE"
 
 // ToRedo names a command that repeats the next change. Call it before OnRollback. If the change is
-// pruned or undone, and that is taken back, the command runs once all files are in place again.
+// pruned or undone, and that is reverted in turn, the command runs once all files are in place again.
 func (c Call) ToRedo(argv ...string) {
 	if c.redo != nil {
 		c.redo(argv)
@@ -41,7 +41,7 @@ type Restorer interface {
 // An Undoer is a Describer that needs only the parameters of an object to prune it. Ensure should call
 // Call.OnRollback before its change: otherwise Keel forgets the change if it is killed right after it.
 type Undoer interface {
-	// Undo takes back what Ensure has changed, in the place of the commands from Call.OnRollback. It gets
+	// Undo reverts what Ensure has changed, in the place of the commands from Call.OnRollback. It gets
 	// the latest Object.Params, and runs once the files of its NodeConfig are pruned. It may be repeated.
 	Undo(ctx context.Context, c Call) error
 }
@@ -135,10 +135,10 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 }
 
 // Request returns what the handler of s gets to observe the machine.
-func (m *Host) Request(s Spec) Request { return m.target(s).request() }
+func (m *Executor) Request(s Spec) Request { return m.target(s).request() }
 
 // Call returns what the handler of s gets to prune. Call ForgetQueries after a change.
-func (m *Host) Call(ctx context.Context, s Spec) Call {
+func (m *Executor) Call(ctx context.Context, s Spec) Call {
 	c := m.target(s).call(ctx, nil)
 	c.prunes = true
 

@@ -8,15 +8,15 @@ import (
 )
 
 // WithUndo returns a copy of m whose handlers tell a recorder, which may be nil, about their changes.
-func (m *Host) WithUndo(recorder host.Recorder) *Host {
+func (m *Executor) WithUndo(recorder host.Recorder) *Executor {
 	with := *m
 	with.undo = recorder
 
 	return &with
 }
 
-// Preserve records some of Keel's own files before they change, so that they follow the way back.
-func (m *Host) Preserve(ctx context.Context, paths ...string) error {
+// Preserve records some of Keel's own files before they change, so that an undo or a rollback restores them too.
+func (m *Executor) Preserve(ctx context.Context, paths ...string) error {
 	if m.undo == nil {
 		return nil
 	}

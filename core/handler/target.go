@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// A Host gives handlers access to one machine and caches what they observe.
-type Host struct {
+// An Executor gives handlers access to one machine and caches what they observe.
+type Executor struct {
 	root  string
 	tree  *host.Tree
 	run   command.Runner
@@ -28,10 +28,10 @@ type Host struct {
 	hasSELinux func() bool // turning it on takes a boot
 }
 
-// NewHost returns the machine at root, for which tree is open and run executes
+// NewExecutor returns the machine at root, for which tree is open and run executes
 // commands. The caller closes tree.
-func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
-	return &Host{
+func NewExecutor(root string, tree *host.Tree, run command.Runner) *Executor {
+	return &Executor{
 		root:  root,
 		tree:  tree,
 		run:   run,
@@ -45,17 +45,17 @@ func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
 
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
-func (m *Host) Forget() {
+func (m *Executor) Forget() {
 	m.cache.Forget()
 	m.tree.Forget()
 }
 
 // ForgetQueries drops only cached results of commands. It is enough under the machine's
 // lock: taking the lock drops what the Tree caches if another process had it.
-func (m *Host) ForgetQueries() { m.cache.Forget() }
+func (m *Executor) ForgetQueries() { m.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
-func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
+func (m *Executor) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
 // A Spec is one setting of a machine.
 type Spec struct {
@@ -77,9 +77,9 @@ type Spec struct {
 
 // Target returns a setting as a target for the engine. Its plan is one step that calls
 // Ensure.
-func (m *Host) Target(s Spec) drift.Planner { return m.target(s) }
+func (m *Executor) Target(s Spec) drift.Planner { return m.target(s) }
 
-func (m *Host) target(s Spec) *target {
+func (m *Executor) target(s Spec) *target {
 	s.Params = maps.Clone(s.Params)
 
 	if s.Unclaimed == nil {
@@ -99,7 +99,7 @@ func (m *Host) target(s Spec) *target {
 }
 
 type target struct {
-	host *Host
+	host *Executor
 	spec Spec
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.

@@ -92,7 +92,7 @@ func readXattrs(fd int) (map[string][]byte, error) {
 	for list = list[:size]; len(list) > 0; { // each entry is a length and a name
 		n := 1 + int(list[0])
 		if n > len(list) {
-			return nil, errors.New("list attributes: the list is cut off")
+			return nil, errors.New("list attributes: the list is truncated")
 		}
 
 		name := "user." + string(list[1:n])

@@ -20,7 +20,7 @@ func openEmptyTree(t *testing.T) (*Tree, string) {
 	return tree, root
 }
 
-// The lockout guard judges a draft, and looks again only at what that depends on.
+// The lockout guard evaluates a draft, and looks again only at what that depends on.
 func TestDraft_showsThePlannedFiles(t *testing.T) {
 	tree, root := openEmptyTree(t)
 

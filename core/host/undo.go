@@ -24,7 +24,7 @@ type UndoRecord struct {
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
 	// Such commands run last, in their original order.
 	Repeat bool `json:"repeat,omitempty"`
-	// Rerun is set if such a command is the change itself, whose second run is only assumed to take it back.
+	// Rerun is set if such a command is the change itself, whose second run is only assumed to undo it.
 	Rerun bool `json:"rerun,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`

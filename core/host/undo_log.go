@@ -533,7 +533,7 @@ func (l *UndoLog) Files() (paths []string, err error) {
 	return append(paths, l.dir), err
 }
 
-// RecordsPath returns the file that decides what the log holds. Restoring it takes later records back.
+// RecordsPath returns the file that decides what the log holds. Restoring it discards later records.
 func (l *UndoLog) RecordsPath() string { return l.dir + recordsFile }
 
 // Clear removes the log.

@@ -147,9 +147,9 @@ spec:
     - name: may-not-update-nodeconfigs
       expression: >-
         !authorizer.group('keel.tlspu.io').resource('nodeconfigs').check('update').allowed()
-    - name: may-not-grant
+    - name: may-not-assign
       expression: >-
-        !authorizer.group('keel.tlspu.io').resource('nodestates').check('grant').allowed()
+        !authorizer.group('keel.tlspu.io').resource('nodestates').check('assign').allowed()
   variables:
     - name: node
       expression: >-
@@ -170,15 +170,15 @@ spec:
       messageExpression: >-
         'this token is bound to node "' + variables.node + '" and may write the NodeState of no other node'
     - expression: >-
-        ['grant', 'accepted', 'confirmedReboot', 'observation'].all(f,
+        ['slot', 'accepted', 'confirmedReboot', 'observation'].all(f,
         dyn(object).?spec[?f] == (oldObject == null ? optional.none() : dyn(oldObject).?spec[?f]))
       reason: Forbidden
-      message: 'spec.grant: only the controller grants a node its turn'
+      message: 'spec.slot: only the controller assigns a slot to a node'
     - expression: >-
-        dyn(object).?status.?acceptedGrantID.orValue(0) in
-        [dyn(object).?spec.?grant.?id.orValue(0), oldObject == null ? 0 : dyn(oldObject).?status.?acceptedGrantID.orValue(0)]
+        dyn(object).?status.?acceptedSlotID.orValue(0) in
+        [dyn(object).?spec.?slot.?id.orValue(0), oldObject == null ? 0 : dyn(oldObject).?status.?acceptedSlotID.orValue(0)]
       reason: Forbidden
-      message: 'status.acceptedGrantID: must be the ID of spec.grant'
+      message: 'status.acceptedSlotID: must be the ID of spec.slot'
     - expression: >-
         variables.owners == variables.oldMeta.?ownerReferences.orValue([])
         || variables.owners.size() <= 1
@@ -204,11 +204,11 @@ spec:
   policyName: keel-nodestate
   validationActions: [Deny]
 ---
-# The controller has the verb "grant" on nodestates, and may change only their spec.
+# The controller has the verb "assign" on nodestates, and may change only their spec.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
-  name: keel-nodestate-grant
+  name: keel-nodestate-slot
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -219,9 +219,9 @@ spec:
         operations: [CREATE, UPDATE]
         scope: "*"
   matchConditions:
-    - name: may-grant-but-not-update-nodeconfigs
+    - name: may-assign-but-not-update-nodeconfigs
       expression: >-
-        authorizer.group('keel.tlspu.io').resource('nodestates').check('grant').allowed()
+        authorizer.group('keel.tlspu.io').resource('nodestates').check('assign').allowed()
         && !authorizer.group('keel.tlspu.io').resource('nodeconfigs').check('update').allowed()
   validations:
     - expression: >-
@@ -233,7 +233,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: keel-nodestate-grant
+  name: keel-nodestate-slot
 spec:
-  policyName: keel-nodestate-grant
+  policyName: keel-nodestate-slot
   validationActions: [Deny]

@@ -66,7 +66,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 	r.Register("host", plugin.Backend{
 		Name:     "host",
 		Title:    "Changes to this host",
-		Summary:  "show and take back the changes to a host",
+		Summary:  "show and undo the changes to a host",
 		Commands: append(historycmd.Commands(ofBackends), watchdog.Command()),
 	})
 

@@ -377,7 +377,7 @@ func TestTarget_crash(t *testing.T) {
 			if err != nil {
 				return drift.Result{Err: err}
 			}
-			target := handler.NewHost(dir, tree, nil).Target(handler.Spec{ID: "motd", Handler: New(), Params: with("mode", "0640")})
+			target := handler.NewExecutor(dir, tree, nil).Target(handler.Spec{ID: "motd", Handler: New(), Params: with("mode", "0640")})
 			r := drift.Ensure(ctx, target, drift.Options{Hook: hook})
 			r.Err = errors.Join(r.Err, tree.Close())
 			return r

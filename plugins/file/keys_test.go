@@ -201,7 +201,7 @@ func TestKeys_aVersionHasAllItsDigits(t *testing.T) {
 
 		for _, version := range []string{"1.30", "1.3"} {
 			spec := handler.Spec{Handler: Keys{}, Params: map[string]string{"path": file, "set": "v = " + version}}
-			res := drift.Ensure(t.Context(), handler.NewHost(root, contract.Open(t, root), nil).Target(spec), drift.Options{})
+			res := drift.Ensure(t.Context(), handler.NewExecutor(root, contract.Open(t, root), nil).Target(spec), drift.Options{})
 
 			if got, _ := os.ReadFile(root + file); res.Err != nil || string(got) != fmt.Sprintf(layout, version) {
 				t.Errorf("%s: got %q, %v", version, got, res.Err)

@@ -254,7 +254,7 @@ func (l line) rewrite(old string) string {
 		return l.text
 	}
 
-	// Two replacements that each append a word would otherwise take turns for ever.
+	// Two replacements that each append a word would otherwise alternate for ever.
 	if replaced := l.match.ReplaceAllString(old, l.text); !onlyRepeatsWords(old, replaced) {
 		return replaced
 	}

@@ -70,7 +70,7 @@ func TestPermissions_oneFileFailsAlone(t *testing.T) {
 	}
 
 	c := contract.Call(t, root, nil, map[string]string{"path": "/home/*/key", "mode": "0400"})
-	target := handler.NewHost(root, c.Tree, nil).Target(handler.Spec{Handler: Permissions{}, Params: c.Params})
+	target := handler.NewExecutor(root, c.Tree, nil).Target(handler.Spec{Handler: Permissions{}, Params: c.Params})
 
 	for range 2 {
 		res := drift.Ensure(t.Context(), target, drift.Options{})

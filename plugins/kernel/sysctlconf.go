@@ -231,7 +231,7 @@ func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before strin
 		return err
 	}
 
-	ctx = context.WithoutCancel(ctx) // the value is set, so verify it or take it back
+	ctx = context.WithoutCancel(ctx) // the value is set, so verify it or undo it
 
 	now, err := s.query(ctx, run, "-n")
 	if err != nil || now == s.value {

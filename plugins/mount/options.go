@@ -105,12 +105,12 @@ func (m mount) addUncompared(ctx context.Context, run command.Runner, o *observa
 		return err
 	}
 
-	unseen := slices.DeleteFunc(strings.Split(m.options, ","), func(option string) bool {
+	notShown := slices.DeleteFunc(strings.Split(m.options, ","), func(option string) bool {
 		return top.has(option) || m.isCompared(option, top)
 	})
 
-	if len(unseen) > 0 {
-		skip := drift.Skip{Value: strings.Join(unseen, ","), Reason: "the kernel shows " + top.options}
+	if len(notShown) > 0 {
+		skip := drift.Skip{Value: strings.Join(notShown, ","), Reason: "the kernel shows " + top.options}
 		o.declared = append(o.declared, drift.Field{Path: drift.Path{"options"}, Value: skip})
 	}
 

@@ -49,7 +49,7 @@ type booted struct {
 }
 
 func (b booted) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	if c.Argv[0] == "sh" && strings.HasPrefix(c.Argv[2], "systemctl stop") { // takes back a start
+	if c.Argv[0] == "sh" && strings.HasPrefix(c.Argv[2], "systemctl stop") { // reverts a start
 		c.Argv = []string{"systemctl", "stop", "--", c.Argv[3]}
 	}
 	if slices.Contains([]string{"show", "start", "stop", "daemon-reload"}, c.Argv[1]) {

@@ -44,7 +44,7 @@ func boot(t *testing.T) *machine.Host {
 }
 
 // ensure runs one NodeConfig.
-func ensure(t *testing.T, m *handler.Host, unit string, settings ...string) drift.Result {
+func ensure(t *testing.T, m *handler.Executor, unit string, settings ...string) drift.Result {
 	t.Helper()
 	params := map[string]string{"unit": unit}
 	for _, setting := range settings {
@@ -203,7 +203,7 @@ func TestHost_imageGetsTheSameSymlinks(t *testing.T) {
 			return err
 		}
 		defer func() { _ = tree.Close() }()
-		m := handler.NewHost(root, tree, run)
+		m := handler.NewExecutor(root, tree, run)
 		for _, changed := range []bool{true, false} {
 			check(t, ensure(t, m, "web", "enabled=true", "active=true"), changed, "")
 			check(t, ensure(t, m, "web@a.service", "enabled=true"), changed, "")

@@ -159,7 +159,7 @@ func TestFind_namesWhatIsMissing(t *testing.T) {
 	}
 }
 
-func TestFreeBSD_recordsTheWayBackFirst(t *testing.T) {
+func TestFreeBSD_recordsTheUndoFirst(t *testing.T) {
 	for _, tt := range []struct{ unit, active, want string }{
 		{"sshd", "false", "[service sshd onestart] [service sshd onestop] true"},
 		{"cron", "true", "[service cron onestop] [service cron onestart] false"},

@@ -322,7 +322,7 @@ func verbFor(setting string, to bool) string {
 	return verbs[setting][to]
 }
 
-// recordUndo tells a rollback how to take back the change of a setting.
+// recordUndo tells a rollback how to undo the change of a setting.
 func recordUndo(ctx context.Context, c handler.Call, unit, setting string, to bool) error {
 	c.ToRedo("systemctl", verbFor(setting, to), "--", unit)
 

@@ -186,12 +186,12 @@ func TestObserve_refusesWhatWouldGrantAccess(t *testing.T) {
 		"etc/shadow", "bob:!:1::::::\n")
 
 	for name, params := range map[string]map[string]string{
-		"":                       with("eve"),
-		"the UID of another":     with("eve", "uid", "1000"),
-		"another UID":            with("bob", "uid", "1500"),
-		"the name of a group":    with("sudo"),
-		"an empty password":      with("bob", "passwordLocked", "false"),
-		"a line that is cut off": with("cut"),
+		"":                         with("eve"),
+		"the UID of another":       with("eve", "uid", "1000"),
+		"another UID":              with("bob", "uid", "1500"),
+		"the name of a group":      with("sudo"),
+		"an empty password":        with("bob", "passwordLocked", "false"),
+		"a line that is truncated": with("cut"),
 	} {
 		declared, observed, err := Handler{}.Observe(t.Context(), contract.Call(t, root, nil, params).Request)
 		err = errors.Join(err, drift.Compare(declared, observed).Refusal())

@@ -67,7 +67,7 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-// A pruning is the declaration that takes back the changes to an account.
+// A pruning is the declaration that reverts the changes to an account.
 type pruning struct {
 	params map[string]string // nil: there is nothing to do
 	kept   error             // a *handler.KeptError, or nil

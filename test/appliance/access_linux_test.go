@@ -154,7 +154,7 @@ func TestAccess_throughAWireGuardTunnel(t *testing.T) {
 	peer.expect(login, 0)
 }
 
-func TestAccess_keysThatDiffCannotJudge(t *testing.T) {
+func TestAccess_keysThatDiffCannotEvaluate(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.Admin, usedhost.SSHNoPAM)
 

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/test/usedhost"
 )
 
-func TestDatabase_isNotWrittenWhileItsRoleIsInDoubt(t *testing.T) {
+func TestDatabase_isNotWrittenWhileItsRoleIsUnknown(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.MariaDB)
 

@@ -57,7 +57,7 @@ func writeEntry(file, content string) error {
 }
 
 // HostAt returns the host with that root. It is live if run is not nil.
-func HostAt(tb testing.TB, root string, run command.Runner) observe.Host {
+func HostAt(tb testing.TB, root string, run command.Runner) observe.Inspector {
 	tb.Helper()
 
 	view, err := host.OpenView(root)
@@ -67,7 +67,7 @@ func HostAt(tb testing.TB, root string, run command.Runner) observe.Host {
 
 	tb.Cleanup(func() { _ = view.Close() })
 
-	return observe.Host{
+	return observe.Inspector{
 		Root:  root,
 		Live:  run != nil,
 		Files: observe.TextFS{View: view},
@@ -139,7 +139,7 @@ type ReaderCase = struct {
 }
 
 // RunReaderCases runs read against each case on an offline root.
-func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []observe.Reading, cases []ReaderCase) {
+func RunReaderCases(t *testing.T, read func(context.Context, observe.Inspector) []observe.Reading, cases []ReaderCase) {
 	t.Helper()
 
 	for _, tt := range cases {

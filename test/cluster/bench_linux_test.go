@@ -10,9 +10,9 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// BenchmarkGate times updates that restart nothing and need not stay healthy for long. Apart from
+// BenchmarkHealthChecks times updates that restart nothing and need not stay healthy for long. Apart from
 // arming the watchdog they consist of the health checks, which must add at most 10 s to an update.
-func BenchmarkGate(b *testing.B) {
+func BenchmarkHealthChecks(b *testing.B) {
 	const updates = 9
 
 	f := installOn(b, 1)
@@ -20,7 +20,7 @@ func BenchmarkGate(b *testing.B) {
 
 	awaitPhase := func(phase v1alpha1.Phase) time.Time {
 		kubetest.Await(b, "the node is "+string(phase), func() bool {
-			return f.rolloutReport(b, f.Nodes[0], "gate").Phase == phase
+			return f.rolloutReport(b, f.Nodes[0], "checks").Phase == phase
 		})
 
 		return time.Now()
@@ -29,12 +29,12 @@ func BenchmarkGate(b *testing.B) {
 	var took []time.Duration
 
 	for i := range updates {
-		f.applySpec(b, "gate", fmt.Sprintf(`{type: file, params: {path: /etc/gate, content: "%d"}, rollout: {minReadySeconds: 0}}`, i))
+		f.applySpec(b, "checks", fmt.Sprintf(`{type: file, params: {path: /etc/checks, content: "%d"}, rollout: {minReadySeconds: 0}}`, i))
 
 		start := awaitPhase(v1alpha1.PhaseUpdating)
 		took = append(took, awaitPhase(v1alpha1.PhaseUpdated).Sub(start))
 
-		if report := f.rolloutReport(b, f.Nodes[0], "gate"); !onlyImportedImages.MatchString(report.Message) {
+		if report := f.rolloutReport(b, f.Nodes[0], "checks"); !onlyImportedImages.MatchString(report.Message) {
 			b.Fatal(report.Message)
 		}
 	}
@@ -51,15 +51,15 @@ func BenchmarkJoin(b *testing.B) {
 	const spec = "{type: file, params: {path: /etc/join-%d, content: x}, rollout: %s}"
 
 	f := installOn(b, 1)
-	proven := 0
+	verified := 0
 
 	for _, configs := range []int{1, 15} {
-		for ; proven < configs; proven++ {
-			name := fmt.Sprint("join-", proven)
+		for ; verified < configs; verified++ {
+			name := fmt.Sprint("join-", verified)
 
-			f.applySpec(b, name, fmt.Sprintf(spec, proven, "{minReadySeconds: 0}"))
+			f.applySpec(b, name, fmt.Sprintf(spec, verified, "{minReadySeconds: 0}"))
 			f.run(b, "keel rollout status "+name)
-			f.applySpec(b, name, fmt.Sprintf(spec, proven, "{}"))
+			f.applySpec(b, name, fmt.Sprintf(spec, verified, "{}"))
 		}
 
 		n := f.addNewNode(b)

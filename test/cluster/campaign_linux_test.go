@@ -37,7 +37,7 @@ const (
 	escaped   = "escaped"   // it was committed, and would have gone on, but the node serves none
 )
 
-// knownMistakes are the sample of a normal run, and the start of a soak run. Only the gate's pods,
+// knownMistakes are the sample of a normal run, and the start of a soak run. Only the health checks' pods,
 // the Node's status or the kubelet's settings reveal each of them.
 func knownMistakes() []mutation {
 	cri := func(path ...string) []string { return append([]string{"plugins", criTable}, path...) }
@@ -183,7 +183,7 @@ func (c *campaign) try(t *testing.T, n *kubetest.Node, m mutation) {
 	paths := map[string]string{kubeletTarget: kubeletConfig, containerdTarget: containerdConfig, kataTarget: kataFile}
 	path := paths[m.target]
 	original := hostFile(t, n, path)
-	lastGrant := c.nodeState(t, n).Status.AcceptedGrantID
+	lastSlot := c.nodeState(t, n).Status.AcceptedSlotID
 
 	object, reportName := c.offer(t, n, m, path)
 
@@ -193,7 +193,7 @@ func (c *campaign) try(t *testing.T, n *kubetest.Node, m mutation) {
 		ready := c.isReady(t, object)
 		status := c.nodeState(t, n).Status
 		report = status.Rollouts[reportName]
-		began := status.AcceptedGrantID > lastGrant
+		began := status.AcceptedSlotID > lastSlot
 
 		if began && ready && report.Phase != v1alpha1.PhaseUpdated {
 			t.Fatalf("Keel reports Ready while the node is %s", report.Phase)

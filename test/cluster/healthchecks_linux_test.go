@@ -31,8 +31,8 @@ func timings() string {
 	return "{minReadySeconds: 15, unhealthySeconds: 20}"
 }
 
-// TestGate rolls out mistakes that leave all units active and every Node Ready, at least at first.
-func TestGate(t *testing.T) {
+// TestHealthChecks rolls out mistakes that leave all units active and every Node Ready, at least at first.
+func TestHealthChecks(t *testing.T) {
 	t.Parallel()
 
 	f := installOn(t, 3)

@@ -42,7 +42,7 @@ func TestSoakLifecycle(t *testing.T) {
 				shortenShutdown(t, n)
 			}
 
-			nodehistory.Play(&liveHistory{f: f, t: t, doubted: map[string]bool{}, harmed: map[string]string{}}, steps)
+			nodehistory.Play(&liveHistory{f: f, t: t, mayHalt: map[string]bool{}, harmed: map[string]string{}}, steps)
 		})
 	}
 }
@@ -56,8 +56,8 @@ func shortenShutdown(t *testing.T, n *kubetest.Node) {
 type liveHistory struct {
 	f *fixture
 	t *testing.T
-	// doubted has the NodeConfigs that may halt although they are good.
-	doubted map[string]bool
+	// mayHalt has the NodeConfigs that may halt although they are good.
+	mayHalt map[string]bool
 	// harmed has, for each attempt at a bad content, the node that it has reached.
 	harmed map[string]string
 }
@@ -78,7 +78,7 @@ func (h *liveHistory) Apply(c nodehistory.Config) {
 func (h *liveHistory) Delete(name string) { h.f.run(h.t, "kubectl delete nodeconfig "+name) }
 
 func (h *liveHistory) Undo(name string) {
-	h.doubted[name] = true
+	h.mayHalt[name] = true
 	h.f.run(h.t, "keel rollout undo --timeout 1s "+name+" || test $? = 13 -o $? = 16")
 }
 
@@ -113,8 +113,8 @@ func (h *liveHistory) disturb(node int, fault func(*kubetest.Node)) {
 	state := h.f.nodeState(h.t, n)
 
 	for _, p := range h.rollouts() {
-		if g := state.AcceptedGrant(p.NodeConfig); g.ID != 0 && g.Purpose != v1alpha1.PurposeJoin {
-			h.doubted[p.NodeConfig] = true
+		if g := state.AcceptedSlot(p.NodeConfig); g.ID != 0 && g.Purpose != v1alpha1.PurposeJoin {
+			h.mayHalt[p.NodeConfig] = true
 		}
 	}
 
@@ -159,7 +159,7 @@ func (h *liveHistory) tend() {
 			}
 
 			// A renamed or retried NodeConfig is tried again.
-			attempt := content + h.f.nodeState(h.t, n).Spec.Grant.Revision
+			attempt := content + h.f.nodeState(h.t, n).Spec.Slot.Revision
 			if first := h.harmed[attempt]; first != "" && first != n.Name {
 				h.t.Fatalf("%s has harmed %s and %s", content, first, n.Name)
 			}
@@ -174,8 +174,8 @@ func (h *liveHistory) Settle(configs []nodehistory.Config) {
 
 	isPending := func(c nodehistory.Config) bool {
 		isHalted := func(p v1alpha1.RolloutProgress) bool { return p.NodeConfig == c.Name && p.Is(v1alpha1.RolloutHalted) }
-		if h.doubted[c.Name] && slices.ContainsFunc(h.rollouts(), isHalted) {
-			delete(h.doubted, c.Name)
+		if h.mayHalt[c.Name] && slices.ContainsFunc(h.rollouts(), isHalted) {
+			delete(h.mayHalt, c.Name)
 			h.Retry(c.Name)
 		}
 

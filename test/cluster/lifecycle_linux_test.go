@@ -100,7 +100,7 @@ func (f *fixture) testRevert(t *testing.T) {
 	f.rollOut(t, "tuning", instantRollout+", resources: ["+good+", {type: file, params: {path: /etc/mistake, content: bad}}]")
 	f.rollOut(t, "tuning", instantRollout+", resources: ["+good+"]")
 
-	f.awaitCondition(t, "nodeconfigs/tuning", v1alpha1.LeftBehindCondition, metav1.ConditionTrue)
+	f.awaitCondition(t, "nodeconfigs/tuning", v1alpha1.OrphanedCondition, metav1.ConditionTrue)
 	f.expectFailure(t, "keel rollout undo tuning", "/etc/mistake.*keel rollout prune tuning")
 	t.Log(f.follow(t, gitOpsGuide, "Remove what has stayed"))
 	f.expectOnAllNodes(t, "/etc/mistake", "^$")
@@ -140,7 +140,7 @@ func (f *fixture) testJoin(t *testing.T) {
 	f.rollOut(t, "app-data", instantRollout+", type: directory, params: {path: /srv/app, owner: app}")
 
 	lost := f.addNewNode(t)
-	kubetest.Await(t, "its turn begins", func() bool { return f.nodeState(t, lost).Status.AcceptedGrantID > 0 })
+	kubetest.Await(t, "its update begins", func() bool { return f.nodeState(t, lost).Status.AcceptedSlotID > 0 })
 	f.removeNode(t, lost)
 
 	n := f.addNewNode(t)
@@ -148,7 +148,7 @@ func (f *fixture) testJoin(t *testing.T) {
 
 	f.awaitJoin(t, n)
 	expectMatch(t, n.Exec(t, "stat", "-c", "%U", "/srv/app"), "^app$")
-	expectMatch(t, fmt.Sprint(f.nodeState(t, n).Spec.Grant), "Join users .*app-data")
+	expectMatch(t, fmt.Sprint(f.nodeState(t, n).Spec.Slot), "Join users .*app-data")
 
 	f.run(t, "keel rollout status app-data; kubectl delete nodeconfig users app-data")
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// TestPrune edits keys of the real kubelet and containerd, and takes them back in each way.
+// TestPrune edits keys of the real kubelet and containerd, and reverts them in each way.
 func TestPrune(t *testing.T) {
 	t.Parallel()
 
@@ -59,9 +59,9 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 	apply("services: [containerd], resources: [" + downloads + "]")
 	expect(f.Nodes[0], 77, 7)
 
-	for _, report := range []string{"nodeconfig tuning -o json", "events -A --field-selector reason=LeftBehind"} {
+	for _, report := range []string{"nodeconfig tuning -o json", "events -A --field-selector reason=Orphaned"} {
 		kubetest.Await(t, report+" names the key", func() bool {
-			return strings.Contains(f.run(t, "kubectl get "+report), "left behind: key maxPods in "+kubeletConfig)
+			return strings.Contains(f.run(t, "kubectl get "+report), "orphaned: key maxPods in "+kubeletConfig)
 		})
 	}
 
@@ -109,7 +109,7 @@ func (f *fixture) testUninstallPrunesNothing(t *testing.T) {
 	f.run(t, "keel rollout status nodeconfig/stays")
 	f.run(t, "kubectl delete crd nodeconfigs.keel.tlspu.io; kubectl apply -f keel/deploy/kubernetes/crd")
 
-	// Without its record, the controller can never grant the pruning.
+	// Without its record, the controller can never assign a slot for the pruning.
 	kubetest.Await(t, "the controller has dropped its record", func() bool {
 		return !strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.prunable}"), "stays")
 	})

@@ -61,7 +61,7 @@ curl -fsS "$(grep ^http ui.url)"`)
 	f.run(t, `kubectl patch nodeconfig motd --type=merge -p '{"spec": {"rollout": {"minReadySeconds": 0}}}'; keel rollout status motd`)
 
 	f.followAndCompare(t, quickStart, "7. Clean up")
-	expectMatch(t, f.run(t, "keel rollout status motd"), "left behind on node-1: /etc/motd")
+	expectMatch(t, f.run(t, "keel rollout status motd"), "orphaned on node-1: /etc/motd")
 
 	if got := hostFile(t, f.Nodes[1], "/etc/motd"); got != original {
 		t.Errorf("after the deletion, the file has %q", got)
@@ -155,6 +155,6 @@ func (f *fixture) testRemove(t *testing.T) {
 	remaining := f.run(t, `kubectl get -A -o name namespaces,crds,pods,roles,rolebindings,clusterroles,clusterrolebindings,validatingadmissionpolicies,flowschemas
 kubectl get nodes -o jsonpath='{.items[*].metadata.labels} {.items[*].metadata.annotations}'`)
 	if leftovers := regexp.MustCompile(`.*(keel|kata-config).*`).FindAllString(remaining, -1); leftovers != nil {
-		t.Errorf("left behind: %q", leftovers)
+		t.Errorf("orphaned: %q", leftovers)
 	}
 }

@@ -92,8 +92,8 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	}
 	t.Log(f.followAndCompare(t, rolloutGuide, "Resume"))
 	f.run(t, "kubectl wait nodes --all --for=jsonpath={.status.capacity.pods}=150")
-	if id := f.rolloutReport(t, canary, "max-pods").GrantID; id != 2 {
-		t.Errorf("the node that failed got grant %d, want the next one", id)
+	if id := f.rolloutReport(t, canary, "max-pods").SlotID; id != 2 {
+		t.Errorf("the node that failed got slot %d, want the next one", id)
 	}
 
 	f.Kubectl(t, codeBlocks(t, rolloutGuide, "Audit without changing anything", "yaml"), "apply", "-f", "-")
@@ -153,7 +153,7 @@ func (f *fixture) testFleetRollback(t *testing.T) {
 	f.awaitRollback(t, f.Nodes[1], "token")
 	kubetest.Await(t, "node-1 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[0], "token").Phase == v1alpha1.PhaseRolledBack })
 	for _, n := range f.Nodes {
-		// The third node may have had its turn before the second.
+		// The third node may have had a slot before the second.
 		kubetest.Await(t, n.Name+" has the first value", func() bool { return hostFile(t, n, "/etc/token") == "first-secret" })
 	}
 	if out := f.run(t, "kubectl get keel,events -o yaml; kubectl -n keel-system logs -l app.kubernetes.io/name --tail=-1"); strings.Contains(out, "second-secret") {
@@ -285,13 +285,13 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		return link + hostFile(t, n, c.path)
 	}
 	name, original := c.name+"-"+fault, content()
-	var grant int64
+	var slot int64
 	f.applySpec(t, name, fmt.Sprintf("{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: {%s, healthChecks: [%q]}}",
 		n.Name, c.resources, c.services, timeouts, cmp.Or(c.check, "true")))
 	kubetest.Await(t, "the agent changes "+c.path, func() bool {
 		changed, state := content() != original, f.nodeState(t, n)
-		grant = state.Status.AcceptedGrantID
-		return grant > 0 && (changed || state.Status.Rollouts[name].Phase == v1alpha1.PhaseRolledBack)
+		slot = state.Status.AcceptedSlotID
+		return slot > 0 && (changed || state.Status.Rollouts[name].Phase == v1alpha1.PhaseRolledBack)
 	})
 	if content() == original {
 		t.Log("the rollback was faster than the test")
@@ -326,8 +326,8 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		err := f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+"rolloutpolicies/default", nil, &policy)
 		return err == nil && !slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Node == n.Name })
 	})
-	if g := f.nodeState(t, n).Spec.Grant; g == nil || g.ID != grant {
-		t.Errorf("the update began under grant %d, and ended with %+v", grant, g)
+	if g := f.nodeState(t, n).Spec.Slot; g == nil || g.ID != slot {
+		t.Errorf("the update began under slot %d, and ended with %+v", slot, g)
 	}
 	f.run(t, "kubectl delete nodeconfig/"+name)
 }
@@ -359,7 +359,7 @@ func (f *fixture) testGoodChange(t *testing.T, n *kubetest.Node) {
 		Services: []string{"kubelet"}, Rollout: &v1alpha1.Rollout{MinReadySeconds: new(int64(3))},
 	})
 	f.run(t, "keel rollout status "+n.Name)
-	if r := f.rolloutReport(t, n, n.Name); r.GrantID == 0 || r.Unproven || strings.Contains(r.Message, "pod network") || strings.Contains(r.Message, "new pod") || hostFile(t, n, kubeletConfig) != content {
-		t.Errorf("want an update under a grant and with all checks, got %+v", r)
+	if r := f.rolloutReport(t, n, n.Name); r.SlotID == 0 || r.Unverified || strings.Contains(r.Message, "pod network") || strings.Contains(r.Message, "new pod") || hostFile(t, n, kubeletConfig) != content {
+		t.Errorf("want an update under a slot and with all checks, got %+v", r)
 	}
 }

@@ -98,7 +98,7 @@ BinaryName = "/usr/local/bin/crun"
 	b.Screenshot(t, "halted")
 
 	b.Follow(t, "nodeconfig/containerd")
-	b.Await(t, "#waves tbody", "^1 Failed node-. .* 1 failed Rest Held back 2 unchanged$")
+	b.Await(t, "#waves tbody", "^1 Failed node-. .* 1 failed Rest Not started 2 unchanged$")
 	b.Await(t, "#revisions tbody", "2 nodes node-. .* 3 nodes 0 nodes$")
 	b.Await(t, "#nodes tbody", "^node-. RolledBack .* node-. Waiting .* the rollout has halted. It would: ")
 	b.Await(t, "#events", "RolloutHalted")
@@ -129,7 +129,7 @@ func (w watchedCluster) testUndo(t *testing.T) {
 		}
 	}
 
-	b.Await(t, "#waves tbody", "^1 Done "+first+" .* 2 Failed node-. .* 1 failed Rest Held back 1 unchanged$")
+	b.Await(t, "#waves tbody", "^1 Done "+first+" .* 2 Failed node-. .* 1 failed Rest Not started 1 unchanged$")
 
 	w.obey(t, "rollout undo")
 	b.Await(t, "#waves tbody", "^1 Undone "+first+" .* 1 undone 2 Failed node-. ")

@@ -57,7 +57,7 @@ func withoutTags() hostChange {
 	return fileChange("a registry without tags", registryConfig, hosts, "").because("no resolve hosts")
 }
 
-// knownHostMistakes each need another check of the gate.
+// knownHostMistakes each need another built-in health check.
 func knownHostMistakes() []hostChange {
 	return []hostChange{
 		replacement(kubeletConfig, "^failSwapOn: false", "maxPods: 15O", "").because(`services: .kubelet.service.`),
@@ -65,7 +65,7 @@ func knownHostMistakes() []hostChange {
 		firewallRule("output", "tcp dport 8080 drop").because("8080"),
 		firewallRule("forward", "iifname eth0 tcp dport 8080 drop").because("cannot be reached from another node"),
 		firewallRule("input", "tcp dport 10250 drop").because("pod logs"),
-		fileChange("silent name server", "/etc/resolv.conf", "nameserver 10.77.0.99\n", "").because("node DNS"),
+		fileChange("unreachable name server", "/etc/resolv.conf", "nameserver 10.77.0.99\n", "").because("node DNS"),
 		replacement(kubeletConfig, kubetest.ClusterDNSIP, "10.0.0.53", "kubelet").because("cluster DNS .new pod"),
 		replacement(registryConfig, "//registry.test", "//typo.test", "").because("image pull .registry.test"),
 		replacement(cniConfig, `10\.78\.`, "10.79.", "").because("Service .new pod"),

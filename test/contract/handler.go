@@ -58,7 +58,7 @@ type Good struct {
 	// Replacement has the parameters to override so that the resource manages other objects. One case
 	// needs it, unless the handler manages none.
 	Replacement map[string]string
-	// Kept names the fields that pruning does not take back, such as "live".
+	// Kept names the fields that pruning does not restore, such as "live".
 	Kept []string
 	// Inexact compares only the verdicts after pruning, because a value such as a line number may differ.
 	Inexact bool
@@ -103,10 +103,10 @@ func Handler(t *testing.T, c Handlers) {
 
 			t.Run("a Reverter records how to undo it", func(t *testing.T) { s.undo(t, g) })
 			t.Run("each object stands alone", func(t *testing.T) { s.objects(t, g) })
-			t.Run("removing it takes it back", func(t *testing.T) { s.removed(t, g) })
+			t.Run("removing it prunes it", func(t *testing.T) { s.removed(t, g) })
 
 			if g.Replacement != nil {
-				t.Run("replacing it takes it back", func(t *testing.T) { s.replaced(t, g) })
+				t.Run("replacing it prunes it", func(t *testing.T) { s.replaced(t, g) })
 			}
 
 			t.Run("before Ensure", func(t *testing.T) { s.target(t, g, false) })
@@ -221,9 +221,9 @@ func Open(t testing.TB, root string) *host.Tree {
 
 // Machine opens the machine at root until the test ends. run executes its commands;
 // nil: it has none.
-func Machine(t testing.TB, root string, run command.Runner) *handler.Host {
+func Machine(t testing.TB, root string, run command.Runner) *handler.Executor {
 	t.Helper()
-	return handler.NewHost(root, Open(t, root), run)
+	return handler.NewExecutor(root, Open(t, root), run)
 }
 
 // Call returns a Call on the machine at root, which is open until the test ends.

@@ -190,8 +190,8 @@ func brokenHandlers() map[string]struct {
 		}, "it claims nothing"},
 		"has one ID for all objects": {func(h *tool) {
 			h.id = func(string) handler.Claim { return handler.Claim{Kind: "tool", Name: "x"} }
-		}, "the replaced resource is not taken back"},
-		"undoes nothing":    {func(h *tool) { h.undo = "has" }, "the removed resource is not taken back"},
+		}, "the replaced resource is not pruned"},
+		"undoes nothing":    {func(h *tool) { h.undo = "has" }, "the removed resource is not pruned"},
 		"claims too little": {func(h *tool) { h.also = nil }, "/etc/tool changed and is claimed by none"},
 		"claims in no form": {func(h *tool) { h.also = append(h.also, handler.Claim{Kind: "tool"}) }, "needs a lower-case kind and a name"},
 		"writes outside of root": {func(h *tool) {

@@ -59,7 +59,7 @@ func (s *handlers) removed(t *testing.T, g Good) {
 	s.declare(t, m, nil)
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
-		t.Errorf("the removed resource is not taken back (-before +after):\n%s", diff)
+		t.Errorf("the removed resource is not pruned (-before +after):\n%s", diff)
 	}
 }
 
@@ -80,7 +80,7 @@ func (s *handlers) replaced(t *testing.T, g Good) {
 	s.declare(t, m, resources{name: replacement})
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
-		t.Errorf("the replaced resource is not taken back (-before +after):\n%s", diff)
+		t.Errorf("the replaced resource is not pruned (-before +after):\n%s", diff)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The modes in a checkout depend on the umask of its owner, and Keel judges SSH keys by them as sshd does.
+	// The modes in a checkout depend on the umask of its owner, and Keel evaluates SSH keys by them as sshd does.
 	copies := t.TempDir()
 	for name, source := range map[string]string{
 		"/examples": "/docs/examples",
@@ -39,7 +39,7 @@ func TestDocs(t *testing.T) {
 		"tutorials/appliance.md",
 		"guides/appliance-drift-alerts.md",
 		"guides/appliance-troubleshooting.md",
-		"guides/take-a-change-back.md",
+		"guides/undo-a-change.md",
 	} {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			page := doctest.Page(t, "docs/"+name)

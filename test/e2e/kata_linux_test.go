@@ -149,9 +149,9 @@ func (w *kataFixture) killedAtAnyMoment() {
 // kataFixture is a k0s node on which the test starts the agent in place of a kubelet.
 type kataFixture struct {
 	*agent
-	host webHost
-	gate *gate             // between the agent and the API server
-	last map[string]string // last result of keys
+	host         webHost
+	pausingProxy *pausingProxy     // between the agent and the API server
+	last         map[string]string // last result of keys
 }
 
 func newKataFixture(t *testing.T) *kataFixture {
@@ -170,7 +170,7 @@ func newKataFixture(t *testing.T) *kataFixture {
 	}
 	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{"--stability-window=100ms", fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, output: new(buffer)}
 	a.identify("5spot-system", "keel-kata-agent")
-	w := &kataFixture{agent: a, host: h, gate: newGate(a)}
+	w := &kataFixture{agent: a, host: h, pausingProxy: newPausingProxy(a)}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the file holds %q, and the Node has %v", w.file(), w.last)

@@ -21,10 +21,10 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// gate is a proxy that can pause the agent around its Node patches. Patch n has two
+// pausingProxy is a proxy that can pause the agent around its Node patches. Patch n has two
 // breakpoints: 2n-1 before the request is forwarded, and 2n before the response is
 // returned.
-type gate struct {
+type pausingProxy struct {
 	http.RoundTripper
 
 	mu          sync.Mutex
@@ -34,8 +34,8 @@ type gate struct {
 	resume      chan error    // resumes the agent; an error drops the request or response
 }
 
-// newGate connects the agent through a gate.
-func newGate(a *agent) *gate {
+// newPausingProxy connects the agent through a pausingProxy.
+func newPausingProxy(a *agent) *pausingProxy {
 	a.Helper()
 	next, err := rest.TransportFor(a.WithToken("")) // the agent sends its own
 	if err != nil {
@@ -45,7 +45,7 @@ func newGate(a *agent) *gate {
 	if err != nil {
 		a.Fatal(err)
 	}
-	g := &gate{RoundTripper: next, resume: make(chan error)}
+	g := &pausingProxy{RoundTripper: next, resume: make(chan error)}
 	quiet := log.New(io.Discard, "", 0) // killed agents leave broken connections
 	s := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: g, ErrorLog: quiet, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }})
 	s.Config.ErrorLog = quiet
@@ -67,7 +67,7 @@ func newGate(a *agent) *gate {
 	return g
 }
 
-func (g *gate) RoundTrip(r *http.Request) (*http.Response, error) {
+func (g *pausingProxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPatch || r.URL.Path != "/api/v1/nodes/"+kataNode {
 		return g.RoundTripper.RoundTrip(r)
 	}
@@ -86,7 +86,7 @@ func (g *gate) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // pass waits if this is the breakpoint to stop at.
-func (g *gate) pass() error {
+func (g *pausingProxy) pass() error {
 	g.mu.Lock()
 	g.breakpoints++
 	stops, stopped, resume := g.breakpoints == g.at, g.stopped, g.resume
@@ -99,14 +99,14 @@ func (g *gate) pass() error {
 }
 
 // breakpoint returns the number of breakpoints since the last call of stop.
-func (g *gate) breakpoint() int {
+func (g *pausingProxy) breakpoint() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.breakpoints
 }
 
 // stop sets the next breakpoint, counted from now, and resumes a paused agent.
-func (g *gate) stop(at int) {
+func (g *pausingProxy) stop(at int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	close(g.resume)
@@ -116,12 +116,12 @@ func (g *gate) stop(at int) {
 // pauseAt makes a change and waits until the agent reaches a breakpoint.
 func (w *kataFixture) pauseAt(at int, change func()) {
 	w.Helper()
-	w.gate.stop(at)
+	w.pausingProxy.stop(at)
 	change()
 	kubetest.Await(w.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
 		w.kubelet()
 		select {
-		case <-w.gate.stopped:
+		case <-w.pausingProxy.stopped:
 			return true
 		default:
 			return false
@@ -146,7 +146,7 @@ func (w *kataFixture) countKilled(with string, list []killStep) {
 	w.Helper()
 	last := 0 // breakpoint of the previous step; 0: unknown
 	check := func() {
-		if n := w.gate.breakpoint(); last > 0 && n != last {
+		if n := w.pausingProxy.breakpoint(); last > 0 && n != last {
 			w.Errorf("the agent sent %d PATCHes after the last one that this test knows: add them to the step", (n-last+1)/2)
 		}
 		last = 0
@@ -164,7 +164,7 @@ func (w *kataFixture) countKilled(with string, list []killStep) {
 					if err := w.process.KillAll(); err != nil {
 						w.Fatal(err)
 					}
-					w.gate.resume <- errors.New("the agent was killed")
+					w.pausingProxy.resume <- errors.New("the agent was killed")
 					if at == 2*s.patches {
 						last = at
 					}
@@ -194,7 +194,7 @@ func (w *kataFixture) betweenActions() {
 	var races []kataStep
 	for at := 1; at <= 4; at++ {
 		races = append(races, kataStep{"a new reference", deliver, one, true, 1},
-			kataStep{"no source, no reference " + breakpoint(at), func() { w.pauseAt(at, w.remove); w.clear(); w.gate.resume <- nil }, "", false, 1})
+			kataStep{"no source, no reference " + breakpoint(at), func() { w.pauseAt(at, w.remove); w.clear(); w.pausingProxy.resume <- nil }, "", false, 1})
 	}
 	w.expectRestarts("the source is deleted, and the reference while the agent works", races)
 	end := w.controller()
@@ -227,7 +227,7 @@ func (w *kataFixture) bothAtOnce() (end func()) {
 		w.Errorf("the agent has not removed the file: %q", text)
 	}
 	end = w.released()
-	w.gate.resume <- nil
+	w.pausingProxy.resume <- nil
 	return end
 }
 

@@ -51,7 +51,7 @@ show 0 'echo "workers = 64" >host/etc/shop.conf'
 show 14 'keel diff --root host -f workers.yaml'
 show 0 'keel apply --root host -f workers.yaml'
 
-say 'The edit was needed after all. Every change is in the history, and can be taken back:'
+say 'The edit was needed after all. Every change is in the history, and can be undone:'
 show 0 'keel history --root host'
 show 0 'keel undo --root host'
 show 0 'cat host/etc/shop.conf'

@@ -1,3 +1,3 @@
-// Package hosts tests what all commands that change a host have in common: the guard, the trial, the history and
-// the way back.
+// Package hosts tests what all commands that change a host have in common: the guard, health checks, the history and
+// undo.
 package hosts

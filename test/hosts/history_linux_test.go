@@ -30,7 +30,7 @@ func TestSoakScratchHistories(t *testing.T) {
 	campaign(t, 100, 20, func(s scope) *host { return newScratchHost(inMemory{s}) })
 }
 
-// TestSoakBootedHistories runs them on hosts in use, where sshd and sudo judge: 50 with KEEL_SOAK=1.
+// TestSoakBootedHistories runs them on hosts in use, where sshd and sudo check the result: 50 with KEEL_SOAK=1.
 func TestSoakBootedHistories(t *testing.T) {
 	campaign(t, 50, 1, func(s scope) *host {
 		used := [][]usedhost.Overlay{{usedhost.SSHNoPAM}, {usedhost.SSHSocket}, {usedhost.OtherFirewall}}
@@ -98,7 +98,7 @@ var (
 // A story is one history, with what its documents declare.
 type story struct {
 	*host
-	*judge
+	*oracle
 	r *rapid.T
 
 	// resources has the text of each resource that is declared, and owners the name of its document.
@@ -114,7 +114,7 @@ func newStory(r *rapid.T, h *host) *story {
 
 	return &story{
 		host:      h,
-		judge:     newJudge(h),
+		oracle:    newOracle(h),
 		r:         r,
 		resources: map[string]string{},
 		owners:    map[string]string{},
@@ -337,7 +337,7 @@ func (s *story) applyThroughAny(file string) {
 	s.apply(s.pick("entry point", "apply -f "+file, "apply -f "+documents, agent))
 }
 
-// command runs Keel, and has the result judged.
+// command runs Keel, and has the result checked.
 func (s *story) command(line string) (out string, code int) {
 	out, code = s.keel(line)
 	s.r.Logf("keel %s: exit %d\n%s", line, code, out)
@@ -351,7 +351,7 @@ func (s *story) command(line string) (out string, code int) {
 	return out, code
 }
 
-// apply runs a command. Sometimes it is taken back at once, which must leave the host as it was.
+// apply runs a command. Sometimes it is undone at once, which must leave the host as it was.
 func (s *story) apply(line string) {
 	s.last = line
 	before := s.state()
@@ -359,7 +359,7 @@ func (s *story) apply(line string) {
 
 	_, code := s.command(line)
 	if code != 0 {
-		defer s.giveUp()
+		defer s.discardRefusable()
 	}
 
 	if file, isApply := strings.CutPrefix(line, "apply -f "); isApply && code == 0 {
@@ -382,8 +382,9 @@ func (s *story) apply(line string) {
 	}
 }
 
-// giveUp sometimes drops the resources that may be refused. They would hold up the others for the rest of the history.
-func (s *story) giveUp() {
+// discardRefusable sometimes drops the resources that may be refused. They would hold up the others for the rest of
+// the history.
+func (s *story) discardRefusable() {
 	for _, resource := range []string{"admin", "sshd", "script"} {
 		if owner := s.owners[resource]; owner != "" && s.pick(resource, "drop", "drop", "keep") == "drop" {
 			delete(s.owners, resource)
@@ -423,7 +424,7 @@ func (s *story) kill() {
 	s.sh(fmt.Sprintf("timeout --foreground -s KILL 0.%03d keel %s", rapid.IntRange(50, 600).Draw(s.r, "ms"), line))
 	s.await("! pgrep '^(user|group)(add|mod|del)$|^ch(age|passwd)$'")
 
-	if s.read("/var/lib/keel/watchdog/trial/pending") != "" {
+	if s.read("/var/lib/keel/watchdog/apply/pending") != "" {
 		s.keel("undo") // instead of waiting for the watchdog
 	}
 

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/test/hosttest"
 )
 
-// A judge knows what people have done to a host, and nothing of how Keel works.
-type judge struct {
+// An oracle knows what people have done to a host, and nothing of how Keel works.
+type oracle struct {
 	h *host
 
 	logins []*loginStory // all that were ever issued
@@ -22,7 +22,7 @@ type judge struct {
 	guests    map[string]string // the accounts that Keel was never told about
 	version   string            // of the package
 
-	checked  string // the state that was judged last
+	checked  string // the state that was checked last
 	accounts string // the same for the account files
 }
 
@@ -40,8 +40,8 @@ type event struct {
 	forced bool
 }
 
-func newJudge(h *host) *judge {
-	j := &judge{h: h, edits: map[string]string{}, passwords: map[string]string{}, guests: map[string]string{}}
+func newOracle(h *host) *oracle {
+	j := &oracle{h: h, edits: map[string]string{}, passwords: map[string]string{}, guests: map[string]string{}}
 	j.version = h.read(program)
 	j.issue("admin")
 	j.check(event{})
@@ -50,13 +50,13 @@ func newJudge(h *host) *judge {
 }
 
 // issue returns the number of a new key.
-func (j *judge) issue(user string) int {
+func (j *oracle) issue(user string) int {
 	j.logins = append(j.logins, &loginStory{login: login{user: user, key: len(j.logins)}})
 	return len(j.logins) - 1
 }
 
 // account describes a user with her password and groups.
-func (j *judge) account(user string) string {
+func (j *oracle) account(user string) string {
 	var groups []string
 
 	for _, name := range []string{"sudo", "adm"} {
@@ -69,7 +69,7 @@ func (j *judge) account(user string) string {
 }
 
 // state describes all that the documents can change.
-func (j *judge) state() string {
+func (j *oracle) state() string {
 	state := j.account("admin") + j.account("dana") + fmt.Sprintln(j.h.entry("/etc/group", "web"))
 
 	for _, file := range append([]string{program, allowUsers, "/etc/sudoers.d/dana", keysOf("admin"), keysOf("dana")}, edited...) {
@@ -81,11 +81,11 @@ func (j *judge) state() string {
 	return state
 }
 
-func (j *judge) hasAdministrator() bool {
+func (j *oracle) hasAdministrator() bool {
 	return slices.ContainsFunc(j.logins, func(l *loginStory) bool { return j.h.lists(l.login) && j.h.administers(l.login) })
 }
 
-func (j *judge) check(e event) {
+func (j *oracle) check(e event) {
 	if !j.hasAdministrator() {
 		j.h.t.Fatalf("no administrator can log in:\n%s", j.state())
 	}
@@ -99,7 +99,7 @@ func (j *judge) check(e event) {
 	}
 }
 
-func (j *judge) checkKeys(e event) {
+func (j *oracle) checkKeys(e event) {
 	declared := j.h.read(instance)
 	for _, name := range names {
 		declared += j.h.read(documents + "/" + name + ".yaml")
@@ -139,7 +139,7 @@ func revision(h *host, name string) (keys string) {
 
 var storedKeys = regexp.MustCompile(`"authorizedKeys":"([^"]*)"`)
 
-func (j *judge) checkAccounts(e event) {
+func (j *oracle) checkAccounts(e event) {
 	files := j.h.read("/etc/passwd") + j.h.read("/etc/shadow") + j.h.read("/etc/group") + j.h.read("/etc/gshadow")
 	if files == j.accounts {
 		return
@@ -164,7 +164,7 @@ func (j *judge) checkAccounts(e event) {
 	}
 }
 
-func (j *judge) checkEdits(e event) {
+func (j *oracle) checkEdits(e event) {
 	for line, file := range j.edits {
 		if strings.Contains(j.h.read(file), line) {
 			continue

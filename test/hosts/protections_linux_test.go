@@ -81,7 +81,7 @@ func TestEntryPoints(t *testing.T) {
 			if !strings.HasPrefix(name, "Instance") { // which has no rollout
 				h.write("/etc/app.conf", ":")
 				h.startApp()
-				checkTrial(h, removal("/etc/app.conf", ":", "services: [app], "+quick+", "))
+				checkCheckedApply(h, removal("/etc/app.conf", ":", "services: [app], "+quick+", "))
 			}
 		})
 	}
@@ -121,7 +121,7 @@ func checkGuard(h *host, line string) {
 	h.expect("history 2", 0, "rolled back", "-"+hosttest.Key(0))
 }
 
-func checkTrial(h *host, line string) {
+func checkCheckedApply(h *host, line string) {
 	h.expect(line, 16, "rolled back")
 	h.must("test -e /etc/app.conf; systemctl is-active app")
 	h.expect("history 2", 0, "rolled back")
@@ -195,7 +195,7 @@ func TestGuard_whicheverHandlerCausesIt(t *testing.T) {
 	h.expect("apply -f "+h.declare("z", "{allowLockout: true, type: user, params: {name: dana, groups: ''}}"), 0, "last administrator")
 }
 
-func TestTrial_survivesItsCommand(t *testing.T) {
+func TestCheckedApply_survivesItsCommand(t *testing.T) {
 	t.Parallel()
 
 	h := bootHost(t)

@@ -11,7 +11,7 @@ import (
 
 // A FreeBSD is a Host with a fake rc.d, on which ops becomes root with su.
 type FreeBSD struct {
-	*Host
+	*Fake
 
 	// By the name of a script. At first they have only sshd.
 	Running map[string]bool
@@ -20,7 +20,7 @@ type FreeBSD struct {
 
 // NewFreeBSD returns a running host.
 func NewFreeBSD(t *testing.T) *FreeBSD {
-	f := &FreeBSD{Host: New(t), Running: map[string]bool{"sshd": true}, Enabled: map[string]bool{"sshd": true}}
+	f := &FreeBSD{Fake: New(t), Running: map[string]bool{"sshd": true}, Enabled: map[string]bool{"sshd": true}}
 	f.OnCommand = f.service
 
 	f.Must(os.Remove(f.Root + "/etc/shadow"))
@@ -41,7 +41,7 @@ func NewFreeBSD(t *testing.T) *FreeBSD {
 
 // Env returns the environment of a command that takes Tree for the root of its own system.
 func (f *FreeBSD) Env() plugin.Env {
-	env := f.Host.Env()
+	env := f.Fake.Env()
 	env.Root = "/"
 
 	return env

@@ -49,8 +49,8 @@ func Administered(t testing.TB, root string) {
 	)(t, root)
 }
 
-// A Host is an Administered root with a fake systemd. It only notes other commands.
-type Host struct {
+// A Fake is an Administered root with a fake systemd. It only notes other commands.
+type Fake struct {
 	T       *testing.T
 	Root    string
 	Tree    *host.Tree
@@ -63,8 +63,8 @@ type Host struct {
 }
 
 // New returns a host that is not booted.
-func New(t *testing.T) *Host {
-	h := &Host{T: t, Root: t.TempDir(), Systemd: contract.Systemd{Dir: t.TempDir()}}
+func New(t *testing.T) *Fake {
+	h := &Fake{T: t, Root: t.TempDir(), Systemd: contract.Systemd{Dir: t.TempDir()}}
 	Administered(t, h.Root)
 	h.Tree = contract.Open(t, h.Root)
 
@@ -72,15 +72,15 @@ func New(t *testing.T) *Host {
 }
 
 // Boot makes the host look as if systemd ran on it.
-func (h *Host) Boot() { h.Write("/run/systemd/system/.keep", "") }
+func (h *Fake) Boot() { h.Write("/run/systemd/system/.keep", "") }
 
 // Env returns the environment of a command on the host.
-func (h *Host) Env() plugin.Env {
+func (h *Fake) Env() plugin.Env {
 	return plugin.Env{Root: h.Root, Run: h, Now: time.Now, Log: slog.New(slog.DiscardHandler), User: "ops"}
 }
 
 // Run implements command.Runner.
-func (h *Host) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (h *Fake) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if c.Argv[0] == "systemctl" {
 		return h.Systemd.Run(ctx, c)
 	}
@@ -100,7 +100,7 @@ func (h *Host) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 }
 
 // Ran returns the other commands that were no queries, separated by semicolons.
-func (h *Host) Ran() string {
+func (h *Fake) Ran() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
@@ -108,15 +108,15 @@ func (h *Host) Ran() string {
 }
 
 // Write changes a file as another program would.
-func (h *Host) Write(name, content string) { contract.Files(name, content)(h.T, h.Root) }
+func (h *Fake) Write(name, content string) { contract.Files(name, content)(h.T, h.Root) }
 
 // Replace changes a part of a file in that way.
-func (h *Host) Replace(name, from, to string) {
+func (h *Fake) Replace(name, from, to string) {
 	h.Write(name, strings.Replace(h.Read(name), from, to, 1))
 }
 
 // Read returns "missing" for a file that cannot be read.
-func (h *Host) Read(name string) string {
+func (h *Fake) Read(name string) string {
 	content, err := os.ReadFile(h.Root + name)
 	if err != nil {
 		return "missing"
@@ -126,7 +126,7 @@ func (h *Host) Read(name string) string {
 }
 
 // Put changes a file as Keel does.
-func (h *Host) Put(to host.Recorder, name, content string) error {
+func (h *Fake) Put(to host.Recorder, name, content string) error {
 	attr := host.Attr{Fresh: 0o644, Parents: 0o755, Last: host.Follow}
 	_, err := h.Tree.WithUndo(h.T.Context(), to).Put(h.T.Context(), name, strings.NewReader(content), attr)
 
@@ -134,7 +134,7 @@ func (h *Host) Put(to host.Recorder, name, content string) error {
 }
 
 // Expect checks the result of Read.
-func (h *Host) Expect(name, want string) {
+func (h *Fake) Expect(name, want string) {
 	h.T.Helper()
 
 	if got := h.Read(name); got != want {
@@ -143,7 +143,7 @@ func (h *Host) Expect(name, want string) {
 }
 
 // Must ends the test after an error.
-func (h *Host) Must(err error) {
+func (h *Fake) Must(err error) {
 	h.T.Helper()
 
 	if err != nil {
@@ -152,7 +152,7 @@ func (h *Host) Must(err error) {
 }
 
 // ExpectError checks that an error contains a text, or is nil if that is empty.
-func (h *Host) ExpectError(err error, want string) {
+func (h *Fake) ExpectError(err error, want string) {
 	h.T.Helper()
 
 	if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {

@@ -34,11 +34,11 @@ health = (function() %s end)()
 io.write(health.status, ": ", health.message)`
 
 	for conditions, want := range map[string]string{
-		`c("Ready", "True", "Applied", 1)`:                          "Progressing: waiting for Keel's controller",
-		`c("Ready", "False", "RolloutBlocked", 2)`:                  "Progressing: Ready",
-		`c("Ready", "False", "RolloutPaused", 2)`:                   "Suspended: Ready",
-		`c("Ready", "False", "", 2), c("Stalled", "True", "", 2)`:   "Degraded: Ready",
-		`c("Ready", "True", "", 2), c("LeftBehind", "True", "", 2)`: "Healthy: Ready; LeftBehind",
+		`c("Ready", "True", "Applied", 1)`:                        "Progressing: waiting for Keel's controller",
+		`c("Ready", "False", "RolloutBlocked", 2)`:                "Progressing: Ready",
+		`c("Ready", "False", "RolloutPaused", 2)`:                 "Suspended: Ready",
+		`c("Ready", "False", "", 2), c("Stalled", "True", "", 2)`: "Degraded: Ready",
+		`c("Ready", "True", "", 2), c("Orphaned", "True", "", 2)`: "Healthy: Ready; Orphaned",
 	} {
 		for _, kind := range []string{"NodeConfig", "KataConfig"} {
 			script := patch.Data["resource.customizations.health.keel.tlspu.io_"+kind]

@@ -15,30 +15,30 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestGrants_onlyTheControllerWritesThem(t *testing.T) {
-	const name, states = "grants", "/apis/keel.tlspu.io/v1alpha1/nodestates"
+func TestSlots_onlyTheControllerWritesThem(t *testing.T) {
+	const name, states = "slots", "/apis/keel.tlspu.io/v1alpha1/nodestates"
 	s := deploy(t)
-	nodeConfig(t, s, "grants-controller")
-	nodeAgent, controller := agent(t, s, name), controlplane(t, s, "grants-controller")
+	nodeConfig(t, s, "slots-controller")
+	nodeAgent, controller := agent(t, s, name), controlplane(t, s, "slots-controller")
 	patch := func(who *rest.Config, subresource string, body object) error {
 		return s.Do(t.Context(), who, http.MethodPatch, states+"/"+name+subresource, body, nil)
 	}
-	grant := func(id int) object { return object{"grant": object{"id": id, "nodeConfig": "a", "revision": "b"}} }
-	accept := func(id int) object { return object{"status": object{"acceptedGrantID": id}} }
+	slot := func(id int) object { return object{"slot": object{"id": id, "nodeConfig": "a", "revision": "b"}} }
+	accept := func(id int) object { return object{"status": object{"acceptedSlotID": id}} }
 
-	granted := nodeState(name)
-	granted["spec"] = grant(1)
-	expectRejected(t, s.Do(t.Context(), nodeAgent, http.MethodPost, states, granted, nil), http.StatusForbidden, "spec.grant")
+	assigned := nodeState(name)
+	assigned["spec"] = slot(1)
+	expectRejected(t, s.Do(t.Context(), nodeAgent, http.MethodPost, states, assigned, nil), http.StatusForbidden, "spec.slot")
 	makeState(t, s, nodeAgent, nodeState(name))
-	if err := errors.Join(patch(controller, "", object{"spec": grant(1)}), patch(nodeAgent, "/status", accept(1))); err != nil {
+	if err := errors.Join(patch(controller, "", object{"spec": slot(1)}), patch(nodeAgent, "/status", accept(1))); err != nil {
 		t.Fatal(err)
 	}
-	expectRejected(t, patch(nodeAgent, "", object{"spec": grant(2)}), http.StatusForbidden, "spec.grant")
-	expectRejected(t, patch(nodeAgent, "", object{"spec": nil}), http.StatusForbidden, "spec.grant")
-	for _, forged := range []object{{"accepted": object{"a": grant(1)["grant"]}}, {"confirmedReboot": 1}, {"observation": object{"requestID": 1}}} {
-		expectRejected(t, patch(nodeAgent, "", object{"spec": forged}), http.StatusForbidden, "spec.grant")
+	expectRejected(t, patch(nodeAgent, "", object{"spec": slot(2)}), http.StatusForbidden, "spec.slot")
+	expectRejected(t, patch(nodeAgent, "", object{"spec": nil}), http.StatusForbidden, "spec.slot")
+	for _, forged := range []object{{"accepted": object{"a": slot(1)["slot"]}}, {"confirmedReboot": 1}, {"observation": object{"requestID": 1}}} {
+		expectRejected(t, patch(nodeAgent, "", object{"spec": forged}), http.StatusForbidden, "spec.slot")
 	}
-	expectRejected(t, patch(nodeAgent, "/status", accept(2)), http.StatusForbidden, "acceptedGrantID")
+	expectRejected(t, patch(nodeAgent, "/status", accept(2)), http.StatusForbidden, "acceptedSlotID")
 	expectRejected(t, patch(controller, "/status", accept(0)), http.StatusForbidden)
 	expectRejected(t, patch(controller, "", withLabels(object{"a": "b"})), http.StatusForbidden, "only the spec")
 }

@@ -38,7 +38,7 @@ type Cluster interface {
 	Wait()
 
 	// Settle ends all faults, and requires that every live node gets the configs. It may retry only a
-	// revision that was undone, or whose trial was hit by a fault: Keel cannot tell that from a bad one.
+	// revision that was undone, or whose canary update was hit by a fault: Keel cannot tell that from a bad one.
 	Settle(configs []Config)
 }
 

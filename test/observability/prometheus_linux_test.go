@@ -81,8 +81,8 @@ func (f *fleet) testPrometheus(t *testing.T) {
 	}
 	f.sh(t, "kubectl delete nodeconfig halts")
 
-	if rule := p.rules(t)["KeelRolloutHeldBack"]; p.hasResult(t, rule, time.Now()) || !p.hasResult(t, rule, time.Now().Add(25*time.Hour)) {
-		t.Error("KeelRolloutHeldBack must fire once a pause has lasted a day, and not before")
+	if rule := p.rules(t)["KeelRolloutWaiting"]; p.hasResult(t, rule, time.Now()) || !p.hasResult(t, rule, time.Now().Add(25*time.Hour)) {
+		t.Error("KeelRolloutWaiting must fire once a pause has lasted a day, and not before")
 	}
 }
 

@@ -121,7 +121,7 @@ func (f *fleet) testKeyboard(t *testing.T, b *browser.Browser) {
 	b.Await(t, "h1", "^Node web-2 Ready$")
 	f.sh(t, "kubectl uncordon db-1")
 
-	b.Await(t, "#configuration", "registry-ca Waiting .* no controller gives it a turn. It would: .*/etc/registry.crt")
+	b.Await(t, "#configuration", "registry-ca Waiting .* no controller gives it a slot. It would: .*/etc/registry.crt")
 	b.Await(t, "#events", "motd Changed web-2: ")
 
 	b.Follow(t, "nodeconfig/registry-ca")
@@ -189,7 +189,7 @@ func (f *fleet) testStableURLs(t *testing.T, b *browser.Browser) {
 	b.Await(t, "#nodes tbody", "^db-1 Drifted .* Audit mode: content")
 
 	f.sh(t, "unset KUBECONFIG; "+b.Command(t, "Enforce"))
-	b.Await(t, "#nodes tbody", "db-1 Waiting .* no controller gives it a turn")
+	b.Await(t, "#nodes tbody", "db-1 Waiting .* no controller gives it a slot")
 
 	f.sh(t, "kubectl delete nodeconfig later")
 	b.Await(t, "main", "There is no such NodeConfig")

@@ -1,6 +1,6 @@
 # make docs builds this site. See docs/develop/documentation.md.
 site_name: Keel
-site_description: Keel keeps machines in their declared state, and takes back a change that breaks one.
+site_description: Keel keeps machines in their declared state, and rolls back a change that breaks one.
 site_url: https://tlspu.github.io/keel/
 docs_dir: ../../docs
 

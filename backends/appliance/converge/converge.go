@@ -24,7 +24,7 @@ import (
 type Options struct {
 	Env plugin.Env
 	// Host must not cache queries, and its Spec must be set.
-	Host observe.Host
+	Host observe.Inspector
 	// Selection is nil if the spec names no appliance.
 	Selection *manifest.Selection
 	// Diff holds the targets of keel diff, which decide whether a field is in sync.

@@ -421,7 +421,7 @@ func TestDigestHooks_checksEachHook(t *testing.T) {
 func TestDeclaredAccount_givesANewUserNoPrivilege(t *testing.T) {
 	spec := appliancetest.ParseSpec(t, "version: 1\nusers: {eve: {shell: /bin/sh}}")
 
-	if got := declaredAccount(spec, access.Host{}, "eve"); got.UID == 0 {
+	if got := declaredAccount(spec, access.LoginPolicy{}, "eve"); got.UID == 0 {
 		t.Errorf("she counts as root: %+v", got)
 	}
 }

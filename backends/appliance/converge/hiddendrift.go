@@ -9,15 +9,15 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Unseen returns the target of keel diff for what apply would change or refuse although no field
+// HiddenDrift returns the target of keel diff for what apply would change or refuse although no field
 // drifts, such as the mode of a file or a hook that has not run. It has a field only for such a task.
-func Unseen(o Options) drift.Target { return unseen{newTasks(&o)} }
+func HiddenDrift(o Options) drift.Target { return hiddenDrift{newTasks(&o)} }
 
-type unseen struct{ tasks []*task }
+type hiddenDrift struct{ tasks []*task }
 
-func (unseen) ID() string { return "derived" }
+func (hiddenDrift) ID() string { return "derived" }
 
-func (u unseen) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+func (u hiddenDrift) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	for _, t := range u.tasks {
 		want, have, err := t.observeFields(ctx)
 		if err != nil {

@@ -115,7 +115,7 @@ func checkSudoAfterRename(p *plan, name string) {
 	renamed := machine
 	renamed.Name = name
 
-	if err := machine.CheckBecoming(renamed); err != nil {
+	if err := machine.CheckTransition(renamed); err != nil {
 		p.checkAccess(fmt.Errorf("sudoers names the host %s, so %w: add %s there", machine.Name, err, name))
 	}
 }

@@ -216,7 +216,7 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 }
 
 // digestHooks checks that the hooks are safe to run, and returns a digest of their names and contents.
-func digestHooks(h observe.Host, dir string, hooks []string) (string, error) {
+func digestHooks(h observe.Inspector, dir string, hooks []string) (string, error) {
 	digest := sha256.New()
 	for _, hook := range hooks {
 		if err := manifest.CheckHook(h, dir, hook); err != nil {

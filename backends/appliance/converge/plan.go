@@ -28,7 +28,7 @@ import (
 // whole task before its first change.
 type plan struct {
 	*task
-	host   observe.Host
+	host   observe.Inspector
 	spec   *apispec.Spec
 	report drift.Report
 
@@ -197,7 +197,7 @@ func (t *task) runHandler(
 		Note:     func(text string) { t.warn(text) },
 	}
 
-	r := drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).WithUndo(recorder).Target(spec), o)
+	r := drift.Ensure(ctx, handler.NewExecutor(t.Env.Root, tree, t.Env.Run).WithUndo(recorder).Target(spec), o)
 	if refusal := r.Before.Refusal(); refusal != nil {
 		r.Err = refusal
 	}

@@ -31,8 +31,8 @@ type renaming struct {
 	name    string
 	oldFQDN string // "" if there is none
 	fqdn    string
-	// givenUp is set if the spec replaces oldFQDN, so that the host need not accept mail for it.
-	givenUp bool
+	// dropsOldFQDN is set if the spec replaces oldFQDN, so that the host need not accept mail for it.
+	dropsOldFQDN bool
 }
 
 // newRenaming derives the new FQDN from the old one, unless it is declared.
@@ -46,7 +46,7 @@ func newRenaming(old, name, oldFQDN, declaredFQDN string) renaming {
 	label, domain, _ := strings.Cut(oldFQDN, ".")
 	isHostInDomain := strings.EqualFold(label, firstLabel(old)) && !isDomain(oldFQDN)
 
-	r.givenUp = declaredFQDN != "" && isHostInDomain
+	r.dropsOldFQDN = declaredFQDN != "" && isHostInDomain
 
 	if declaredFQDN == "" && isHostInDomain {
 		r.fqdn = firstLabel(name) + "." + domain
@@ -107,7 +107,7 @@ func (r renaming) inPostfix(text string) string {
 	renamed := mail.inSetting(text, myHostname)
 
 	inList := mail
-	if !r.givenUp && slices.Contains(destinations(text, r.name), r.fqdn) {
+	if !r.dropsOldFQDN && slices.Contains(destinations(text, r.name), r.fqdn) {
 		inList.oldFQDN = "" // it has both already, as after an interrupted run
 	}
 
@@ -117,7 +117,7 @@ func (r renaming) inPostfix(text string) string {
 	lost := ""
 
 	for _, domain := range before {
-		isOwnName := strings.EqualFold(domain, mail.old) || (r.givenUp && strings.EqualFold(domain, r.oldFQDN))
+		isOwnName := strings.EqualFold(domain, mail.old) || (r.dropsOldFQDN && strings.EqualFold(domain, r.oldFQDN))
 		if !isOwnName && firstLabel(domain) != "localhost" && !slices.Contains(accepted, domain) {
 			lost += ", " + domain
 			accepted = append(accepted, domain)

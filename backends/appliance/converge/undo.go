@@ -13,7 +13,7 @@ import (
 
 // CheckFirewall returns an error if the ruleset would close the port of SSH once files have these texts.
 func CheckFirewall(ctx context.Context, env plugin.Env, files map[string]string) error {
-	now, release, err := observe.NewHost(env).Open()
+	now, release, err := observe.NewInspector(env).Open()
 	if err != nil {
 		return err
 	}
@@ -31,8 +31,8 @@ func CheckFirewall(ctx context.Context, env plugin.Env, files map[string]string)
 	return checkRestoredFirewall(ctx, now, after)
 }
 
-func checkRestoredFirewall(ctx context.Context, now, after observe.Host) error {
-	check := func(h observe.Host) error {
+func checkRestoredFirewall(ctx context.Context, now, after observe.Inspector) error {
+	check := func(h observe.Inspector) error {
 		rules := firewall.Ruleset(conf.Lines(h.ReadFile(firewall.File).Text))
 		if len(rules) == 0 {
 			return nil

@@ -21,12 +21,12 @@ import (
 )
 
 // readAccess returns who can log in to a host.
-func readAccess(h observe.Host) (access.Host, error) {
+func readAccess(h observe.Inspector) (access.LoginPolicy, error) {
 	return access.Read(access.Source{Files: h.Files, KeyFiles: keyFiles{h}, Now: h.Now()})
 }
 
 // keyFiles reads files as sshd does, even if they are not text.
-type keyFiles struct{ host observe.Host }
+type keyFiles struct{ host observe.Inspector }
 
 func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
 	text, err := k.host.ReadExact(name, limit)
@@ -39,7 +39,7 @@ func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
 
 // usersInSafeOrder returns the declared users, those with the most access first. An administrator
 // is then in place before another one loses access.
-func usersInSafeOrder(h observe.Host) []string {
+func usersInSafeOrder(h observe.Inspector) []string {
 	names := h.Spec.Keys("users")
 	if len(names) < 2 {
 		return names
@@ -59,7 +59,7 @@ func usersInSafeOrder(h observe.Host) []string {
 }
 
 // declaredAccount returns an account as it is once the spec is applied.
-func declaredAccount(spec *apispec.Spec, machine access.Host, name string) access.Account {
+func declaredAccount(spec *apispec.Spec, machine access.LoginPolicy, name string) access.Account {
 	at := document.Path{"users", name}
 
 	account, exists := machine.Accounts[name]
@@ -144,7 +144,7 @@ func (u userPlan) needs(field string) bool {
 }
 
 // planAccount creates the user, or sets the shell and the groups.
-func (u userPlan) planAccount(ctx context.Context, machine access.Host) error {
+func (u userPlan) planAccount(ctx context.Context, machine access.LoginPolicy) error {
 	values := params{"name": u.name}
 
 	var changes []string

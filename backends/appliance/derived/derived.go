@@ -17,7 +17,7 @@ import (
 
 // Targets returns the targets that follow from the manifests, in report order. selection is
 // nil if the spec names no appliance.
-func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target) {
+func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Target) {
 	add := func(id string, compare compareFunc) {
 		all = append(all, &target{id: id, host: h, selection: selection, compare: compare})
 	}
@@ -41,11 +41,11 @@ func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target)
 }
 
 // Unresolved returns the target that stands in for all others if the manifests are unusable.
-func Unresolved(h observe.Host, cause error) drift.Target {
+func Unresolved(h observe.Inspector, cause error) drift.Target {
 	return &target{
 		id:   "overlays",
 		host: h,
-		compare: func(context.Context, observe.Host, *manifest.Selection) comparison {
+		compare: func(context.Context, observe.Inspector, *manifest.Selection) comparison {
 			return comparison{
 				declared: "those of appliance " + h.Spec.Text("appliance", "name"),
 				observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause)),
@@ -62,12 +62,12 @@ type comparison struct {
 }
 
 // A compareFunc reads one field.
-type compareFunc func(context.Context, observe.Host, *manifest.Selection) comparison
+type compareFunc func(context.Context, observe.Inspector, *manifest.Selection) comparison
 
 // A target compares the single field named by its ID.
 type target struct {
 	id        string
-	host      observe.Host
+	host      observe.Inspector
 	selection *manifest.Selection
 	compare   compareFunc
 }
@@ -100,7 +100,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 }
 
 // compareFile compares a whole file. problem is set if want could not be rendered.
-func compareFile(h observe.Host, name, description, want string, problem *drift.Unknown) comparison {
+func compareFile(h observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
 	file := h.ReadFile(name)
 	c := comparison{declared: description}
 	switch {
@@ -119,7 +119,7 @@ func compareFile(h observe.Host, name, description, want string, problem *drift.
 }
 
 // linksTo reports whether name is a symlink to target. It returns an Unknown if it cannot tell.
-func linksTo(h observe.Host, name, target string) any {
+func linksTo(h observe.Inspector, name, target string) any {
 	if _, problem := h.Exists(name); problem != nil {
 		return *problem
 	}
@@ -128,7 +128,7 @@ func linksTo(h observe.Host, name, target string) any {
 	return actual == target
 }
 
-func monitFile(ctx context.Context, h observe.Host, s *manifest.Selection) comparison {
+func monitFile(ctx context.Context, h observe.Inspector, s *manifest.Selection) comparison {
 	settings, problem := monit.ReadSettings(h)
 	want, _ := settings.RenderManifest(h.Spec, s, monit.ReadServices(ctx, h))
 	c := compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
@@ -146,7 +146,7 @@ func monitFile(ctx context.Context, h observe.Host, s *manifest.Selection) compa
 	return c
 }
 
-func monitIncluded(_ context.Context, h observe.Host, _ *manifest.Selection) comparison {
+func monitIncluded(_ context.Context, h observe.Inspector, _ *manifest.Selection) comparison {
 	if !h.Spec.Has("monitor") {
 		return comparison{
 			declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"},
@@ -159,7 +159,7 @@ func monitIncluded(_ context.Context, h observe.Host, _ *manifest.Selection) com
 	}
 }
 
-func firewallFile(_ context.Context, h observe.Host, s *manifest.Selection) (c comparison) {
+func firewallFile(_ context.Context, h observe.Inspector, s *manifest.Selection) (c comparison) {
 	if h.Spec.Bool("firewall", "enabled") {
 		want, _, problem := firewall.Desired(h, s)
 		return compareFile(h, firewall.File, "the ruleset apply renders", want.Script(), problem)
@@ -177,7 +177,7 @@ func firewallFile(_ context.Context, h observe.Host, s *manifest.Selection) (c c
 
 // firewallLoaded computes the digest from the rules in the kernel. The digest in the table's
 // comment would survive an edit.
-func firewallLoaded(_ context.Context, h observe.Host, s *manifest.Selection) (c comparison) {
+func firewallLoaded(_ context.Context, h observe.Inspector, s *manifest.Selection) (c comparison) {
 	if !h.Live {
 		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
 	}
@@ -209,7 +209,7 @@ func firewallLoaded(_ context.Context, h observe.Host, s *manifest.Selection) (c
 	return c
 }
 
-func firewallPersistent(_ context.Context, h observe.Host, _ *manifest.Selection) comparison {
+func firewallPersistent(_ context.Context, h observe.Inspector, _ *manifest.Selection) comparison {
 	c := comparison{declared: true, observed: linksTo(h, firewall.UnitLink, firewall.UnitFile)}
 	unit := h.ReadFile(firewall.UnitFile)
 	if h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {

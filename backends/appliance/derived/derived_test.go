@@ -15,7 +15,7 @@ import (
 )
 
 // newHost returns an offline host with the given files.
-func newHost(t *testing.T, files map[string]string) observe.Host {
+func newHost(t *testing.T, files map[string]string) observe.Inspector {
 	t.Helper()
 
 	root := t.TempDir()
@@ -26,7 +26,7 @@ func newHost(t *testing.T, files map[string]string) observe.Host {
 		must(t, os.WriteFile(root+name, []byte(text), 0o644))
 	}
 
-	h, release, err := observe.Host{Root: root}.Open()
+	h, release, err := observe.Inspector{Root: root}.Open()
 	must(t, err)
 	t.Cleanup(release)
 

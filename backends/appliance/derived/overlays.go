@@ -44,7 +44,7 @@ func (u Unit) In(state string) bool {
 }
 
 // ReadUnits queries systemd on a booted host, and reads the .wants links otherwise.
-func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Unit, err error) {
+func ReadUnits(ctx context.Context, h observe.Inspector, names []string) (units []Unit, err error) {
 	if len(names) > 0 && h.Booted() {
 		return queryUnits(ctx, h, names)
 	}
@@ -62,7 +62,7 @@ func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Uni
 }
 
 // queryUnits asks systemd for the state of units.
-func queryUnits(ctx context.Context, h observe.Host, names []string) (units []Unit, err error) {
+func queryUnits(ctx context.Context, h observe.Inspector, names []string) (units []Unit, err error) {
 	client := command.Systemd(h.Run)
 	states, err := client.Show(ctx, "UnitFileState,"+systemd.StateProperties, names...)
 	if err != nil {
@@ -101,7 +101,7 @@ func queryUnits(ctx context.Context, h observe.Host, names []string) (units []Un
 	return units, nil
 }
 
-func linkState(h observe.Host, unit string) (string, error) {
+func linkState(h observe.Inspector, unit string) (string, error) {
 	const dir = "/etc/systemd/system/"
 	if target, _ := h.Files.Readlink(dir + unit); target == "/dev/null" {
 		return "masked", nil
@@ -121,7 +121,7 @@ func linkState(h observe.Host, unit string) (string, error) {
 }
 
 // overlayState returns "enabled", "disabled", the state of each unit, or an Unknown.
-func overlayState(ctx context.Context, h observe.Host, overlay *manifest.Manifest) any {
+func overlayState(ctx context.Context, h observe.Inspector, overlay *manifest.Manifest) any {
 	units, err := ReadUnits(ctx, h, overlay.Units())
 	if err != nil {
 		return drift.UnknownFrom(err)
@@ -143,7 +143,7 @@ func overlayState(ctx context.Context, h observe.Host, overlay *manifest.Manifes
 
 // overlays is the target for the overlays section.
 type overlays struct {
-	host      observe.Host
+	host      observe.Inspector
 	selection *manifest.Selection
 }
 
@@ -180,7 +180,7 @@ func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State,
 }
 
 // ReadName reads the name of the installed appliance.
-func ReadName(_ context.Context, h observe.Host) []observe.Reading {
+func ReadName(_ context.Context, h observe.Inspector) []observe.Reading {
 	name, err := (manifest.Catalog{Host: h}).Top()
 	switch {
 	case err != nil:
@@ -196,7 +196,7 @@ func ReadName(_ context.Context, h observe.Host) []observe.Reading {
 
 // ReadSelection reads the installation, overlays and firewall sections for inspect. Values
 // that leave no trace on the host are taken from its installed spec.
-func ReadSelection(ctx context.Context, h observe.Host) (all []observe.Reading) {
+func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Reading) {
 	catalog := manifest.Catalog{Host: h}
 	name, _ := catalog.Top() // ReadName reports the error
 

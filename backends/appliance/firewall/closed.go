@@ -37,7 +37,7 @@ func (r Ruleset) Opens(protocol string, port int) bool {
 }
 
 // Closed returns the listeners of a live host that other machines cannot reach through the ruleset.
-func (r Ruleset) Closed(ctx context.Context, h observe.Host) ([]observe.Listener, error) {
+func (r Ruleset) Closed(ctx context.Context, h observe.Inspector) ([]observe.Listener, error) {
 	const dhcpv6Client = 546
 
 	if !h.Live {
@@ -57,7 +57,7 @@ func (r Ruleset) Closed(ctx context.Context, h observe.Host) ([]observe.Listener
 
 // CheckTunnels returns an error if the ruleset closes the port of a tunnel, which may be the only way
 // to reach sshd. closed is the result of Closed.
-func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Host, closed []observe.Listener) error {
+func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Inspector, closed []observe.Listener) error {
 	dialing, err := r.checkWireGuardFiles(ctx, h)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Host, closed []obse
 	return nil
 }
 
-func hasWireGuardDevice(h observe.Host) bool {
+func hasWireGuardDevice(h observe.Inspector) bool {
 	names, _ := h.Glob(sysfs + "*/uevent")
 
 	return slices.ContainsFunc(names, func(name string) bool {
@@ -110,7 +110,7 @@ func hasWireGuardDevice(h observe.Host) bool {
 
 // checkWireGuardFiles checks the tunnels that are up or start at boot. It returns the random ports
 // of those that only dial out, whose replies belong to an established connection.
-func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Host) (dialing []string, err error) {
+func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Inspector) (dialing []string, err error) {
 	names, problem := h.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
 		return nil, errors.New(problem.Reason)

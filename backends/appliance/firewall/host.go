@@ -35,7 +35,7 @@ const sysfs = "/sys/class/net/"
 //
 // Bridges come and go with their guests. That is no reason to change the firewall, so a ruleset that
 // is otherwise right keeps its bridges, unless the host serves DNS or DHCP and has a new one.
-func Desired(h observe.Host, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
+func Desired(h observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
 	current, problem := guestBridges(h)
 	if problem != nil {
 		return nil, nil, problem
@@ -66,7 +66,7 @@ func Desired(h observe.Host, s *manifest.Selection) (r Ruleset, warnings []strin
 
 // UnitOverride returns a drop-in that may keep the unit from loading the ruleset, or "". systemd.unit(5)
 // lists the directories. Distributions put harmless settings in those that several units share.
-func UnitOverride(h observe.Host) (string, *drift.Unknown) {
+func UnitOverride(h observe.Inspector) (string, *drift.Unknown) {
 	own := path.Base(UnitFile) + ".d"
 
 	for _, base := range []string{"/etc", "/usr/local/lib", "/usr/lib"} {
@@ -93,7 +93,7 @@ func UnitOverride(h observe.Host) (string, *drift.Unknown) {
 }
 
 // servesGuests reports whether a DNS or DHCP server listens on another address than loopback.
-func servesGuests(h observe.Host) bool {
+func servesGuests(h observe.Inspector) bool {
 	for _, line := range conf.Lines(h.ReadFile("/proc/net/udp").Text) {
 		columns := conf.Words(line)
 		if len(columns) < 2 {
@@ -113,7 +113,7 @@ func servesGuests(h observe.Host) bool {
 
 // guestBridges returns the bridges that connect only local containers and virtual machines:
 // those without a default route whose ports are all veth or tap devices.
-func guestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
+func guestBridges(h observe.Inspector) (bridges []string, problem *drift.Unknown) {
 	if !h.Live {
 		return nil, nil
 	}
@@ -147,7 +147,7 @@ func guestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 }
 
 // defaultRouteDevices returns the interfaces that have a default route of either family.
-func defaultRouteDevices(h observe.Host) (map[string]bool, *drift.Unknown) {
+func defaultRouteDevices(h observe.Inspector) (map[string]bool, *drift.Unknown) {
 	tables := []struct {
 		file         string
 		deviceColumn int
@@ -176,7 +176,7 @@ func defaultRouteDevices(h observe.Host) (map[string]bool, *drift.Unknown) {
 }
 
 // mayLeadOutside reports whether a bridge's port may be anything but a veth or tap device.
-func mayLeadOutside(h observe.Host, port string) bool {
+func mayLeadOutside(h observe.Inspector, port string) bool {
 	if tap, _ := h.Exists(sysfs + port + "/tun_flags"); tap {
 		return false
 	}
@@ -188,7 +188,7 @@ func mayLeadOutside(h observe.Host, port string) bool {
 }
 
 // CheckSSH returns an error unless every port that sshd uses, now or after a restart, is open.
-func CheckSSH(ctx context.Context, h observe.Host, open []int) error {
+func CheckSSH(ctx context.Context, h observe.Inspector, open []int) error {
 	addresses, err := sshAddresses(ctx, h)
 	if err != nil {
 		return fmt.Errorf("cannot determine the SSH port: %w", err)
@@ -212,7 +212,7 @@ func CheckSSH(ctx context.Context, h observe.Host, open []int) error {
 }
 
 // sshAddresses returns the configured and the active listeners, as PORT or ADDRESS:PORT.
-func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
+func sshAddresses(ctx context.Context, h observe.Inspector) ([]string, error) {
 	config, err := accounts.LoadSSHDConfig(h.Files)
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 }
 
 // activatedSSHAddresses returns where systemd listens in the place of an SSH server.
-func activatedSSHAddresses(ctx context.Context, h observe.Host) (addresses []string, err error) {
+func activatedSSHAddresses(ctx context.Context, h observe.Inspector) (addresses []string, err error) {
 	custom, problem := h.Glob("/etc/systemd/system/*ssh*.socket")
 	if problem != nil {
 		return nil, errors.New(problem.Reason)

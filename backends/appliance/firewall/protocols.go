@@ -11,7 +11,7 @@ import (
 
 // CheckProtocols returns an error if a program of a live host receives an IP protocol without ports, which
 // every ruleset drops. Two keepalived that no longer hear each other both take their shared address.
-func CheckProtocols(h observe.Host) error {
+func CheckProtocols(h observe.Inspector) error {
 	if !h.Live {
 		return nil
 	}

@@ -20,7 +20,7 @@ func Path(kind, name string) string {
 
 // A Catalog is the set of manifests installed on a host. Its errors carry exit code 2 for
 // an unreadable manifest and 3 for an invalid one.
-type Catalog struct{ Host observe.Host }
+type Catalog struct{ Host observe.Inspector }
 
 func unreadable(err error) error {
 	return &report.ExitError{Code: report.ExitUnreadable, Err: err}

@@ -46,7 +46,7 @@ func TestCheckHook_acceptsOnlyWhatRootControls(t *testing.T) {
 				must(t, os.Chown(root+tc.foreign, 1234, 1234))
 			}
 
-			h, release, err := observe.Host{Root: root}.Open()
+			h, release, err := observe.Inspector{Root: root}.Open()
 			must(t, err)
 			t.Cleanup(release)
 

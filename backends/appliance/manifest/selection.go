@@ -41,7 +41,7 @@ func Record(spec *apispec.Spec) string {
 
 // readRecord returns the overlays of the last apply. The result is empty if there is no valid record
 // for this appliance.
-func readRecord(h observe.Host, appliance string) (record, error) {
+func readRecord(h observe.Inspector, appliance string) (record, error) {
 	var last record
 
 	// After a value of another type, the decoder still fills the remaining fields.
@@ -77,7 +77,7 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 }
 
 // Select validates the overlays, secrets and options of h.Spec against the chain.
-func (c *Chain) Select(h observe.Host) (*Selection, error) {
+func (c *Chain) Select(h observe.Inspector) (*Selection, error) {
 	last, err := readRecord(h, c.Top().Name)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (c *Chain) Select(h observe.Host) (*Selection, error) {
 }
 
 // selectOverlays gives each overlay its state. declaredBefore are those of the last apply.
-func (c *Chain) selectOverlays(v *validator, h observe.Host, declaredBefore []string) *Selection {
+func (c *Chain) selectOverlays(v *validator, h observe.Inspector, declaredBefore []string) *Selection {
 	spec := h.Spec
 
 	s := c.SelectDefaults(spec.Text("installation", "mode"))
@@ -128,7 +128,7 @@ func (c *Chain) selectOverlays(v *validator, h observe.Host, declaredBefore []st
 	return s
 }
 
-func (c *Chain) checkSecrets(v *validator, h observe.Host) {
+func (c *Chain) checkSecrets(v *validator, h observe.Inspector) {
 	for _, name := range h.Spec.Keys("secrets") {
 		at := key("secrets", name)
 
@@ -145,7 +145,7 @@ func (c *Chain) checkSecrets(v *validator, h observe.Host) {
 	}
 }
 
-func (c *Chain) checkOptions(v *validator, h observe.Host) {
+func (c *Chain) checkOptions(v *validator, h observe.Inspector) {
 	known := map[string]bool{}
 	for _, appliance := range c.Appliances {
 		for _, option := range appliance.Options {

@@ -32,7 +32,7 @@ var (
 // A validator checks one manifest, and the files it refers to.
 type validator struct {
 	*Manifest
-	host     observe.Host
+	host     observe.Inspector
 	problems document.Problems
 }
 
@@ -316,7 +316,7 @@ func (v *validator) check(at document.Path, c Check) {
 
 // CheckHook returns an error unless file is an executable inside dir that only root can
 // modify or replace. In an unprivileged copy of a root, the owner of the copy stands in for root.
-func CheckHook(h observe.Host, dir, file string) error {
+func CheckHook(h observe.Inspector, dir, file string) error {
 	target := h.ResolveLinks(file)
 	base := h.ResolveLinks(dir)
 	if path.Clean(file) != file || !within(target, base) {

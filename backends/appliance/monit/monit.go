@@ -41,7 +41,7 @@ type Settings struct {
 }
 
 // ReadSettings reads the control file and its includes.
-func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
+func ReadSettings(h observe.Inspector) (Settings, *drift.Unknown) {
 	s := Settings{Cycle: defaultCycle, Keel: "/usr/bin/keel"}
 	if packaged, _ := h.Exists(s.Keel); !packaged {
 		if local, _ := h.Exists("/usr/local/bin/keel"); local {
@@ -88,6 +88,6 @@ func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / 
 
 // Running reports whether the daemon runs on a booted host. It checks the process, because
 // systemd considers Debian's init script active even after Monit has exited.
-func Running(ctx context.Context, h observe.Host) (bool, error) {
+func Running(ctx context.Context, h observe.Inspector) (bool, error) {
 	return h.Succeeds(ctx, 1, "pidof", "-c", "monit")
 }

@@ -33,7 +33,7 @@ var (
 )
 
 // ReadServices reads where services listen. Without that knowledge, checks stay as they are.
-func ReadServices(ctx context.Context, h observe.Host) Services {
+func ReadServices(ctx context.Context, h observe.Inspector) Services {
 	s := Services{probed: map[string]string{}}
 	s.socketUnits, _ = h.List("/etc/systemd/system/sockets.target.wants")
 
@@ -104,7 +104,7 @@ func (s Services) units(service string) string {
 
 // ListensElsewhere reports whether a probe fails only because it connects to the wrong place: nothing
 // listens there, but the unit accepts connections on another address or port.
-func ListensElsewhere(ctx context.Context, h observe.Host, unit, host string, port int) bool {
+func ListensElsewhere(ctx context.Context, h observe.Inspector, unit, host string, port int) bool {
 	s := ReadServices(ctx, h)
 	if s.reaches(host, port) {
 		return false

@@ -28,7 +28,7 @@ type Status struct {
 }
 
 // ReadStatus asks the running Monit about the checks in Keel's files.
-func ReadStatus(ctx context.Context, h observe.Host) (s Status, problem *drift.Unknown) {
+func ReadStatus(ctx context.Context, h observe.Inspector) (s Status, problem *drift.Unknown) {
 	out := summary(ctx, h)
 	if !out.OK() {
 		return s, out.Problem
@@ -68,7 +68,7 @@ func ReadStatus(ctx context.Context, h observe.Host) (s Status, problem *drift.U
 const nameColumn = 31
 
 // summary runs monit summary. It tries again for a while, because Monit does not answer during a reload.
-func summary(ctx context.Context, h observe.Host) observe.Content {
+func summary(ctx context.Context, h observe.Inspector) observe.Content {
 	const script = `for try in 1 2 3 4 5 6 7 8 9 10; do monit -B summary && exit; sleep 0.5; done; exit 1`
 
 	out := h.Query(ctx, "sh", "-c", script)

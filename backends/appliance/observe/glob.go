@@ -9,7 +9,7 @@ import (
 )
 
 // List returns the names in a directory, sorted, or none if there is no such directory.
-func (h Host) List(dir string) ([]string, *drift.Unknown) {
+func (h Inspector) List(dir string) ([]string, *drift.Unknown) {
 	names, err := h.Files.List(dir)
 	if host.IsMissing(err) {
 		return nil, nil
@@ -23,7 +23,7 @@ func (h Host) List(dir string) ([]string, *drift.Unknown) {
 
 // Glob returns the matching paths, sorted, like a shell: a pattern does not match a
 // leading dot, and a word without special characters is returned unchanged.
-func (h Host) Glob(pattern string) ([]string, *drift.Unknown) {
+func (h Inspector) Glob(pattern string) ([]string, *drift.Unknown) {
 	found := []string{"/"}
 	parts := strings.Split(strings.Trim(path.Clean(pattern), "/"), "/")
 
@@ -45,7 +45,7 @@ func (h Host) Glob(pattern string) ([]string, *drift.Unknown) {
 }
 
 // globIn returns the paths in dir that match one component of a pattern.
-func (h Host) globIn(dir, part string) (matches []string, problem *drift.Unknown) {
+func (h Inspector) globIn(dir, part string) (matches []string, problem *drift.Unknown) {
 	if !strings.ContainsAny(part, "*?[") {
 		return []string{path.Join(dir, part)}, nil
 	}
@@ -71,7 +71,7 @@ func (h Host) globIn(dir, part string) (matches []string, problem *drift.Unknown
 }
 
 // GlobExisting is like Glob but omits paths that do not exist.
-func (h Host) GlobExisting(pattern string) (existing []string, problem *drift.Unknown) {
+func (h Inspector) GlobExisting(pattern string) (existing []string, problem *drift.Unknown) {
 	names, problem := h.Glob(pattern)
 	for _, name := range names {
 		exists, unknown := h.Exists(name)

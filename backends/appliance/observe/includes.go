@@ -15,7 +15,7 @@ const (
 
 // Directives parses a configuration file and expands its includes in place. Directory
 // includes are filtered by suffix. A missing top-level file is treated as empty.
-func (h Host) Directives(
+func (h Inspector) Directives(
 	name, suffix string,
 	parse func(string) ([]conf.Directive, error),
 ) ([]conf.Directive, *drift.Unknown) {
@@ -28,7 +28,7 @@ func (h Host) Directives(
 }
 
 type includes struct {
-	h      Host
+	h      Inspector
 	suffix string
 	parse  func(string) ([]conf.Directive, error)
 	files  int

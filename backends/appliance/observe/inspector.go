@@ -87,9 +87,9 @@ func hasText(data []byte) bool {
 	return onlyComments
 }
 
-// A Host gives readers access to the files below root and, on a running system, to
+// An Inspector gives readers access to the files below root and, on a running system, to
 // commands. It cannot change anything.
-type Host struct {
+type Inspector struct {
 	Root  string // absolute, for messages
 	Live  bool   // root is the running system
 	Files FS
@@ -103,10 +103,10 @@ type Host struct {
 	Staged map[string]string
 }
 
-// NewHost returns the host that env points to. Query results are cached.
-func NewHost(env plugin.Env) Host {
+// NewInspector returns the host that env points to. Query results are cached.
+func NewInspector(env plugin.Env) Inspector {
 	root := path.Clean(env.Root)
-	h := Host{Root: root, Live: root == "/", Now: env.Now}
+	h := Inspector{Root: root, Live: root == "/", Now: env.Now}
 	if h.Live {
 		h.Run = command.NewReadOnly(command.NewCache(env.Run))
 	}
@@ -131,10 +131,10 @@ func (a Content) Absent() bool {
 }
 
 // DisplayPath returns name prefixed with the root, for messages.
-func (h Host) DisplayPath(name string) string { return path.Join(h.Root, name) }
+func (h Inspector) DisplayPath(name string) string { return path.Join(h.Root, name) }
 
 // ReadFile reads a file of the host. Invalid UTF-8 becomes the replacement character.
-func (h Host) ReadFile(name string) Content {
+func (h Inspector) ReadFile(name string) Content {
 	file := Content{Source: h.DisplayPath(name)}
 	limit := int64(maxFile)
 	if name == HostsFile {
@@ -155,7 +155,7 @@ func (h Host) ReadFile(name string) Content {
 }
 
 // ReadExact returns the bytes of a file, even if they are not text.
-func (h Host) ReadExact(name string, limit int64) (string, error) {
+func (h Inspector) ReadExact(name string, limit int64) (string, error) {
 	read := h.Files.Read
 	if _, staged := h.Staged[name]; !staged {
 		if text, ok := h.Files.(TextFS); ok {
@@ -169,7 +169,7 @@ func (h Host) ReadExact(name string, limit int64) (string, error) {
 
 // Exists reports whether one of several paths exists. A dangling symlink exists. The file
 // is not opened, so it may be a secret.
-func (h Host) Exists(names ...string) (bool, *drift.Unknown) {
+func (h Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 	for _, name := range names {
 		_, err := h.Files.Lstat(name)
 		switch {
@@ -185,7 +185,7 @@ func (h Host) Exists(names ...string) (bool, *drift.Unknown) {
 
 // missing explains a missing file. On an offline root, a symlink into /run is unknown
 // rather than absent.
-func (h Host) missing(name string) *drift.Unknown {
+func (h Inspector) missing(name string) *drift.Unknown {
 	target := h.ResolveLinks(name)
 	switch {
 	case target == name:
@@ -200,7 +200,7 @@ func (h Host) missing(name string) *drift.Unknown {
 
 // ResolveLinks follows the symlinks in name as far as possible. The result need not
 // exist.
-func (h Host) ResolveLinks(name string) string {
+func (h Inspector) ResolveLinks(name string) string {
 	at := "/"
 	todo := strings.Split(name, "/")
 	for links := 0; len(todo) > 0; {
@@ -225,12 +225,12 @@ func (h Host) ResolveLinks(name string) string {
 }
 
 // Query runs a read-only command on a live host. Nothing is run on an offline root.
-func (h Host) Query(ctx context.Context, argv ...string) Content {
+func (h Inspector) Query(ctx context.Context, argv ...string) Content {
 	return h.QueryTimeout(ctx, DefaultTimeout, argv...)
 }
 
 // QueryTimeout is Query with a custom timeout.
-func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
+func (h Inspector) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
 	result := Content{Source: strings.Join(argv, " ")}
 	if !h.Live {
 		result.Problem = Unknownf(drift.Offline, "%s not run: the root is not the live system", result.Source)
@@ -293,7 +293,7 @@ func Unknownf(kind, format string, args ...any) *drift.Unknown {
 func (a Content) Failed() bool { return !a.OK() && !a.Absent() }
 
 // Open returns a copy of h with Files set, and a function that releases them.
-func (h Host) Open() (opened Host, release func(), err error) {
+func (h Inspector) Open() (opened Inspector, release func(), err error) {
 	view, err := host.OpenView(h.Root)
 	if err != nil {
 		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
@@ -304,7 +304,7 @@ func (h Host) Open() (opened Host, release func(), err error) {
 }
 
 // Booted reports whether h is the live system and runs systemd.
-func (h Host) Booted() bool {
+func (h Inspector) Booted() bool {
 	booted, _ := h.Exists("/run/systemd/system")
 	return h.Live && booted
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // newHost returns an offline host with the given files.
-func newHost(t *testing.T, files map[string]string) Host {
+func newHost(t *testing.T, files map[string]string) Inspector {
 	t.Helper()
 
 	root := t.TempDir()
@@ -24,7 +24,7 @@ func newHost(t *testing.T, files map[string]string) Host {
 		must(t, os.WriteFile(root+name, []byte(text), 0o644))
 	}
 
-	h, release, err := Host{Root: root}.Open()
+	h, release, err := Inspector{Root: root}.Open()
 	must(t, err)
 	t.Cleanup(release)
 
@@ -59,12 +59,12 @@ func TestHost_runsOnlyQueriesAndOnlyWhenLive(t *testing.T) {
 		return nil, nil
 	})
 
-	live := NewHost(plugin.Env{Root: "/", Run: run})
+	live := NewInspector(plugin.Env{Root: "/", Run: run})
 	if _, err := live.Run.Run(t.Context(), command.Cmd{Argv: []string{"change"}}); err == nil {
 		t.Error("a change was accepted")
 	}
 
-	offline := NewHost(plugin.Env{Root: "/mnt", Run: run})
+	offline := NewInspector(plugin.Env{Root: "/mnt", Run: run})
 	if got := offline.Query(t.Context(), "query"); !got.Failed() {
 		t.Errorf("offline query = %+v", got)
 	}
@@ -75,7 +75,7 @@ func TestListeners_refusesOutputThatMayHideAPort(t *testing.T) {
 		return []byte("tcp LISTEN 0 128 *:80 *:*\ntcp LISTEN 0 128 *:ssh *:*\n"), nil
 	})
 
-	if got, problem := (Host{Live: true, Run: run}).Listeners(t.Context()); problem == nil {
+	if got, problem := (Inspector{Live: true, Run: run}).Listeners(t.Context()); problem == nil {
 		t.Errorf("Listeners = %v, want a problem", got)
 	}
 }
@@ -106,7 +106,7 @@ func TestQuery_quotesNoOutputOfAFailure(t *testing.T) {
 		return []byte("hunter2"), &command.ExitError{Code: 1, Stderr: "hunter2"}
 	})
 
-	got := Host{Live: true, Run: run}.Query(t.Context(), "query")
+	got := Inspector{Live: true, Run: run}.Query(t.Context(), "query")
 	if !got.Failed() || got.Text != "" || got.Problem.Reason != "query exited 1" {
 		t.Errorf("got %q, %v", got.Text, got.Problem)
 	}

@@ -11,7 +11,7 @@ import (
 // absent on the host.
 type Reader struct {
 	Path string
-	Read func(ctx context.Context, h Host) []Reading
+	Read func(ctx context.Context, h Inspector) []Reading
 	// Required makes inspect exit with code 13 if the field cannot be read.
 	Required bool
 }
@@ -76,7 +76,7 @@ func (r Reading) WithRunning(value any, source string) Reading {
 
 // ReadAll runs the readers concurrently. It fails if the root cannot be opened or ctx is
 // cancelled.
-func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
+func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
 	h, release, err := h.Open()
 	if err != nil {
 		return nil, err
@@ -107,7 +107,7 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 }
 
 // checkRoot detects a root without /etc, usually a wrong path or a missing mount.
-func (h Host) checkRoot() *drift.Unknown {
+func (h Inspector) checkRoot() *drift.Unknown {
 	info, err := h.Files.Stat("/etc")
 	switch {
 	case err != nil:

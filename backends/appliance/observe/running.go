@@ -16,7 +16,7 @@ import (
 )
 
 // Succeeds runs a query whose exit status is its answer: 0 means yes, and the given status no.
-func (h Host) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
+func (h Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
 	_, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == no {
 		return false, nil
@@ -26,7 +26,7 @@ func (h Host) Succeeds(ctx context.Context, no int, argv ...string) (bool, error
 }
 
 // StartsAtBoot reports whether a unit of a booted host is enabled. It also knows init scripts.
-func (h Host) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
+func (h Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
 	const script = `state=$(systemctl is-enabled -- "$0") && [ "$state" != enabled-runtime ]`
 	return h.Succeeds(ctx, 1, "sh", "-c", script, unit)
 }
@@ -62,7 +62,7 @@ func (l Listener) Accepts(address netip.Addr) bool {
 var socketOwner = regexp.MustCompile(`users:\(\("([^"]*)",pid=(\d+)`)
 
 // Listeners returns the listening sockets of a live host, sorted by port.
-func (h Host) Listeners(ctx context.Context) (all []Listener, problem *drift.Unknown) {
+func (h Inspector) Listeners(ctx context.Context) (all []Listener, problem *drift.Unknown) {
 	out := h.Query(ctx, "ss", "-lntupH")
 	if !out.OK() {
 		return nil, out.Problem
@@ -110,7 +110,7 @@ func parseListener(line string) (l Listener, ok bool) {
 
 // ProcessFile returns a file in the /proc directory of a process, with spaces for NUL bytes, or ""
 // if it cannot be read.
-func (h Host) ProcessFile(pid, name string) string {
+func (h Inspector) ProcessFile(pid, name string) string {
 	if pid == "" {
 		return ""
 	}

@@ -56,31 +56,31 @@ func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha
 	return deletions, nil
 }
 
-// disowned remembers the NodeConfigs that did not ask for pruning when they were deleted. A reconcile may
+// pruneOptOuts remembers the NodeConfigs that did not ask for pruning when they were deleted. A reconcile may
 // never see that version: kubectl patch and kubectl delete can follow each other within milliseconds.
-type disowned struct {
+type pruneOptOuts struct {
 	mu   sync.Mutex
 	uids []types.UID // the oldest first
 }
 
-// maxDisowned bounds the memory. A UID is needed only until the next reconcile has been stored.
-const maxDisowned = 4096
+// maxPruneOptOuts bounds the memory. A UID is needed only until the next reconcile has been stored.
+const maxPruneOptOuts = 4096
 
 // record is a predicate that lets each deletion through.
-func (d *disowned) record(e event.DeleteEvent) bool {
+func (d *pruneOptOuts) record(e event.DeleteEvent) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	if nc := e.Object.(*v1alpha1.NodeConfig); !rollout.PrunesOnDeletion(nc) {
 		d.uids = append(d.uids, nc.UID)
-		d.uids = d.uids[max(0, len(d.uids)-maxDisowned):]
+		d.uids = d.uids[max(0, len(d.uids)-maxPruneOptOuts):]
 	}
 
 	return true
 }
 
 // overrule returns rollout.Cluster.Deletions, in which none of these counts as a request to prune.
-func (d *disowned) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
+func (d *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 

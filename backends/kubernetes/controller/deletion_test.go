@@ -30,7 +30,7 @@ func TestDeletion_theLastVersionDecidesWhetherItPrunes(t *testing.T) {
 		// No reconcile sees this version.
 		nc.Spec.Prune = prune
 
-		var d disowned
+		var d pruneOptOuts
 		d.record(event.DeleteEvent{Object: &nc})
 
 		c.Configs = nil
@@ -107,7 +107,7 @@ func TestDeletion_needsTheWordOfTheAPIServer(t *testing.T) {
 }
 
 func TestDeletion_remembersEachWithdrawnConsent(t *testing.T) {
-	var d disowned
+	var d pruneOptOuts
 
 	for uid, spec := range map[types.UID]v1alpha1.NodeConfigSpec{
 		"a": {Prune: true, Suspend: true},

@@ -17,7 +17,7 @@ type claim struct {
 	// exclusive claims overwrite a reference that has no owner. 5-Spot's own controller
 	// writes such references for the same ScheduledMachines.
 	exclusive bool
-	// rollout is the value of kata.RolloutAnnotation, if new content needs a grant for each Node.
+	// rollout is the value of kata.RolloutAnnotation, if new content needs a slot for each Node.
 	rollout string
 }
 

@@ -5,7 +5,7 @@
 //   - NodeReconciler labels and annotates the Nodes that a KataConfig selects.
 //   - ScheduledMachineReconciler does the same in workload clusters, for 5-Spot's ScheduledMachines.
 //   - NodeConfigReconciler aggregates the node agents' results into a NodeConfig's status.
-//   - RolloutReconciler grants nodes their turn in a rollout, and drains them.
+//   - RolloutReconciler assigns nodes their slots in a rollout, and drains them.
 //   - ObservationReconciler answers the observation requests of the nodes that are updating.
 //
 // Leader election does not fence a paused process, so every patch carries an optimistic lock.

@@ -32,7 +32,7 @@ type drainer struct {
 	evictor
 
 	mu     sync.Mutex
-	drains map[int64]*nodeDrain // by grant ID
+	drains map[int64]*nodeDrain // by slot ID
 }
 
 type nodeDrain struct {

@@ -251,7 +251,7 @@ func TestDrain_unknownOrUnownedPodsAreNotGone(t *testing.T) {
 	}
 }
 
-func TestDrainer_reportsOnlyAttemptsAndStopsWithTheGrant(t *testing.T) {
+func TestDrainer_reportsOnlyAttemptsAndStopsWithTheSlot(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
@@ -263,7 +263,7 @@ func TestDrainer_reportsOnlyAttemptsAndStopsWithTheGrant(t *testing.T) {
 	d.sync(t.Context(), rollout.Decision{}, nil)
 
 	if ctx.Err() == nil {
-		t.Error("evictions go on without a grant")
+		t.Error("evictions go on without a slot")
 	}
 }
 
@@ -271,11 +271,11 @@ func TestDrain_ofARepairKeepsOnlyPodsThatAreNotReady(t *testing.T) {
 	for _, ready := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse} {
 		pod := corev1.Pod{Status: corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}}}
 
-		inTrial := evictor{}.keepDamaged(pod).Delete
+		inCanary := evictor{}.keepDamaged(pod).Delete
 		inRepair := evictor{isRepair: true}.keepDamaged(pod).Delete
 
-		if !inTrial || inRepair != (ready == corev1.ConditionTrue) {
-			t.Errorf("Ready=%s: evicted in a trial: %t, in a repair: %t", ready, inTrial, inRepair)
+		if !inCanary || inRepair != (ready == corev1.ConditionTrue) {
+			t.Errorf("Ready=%s: evicted for a canary: %t, in a repair: %t", ready, inCanary, inRepair)
 		}
 
 		pod.DeletionTimestamp = new(metav1.Now())
@@ -300,7 +300,7 @@ func TestDrainer_keepsDamagedPodsOnlyForARepair(t *testing.T) {
 	t.Cleanup(server.Close)
 
 	decision := rollout.Decision{Drain: map[string]int64{"a": 1, "b": 2}}
-	decision.Status.Slots = []v1alpha1.Slot{{Grant: v1alpha1.Grant{ID: 1, Purpose: v1alpha1.PurposeRepair}}}
+	decision.Status.Slots = []v1alpha1.Slot{{Spec: v1alpha1.SlotSpec{ID: 1, Purpose: v1alpha1.PurposeRepair}}}
 
 	d := drainer{evictor: evictor{clientset: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})}}
 	d.sync(t.Context(), decision, map[string]*corev1.Node{"a": {}, "b": {}})

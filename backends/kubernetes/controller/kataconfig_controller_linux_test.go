@@ -166,7 +166,7 @@ func TestKataConfig_kstatus(t *testing.T) {
 	e := newTestEnv(t)
 	expect := func(reason string, counts v1alpha1.NodeCounts, content, trueCondition string) {
 		t.Helper()
-		status := e.awaitCondition("gate", reason).Status
+		status := e.awaitCondition("checked", reason).Status
 		if *status.Counts != counts || status.ContentHash != kata.Hash([]byte(content)) {
 			t.Errorf("%s: counts %+v, hash %s; want %+v and the hash of %q", reason, status.Counts, status.ContentHash, counts, content)
 		}
@@ -177,21 +177,21 @@ func TestKataConfig_kstatus(t *testing.T) {
 		}
 	}
 	setContent := func(content string) {
-		e.do(http.MethodPatch, sources+"/gate", object{"data": object{kata.DefaultKey: content}}, nil)
+		e.do(http.MethodPatch, sources+"/checked", object{"data": object{kata.DefaultKey: content}}, nil)
 	}
-	e.createSource("gate", kata.DefaultKey)
-	e.createKataConfig("gate", "gate", "gate")
+	e.createSource("checked", kata.DefaultKey)
+	e.createKataConfig("checked", "checked", "checked")
 	var created v1alpha1.KataConfig
-	if e.do(http.MethodGet, kataConfigPath+"/gate", nil, &created); created.Status.ObservedGeneration != -1 {
+	if e.do(http.MethodGet, kataConfigPath+"/checked", nil, &created); created.Status.ObservedGeneration != -1 {
 		t.Errorf("kstatus would consider an unreconciled object current: %+v", created.Status)
 	}
 	e.startManager()
 	expect(reasonNoNodes, v1alpha1.NodeCounts{}, "a = 1", "Ready")
 
-	e.createNode("gate", corev1.ConditionTrue, map[string]string{"gate": "yes"})
+	e.createNode("checked", corev1.ConditionTrue, map[string]string{"checked": "yes"})
 	expect(reasonPending, v1alpha1.NodeCounts{Matched: 1, Pending: 1}, "a = 1", "Reconciling")
-	e.awaitAssignment("gate", assigned("gate", "gate"))
-	e.simulateAgent("gate")
+	e.awaitAssignment("checked", assigned("checked", "checked"))
+	e.simulateAgent("checked")
 	expect(reasonReady, v1alpha1.NodeCounts{Matched: 1, Ready: 1}, "a = 1", "Ready")
 
 	setContent("a = 2")
@@ -199,8 +199,8 @@ func TestKataConfig_kstatus(t *testing.T) {
 
 	setContent("not TOML")
 	expect(reasonInvalidContent, v1alpha1.NodeCounts{Matched: 1, Failed: 1}, "not TOML", "Stalled")
-	e.awaitCondition("gate", reasonInvalidContent, "not valid TOML at line 1")
-	e.awaitAssignment("gate", assigned("gate", "gate"))
+	e.awaitCondition("checked", reasonInvalidContent, "not valid TOML at line 1")
+	e.awaitAssignment("checked", assigned("checked", "checked"))
 }
 
 // TestPermissions checks the limits that RBAC and the admission policy put on the controller.

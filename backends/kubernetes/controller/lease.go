@@ -11,8 +11,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// Presence is what the controller's Lease shows.
-type Presence struct {
+// LeaseStatus is what the controller's Lease shows.
+type LeaseStatus struct {
 	Forbidden bool // the user may not read it
 	Running   bool
 	Renewed   time.Time // zero if there is no Lease
@@ -26,15 +26,15 @@ type LeaseWatch struct {
 }
 
 // Read looks for the Lease in the first of the namespaces that has one. Any tenant could create one in theirs.
-func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, namespaces ...string) (Presence, error) {
-	var state Presence
+func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, namespaces ...string) (LeaseStatus, error) {
+	var state LeaseStatus
 
 	for _, namespace := range slices.Compact(namespaces) {
 		var lease coordinationv1.Lease
 
 		switch err := c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: LeaseName}, &lease); {
 		case err == nil:
-			return w.Judge(lease.Spec, now), nil
+			return w.Evaluate(lease.Spec, now), nil
 		case apierrors.IsForbidden(err):
 			state.Forbidden = true
 		case !apierrors.IsNotFound(err):
@@ -45,10 +45,10 @@ func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, n
 	return state, nil
 }
 
-// Judge trusts the controller's clock only until it has seen the Lease change, because ours may differ.
-func (w *LeaseWatch) Judge(lease coordinationv1.LeaseSpec, now time.Time) Presence {
+// Evaluate trusts the controller's clock only until it has seen the Lease change, because ours may differ.
+func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) LeaseStatus {
 	if lease.RenewTime == nil {
-		return Presence{}
+		return LeaseStatus{}
 	}
 
 	renewed := lease.RenewTime.Time
@@ -69,5 +69,5 @@ func (w *LeaseWatch) Judge(lease coordinationv1.LeaseSpec, now time.Time) Presen
 
 	isHeld := ptr.Deref(lease.HolderIdentity, "") != ""
 
-	return Presence{Running: isHeld && now.Sub(w.lastSign) < duration, Renewed: renewed}
+	return LeaseStatus{Running: isHeld && now.Sub(w.lastSign) < duration, Renewed: renewed}
 }

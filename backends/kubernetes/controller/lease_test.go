@@ -34,7 +34,7 @@ func TestLeaseWatch(t *testing.T) {
 				RenewTime:            &metav1.MicroTime{Time: time.Unix(r.renewed, 0)},
 			}
 
-			if got := w.Judge(lease, time.Unix(r.at, 0)).Running; got != r.want {
+			if got := w.Evaluate(lease, time.Unix(r.at, 0)).Running; got != r.want {
 				t.Errorf("%s: at %d, running = %t", name, r.at, got)
 			}
 		}

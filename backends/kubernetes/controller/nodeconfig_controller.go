@@ -119,9 +119,9 @@ func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState
 	states := make(map[string]*nodeState, len(list.Items))
 	for _, item := range list.Items {
 		states[item.Name] = &nodeState{
-			results:    item.Status.Configs,
-			leftBehind: item.Status.LeftBehind,
-			rollouts:   item.Status.Rollouts,
+			results:  item.Status.Configs,
+			orphaned: item.Status.Orphaned,
+			rollouts: item.Status.Rollouts,
 		}
 
 		for _, owner := range item.OwnerReferences {

@@ -22,10 +22,10 @@ const maxClockSkew = 5 * time.Minute
 
 // nodeState holds the fields of a NodeState that the summary needs.
 type nodeState struct {
-	owner      types.UID                      // the Node's UID
-	results    map[string]v1alpha1.NodeStatus // by NodeConfig name, like the rest
-	rollouts   map[string]v1alpha1.NodeRollout
-	leftBehind map[string]v1alpha1.ObjectList
+	owner    types.UID                      // the Node's UID
+	results  map[string]v1alpha1.NodeStatus // by NodeConfig name, like the rest
+	rollouts map[string]v1alpha1.NodeRollout
+	orphaned map[string]v1alpha1.ObjectList
 }
 
 // latestResult returns a node's newest result for nc, from status.nodes or from its NodeState.
@@ -98,7 +98,7 @@ type nodeResult struct {
 	v1alpha1.NodeStatus
 	name string
 	node *nodeInfo
-	// updating is set while the node has its turn for this NodeConfig.
+	// updating is set while the node has a slot for this NodeConfig.
 	updating bool
 }
 
@@ -160,9 +160,9 @@ func currentDigest(results []nodeResult, now time.Time) (current string) {
 	return current
 }
 
-// excusedNodes returns the pending nodes if Ready need not wait for any of them, because they are NotReady for
+// exemptNodes returns the pending nodes if Ready need not wait for any of them, because they are NotReady for
 // reasons of their own.
-func excusedNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
+func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
 	if isStuck(rollout.Progress(policy, nc)) || nc.Spec.Suspend {
 		return nil
 	}
@@ -246,7 +246,7 @@ func summarize(
 	ready := readyCondition(nc, counts, examples, progress)
 	ready.LastTransitionTime = metav1.Time{Time: now}
 
-	if excused := excusedNodes(nc, results, policy, now); len(excused) > 0 {
+	if excused := exemptNodes(nc, results, policy, now); len(excused) > 0 {
 		ready.Status = metav1.ConditionTrue
 		ready.Reason = string(v1alpha1.ReasonApplied)
 		ready.Message = fmt.Sprintf("%d of %d nodes have applied generation %d; not waiting for NotReady nodes: %s",
@@ -261,7 +261,7 @@ func summarize(
 	}
 
 	setReadiness(&s.Conditions, ready, isStuck(progress) || counts.Failed > 0)
-	setLeftBehind(&s.Conditions, nc, describeLeftBehind(nc.Name, nodes, states), now)
+	setOrphaned(&s.Conditions, nc, describeOrphaned(nc.Name, nodes, states), now)
 
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)

@@ -216,13 +216,13 @@ func TestSummarize_notReadyNodes(t *testing.T) {
 	}
 }
 
-func TestSummarize_leftBehind(t *testing.T) {
+func TestSummarize_orphaned(t *testing.T) {
 	nc, nodes := web(results{"a": resultAt(0, nil), "b": resultAt(0, nil)})
 	left := map[string]v1alpha1.ObjectList{"motd": "user ops"}
-	states := map[string]*nodeState{"a": {owner: "earlier", leftBehind: left}, "c": {owner: "c", leftBehind: left}}
+	states := map[string]*nodeState{"a": {owner: "earlier", orphaned: left}, "c": {owner: "c", orphaned: left}}
 
 	got := summarize(nc, nodes, states, new(v1alpha1.RolloutPolicy), noon).Conditions[1].Message
-	if want := "left behind on c: user ops; to remove that, run: keel rollout prune motd"; got != want {
+	if want := "orphaned on c: user ops; to remove that, run: keel rollout prune motd"; got != want {
 		t.Errorf("got %q", got)
 	}
 }

@@ -37,16 +37,16 @@ func (noPods) List(context.Context, string, metav1.ListOptions) ([]corev1.Pod, e
 	return nil, nil
 }
 
-func TestObservation_isGivenOnceAndOnlyUnderAGrant(t *testing.T) {
-	grant := &v1alpha1.Grant{ID: 1, NodeConfig: "a"}
+func TestObservation_isGivenOnceAndOnlyUnderASlot(t *testing.T) {
+	slot := &v1alpha1.SlotSpec{ID: 1, NodeConfig: "a"}
 
 	for name, spec := range map[string]v1alpha1.NodeStateSpec{
-		"due":      {Grant: grant},
-		"no grant": {},
-		"answered": {Grant: grant, Observation: &v1alpha1.Observation{RequestID: 7}},
+		"due":      {Slot: slot},
+		"no slot":  {},
+		"answered": {Slot: slot, Observation: &v1alpha1.Observation{RequestID: 7}},
 	} {
 		c := &oneState{state: v1alpha1.NodeState{Spec: spec, Status: v1alpha1.NodeStateStatus{
-			AcceptedGrantID:    1,
+			AcceptedSlotID:     1,
 			ObservationRequest: v1alpha1.ObservationRequest{ID: 7},
 			Rollouts:           map[string]v1alpha1.NodeRollout{"a": {Phase: v1alpha1.PhaseUpdating}},
 		}}}

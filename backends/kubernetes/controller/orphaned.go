@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// LeftBehind says what a NodeConfig, which may be deleted, has left on the nodes. It returns "" if that is nothing.
-func LeftBehind(ctx context.Context, c client.Reader, name string) (string, error) {
+// Orphaned says what a NodeConfig, which may be deleted, has left on the nodes. It returns "" if that is nothing.
+func Orphaned(ctx context.Context, c client.Reader, name string) (string, error) {
 	nodes, err := listNodes(ctx, c)
 	if err != nil {
 		return "", err
@@ -23,14 +23,14 @@ func LeftBehind(ctx context.Context, c client.Reader, name string) (string, erro
 
 	states, err := listNodeStates(ctx, c)
 
-	return describeLeftBehind(name, nodes, states), err
+	return describeOrphaned(name, nodes, states), err
 }
 
-func describeLeftBehind(name string, nodes map[string]*nodeInfo, states map[string]*nodeState) string {
+func describeOrphaned(name string, nodes map[string]*nodeInfo, states map[string]*nodeState) string {
 	var holders []string
 
 	for node, state := range states {
-		if n := nodes[node]; n != nil && n.uid == state.owner && state.leftBehind[name] != "" {
+		if n := nodes[node]; n != nil && n.uid == state.owner && state.orphaned[name] != "" {
 			holders = append(holders, node)
 		}
 	}
@@ -41,10 +41,10 @@ func describeLeftBehind(name string, nodes map[string]*nodeInfo, states map[stri
 
 	slices.Sort(holders)
 
-	return fmt.Sprintf("left behind on %s: %s", handler.Listed(holders), states[holders[0]].leftBehind[name])
+	return fmt.Sprintf("orphaned on %s: %s", handler.Listed(holders), states[holders[0]].orphaned[name])
 }
 
-// WithPruneHint adds the remedy to a result of LeftBehind. wasPruned is set if pruning has kept those objects.
+// WithPruneHint adds the remedy to a result of Orphaned. wasPruned is set if pruning has kept those objects.
 func WithPruneHint(description, name string, wasPruned bool) string {
 	if wasPruned {
 		return description + "; pruning has kept that; to accept it, run in the agent's pod on each node: " +
@@ -54,15 +54,15 @@ func WithPruneHint(description, name string, wasPruned bool) string {
 	return description + "; to remove that, run: keel rollout prune " + name
 }
 
-func setLeftBehind(conditions *[]metav1.Condition, nc *v1alpha1.NodeConfig, description string, now time.Time) {
+func setOrphaned(conditions *[]metav1.Condition, nc *v1alpha1.NodeConfig, description string, now time.Time) {
 	isBeingPruned := nc.Spec.Prune && !meta.IsStatusConditionTrue(*conditions, v1alpha1.ReadyCondition)
 	if description == "" || isBeingPruned {
-		meta.RemoveStatusCondition(conditions, v1alpha1.LeftBehindCondition)
+		meta.RemoveStatusCondition(conditions, v1alpha1.OrphanedCondition)
 		return
 	}
 
 	meta.SetStatusCondition(conditions, metav1.Condition{
-		Type:               v1alpha1.LeftBehindCondition,
+		Type:               v1alpha1.OrphanedCondition,
 		Status:             metav1.ConditionTrue,
 		Reason:             "NotPruned",
 		Message:            WithPruneHint(description, nc.Name, nc.Spec.Prune),

@@ -52,9 +52,9 @@ type RolloutReconciler struct {
 
 	notBefore time.Time // batches the reports of a large cluster
 	drainer   drainer
-	// deletedGrants is rollout.Cluster.DeletedGrants, as the watch has reported them.
-	deletedGrants sync.Map
-	disowned      disowned
+	// deletedSlots is rollout.Cluster.DeletedSlots, as the watch has reported them.
+	deletedSlots sync.Map
+	pruneOptOuts pruneOptOuts
 }
 
 // rolloutInput is the state that one reconcile works on.
@@ -68,8 +68,8 @@ type rolloutInput struct {
 
 // +kubebuilder:rbac:groups=keel.tlspu.io,resources=rolloutpolicies,verbs=get;list;watch;create
 // +kubebuilder:rbac:groups=keel.tlspu.io,resources=rolloutpolicies/status,verbs=update
-// The admission policy keel-nodestate-grant defines the verb grant.
-// +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodestates,verbs=patch;grant
+// The admission policy keel-nodestate-slot defines the verb assign.
+// +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodestates,verbs=patch;assign
 
 // Reconcile advances all rollouts by one step.
 func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
@@ -93,7 +93,7 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		ctrl.LoggerFrom(ctx).Error(err, "cannot tell why a NodeConfig is gone, so it is not pruned yet")
 	}
 
-	in.Deletions = r.disowned.overrule(in.Deletions, in.Policy.Status.Prunable)
+	in.Deletions = r.pruneOptOuts.overrule(in.Deletions, in.Policy.Status.Prunable)
 
 	decision := rollout.Decide(in.Cluster)
 	current, err := r.store(ctx, in, decision)
@@ -169,28 +169,28 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 		in.states[n.Name] = n.State
 	}
 
-	in.DeletedGrants = map[int64]bool{}
-	for id, accepted := range r.deletedGrants.Range {
-		in.DeletedGrants[id.(int64)] = accepted.(bool)
+	in.DeletedSlots = map[int64]bool{}
+	for id, accepted := range r.deletedSlots.Range {
+		in.DeletedSlots[id.(int64)] = accepted.(bool)
 
 		hasSlot := slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool {
-			return s.Grant.ID == id
+			return s.Spec.ID == id
 		})
 
 		if !hasSlot {
-			r.deletedGrants.Delete(id)
+			r.deletedSlots.Delete(id)
 		}
 	}
 
 	return in, err
 }
 
-// recordDeletion remembers whether the agent had accepted the grant of a deleted NodeState.
+// recordDeletion remembers whether the agent had accepted the slot of a deleted NodeState.
 func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	state := e.Object.(*v1alpha1.NodeState)
-	if grant := state.Spec.Grant; grant != nil && !e.DeleteStateUnknown {
-		accepted := state.Status.AcceptedGrantID >= grant.ID
-		r.deletedGrants.Store(grant.ID, accepted)
+	if slot := state.Spec.Slot; slot != nil && !e.DeleteStateUnknown {
+		accepted := state.Status.AcceptedSlotID >= slot.ID
+		r.deletedSlots.Store(slot.ID, accepted)
 	}
 
 	return true
@@ -307,9 +307,9 @@ func edit[T client.Object](changes changeSet, base T, action string) T {
 func plannedChanges(in rolloutInput, d rollout.Decision) []*objectChange {
 	changes := changeSet{}
 
-	for name, grant := range d.Grants {
-		state := edit(changes, in.states[name], "update its grant")
-		state.Spec = rollout.WithGrant(state, grant)
+	for name, slot := range d.Slots {
+		state := edit(changes, in.states[name], "update its slot")
+		state.Spec = rollout.WithSlot(state, slot)
 	}
 
 	for name, request := range d.Reboots {
@@ -356,7 +356,7 @@ func configured(n *rollout.Node, in rolloutInput) bool {
 		enforced := !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
 		required := enforced && in.kataConfigs[nc.UID] == nil && rollout.Selector(&nc).Matches(n.Labels)
 
-		if !required || rollout.Excused(in.Policy, &nc, n) {
+		if !required || rollout.Exempt(in.Policy, &nc, n) {
 			continue
 		}
 
@@ -389,7 +389,7 @@ func (r *RolloutReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	return r.Agents.watch(ctrl.NewControllerManagedBy(mgr), policy).
 		For(&v1alpha1.RolloutPolicy{}).
 		Watches(&corev1.Node{}, policy, builder.WithPredicates(relevant)).
-		Watches(&v1alpha1.NodeConfig{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.disowned.record})).
+		Watches(&v1alpha1.NodeConfig{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.pruneOptOuts.record})).
 		Watches(&v1alpha1.KataConfig{}, policy).
 		Watches(&v1alpha1.NodeState{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.recordDeletion})).
 		WithOptions(controllerOptions(1)).

@@ -35,7 +35,7 @@ func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
 	}
 }
 
-// An autoscaler removes a dead node whose agent never accepted its grant, and then one that was updating.
+// An autoscaler removes a dead node whose agent never accepted its slot, and then one that was updating.
 func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 	const statePath, policyPath = "/apis/keel.tlspu.io/v1alpha1/nodestates", "/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/default"
 	e := newTestEnv(t)
@@ -44,7 +44,7 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 	e.do(http.MethodPatch, nodeConfigPath+"/scaled", object{"spec": object{"rollout": object{}}}, &nc)
 	e.deleteOnCleanup(policyPath)
 	report := func(name string, phase v1alpha1.Phase, accepted int64) {
-		e.do(http.MethodPatch, statePath+"/"+name+"/status", object{"status": v1alpha1.NodeStateStatus{AcceptedGrantID: accepted, Rollouts: map[string]v1alpha1.NodeRollout{
+		e.do(http.MethodPatch, statePath+"/"+name+"/status", object{"status": v1alpha1.NodeStateStatus{AcceptedSlotID: accepted, Rollouts: map[string]v1alpha1.NodeRollout{
 			nc.Name: {UID: nc.UID, ObservedGeneration: nc.Generation, UpdateRevision: "r", Phase: phase},
 		}}}, nil)
 	}
@@ -59,12 +59,12 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 	e.startManager()
 	for i, name := range nodes {
 		var state v1alpha1.NodeState
-		kubetest.Await(t, name+" gets a grant", func() bool {
+		kubetest.Await(t, name+" gets a slot", func() bool {
 			e.do(http.MethodGet, statePath+"/"+name, nil, &state)
-			return state.Spec.Grant != nil
+			return state.Spec.Slot != nil
 		})
 		if i == 1 {
-			report(name, v1alpha1.PhaseUpdating, state.Spec.Grant.ID)
+			report(name, v1alpha1.PhaseUpdating, state.Spec.Slot.ID)
 		}
 		e.do(http.MethodDelete, statePath+"/"+name, nil, nil) // first, so that a slow machine cannot miss the deadline
 		e.do(http.MethodDelete, "/api/v1/nodes/"+name, nil, nil)
@@ -90,7 +90,7 @@ func TestRolloutReconciler_staleCache(t *testing.T) {
 	}
 	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/" + policy.Name)
 	outdated := policy.DeepCopy()
-	policy.Status.Slots = []v1alpha1.Slot{{Node: "slotted", NodeUID: e.getNode("slotted").uid, Since: metav1.Now(), Grant: v1alpha1.Grant{ID: 1, NodeConfig: "a", Revision: "r"}}}
+	policy.Status.Slots = []v1alpha1.Slot{{Node: "slotted", NodeUID: e.getNode("slotted").uid, Since: metav1.Now(), Spec: v1alpha1.SlotSpec{ID: 1, NodeConfig: "a", Revision: "r"}}}
 	if err := live.Status().Update(t.Context(), policy); err != nil {
 		t.Fatal(err)
 	}
@@ -123,13 +123,13 @@ func TestRolloutReconciler_patchesNothingThatHasChanged(t *testing.T) {
 	}
 	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/nodestates/" + name)
 
-	grant := v1alpha1.Grant{ID: 1, NodeConfig: "a", Revision: "r"}
+	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: "a", Revision: "r"}
 	tests := []struct {
 		name     string
 		object   client.Object
 		decision rollout.Decision
 	}{
-		{"grant", state, rollout.Decision{Grants: map[string]v1alpha1.Grant{name: grant}}},
+		{"slot", state, rollout.Decision{Slots: map[string]v1alpha1.SlotSpec{name: slot}}},
 		{"cordon", node, rollout.Decision{Cordon: map[string]int64{name: 1}}},
 		{"uncordon", node, rollout.Decision{Uncordon: []string{name}}},
 	}

@@ -30,8 +30,8 @@ type ConfigSurvey struct {
 	BadSource bool
 	// Deleting is true while a KataConfig waits for its nodes to remove the file.
 	Deleting bool
-	// Excused are the NotReady nodes for which Ready does not wait.
-	Excused []string
+	// Exempt are the NotReady nodes for which Ready does not wait.
+	Exempt []string
 	// Nodes has an entry for each selected node.
 	Nodes map[string]NodeSurvey
 }
@@ -88,7 +88,7 @@ func Survey(
 			Counts:  *s.Counts,
 			Ready:   *meta.FindStatusCondition(s.Conditions, v1alpha1.ReadyCondition),
 			Stalled: meta.IsStatusConditionTrue(s.Conditions, v1alpha1.StalledCondition),
-			Excused: excusedNodes(nc, results, policy, now),
+			Exempt:  exemptNodes(nc, results, policy, now),
 			Nodes:   make(map[string]NodeSurvey, len(results)),
 		}
 

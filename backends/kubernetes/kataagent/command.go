@@ -64,7 +64,7 @@ Manual edits are reverted without a restart. Each restart is first recorded on t
 it happens exactly once even if it kills the agent. When the annotation is removed, the
 agent deletes the file and then the label that scheduled it.
 
-If the KataConfig has spec.rollout, new content waits for the node's turn, and is rolled
+If the KataConfig has spec.rollout, new content waits for an update slot, and is rolled
 back unless the node passes the same health checks as for a NodeConfig.`,
 		Example: "  keel kata-agent --node-name worker-1\n" +
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",

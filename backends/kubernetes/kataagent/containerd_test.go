@@ -104,7 +104,7 @@ func TestTarget_publishesARollback(t *testing.T) {
 
 		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
 		x.stage = func(context.Context, node, desiredState) (*staged, error) {
-			return &staged{Selection: update.Selection{Held: &update.HeldError{Phase: phase, Message: "held"}}}, nil
+			return &staged{Selection: update.Selection{Outdated: &update.OutdatedError{Phase: phase, Message: "held"}}}, nil
 		}
 
 		if err := x.publishResult(t.Context(), ensure(t, x).Err); err != nil {

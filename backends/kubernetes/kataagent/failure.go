@@ -26,9 +26,9 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	}
 
 	// A rollout that holds content back for good has failed, even if the run has not.
-	refused := t.rollout != nil && t.rollout.Held != nil && !t.waiting()
+	refused := t.rollout != nil && t.rollout.Outdated != nil && !t.waiting()
 	if refused {
-		runErr = t.rollout.Held
+		runErr = t.rollout.Outdated
 	}
 
 	if runErr == nil {
@@ -100,8 +100,8 @@ func failureMessage(err error) string {
 	return strings.ToValidUTF8(message, "") // the cut may have split a character
 }
 
-// waiting reports whether the node needs its turn in a rollout.
+// waiting reports whether the node needs a slot in a rollout.
 func (t *target) waiting() bool {
-	held, ok := errors.AsType[*update.HeldError](t.rollout.Held)
-	return ok && held.Phase == v1alpha1.PhaseWaiting
+	outdated, ok := errors.AsType[*update.OutdatedError](t.rollout.Outdated)
+	return ok && outdated.Phase == v1alpha1.PhaseWaiting
 }

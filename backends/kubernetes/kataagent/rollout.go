@@ -28,7 +28,7 @@ import (
 const syncRetryInterval = 5 * time.Second
 
 // stager delivers the content of a KataConfig with spec.rollout as the node agent applies a NodeConfig:
-// under a grant, the health checks and the watchdog. It is the update.Catalog of its update.Manager.
+// in an update slot, with health checks and the watchdog. It is the update.Catalog of its update.Manager.
 //
 // Only for that does the agent open the host's root and its NodeState. Use it on the goroutine of the loop.
 type stager struct {
@@ -44,7 +44,7 @@ type stager struct {
 	lifetime context.Context
 	writer   sync.WaitGroup
 
-	host    *nodeconfig.Host // nil until a rollout needs it
+	host    *nodeconfig.Applier // nil until a rollout needs it
 	store   *kubestatus.Store
 	updates *update.Manager
 
@@ -76,7 +76,7 @@ func (s *stager) open() error {
 		return nil
 	}
 
-	h, err := nodeconfig.OpenHost(s.env)
+	h, err := nodeconfig.OpenApplier(s.env)
 	if err != nil {
 		return fmt.Errorf("%w: spec.rollout needs a privileged pod with hostPID", err)
 	}
@@ -84,19 +84,19 @@ func (s *stager) open() error {
 	h.Verifier.Window = s.window
 
 	store := kubestatus.NewStore(kubestatus.Options{
-		Client:  s.api.client,
-		Node:    s.api.nodeName,
-		Log:     s.env.Log,
-		Mode:    kubestatus.ModeMap,
-		Cache:   nodeOnly{s.api},
-		OnGrant: s.api.woken.Notify,
+		Client: s.api.client,
+		Node:   s.api.nodeName,
+		Log:    s.env.Log,
+		Mode:   kubestatus.ModeMap,
+		Cache:  nodeOnly{s.api},
+		OnSlot: s.api.woken.Notify,
 	})
 
 	updates := &update.Manager{
 		Env:         s.env,
 		Catalog:     s,
 		Coordinator: store,
-		Gate:        healthcheck.Gate{Client: s.api.client, Observer: store, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
+		NodeChecker: healthcheck.Checker{Client: s.api.client, Observer: store, Node: s.api.nodeName, Root: s.env.Root, Now: s.env.Now},
 		Kata:        true,
 	}
 
@@ -138,7 +138,7 @@ func (s *stager) close() {
 	}
 }
 
-// advance performs the update that is granted or interrupted, and reports whether a run must follow.
+// advance performs the update that has a slot or was interrupted, and reports whether a run must follow.
 func (s *stager) advance(ctx context.Context) bool {
 	if s.updates == nil {
 		return false
@@ -188,7 +188,7 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 	enforced := desiredState{ref: want.ref, content: []byte(spec.Params["content"])}
 	enforced.ref.RestartService = spec.Services[0]
 	enforced.ref.Kind = kata.ConfigMap
-	enforced.restarted = result.Granted || result.Held != nil
+	enforced.restarted = result.Updated || result.Outdated != nil
 
 	if result.Enforce.Sensitive() {
 		enforced.ref.Kind = kata.Secret

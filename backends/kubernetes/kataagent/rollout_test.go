@@ -31,7 +31,7 @@ func newStager(t *testing.T, kind string) (*stager, node, desiredState) {
 	env := nodetest.NewFixture(t).Env
 	env.Handlers.Register("file", file.New())
 
-	h, err := nodeconfig.OpenHost(env)
+	h, err := nodeconfig.OpenApplier(env)
 	if err != nil {
 		t.Fatal(err)
 	}

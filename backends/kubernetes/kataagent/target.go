@@ -46,7 +46,7 @@ type target struct {
 	note     func(message string)
 
 	containerd containerd
-	// stage is stager.stage. If it is nil, a rollout holds back all content.
+	// stage is stager.stage. If it is nil, a rollout blocks all content.
 	stage func(context.Context, node, desiredState) (*staged, error)
 
 	mu      sync.Mutex // Observe may run concurrently
@@ -114,8 +114,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		return nil, nil, err
 	}
 
-	if t.heldBack() {
-		declared, observed = t.observeHeldBack()
+	if t.outdated() {
+		declared, observed = t.observeOutdated()
 		return declared, observed, nil
 	}
 
@@ -176,11 +176,11 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// heldBack reports whether a rollout leaves no content to enforce.
-func (t *target) heldBack() bool { return t.rollout != nil && t.rollout.enforced == nil }
+// outdated reports whether a rollout leaves no content to enforce.
+func (t *target) outdated() bool { return t.rollout != nil && t.rollout.enforced == nil }
 
-// observeHeldBack leaves the file alone. Only the record of content that was undone is corrected.
-func (t *target) observeHeldBack() (declared, observed drift.State) {
+// observeOutdated leaves the file alone. Only the record of content that was undone is corrected.
+func (t *target) observeOutdated() (declared, observed drift.State) {
 	skip := drift.Skip{Reason: "the rollout holds the content back"}
 	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
 
@@ -199,9 +199,9 @@ func (t *target) rolledBack() bool {
 		return false
 	}
 
-	held, ok := errors.AsType[*update.HeldError](t.rollout.Held)
+	outdated, ok := errors.AsType[*update.OutdatedError](t.rollout.Outdated)
 
-	return ok && held.Phase != v1alpha1.PhaseWaiting
+	return ok && outdated.Phase != v1alpha1.PhaseWaiting
 }
 
 // checkVersion refuses to write content that the node's containerd cannot use.
@@ -338,7 +338,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		return ok && f.Verdict == drift.Drift
 	}
 
-	if t.heldBack() {
+	if t.outdated() {
 		if drifts(recordField) {
 			add("record that the content is rolled back", t.record(t.file.hashOrAbsent(), kata.Done), recordField)
 		}

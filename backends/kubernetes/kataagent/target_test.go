@@ -129,7 +129,7 @@ func TestTarget_twoAgents(t *testing.T) {
 // busyNode simulates concurrent Node updates by the kubelet and by another writer.
 type busyNode struct {
 	*fakeAPI
-	rival func()
+	otherWriter func()
 }
 
 func (b *busyNode) patch(ctx context.Context, n node, changes map[string]any) (node, error) {
@@ -138,9 +138,9 @@ func (b *busyNode) patch(ctx context.Context, n node, changes map[string]any) (n
 			return node{}, err
 		}
 	}
-	if b.rival != nil {
-		b.rival()
-		b.rival = nil
+	if b.otherWriter != nil {
+		b.otherWriter()
+		b.otherWriter = nil
 	}
 	return b.fakeAPI.patch(ctx, n, changes)
 }
@@ -152,8 +152,8 @@ func TestTarget_nodeThatOthersChange(t *testing.T) {
 		t.Errorf("changed by the kubelet: %v", res.Err)
 	}
 	source("B")(t, w)
-	rival := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
-	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || w.restarts(t) != 0 {
+	otherWriter := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
+	if res := ensure(t, w.target(t, otherWriter, w.systemd)); !errors.Is(res.Err, errConflict) || w.restarts(t) != 0 {
 		t.Errorf("the reference goes: %v, want that nothing is restarted", res.Err)
 	}
 	if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
@@ -219,8 +219,8 @@ func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
 	hash := kata.Hash(dropIn("A"))
 	both(source("A"), both(manualEdit("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, w)
 	w.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
-	rival := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
-	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
+	otherWriter := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
+	if res := ensure(t, w.target(t, otherWriter, w.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
 		t.Errorf("%v, want only %v", res.Err, errConflict)
 	}
 	if res := w.run(t); res.Err != nil {
@@ -258,7 +258,7 @@ func TestTarget_advice(t *testing.T) {
 	}
 }
 
-// Without a stager, as with --once, nothing can accept a grant.
+// Without a stager, as with --once, nothing can accept a slot.
 func TestTarget_writesNothingOutsideARollout(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	source("A")(t, f)

@@ -53,11 +53,11 @@ type agent struct {
 	updates *update.Manager // nil in a dry run
 	// inventoried is set while no NodeConfig has come or gone since adoptDeleted.
 	inventoried bool
-	// hasAbandoned is set while deleted NodeConfigs have something on the host.
-	hasAbandoned bool
-	// abandonedTime is when that was last looked at.
-	abandonedTime time.Time
-	candidates    []string // NodeConfigs that may need an update
+	// hasOrphans is set while deleted NodeConfigs have something on the host.
+	hasOrphans bool
+	// orphansTime is when that was last looked at.
+	orphansTime time.Time
+	candidates  []string // NodeConfigs that may need an update
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -217,7 +217,7 @@ func (a *agent) refresh(ctx context.Context) error {
 		a.scheduler.edited(name, a.env.Now())
 	}
 
-	if a.hasAbandoned && a.env.Now().Sub(a.abandonedTime) > abandonedInterval {
+	if a.hasOrphans && a.env.Now().Sub(a.orphansTime) > orphansInterval {
 		a.inventoried = false
 	}
 
@@ -255,7 +255,7 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 
 	for _, name := range changed {
-		a.disown(ctx, a.catalog.entries[name].config)
+		a.recordPruneOptOut(ctx, a.catalog.entries[name].config)
 		a.scheduler.update(name, a.catalog.entries[name], now)
 
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
@@ -356,7 +356,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	}
 
 	a.recordRun(o)
-	a.publishLeftBehind(o)
+	a.publishOrphaned(o)
 	a.reporter.report(ctx, o)
 	a.removeTombstone(ctx, o)
 

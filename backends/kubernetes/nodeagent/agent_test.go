@@ -222,7 +222,7 @@ func TestAgent_conflict(t *testing.T) {
 	}
 	w.later(t, time.Hour)
 	if got := w.content(t, "b"); got != "old" {
-		t.Errorf("content %q: they take turns", got)
+		t.Errorf("content %q: they alternate", got)
 	}
 	w.remove(t, "b.yaml")
 	w.later(t, pollInterval)

@@ -25,8 +25,8 @@ import (
 
 // A leftoverStore publishes what is still on the node although no NodeConfig declares it.
 type leftoverStore interface {
-	SetLeftBehind(name string, objects v1alpha1.ObjectList)
-	SetAbandoned(byName map[string]v1alpha1.ObjectList)
+	SetOrphaned(name string, objects v1alpha1.ObjectList)
+	SetOrphanedByDeletion(byName map[string]v1alpha1.ObjectList)
 }
 
 // backend bundles everything that differs between --source=dir and --source=kubernetes.
@@ -35,9 +35,9 @@ type backend struct {
 	store  status.Store
 	event  eventFunc
 	spread spreadFunc
-	// coordinator and gate are set in a cluster; see update.Manager.
+	// coordinator and checker are set in a cluster; see update.Manager.
 	coordinator update.Coordinator
-	gate        update.Gate
+	checker     update.NodeChecker
 	// leftovers is set in a cluster too.
 	leftovers leftoverStore
 	// snapshot is set if the first read of the source returns all there will ever be.
@@ -145,7 +145,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		Mode:    kubestatus.Mode(s.Status),
 		Cache:   cache,
 		Event:   events.Event,
-		OnGrant: cache.Wake,
+		OnSlot:  cache.Wake,
 		OnWrite: func(o kubeclient.Outcome) { m.CountWrite(metrics.Status, metrics.Outcome(o)) },
 	})
 
@@ -174,7 +174,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		b.event = events.Event
 		b.coordinator = store
 		b.leftovers = store
-		b.gate = healthcheck.Gate{Client: client, Observer: store, Node: s.NodeName, Root: env.Root, Now: env.Now}
+		b.checker = healthcheck.Checker{Client: client, Observer: store, Node: s.NodeName, Root: env.Root, Now: env.Now}
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })

@@ -85,7 +85,7 @@ type catalog struct {
 	// retained, if set, returns an earlier revision that is still enforced, or nil.
 	retained func(*nodeconfig.Config) *nodeconfig.Revision
 	// host answers the questions of templates.
-	host  *nodeconfig.Host
+	host  *nodeconfig.Applier
 	stale []string // entries to resolve again
 
 	synced    bool  // the source has been read completely at least once
@@ -104,7 +104,7 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 
 // sync reads the source and returns the names of the affected entries. It returns no
 // changed entries until the catalog is ready, and then all of them.
-func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bool) (changed, deleted []string) {
+func (c *catalog) sync(ctx context.Context, h *nodeconfig.Applier, hostAvailable bool) (changed, deleted []string) {
 	c.host = h
 
 	wasReady := c.ready()
@@ -169,7 +169,7 @@ func (c *catalog) hasDocuments() bool {
 }
 
 // remove deletes entries with their claims, and returns the names that existed.
-func (c *catalog) remove(names []string, h *nodeconfig.Host) (removed []string) {
+func (c *catalog) remove(names []string, h *nodeconfig.Applier) (removed []string) {
 	for _, name := range names {
 		if _, ok := c.entries[name]; !ok {
 			continue
@@ -196,7 +196,7 @@ func (c *catalog) takeStale(dirty map[string]bool) {
 }
 
 // refreshFacts collects the facts if they are due, and adds the entries that a change affects to dirty.
-func (c *catalog) refreshFacts(ctx context.Context, h *nodeconfig.Host, dirty map[string]bool) {
+func (c *catalog) refreshFacts(ctx context.Context, h *nodeconfig.Applier, dirty map[string]bool) {
 	previous := c.facts.current
 	if !c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
 		return
@@ -273,7 +273,7 @@ func (c *catalog) render(e entry) *nodeconfig.Config {
 }
 
 // hostChanged registers all claims with h and discards the facts of the previous host.
-func (c *catalog) hostChanged(h *nodeconfig.Host) {
+func (c *catalog) hostChanged(h *nodeconfig.Applier) {
 	c.facts.invalidate()
 	for name, e := range c.entries {
 		h.Claims.Set(name, e.claimant())

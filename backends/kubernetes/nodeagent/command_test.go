@@ -167,7 +167,7 @@ func TestAgent_signalLetsAStepFinish(t *testing.T) {
 	if log := w.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent stopped") {
 		t.Errorf("log:\n%s", log)
 	}
-	m, err := nodeconfig.OpenHost(w.Env)
+	m, err := nodeconfig.OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -60,7 +60,7 @@ spec:
 		if got := w.content(t, "motd"); got != "kept\n" {
 			t.Errorf("pass %d: content %q", pass, got)
 		}
-		m, err := nodeconfig.OpenHost(w.Env)
+		m, err := nodeconfig.OpenApplier(w.Env)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -55,24 +55,24 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 		}
 	}
 
-	a.publishAbandoned(ctx)
+	a.publishOrphans(ctx)
 }
 
-// abandonedInterval is how often the agent looks whether someone has removed or accepted what it has published.
-const abandonedInterval = 10 * time.Minute
+// orphansInterval is how often the agent looks whether someone has removed or accepted what it has published.
+const orphansInterval = 10 * time.Minute
 
-// publishAbandoned reports what deleted NodeConfigs have on the host, if that is known.
-func (a *agent) publishAbandoned(ctx context.Context) {
+// publishOrphans reports what deleted NodeConfigs have on the host, if that is known.
+func (a *agent) publishOrphans(ctx context.Context) {
 	if a.backend.leftovers == nil {
 		return
 	}
 
-	a.abandonedTime = a.env.Now()
+	a.orphansTime = a.env.Now()
 
 	lists, listErr := a.runner.host.Inventories()
-	names, remainsErr := a.runner.host.PrunedWithRemains()
+	names, keptErr := a.runner.host.PartlyPruned()
 
-	if errors.Join(listErr, remainsErr, a.catalog.incomplete()) != nil {
+	if errors.Join(listErr, keptErr, a.catalog.incomplete()) != nil {
 		return
 	}
 
@@ -80,42 +80,42 @@ func (a *agent) publishAbandoned(ctx context.Context) {
 		names = append(names, list.Name)
 	}
 
-	abandoned := map[string]v1alpha1.ObjectList{}
+	orphans := map[string]v1alpha1.ObjectList{}
 
 	for _, name := range names {
 		if a.catalog.entries[name].config != nil {
 			continue
 		}
 
-		if labels := a.runner.host.Abandoned(ctx, name); len(labels) > 0 {
-			abandoned[name] = objectList(labels)
+		if labels := a.runner.host.OrphanedByDeletion(ctx, name); len(labels) > 0 {
+			orphans[name] = objectList(labels)
 		}
 	}
 
-	a.hasAbandoned = len(abandoned) > 0
-	a.backend.leftovers.SetAbandoned(abandoned)
+	a.hasOrphans = len(orphans) > 0
+	a.backend.leftovers.SetOrphanedByDeletion(orphans)
 }
 
 func objectList(labels []string) v1alpha1.ObjectList {
 	return v1alpha1.ObjectList(nodeconfig.Truncate(handler.Listed(labels), v1alpha1.MaxMessage))
 }
 
-// publishLeftBehind reports what a successful run has found of earlier versions of its NodeConfig.
-func (a *agent) publishLeftBehind(o outcome) {
+// publishOrphaned reports what a successful run has found of earlier versions of its NodeConfig.
+func (a *agent) publishOrphaned(o outcome) {
 	if a.backend.leftovers == nil || o.config == nil || o.Err != nil || o.config.Suspend {
 		return
 	}
 
-	a.backend.leftovers.SetLeftBehind(o.Target, objectList(nodeconfig.LeftBehind(o.Last())))
+	a.backend.leftovers.SetOrphaned(o.Target, objectList(nodeconfig.Orphaned(o.Last())))
 
 	// After a rename, the new NodeConfig takes over what the old one has left.
-	if isNew := a.reporter.history[o.Target].applied != o.revision(); isNew && a.hasAbandoned {
+	if isNew := a.reporter.history[o.Target].applied != o.revision(); isNew && a.hasOrphans {
 		a.inventoried = false
 	}
 }
 
-// disown keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted.
-func (a *agent) disown(ctx context.Context, c *nodeconfig.Config) {
+// recordPruneOptOut keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted.
+func (a *agent) recordPruneOptOut(ctx context.Context, c *nodeconfig.Config) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
 	}
@@ -123,12 +123,12 @@ func (a *agent) disown(ctx context.Context, c *nodeconfig.Config) {
 	// Also during shutdown: the NodeConfig may be deleted before the next agent sees it.
 	ctx = context.WithoutCancel(ctx)
 
-	if err := a.runner.host.Disown(ctx, c); err != nil {
+	if err := a.runner.host.RecordPruneOptOut(ctx, c); err != nil {
 		a.env.Log.Error("failed to update the inventory", "target", c.Name, "err", err)
 	}
 }
 
-// release reports once what a deleted NodeConfig leaves behind.
+// release reports the orphaned objects of a deleted NodeConfig once.
 func (a *agent) release(ctx context.Context, list *inventory.List) {
 	declared := func(e inventory.Entry) bool { return !e.Left }
 	if len(list.Entries) > 0 && !slices.ContainsFunc(list.Entries, declared) {
@@ -145,10 +145,10 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 
 	if len(labels) > 0 {
-		message := nodeconfig.Truncate(leftBehindPrefix+handler.Listed(labels), v1alpha1.MaxMessage)
+		message := nodeconfig.Truncate(orphanedPrefix+handler.Listed(labels), v1alpha1.MaxMessage)
 
 		a.env.Log.Warn("a deleted NodeConfig has left changes behind", "target", list.Name, "objects", labels)
-		a.backend.event(list.Name, list.Owner.UID, corev1.EventTypeWarning, eventLeftBehind, message)
+		a.backend.event(list.Name, list.Owner.UID, corev1.EventTypeWarning, eventOrphaned, message)
 	}
 }
 
@@ -168,5 +168,5 @@ func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 
 	a.catalog.remove([]string{o.Target}, a.runner.host)
 	a.forget(o.Target)
-	a.publishAbandoned(ctx)
+	a.publishOrphans(ctx)
 }

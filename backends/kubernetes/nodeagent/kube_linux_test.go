@@ -251,7 +251,7 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node, body{"metadata": body{"labels": body{"role": "web"}}})
 	w.until(t, "it is no more", func() bool {
 		s, _ := w.status(t, w.node)
-		return s.Message == nodeconfig.Excluded+"; left behind: /etc/db"
+		return s.Message == nodeconfig.Excluded+"; orphaned: /etc/db"
 	})
 	if w.content("db") != "x" {
 		t.Error("what it did was undone")

@@ -53,7 +53,7 @@ func needsReboot(err error) bool {
 func isFinal(err error) bool {
 	return isInvalid(err) ||
 		needsReboot(err) ||
-		errors.As(err, new(*update.HeldError)) ||
+		errors.As(err, new(*update.OutdatedError)) ||
 		errors.As(err, new(*nodeconfig.DriftError))
 }
 
@@ -72,18 +72,18 @@ func (o *outcome) mergeSelection() {
 		o.notes = append(o.notes, s.Note)
 	}
 
-	if s.Enforce != nil && s.Held != nil {
+	if s.Enforce != nil && s.Outdated != nil {
 		if o.deferred() {
 			o.Err = nil // or the status would keep an earlier success
 		}
 
-		o.Err = errors.Join(s.Held, o.Err)
+		o.Err = errors.Join(s.Outdated, o.Err)
 	}
 }
 
 // heldIn reports whether a rollout keeps the node from the latest revision, in the given phase.
 func (o outcome) heldIn(phase v1alpha1.Phase) bool {
-	held, ok := errors.AsType[*update.HeldError](o.Err)
+	held, ok := errors.AsType[*update.OutdatedError](o.Err)
 	return ok && held.Phase == phase
 }
 
@@ -121,7 +121,7 @@ func (o outcome) errorText() string {
 // out the context that the log has if that would crowd out the cause.
 func (o outcome) errorMessage() string {
 	diagnosed, ok := errors.AsType[*command.DiagnosedError](o.Err)
-	if ok && !isInvalid(o.Err) && o.selection.Held == nil {
+	if ok && !isInvalid(o.Err) && o.selection.Outdated == nil {
 		if resource, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
 			return resource.Name + ": " + diagnosed.Error()
 		}
@@ -191,7 +191,7 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(parts, "; "))
 	}
 
-	if left := o.leftBehind(); left != "" && o.Err == nil {
+	if left := o.orphaned(); left != "" && o.Err == nil {
 		s.Message += "; " + left
 	}
 
@@ -203,12 +203,12 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 	return s
 }
 
-const leftBehindPrefix = "left behind: "
+const orphanedPrefix = "orphaned: "
 
-// leftBehind describes what is still on the host although the NodeConfig no longer declares it, or is "".
-func (o outcome) leftBehind() string {
-	if labels := nodeconfig.LeftBehind(o.Last()); len(labels) > 0 {
-		return leftBehindPrefix + handler.Listed(labels)
+// orphaned describes what is still on the host although the NodeConfig no longer declares it, or is "".
+func (o outcome) orphaned() string {
+	if labels := nodeconfig.Orphaned(o.Last()); len(labels) > 0 {
+		return orphanedPrefix + handler.Listed(labels)
 	}
 
 	return ""

@@ -82,14 +82,14 @@ func TestOutcome_status(t *testing.T) {
 }
 
 func TestOutcome_afterAnUpdateThatHasPruned(t *testing.T) {
-	pruned := drift.Finding{Path: drift.Path{nodeconfig.LeftBehindField, "/etc/mistake"}, Verdict: drift.Drift}
+	pruned := drift.Finding{Path: drift.Path{nodeconfig.OrphanedField, "/etc/mistake"}, Verdict: drift.Drift}
 
 	for _, now := range []drift.Report{nil, {{Path: drift.Path{"content"}, Verdict: drift.Same}}} {
 		o := outcome{Result: drift.Result{Before: now}}
 		o.selection.Applied = &update.Applied{Result: drift.Result{Before: drift.Report{pruned}}}
 		o.mergeSelection()
 
-		if left := o.leftBehind(); left != "" {
+		if left := o.orphaned(); left != "" {
 			t.Errorf("the status says %q", left)
 		}
 	}

@@ -51,7 +51,7 @@ func (w *kubeFixture) journaled(name string) bool {
 // writeJournal writes a journal as a killed agent would leave it.
 func (w *kubeFixture) writeJournal(t *testing.T, name string, phase string, unit string) {
 	t.Helper()
-	m, err := nodeconfig.OpenHost(w.Env)
+	m, err := nodeconfig.OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -270,7 +270,7 @@ func TestAgent_orphansBeforeSync(t *testing.T) {
 	if err := os.WriteFile(w.Env.Root+nodeconfig.JournalDir+"/broken.json", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m, err := nodeconfig.OpenHost(w.Env)
+	m, err := nodeconfig.OpenApplier(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -101,7 +101,7 @@ func TestAgent_recordsTheEndOfPruningWhenItStops(t *testing.T) {
 	withoutPruning := *w.agent.catalog.entries["b"].config
 	withoutPruning.Name = "a"
 
-	w.agent.disown(stopping(t), &withoutPruning)
+	w.agent.recordPruneOptOut(stopping(t), &withoutPruning)
 	w.stop(t)
 
 	w.remove(t, "a.yaml")
@@ -164,7 +164,7 @@ func TestAgent_leavesTheSelector(t *testing.T) {
 	w.later(t, time.Minute)
 	w.expectFiles(t, map[string]bool{"a": false, "b": true})
 
-	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "; left behind: /etc/b") {
+	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "; orphaned: /etc/b") {
 		t.Errorf("got %+v", s)
 	}
 }
@@ -226,12 +226,14 @@ func TestSourceName_tellsDirectoriesApart(t *testing.T) {
 
 // publishedLeftovers is a leftoverStore.
 type publishedLeftovers struct {
-	abandoned map[string]v1alpha1.ObjectList
+	orphans map[string]v1alpha1.ObjectList
 }
 
-func (*publishedLeftovers) SetLeftBehind(string, v1alpha1.ObjectList) {}
+func (*publishedLeftovers) SetOrphaned(string, v1alpha1.ObjectList) {}
 
-func (p *publishedLeftovers) SetAbandoned(all map[string]v1alpha1.ObjectList) { p.abandoned = all }
+func (p *publishedLeftovers) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
+	p.orphans = all
+}
 
 func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 	w := newDirFixture(t)
@@ -264,9 +266,9 @@ func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 		{func() { _ = os.Remove(w.Env.Root + inventory.ListPath("a.json")) }, "map[]"},
 	} {
 		step.change()
-		w.later(t, 2*abandonedInterval)
+		w.later(t, 2*orphansInterval)
 
-		if got := fmt.Sprint(published.abandoned); got != step.want {
+		if got := fmt.Sprint(published.orphans); got != step.want {
 			t.Fatalf("got %s, want %s\n%s", got, step.want, &w.log)
 		}
 	}

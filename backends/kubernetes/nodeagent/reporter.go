@@ -25,7 +25,7 @@ const (
 	eventRecovered      = "Recovered"
 	eventRestartPending = "RestartPending"
 	eventRebootRequired = "RebootRequired"
-	eventLeftBehind     = "LeftBehind"
+	eventOrphaned       = "Orphaned"
 )
 
 // eventFunc records an Event for a NodeConfig. Delivery is best effort.
@@ -50,7 +50,7 @@ type history struct {
 	applied        revision // the last one that converged
 	lastErr        string
 	restartPending bool
-	leftBehind     string
+	orphaned       string
 }
 
 func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *reporter {
@@ -97,9 +97,9 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 		next.applied = o.revision()
 	}
 
-	next.leftBehind = prev.leftBehind
+	next.orphaned = prev.orphaned
 	if o.Err == nil {
-		next.leftBehind = o.leftBehind()
+		next.orphaned = o.orphaned()
 	}
 
 	r.history[o.Target] = next
@@ -205,8 +205,8 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 		}
 	}
 
-	if left := o.leftBehind(); o.Err == nil && left != "" && left != prev.leftBehind {
-		event(corev1.EventTypeWarning, eventLeftBehind, left)
+	if left := o.orphaned(); o.Err == nil && left != "" && left != prev.orphaned {
+		event(corev1.EventTypeWarning, eventOrphaned, left)
 	}
 
 	if o.restartPending && !prev.restartPending {

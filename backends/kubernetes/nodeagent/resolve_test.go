@@ -133,7 +133,7 @@ func TestAgent_nodeSelector(t *testing.T) {
 	if w.content(t, "db") != "one" || w.content(t, "web") != "one" {
 		t.Error("another label selects nothing at once, or what was done is undone")
 	}
-	if s := w.status(t, "web"); s.Message != "nodeSelector does not match this node; left behind: /etc/web" {
+	if s := w.status(t, "web"); s.Message != "nodeSelector does not match this node; orphaned: /etc/web" {
 		t.Errorf("status of web: %+v", s)
 	}
 	w.fails(t, "broken", ".Node.Name is not known")

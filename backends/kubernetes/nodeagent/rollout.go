@@ -53,7 +53,7 @@ func (a *agent) openUpdates() {
 		return
 	}
 
-	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Gate: a.backend.gate}
+	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, NodeChecker: a.backend.checker}
 	a.catalog.retained = a.updates.Enforced
 
 	if err := a.updates.Open(a.runner.host); err != nil {

@@ -29,7 +29,7 @@ type runner struct {
 	window    time.Duration
 	interrupt func() error // see systemd.Verifier
 
-	host    *nodeconfig.Host
+	host    *nodeconfig.Applier
 	changes *changeLog
 	// transaction makes one entry of the history for each pass.
 	transaction *transaction.Transaction
@@ -66,7 +66,7 @@ func (r *runner) openHost(ctx context.Context) error {
 		return err
 	}
 
-	h, err := nodeconfig.OpenHost(r.env)
+	h, err := nodeconfig.OpenApplier(r.env)
 	if err != nil {
 		return err
 	}
@@ -95,8 +95,8 @@ func (r *runner) openHost(ctx context.Context) error {
 }
 
 // loadState restores the claims of a host. It fails if a later release has stored claims or
-// revisions there: without them, the agent could purge files or update the node out of turn.
-func (r *runner) loadState(h *nodeconfig.Host) error {
+// revisions there: without them, the agent could purge files or update the node without a slot.
+func (r *runner) loadState(h *nodeconfig.Applier) error {
 	err := h.Claims.Load()
 	if statefile.IsNewer(err) {
 		return err
@@ -185,8 +185,8 @@ func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 			Code: report.ExitUnreadable,
 			Err:  fmt.Errorf("host root is unavailable: %w", r.rootErr),
 		})
-	case s.Enforce == nil && s.Held != nil:
-		return drift.Refused(id, s.Held)
+	case s.Enforce == nil && s.Outdated != nil:
+		return drift.Refused(id, s.Outdated)
 	case s.Enforce == nil:
 		return r.host.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
 	}

@@ -179,7 +179,7 @@ func (s *scheduler) finished(o outcome) {
 	state.lastRun = o.revision()
 
 	state.urgent = o.Err != nil
-	if held, ok := errors.AsType[*update.HeldError](o.Err); ok && o.waiting() {
+	if held, ok := errors.AsType[*update.OutdatedError](o.Err); ok && o.waiting() {
 		state.urgent = held.FailedBefore // it goes first; the rest of the fleet may be waiting too
 	}
 

@@ -16,7 +16,7 @@ type validatingHandler struct {
 	validated func()
 }
 
-func (validatingHandler) Name() string { return "judge" }
+func (validatingHandler) Name() string { return "validating" }
 
 func (j validatingHandler) Validate(map[string]string) error {
 	j.validated()
@@ -28,7 +28,7 @@ func (j validatingHandler) Validate(map[string]string) error {
 func TestAgent_signalInterruptsReading(t *testing.T) {
 	docs := func(names ...string) (text string) {
 		for _, name := range names {
-			text += strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: judge", 1)
+			text += strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: validating", 1)
 		}
 		return text
 	}
@@ -44,7 +44,7 @@ func TestAgent_signalInterruptsReading(t *testing.T) {
 			w := newDirFixture(t)
 			ctx, signal := context.WithCancel(t.Context())
 			validated, end := 0, 0
-			w.Env.Handlers.Register("judge", validatingHandler{w.Handler, func() {
+			w.Env.Handlers.Register("validating", validatingHandler{w.Handler, func() {
 				if validated++; validated == end {
 					signal()
 				}

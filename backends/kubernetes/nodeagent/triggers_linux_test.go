@@ -133,7 +133,7 @@ type validated struct {
 	times *atomic.Int64
 }
 
-func (validated) Name() string { return "judged" }
+func (validated) Name() string { return "validated" }
 
 func (h validated) Validate(map[string]string) error {
 	h.times.Add(1)
@@ -144,9 +144,9 @@ func (h validated) Validate(map[string]string) error {
 func TestCluster_dataOfOthers(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
 	h := validated{w.Handler, new(atomic.Int64)}
-	w.Env.Handlers.Register("judged", h)
+	w.Env.Handlers.Register("validated", h)
 	w.object(t, "configmaps/others", body{"data": body{"text": "one"}})
-	w.apply(t, "others-a", body{"type": "judged", "params": body{"path": "/etc/a", "value": "{{ .Node.Name }}"}})
+	w.apply(t, "others-a", body{"type": "validated", "params": body{"path": "/etc/a", "value": "{{ .Node.Name }}"}})
 	w.apply(t, "others-b", body{
 		"type": "setting", "params": body{"path": "/etc/others", "value": "{{ .ConfigMaps.it.text }}"},
 		"configMaps": []body{{"namespace": "default", "name": "others", "as": "it"}},

@@ -106,15 +106,15 @@ func TestObserve_pods(t *testing.T) {
 		change func(*cluster)
 		want   pods
 	}{
-		"of a Job":            {func(c *cluster) { c.pods[0].Spec.RestartPolicy = corev1.RestartPolicyNever }, pods{}},
-		"terminating":         {func(c *cluster) { c.pods[0].DeletionTimestamp = new(metav1.Now()) }, pods{}},
-		"Keel's own":          {func(c *cluster) { c.pods[0].Name = "agent" }, pods{}},
-		"beside the observer": {func(c *cluster) { c.Node = "a" }, pods{{Ready: true}}},
-		"cut off":             {func(c *cluster) { c.unreachable = []string{"a:80"} }, pods{{Ready: true, Connection: "Failed"}}},
-		"cut off everywhere":  {func(c *cluster) { c.unreachable = []string{"a:80", "b:80"} }, pods{{Ready: true}}},
-		"failing":             {func(c *cluster) { c.pods[0].Status.Conditions = nil }, pods{{Connection: "Passed"}}},
-		"failing everywhere":  {failBoth, pods{{FailsElsewhere: true, Connection: "Passed"}}},
-		"restarted":           {restart, pods{{Ready: true, Unsteady: true, Connection: "Passed"}}},
+		"of a Job":               {func(c *cluster) { c.pods[0].Spec.RestartPolicy = corev1.RestartPolicyNever }, pods{}},
+		"terminating":            {func(c *cluster) { c.pods[0].DeletionTimestamp = new(metav1.Now()) }, pods{}},
+		"Keel's own":             {func(c *cluster) { c.pods[0].Name = "agent" }, pods{}},
+		"beside the observer":    {func(c *cluster) { c.Node = "a" }, pods{{Ready: true}}},
+		"unreachable":            {func(c *cluster) { c.unreachable = []string{"a:80"} }, pods{{Ready: true, Connection: "Failed"}}},
+		"unreachable everywhere": {func(c *cluster) { c.unreachable = []string{"a:80", "b:80"} }, pods{{Ready: true}}},
+		"failing":                {func(c *cluster) { c.pods[0].Status.Conditions = nil }, pods{{Connection: "Passed"}}},
+		"failing everywhere":     {failBoth, pods{{FailsElsewhere: true, Connection: "Passed"}}},
+		"restarted":              {restart, pods{{Ready: true, Unsteady: true, Connection: "Passed"}}},
 		"the last replica fails": {func(c *cluster) {
 			c.pods[0].Status.Conditions[0].Status = corev1.ConditionFalse
 			c.pods[1].Status.Conditions = nil

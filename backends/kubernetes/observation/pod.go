@@ -58,7 +58,7 @@ func hasSettled(pod *corev1.Pod, now time.Time) bool {
 }
 
 // flapsSince returns from when on a pod's recovery is a sign that it flaps. One that a rollback has brought back
-// is the best witness for the next attempt.
+// is the best sample for the next attempt.
 func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	times := []time.Time{now.Add(-flapWindow)}
 

@@ -54,7 +54,7 @@ type clusterState struct {
 
 	nodeAgents agents
 	kataAgents agents
-	controller controller.Presence
+	controller controller.LeaseStatus
 }
 
 // connection watches a cluster until its first error.

@@ -35,7 +35,7 @@ func healthyCluster() *clusterState {
 		Nodes:   map[string]controller.NodeSurvey{},
 	}
 
-	s := &clusterState{controller: controller.Presence{Running: true}, nodeConfigs: []controller.ConfigSurvey{motd}}
+	s := &clusterState{controller: controller.LeaseStatus{Running: true}, nodeConfigs: []controller.ConfigSurvey{motd}}
 	var pods corev1.PodList
 
 	for _, name := range []string{"a", "b"} {

@@ -27,7 +27,7 @@ func (f *fleet) nodePage(m *member) ui.Page {
 		results.Add(f.resultCells(c.ref(), c, m)...)
 
 		// A halt elsewhere is no problem of a node that has nothing to do.
-		isInvolved := c.progress != nil && m.Report(c.Subject).GrantID >= c.progress.FirstGrantID
+		isInvolved := c.progress != nil && m.Report(c.Subject).SlotID >= c.progress.FirstSlotID
 		if c.Nodes[m.Name].Reason != v1alpha1.ReasonApplied || isInvolved {
 			unfinished = append(unfinished, c)
 		}
@@ -150,13 +150,13 @@ func (f *fleet) whyWaiting(c *config, m *member) string {
 	case c.agents.down(m.Name):
 		return "its agent has no ready Pod"
 	case !f.controller.Running && !f.controller.Forbidden:
-		return "no controller gives it a turn"
+		return "no controller gives it a slot"
 	case c.progress == nil:
 		return "the controller has not seen the revision yet"
-	case hasSlot && !slot.Grant.Covers(c.Subject.Name):
-		return "it is busy with " + slot.Grant.NodeConfig
+	case hasSlot && !slot.Spec.Covers(c.Subject.Name):
+		return "it is busy with " + slot.Spec.NodeConfig
 	case hasSlot:
-		return "it has its turn (" + c.progress.Message + ")"
+		return "it has a slot (" + c.progress.Message + ")"
 	case c.progress.State == v1alpha1.RolloutHalted:
 		return "the rollout has halted"
 	}

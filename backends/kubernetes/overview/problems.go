@@ -184,7 +184,7 @@ func (f *fleet) haltProblem(c *config) ui.Problem {
 	// Without an undo, nodes keep the revision, and new ones their taint.
 	needsUndo := slices.ContainsFunc(f.members, func(m *member) bool {
 		report := m.Report(c.Subject)
-		isChanged := report.Phase == v1alpha1.PhaseUpdated && report.GrantID != 0
+		isChanged := report.Phase == v1alpha1.PhaseUpdated && report.SlotID != 0
 
 		return c.selects(m) && (isChanged || m.Starting)
 	})
@@ -293,7 +293,7 @@ func (c *config) haltedBy(m *member) bool {
 	}
 
 	isFirstFailure := len(c.progress.Failures) > 0 && c.progress.Failures[0].Node == m.Name
-	isUndone := m.State.AcceptedGrant(c.Subject.Name).Rollback && m.Report(c.Subject).Phase == v1alpha1.PhaseRolledBack
+	isUndone := m.State.AcceptedSlot(c.Subject.Name).Rollback && m.Report(c.Subject).Phase == v1alpha1.PhaseRolledBack
 
 	return isFirstFailure || isUndone
 }

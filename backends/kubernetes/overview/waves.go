@@ -33,7 +33,7 @@ func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 	}
 
 	halted := c.progress.Is(v1alpha1.RolloutHalted)
-	heldBack := 0
+	notStarted := 0
 
 	begun := slices.DeleteFunc(slices.Clone(timeline.Waves), func(w rollout.Wave) bool {
 		return w.End.IsZero() && len(w.Active) == 0
@@ -41,7 +41,7 @@ func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 
 	for i, w := range timeline.Waves {
 		if halted {
-			heldBack += w.Waiting
+			notStarted += w.Waiting
 			w.Waiting = 0
 		}
 
@@ -61,9 +61,9 @@ func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 		t.Add(ui.Text(w.Number), waveStatus(w), nodes, period, ui.Text(describeOutcome(w)))
 	}
 
-	if heldBack > 0 {
-		status := ui.Cell{Text: "Held back", State: ui.Pending}
-		t.Add(ui.Text("Rest"), status, ui.Cell{}, ui.Cell{}, ui.Text(fmt.Sprint(heldBack, " unchanged")))
+	if notStarted > 0 {
+		status := ui.Cell{Text: "Not started", State: ui.Pending}
+		t.Add(ui.Text("Rest"), status, ui.Cell{}, ui.Cell{}, ui.Text(fmt.Sprint(notStarted, " unchanged")))
 	}
 
 	return t

@@ -12,12 +12,12 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A planner hands out new slots. Each is for a repair, a join or a trial; see v1alpha1.Purpose.
+// A planner hands out new slots. Each is for a repair, a join or a canary update; see v1alpha1.Purpose.
 type planner struct{ *decider }
 
-// assignTurns serves the three purposes in the order of their urgency.
-func (p planner) assignTurns() {
-	var trials []*revision
+// assignSlots serves the three purposes in the order of their urgency.
+func (p planner) assignSlots() {
+	var canaries []*revision
 
 	for _, r := range p.revisions {
 		for _, n := range r.updating {
@@ -34,15 +34,15 @@ func (p planner) assignTurns() {
 		if fix, ok := p.repairBy(r); ok {
 			p.assignWave(r, v1alpha1.PurposeRepair, newLimits(p.Cluster, fix.unavailable))
 		} else {
-			trials = append(trials, r)
+			canaries = append(canaries, r)
 		}
 	}
 
 	l := newLimits(p.Cluster, p.unavailable)
 	p.assignJoins(l)
 
-	for _, r := range trials {
-		p.assignWave(r, v1alpha1.PurposeTrial, l)
+	for _, r := range canaries {
+		p.assignWave(r, v1alpha1.PurposeCanary, l)
 	}
 }
 
@@ -67,14 +67,14 @@ func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
 	}
 }
 
-// assign gives a node a turn for a revision, or explains why it has to wait.
+// assign gives a node a slot for a revision, or explains why it has to wait.
 func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits) error {
 	if err := p.checkDue(r, n, l); err != nil {
 		return err
 	}
 
 	if slot := p.sharableSlot(r, n); slot != nil {
-		slot.Grant.With = append(slices.Clone(slot.Grant.With), r.granted())
+		slot.Spec.With = append(slices.Clone(slot.Spec.With), r.assigned())
 		r.active = append(r.active, "draining "+n.Name)
 
 		return nil
@@ -100,7 +100,7 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
-	p.startTurn(n, purpose, r)
+	p.startSlot(n, purpose, r)
 
 	return nil
 }
@@ -158,13 +158,13 @@ func (p planner) reserve(n *Node, l limits) error {
 	return l.reserve(n)
 }
 
-// startTurn gives a node a slot for at least one revision.
-func (p planner) startTurn(n *Node, purpose v1alpha1.Purpose, revisions ...*revision) {
-	p.Status.LastGrantID++
+// startSlot gives a node a slot for at least one revision.
+func (p planner) startSlot(n *Node, purpose v1alpha1.Purpose, revisions ...*revision) {
+	p.Status.LastSlotID++
 
 	first := revisions[0]
-	g := v1alpha1.Grant{
-		ID:         p.Status.LastGrantID,
+	g := v1alpha1.SlotSpec{
+		ID:         p.Status.LastSlotID,
 		Purpose:    purpose,
 		NodeConfig: first.NodeConfig,
 		Revision:   first.Revision,
@@ -174,23 +174,23 @@ func (p planner) startTurn(n *Node, purpose v1alpha1.Purpose, revisions ...*revi
 	}
 
 	for _, r := range revisions[1:] {
-		g.With = append(g.With, r.granted())
+		g.With = append(g.With, r.assigned())
 	}
 
 	p.advance(v1alpha1.Slot{
 		Node:     n.Name,
 		NodeUID:  n.UID,
-		Grant:    g,
+		Spec:     g,
 		Draining: g.Disruption.Drains(),
 		Since:    metav1.NewTime(p.Now),
 	})
 }
 
-func (r *revision) granted() v1alpha1.GrantedRevision {
-	return v1alpha1.GrantedRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
+func (r *revision) assigned() v1alpha1.SlotRevision {
+	return v1alpha1.SlotRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
 }
 
-// isKata reports whether a rollout is that of the kata agent, which shares no turn with the node agent.
+// isKata reports whether a rollout is that of the kata agent, which shares no slot with the node agent.
 func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) }
 
 // The places in a queue.
@@ -204,11 +204,11 @@ const (
 	// rankPoorTest is for nodes that skip checks, or have no workloads.
 	rankPoorTest
 	rankPostponed
-	// rankRepeated is for those that have had a turn, or one that keeps drifting would take them all.
+	// rankRepeated is for those that have had a slot, or one that keeps drifting would take them all.
 	rankRepeated = rankPostponed + maxPostponed
 )
 
-// queue returns the candidates that belong in a wave, in the order of their turns.
+// queue returns the candidates that belong in a wave, in the order of their slots.
 func (p planner) queue(r *revision) []*Node {
 	queue := slices.DeleteFunc(slices.Clone(r.candidates()), r.isJoinedBy)
 	rank := make(map[string]int64, len(queue))
@@ -227,7 +227,7 @@ func (p planner) queue(r *revision) []*Node {
 }
 
 func (p planner) rank(r *revision, n *Node) int64 {
-	previous := n.State.AcceptedGrant(r.NodeConfig)
+	previous := n.State.AcceptedSlot(r.NodeConfig)
 	isRepeated := previous.Revision == r.Revision && !r.reverting()
 
 	switch {
@@ -259,7 +259,7 @@ func (p planner) haltedAs(r *revision) *revision {
 	return nil
 }
 
-// awaitFailedNodes keeps a faster agent from taking the first turn from a node that failed
+// awaitFailedNodes keeps a faster agent from taking the first slot from a node that failed
 // before. Otherwise each attempt at a fix would disturb another node.
 func (p planner) awaitFailedNodes(r *revision) error {
 	failedEarlier := map[string]bool{}

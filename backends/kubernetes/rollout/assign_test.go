@@ -24,26 +24,26 @@ func finishedWorld(names ...string) *world {
 	return w
 }
 
-// turn describes the latest grant of a node.
-func (w *world) turn(i int) string {
-	g := w.states[i].Spec.Grant
+// lastSlot describes the latest slot of a node.
+func (w *world) lastSlot(i int) string {
+	g := w.states[i].Spec.Slot
 	text := string(g.Purpose)
 
-	for _, granted := range g.Revisions() {
-		text += " " + granted.NodeConfig
+	for _, assigned := range g.Revisions() {
+		text += " " + assigned.NodeConfig
 	}
 
 	return text
 }
 
-func TestNewNode_joinsInOneTurnOldestFirst(t *testing.T) {
+func TestNewNode_joinsInOneSlotOldestFirst(t *testing.T) {
 	for tainted, want := range map[bool]string{true: "2", false: "1 1"} {
 		w := finishedWorld("users", "app-data", "motd")
 		w.addNewNode(tainted)
 		w.addNewNode(tainted)
 
 		expect(t, w.run(), want) // without the taint they have workloads, and keep to the budget
-		expect(t, w.turn(3), "Join users app-data motd")
+		expect(t, w.lastSlot(3), "Join users app-data motd")
 		expect(t, w.policy.Status.Rollouts, "")
 	}
 }
@@ -53,7 +53,7 @@ func TestNewNode_waitsForAllItsReports(t *testing.T) {
 	i := w.addNewNode(true)
 	w.report(i)
 	w.editState(i, func(s *v1alpha1.NodeState) { delete(s.Status.Rollouts, "users") })
-	w.silent = []int{i}
+	w.unreachable = []int{i}
 
 	expect(t, w.step(), "")
 
@@ -63,9 +63,9 @@ func TestNewNode_waitsForAllItsReports(t *testing.T) {
 
 func TestNewNode_faultsAreItsOwn(t *testing.T) {
 	for name, fault := range map[string]func(*world){
-		"deleted": func(w *world) { w.deleteNode(3) },
-		"silent":  func(w *world) { w.lose(3) },
-		"fails":   func(w *world) { w.finish(3, true) },
+		"deleted":     func(w *world) { w.deleteNode(3) },
+		"unreachable": func(w *world) { w.lose(3) },
+		"fails":       func(w *world) { w.finish(3, true) },
 		"fails later": func(w *world) {
 			w.finish(3, false)
 			w.editReport(3, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" })
@@ -95,7 +95,7 @@ func TestNewNode_retriesWithBackoffAndThenSingly(t *testing.T) {
 
 	for _, pause := range []time.Duration{minJoinBackoff, 2 * minJoinBackoff} {
 		w.accept(w.step()[0])
-		expect(t, w.turn(3), "Join a b")
+		expect(t, w.lastSlot(3), "Join a b")
 		w.finish(3, true)
 		w.step()
 
@@ -108,7 +108,7 @@ func TestNewNode_retriesWithBackoffAndThenSingly(t *testing.T) {
 	expect(t, w.run(), "1 1")
 }
 
-func TestProof_outlivesTheNodesButNoUndo(t *testing.T) {
+func TestVerified_outlivesTheNodesButNoUndo(t *testing.T) {
 	w := finishedWorld("a")
 	for i := range 3 {
 		w.deleteNode(i)
@@ -119,15 +119,15 @@ func TestProof_outlivesTheNodesButNoUndo(t *testing.T) {
 
 	w.undo("a")
 	w.step()
-	expect(t, w.policy.Status.Proven, "")
+	expect(t, w.policy.Status.Verified, "")
 }
 
-func TestOldNodeThatIsSelectedLater_hasATrial(t *testing.T) {
+func TestOldNodeThatIsSelectedLater_hasACanary(t *testing.T) {
 	w := finishedWorld("a")
 	w.addNode()
 	w.run()
 
-	expect(t, w.turn(3), "Trial a")
+	expect(t, w.lastSlot(3), "Canary a")
 }
 
 func TestJoinedNodes_widenNoWave(t *testing.T) {
@@ -212,11 +212,11 @@ func TestReboot_isShared(t *testing.T) {
 		w.apply("c", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot, Paused: true})
 
 		expect(t, w.run(), want)
-		expect(t, w.turn(0), "Trial a b")
+		expect(t, w.lastSlot(0), "Canary a b")
 	}
 }
 
-func TestReboot_isNotSharedOnceItIsGranted(t *testing.T) {
+func TestReboot_isNotSharedOnceItIsDelivered(t *testing.T) {
 	w := newWorld(1, "1")
 
 	for _, name := range []string{"a", "b"} {
@@ -224,10 +224,10 @@ func TestReboot_isNotSharedOnceItIsGranted(t *testing.T) {
 		w.step()
 	}
 
-	expect(t, w.turn(0), "Trial a")
+	expect(t, w.lastSlot(0), "Canary a")
 }
 
-// A rollback cannot take back a kernel.
+// A rollback cannot revert a kernel.
 func TestNodeThatStaysUnhealthy_staysCordoned(t *testing.T) {
 	w := newWorld(2, "1")
 	w.apply("a", "bad", drain)
@@ -240,7 +240,7 @@ func TestNodeThatStaysUnhealthy_staysCordoned(t *testing.T) {
 	}
 }
 
-func TestFirstTrial_avoidsTheControllerAndEmptyNodes(t *testing.T) {
+func TestFirstCanary_avoidsTheControllerAndEmptyNodes(t *testing.T) {
 	w := newWorld(3, "1")
 	w.editNode(1, func(n *Node) { n.Starting = true })
 	w.apply("a", "good", v1alpha1.Rollout{})
@@ -260,22 +260,22 @@ func TestFirstTrial_avoidsTheControllerAndEmptyNodes(t *testing.T) {
 	expect(t, slots()[0].Node, "n002")
 }
 
-func TestProof_withoutGrantsNeedsAllNodes(t *testing.T) {
+func TestVerified_withoutSlotsNeedsAllNodes(t *testing.T) {
 	w := newWorld(2, "1")
 	w.apply("renamed", "good", v1alpha1.Rollout{})
 
-	for i, silent := range [][]int{{1}, nil} {
-		w.silent = silent
+	for i, unreachable := range [][]int{{1}, nil} {
+		w.unreachable = unreachable
 		w.editReport(i, "renamed", func(r *v1alpha1.NodeRollout) { r.CurrentRevision = "good" })
 		w.step()
 
-		expect(t, len(w.policy.Status.Proven), fmt.Sprint(i))
+		expect(t, len(w.policy.Status.Verified), fmt.Sprint(i))
 	}
 }
 
 var reboot = v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot}
 
-func TestAnotherPool_hasATrial(t *testing.T) {
+func TestAnotherPool_hasACanary(t *testing.T) {
 	addToStaging := func(n *Node) { n.Labels = labels.Set{"pool": "staging"} }
 
 	for _, widen := range []func(*world){
@@ -300,18 +300,18 @@ func TestAnotherPool_hasATrial(t *testing.T) {
 		widen(w)
 
 		expect(t, w.step(), "1")
-		expect(t, w.turn(1), "Trial a")
+		expect(t, w.lastSlot(1), "Canary a")
 	}
 }
 
 func TestEmptyCanary_widensNoWave(t *testing.T) {
 	w := newWorld(3, "100%")
-	w.silent = []int{0, 1, 2}
+	w.unreachable = []int{0, 1, 2}
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.addNewNode(true)
 	w.accept(w.step()[0])
 
-	w.silent = nil
+	w.unreachable = nil
 	w.finish(3, false)
 	expect(t, w.run(), "1 2")
 }
@@ -406,7 +406,7 @@ func TestDecision_Repairs(t *testing.T) {
 	expect(t, len(d.Status.Slots), "2")
 
 	for _, slot := range d.Status.Slots {
-		expect(t, d.Repairs(slot.Grant.ID), fmt.Sprint(slot.Grant.NodeConfig == "a"))
+		expect(t, d.Repairs(slot.Spec.ID), fmt.Sprint(slot.Spec.NodeConfig == "a"))
 	}
 }
 
@@ -415,11 +415,11 @@ func TestUndo_afterARename(t *testing.T) {
 	w.deleteConfig("old")
 	w.apply("new", "good", v1alpha1.Rollout{})
 
-	// The first node has no undo log, and the second names a grant that it never had.
-	for i, id := range []int64{0, 1000, w.states[2].Spec.Grant.ID} {
+	// The first node has no undo log, and the second names a slot that it never had.
+	for i, id := range []int64{0, 1000, w.states[2].Spec.Slot.ID} {
 		w.editReport(i, "new", func(r *v1alpha1.NodeRollout) {
 			r.CurrentRevision = "good"
-			r.GrantID = id
+			r.SlotID = id
 		})
 	}
 
@@ -455,14 +455,14 @@ func TestCheckBootable(t *testing.T) {
 
 func TestEmptyCanary_thatIsLostHaltsNothing(t *testing.T) {
 	w := newWorld(1, "1")
-	w.silent = []int{0}
+	w.unreachable = []int{0}
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.addNewNode(true)
 	w.accept(w.step()[0])
 
 	w.deleteNode(1)
 	w.collectGarbage()
-	w.silent = nil
+	w.unreachable = nil
 
 	expect(t, w.step(), "0")
 }

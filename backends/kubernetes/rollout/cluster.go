@@ -25,12 +25,12 @@ type Cluster struct {
 	Policy  *v1alpha1.RolloutPolicy
 	Configs []v1alpha1.NodeConfig
 	Nodes   []*Node
-	// Drains holds the result of the latest eviction attempt for a slot, by grant ID: nil if
+	// Drains holds the result of the latest eviction attempt for a slot, by its ID: nil if
 	// the node is empty, and otherwise what it is waiting for.
 	Drains map[int64]error
-	// DeletedGrants holds the grants of deleted NodeStates by ID, and whether the agent had
+	// DeletedSlots holds the slots of deleted NodeStates by ID, and whether the agent had
 	// accepted them. It may be incomplete.
-	DeletedGrants map[int64]bool
+	DeletedSlots map[int64]bool
 	// Deletions says for those of Vanished that are known to be gone whether they were deleted on purpose,
 	// and not together with their CRD.
 	Deletions map[types.UID]bool
@@ -139,7 +139,7 @@ func (n *Node) healthy() bool { return n.problem() == "" }
 // failsChecks reports whether the node says that a rollback has not restored its health.
 func (n *Node) failsChecks() bool {
 	for name, report := range n.State.Status.Rollouts {
-		if report.Unhealthy && n.State.AcceptedGrant(name).ID != 0 {
+		if report.Unhealthy && n.State.AcceptedSlot(name).ID != 0 {
 			return true
 		}
 	}
@@ -150,7 +150,7 @@ func (n *Node) failsChecks() bool {
 // IsUpdating reports whether a node says that it is updating, and was allowed to.
 func IsUpdating(state *v1alpha1.NodeState) bool {
 	for name, report := range state.Status.Rollouts {
-		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedGrant(name).ID != 0 {
+		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedSlot(name).ID != 0 {
 			return true
 		}
 	}
@@ -158,21 +158,21 @@ func IsUpdating(state *v1alpha1.NodeState) bool {
 	return false
 }
 
-// WithGrant returns the spec of a NodeState that delivers g. It keeps the grant that g replaces if
-// that was accepted, and forgets the grants of deleted NodeConfigs.
-func WithGrant(state *v1alpha1.NodeState, g v1alpha1.Grant) v1alpha1.NodeStateSpec {
+// WithSlot returns the spec of a NodeState that delivers g. It keeps the slot that g replaces if
+// that was accepted, and forgets the slots of deleted NodeConfigs.
+func WithSlot(state *v1alpha1.NodeState, g v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
 	spec := state.Spec
-	spec.Grant = &g
+	spec.Slot = &g
 	spec.Accepted = nil
 
 	for name := range state.Status.Rollouts {
-		accepted := state.AcceptedGrant(name)
+		accepted := state.AcceptedSlot(name)
 		if accepted.ID == 0 {
 			continue
 		}
 
 		if spec.Accepted == nil {
-			spec.Accepted = map[string]v1alpha1.Grant{}
+			spec.Accepted = map[string]v1alpha1.SlotSpec{}
 		}
 
 		spec.Accepted[name] = accepted
@@ -193,14 +193,14 @@ func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	return v1alpha1.NodeRollout{}
 }
 
-// CanUndo reports whether the node has the undo log of its current revision of nc. The grant may have been for
+// CanUndo reports whether the node has the undo log of its current revision of nc. The slot may have been for
 // the same content before a retry, or under an earlier name.
 func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
-	id := n.Report(nc).GrantID
-	latest := n.State.Spec.Grant
+	id := n.Report(nc).SlotID
+	latest := n.State.Spec.Slot
 	mayBeInherited := latest != nil && id <= latest.ID
 
-	return id != 0 && (n.State.AcceptedGrant(nc.Name).ID != 0 || mayBeInherited)
+	return id != 0 && (n.State.AcceptedSlot(nc.Name).ID != 0 || mayBeInherited)
 }
 
 // Enabled reports whether changes to nc go through a rollout.
@@ -230,8 +230,8 @@ func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1
 	return nil
 }
 
-// Excused reports whether an undo lets a new node start without the latest revision of nc.
-func Excused(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
+// Exempt reports whether an undo lets a new node start without the latest revision of nc.
+func Exempt(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
 	progress := Progress(policy, nc)
 	if progress == nil || progress.Undo == nil {
 		return false

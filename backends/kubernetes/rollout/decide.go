@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// acceptTimeout is how long an agent has to accept a grant, and how long a postponed node
+// acceptTimeout is how long an agent has to accept a slot, and how long a postponed node
 // waits for its next one.
 const acceptTimeout = time.Minute
 
@@ -23,9 +23,9 @@ const reportTimeout = 10 * time.Second
 type Decision struct {
 	// Status must be stored before anything else is done.
 	Status v1alpha1.RolloutPolicyStatus
-	// Grants are the new values of NodeState spec.grant.
-	Grants map[string]v1alpha1.Grant
-	// Cordon and Drain map nodes to the grant that requires it.
+	// Slots are the new values of NodeState spec.slot.
+	Slots map[string]v1alpha1.SlotSpec
+	// Cordon and Drain map nodes to the slot that requires it.
 	Cordon   map[string]int64
 	Drain    map[string]int64
 	Uncordon []string
@@ -37,13 +37,13 @@ type Decision struct {
 
 // Acts reports whether there is anything to do besides storing Status.
 func (d Decision) Acts() bool {
-	return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
+	return len(d.Slots)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
 }
 
-// Repairs reports whether a grant is for a repair.
+// Repairs reports whether a slot is for a repair.
 func (d Decision) Repairs(id int64) bool {
 	return slices.ContainsFunc(d.Status.Slots, func(slot v1alpha1.Slot) bool {
-		return slot.Grant.ID == id && slot.Grant.Purpose == v1alpha1.PurposeRepair
+		return slot.Spec.ID == id && slot.Spec.Purpose == v1alpha1.PurposeRepair
 	})
 }
 
@@ -59,7 +59,7 @@ func Decide(c Cluster) Decision {
 		slotted: map[string]bool{},
 		overdue: map[string]bool{},
 		Decision: Decision{
-			Grants:  map[string]v1alpha1.Grant{},
+			Slots:   map[string]v1alpha1.SlotSpec{},
 			Cordon:  map[string]int64{},
 			Drain:   map[string]int64{},
 			Reboots: map[string]int64{},
@@ -67,7 +67,7 @@ func Decide(c Cluster) Decision {
 		},
 	}
 
-	d.initGrantID()
+	d.initSlotID()
 	d.collectTombstones()
 	d.collectRevisions()
 	slots := d.releaseSlots()
@@ -80,13 +80,13 @@ func Decide(c Cluster) Decision {
 		d.advance(slot)
 	}
 
-	planner{&d}.assignTurns()
+	planner{&d}.assignSlots()
 
 	for _, r := range d.revisions {
 		d.record(r)
 	}
 
-	d.recordProofs()
+	d.recordVerified()
 	d.cleanUp()
 	return d.Decision
 }
@@ -99,18 +99,18 @@ type decider struct {
 	overdue   map[string]bool // those of them that have missed their deadline
 }
 
-// initGrantID continues after the highest ID in use, even if the policy was recreated or
+// initSlotID continues after the highest ID in use, even if the policy was recreated or
 // restored. A controller with a stale policy thereby has to write it, and fails.
-func (d *decider) initGrantID() {
-	last := d.Policy.Status.LastGrantID
+func (d *decider) initSlotID() {
+	last := d.Policy.Status.LastSlotID
 	for _, n := range d.Nodes {
 		last = max(last, n.CordonedFor)
-		if g := n.State.Spec.Grant; g != nil {
+		if g := n.State.Spec.Slot; g != nil {
 			last = max(last, g.ID)
 		}
 	}
 
-	d.Status.LastGrantID = last
+	d.Status.LastSlotID = last
 }
 
 func (d *decider) node(name string) *Node {
@@ -152,8 +152,8 @@ func (d *decider) collectRevisions() {
 	}
 
 	for _, r := range d.revisions {
-		if i := slices.IndexFunc(d.Policy.Status.Proven, r.isProvenBy); i >= 0 {
-			r.proof = &d.Policy.Status.Proven[i]
+		if i := slices.IndexFunc(d.Policy.Status.Verified, r.isVerifiedBy); i >= 0 {
+			r.verification = &d.Policy.Status.Verified[i]
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 		report := n.Report(nc)
 		leaving := report.Leaving && nc.Spec.Prune
 		selected := leaving || selector.Matches(n.Labels)
-		involved := selected || n.State.AcceptedGrant(nc.Name).ID != 0
+		involved := selected || n.State.AcceptedSlot(nc.Name).ID != 0
 
 		if report.UpdateRevision == "" || !involved {
 			continue
@@ -247,11 +247,11 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	r := &revision{
 		config: nc,
 		RolloutProgress: v1alpha1.RolloutProgress{
-			NodeConfig:   nc.Name,
-			UID:          nc.UID,
-			Revision:     id,
-			StartTime:    metav1.NewTime(d.Now),
-			FirstGrantID: d.Status.LastGrantID + 1,
+			NodeConfig:  nc.Name,
+			UID:         nc.UID,
+			Revision:    id,
+			StartTime:   metav1.NewTime(d.Now),
+			FirstSlotID: d.Status.LastSlotID + 1,
 		},
 	}
 
@@ -280,10 +280,10 @@ func (d *decider) detectLateFailures(r *revision) {
 
 		cordonedByOthers := n.Cordoned && n.CordonedFor == 0
 		maintained := d.busy(n) || n.Starting || n.Leaving || cordonedByOthers
-		excused := maintained || r.idle(d.Now) || slices.Contains(r.AlreadyNotReady, n.Name)
+		exempt := maintained || r.idle(d.Now) || slices.Contains(r.AlreadyNotReady, n.Name)
 
 		switch {
-		case excused:
+		case exempt:
 		case !n.Ready:
 			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
 		case n.Pressure != "":
@@ -295,8 +295,8 @@ func (d *decider) detectLateFailures(r *revision) {
 // busy reports whether a node is updating or may begin to. It does not rely on the slots
 // alone, which are lost if the policy is deleted.
 func (d *decider) busy(n *Node) bool {
-	_, granted := n.State.OpenGrant()
-	return d.slotted[n.Name] || granted || IsUpdating(n.State)
+	_, assigned := n.State.OpenSlot()
+	return d.slotted[n.Name] || assigned || IsUpdating(n.State)
 }
 
 func (d *decider) unavailable(n *Node) string {
@@ -358,18 +358,19 @@ func (d *decider) record(r *revision) {
 		return
 	}
 	if finished && len(r.updated) > 0 {
-		r.FirstGrantID = d.Status.LastGrantID + 1 // a later failure must not roll these back
+		r.FirstSlotID = d.Status.LastSlotID + 1 // a later failure must not roll these back
 	}
 
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
-// cleanUp removes the grants and cordons that no slot accounts for, and protects the busy nodes.
+// cleanUp removes the delivered slots and the cordons that the RolloutPolicy does not list, and protects the busy
+// nodes.
 func (d *decider) cleanUp() {
 	for _, n := range d.Nodes {
-		if g, open := n.State.OpenGrant(); open && !d.slotted[n.Name] {
+		if g, open := n.State.OpenSlot(); open && !d.slotted[n.Name] {
 			g.Revoked = true
-			d.Grants[n.Name] = g
+			d.Slots[n.Name] = g
 		}
 
 		if n.CordonedFor != 0 && !d.busy(n) && !n.failsChecks() {

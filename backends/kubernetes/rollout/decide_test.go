@@ -57,7 +57,7 @@ func TestUnavailableNodesUseTheBudget(t *testing.T) {
 	expect(t, w.progress("a"), "Blocked: the budget of 1 unavailable is used up: n002 is NotReady")
 }
 
-func TestNodesThatAlreadyMatchProveNothing(t *testing.T) {
+func TestNodesThatAlreadyMatchVerifyNothing(t *testing.T) {
 	w := newWorld(8, "100%")
 	for i := range 4 {
 		w.editState(i, func(s *v1alpha1.NodeState) { s.Status.Rollouts["a"] = v1alpha1.NodeRollout{CurrentRevision: "bad"} })
@@ -96,7 +96,7 @@ func TestFleetRollback(t *testing.T) {
 	w.accept(2)
 	w.finish(2, true)
 	expect(t, w.run(), "1 1")
-	expect(t, w.states[0].Spec.Grant.Rollback && w.states[1].Spec.Grant.Rollback, "true")
+	expect(t, w.states[0].Spec.Slot.Rollback && w.states[1].Spec.Slot.Rollback, "true")
 
 	w.apply("a", "good2", spec)
 	expect(t, w.wave(), "2") // it failed before
@@ -134,19 +134,19 @@ func TestNodeThatWasAlreadyNotReady(t *testing.T) {
 
 func TestFleetRollbackAfterALateReport(t *testing.T) {
 	w := newWorld(2, "1")
-	w.silent = []int{1}
+	w.unreachable = []int{1}
 	w.apply("a", "good", v1alpha1.Rollout{OnFailure: v1alpha1.OnFailureRollback})
 	expect(t, w.run(), "1")
-	w.silent = nil
+	w.unreachable = nil
 	w.accept(w.step()[0])
 	w.finish(1, true)
 	expect(t, w.step(), "0")
-	expect(t, w.states[0].Spec.Grant.Rollback, "true")
+	expect(t, w.states[0].Spec.Slot.Rollback, "true")
 }
 
 func TestNodeWithoutAnAgent(t *testing.T) {
 	w := newWorld(4, "100%")
-	w.silent = []int{0}
+	w.unreachable = []int{0}
 	w.apply("a", "good", v1alpha1.Rollout{})
 	expect(t, w.run(), "1 2")
 	expect(t, w.progress("a"), "Blocked: the agent on n000 has not reported revision good")
@@ -217,7 +217,7 @@ func TestTwoNodeConfigsDrainInTurn(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		w.accept(w.step()[0])
 		w.step()
-		expect(t, w.states[0].Spec.Grant.NodeConfig, name)
+		expect(t, w.states[0].Spec.Slot.NodeConfig, name)
 		expect(t, w.leftovers(), "slot n000 cordon n000 protection n000")
 		w.finish(0, false)
 	}
@@ -338,7 +338,7 @@ func TestFailedNodeGoesFirstEvenIfItReportsLate(t *testing.T) {
 	}
 }
 
-func TestOpenGrantIsRevoked(t *testing.T) {
+func TestOpenSlotIsRevoked(t *testing.T) {
 	for name, change := range map[string]func(*world){
 		"paused":           func(w *world) { w.apply("a", "good", v1alpha1.Rollout{Disruption: drain.Disruption, Paused: true}) },
 		"suspended":        func(w *world) { w.configs[0].Spec.Suspend = true },
@@ -351,7 +351,7 @@ func TestOpenGrantIsRevoked(t *testing.T) {
 			w.apply("a", "good", drain)
 			w.step()
 			change(w)
-			expect(t, Decide(w.cluster()).Grants["n000"].Revoked, "true")
+			expect(t, Decide(w.cluster()).Slots["n000"].Revoked, "true")
 		})
 	}
 }

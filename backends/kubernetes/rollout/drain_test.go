@@ -36,7 +36,7 @@ func TestDrainThatCannotFinishBacksOff(t *testing.T) {
 		w.now = w.now.Add(time.Minute)
 	}
 
-	expect(t, w.policy.Status.LastGrantID, "10") // drains in a day
+	expect(t, w.policy.Status.LastSlotID, "10") // drains in a day
 	expect(t, w.progress("a"), "Stalled: n000 is postponed because its drain timed out: pod default/db.*")
 }
 

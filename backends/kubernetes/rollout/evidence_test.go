@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// The liar of TestSoakHistories is not selected. This one is, and never accepts a grant.
+// The liar of TestSoakHistories is not selected. This one is, and never accepts a slot.
 func TestSelectedLiar_neitherHaltsNorSpreadsARevision(t *testing.T) {
 	phases := []v1alpha1.Phase{v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating, v1alpha1.PhaseUpdated, v1alpha1.PhaseFailed}
 
@@ -23,7 +23,7 @@ func TestSelectedLiar_neitherHaltsNorSpreadsARevision(t *testing.T) {
 
 		w := newWorld(5, "1")
 		liar := random.IntN(5)
-		w.silent = []int{liar}
+		w.unreachable = []int{liar}
 		w.apply("a", revision, v1alpha1.Rollout{OnFailure: v1alpha1.OnFailureRollback})
 
 		updates := 0
@@ -37,7 +37,7 @@ func TestSelectedLiar_neitherHaltsNorSpreadsARevision(t *testing.T) {
 					UpdateRevision:     claims[random.IntN(2)],
 					FirstRevision:      []string{"", revision, "invented"}[random.IntN(3)],
 					Phase:              phases[random.IntN(len(phases))],
-					GrantID:            1000,
+					SlotID:             1000,
 					FailedBefore:       true,
 					Error:              []string{"", "invented"}[random.IntN(2)],
 				}
@@ -57,7 +57,7 @@ func TestSelectedLiar_neitherHaltsNorSpreadsARevision(t *testing.T) {
 	}
 }
 
-func TestLieOfASelectedNode_doesNotChangeTheNextTurn(t *testing.T) {
+func TestLieOfASelectedNode_doesNotChangeTheNextSlot(t *testing.T) {
 	for name, lie := range map[string]func(*v1alpha1.NodeRollout){
 		"failed before":     func(r *v1alpha1.NodeRollout) { r.FailedBefore = true },
 		"updating":          func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseUpdating },
@@ -67,7 +67,7 @@ func TestLieOfASelectedNode_doesNotChangeTheNextTurn(t *testing.T) {
 			w := newWorld(3, "1")
 			w.apply("a", "good", v1alpha1.Rollout{})
 			w.report(2)
-			w.silent = []int{2}
+			w.unreachable = []int{2}
 			w.editReport(2, "a", lie)
 
 			expect(t, w.step(), "0")
@@ -78,9 +78,9 @@ func TestLieOfASelectedNode_doesNotChangeTheNextTurn(t *testing.T) {
 
 func TestStartingNodes_waitForEvidence(t *testing.T) {
 	for name, change := range map[string]func(*world){
-		"unproven":  func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Unproven = true }) },
-		"error":     func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" }) },
-		"not asked": func(w *world) { w.editState(0, func(s *v1alpha1.NodeState) { s.Spec = v1alpha1.NodeStateSpec{} }) },
+		"unverified": func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Unverified = true }) },
+		"error":      func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" }) },
+		"not asked":  func(w *world) { w.editState(0, func(s *v1alpha1.NodeState) { s.Spec = v1alpha1.NodeStateSpec{} }) },
 		"NotReady during maintenance": func(w *world) {
 			w.setReady(0, false)
 			w.editNode(0, func(n *Node) { n.Cordoned = true })
@@ -106,7 +106,7 @@ func TestStartingNodes_waitForEvidence(t *testing.T) {
 	}
 }
 
-func TestDeselectedNode_answersItsGrantButGetsNoOther(t *testing.T) {
+func TestDeselectedNode_answersItsSlotButGetsNoOther(t *testing.T) {
 	w := newWorld(3, "100%")
 	w.selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
 		{Key: "out", Operator: metav1.LabelSelectorOpDoesNotExist},
@@ -168,7 +168,7 @@ func TestOneNodeCannotPassAFixOffAsTheHaltedContent(t *testing.T) {
 	w.apply("a", "bad", v1alpha1.Rollout{})
 	w.run()
 
-	w.silent = []int{0}
+	w.unreachable = []int{0}
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.report(3)
 	w.editReport(3, "a", func(r *v1alpha1.NodeRollout) { r.FirstRevision = "bad" })
@@ -178,7 +178,7 @@ func TestOneNodeCannotPassAFixOffAsTheHaltedContent(t *testing.T) {
 	expect(t, w.step(), "1")
 }
 
-func TestLeavingNode_losesItsGrantAndIsNotBlamed(t *testing.T) {
+func TestLeavingNode_losesItsSlotAndIsNotBlamed(t *testing.T) {
 	w := newWorld(3, "100%")
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.wave()
@@ -201,7 +201,7 @@ func TestNewNode_recognizesARemoval(t *testing.T) {
 	expect(t, NewNode(deleted).Leaving, "true")
 }
 
-func TestRebootIsConfirmedOnlyUnderAnAcceptedGrantForIt(t *testing.T) {
+func TestRebootIsConfirmedOnlyUnderAnAcceptedSlotForIt(t *testing.T) {
 	for _, disruption := range []v1alpha1.Disruption{v1alpha1.DisruptionReboot, v1alpha1.DisruptionDrain} {
 		w := newWorld(1, "1")
 		w.apply("a", "good", v1alpha1.Rollout{Disruption: disruption})
@@ -245,10 +245,10 @@ func TestUndo_waitsOutAnAuditAndASuspension(t *testing.T) {
 
 func TestUndo_skipsNodesThatItDidNotChange(t *testing.T) {
 	w := undone()
-	w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.GrantID = 0 }) // it has no undo log
+	w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.SlotID = 0 }) // it has no undo log
 	w.editReport(1, "a", func(r *v1alpha1.NodeRollout) {
 		r.Phase = v1alpha1.PhaseUpdated
-		r.GrantID = 1000
+		r.SlotID = 1000
 	})
 
 	expect(t, w.step(), "")
@@ -272,7 +272,7 @@ func TestUndo_excusesOnlyAnIntactNode(t *testing.T) {
 			change(n, &r)
 			n.State.Status.Rollouts["a"] = r
 
-			expect(t, Excused(w.policy, w.config("a"), n), fmt.Sprint(name == "intact"))
+			expect(t, Exempt(w.policy, w.config("a"), n), fmt.Sprint(name == "intact"))
 		})
 	}
 }

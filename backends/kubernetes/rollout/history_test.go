@@ -19,7 +19,7 @@ import (
 )
 
 // TestSoakHistories checks the invariants under stale caches, leader changes, lost and late writes,
-// agents that fall silent, and a node that no NodeConfig selects but that reports whatever it likes.
+// agents that become unreachable, and a node that no NodeConfig selects but that reports whatever it likes.
 func TestSoakHistories(t *testing.T) {
 	histories := uint64(500)
 	if os.Getenv("KEEL_SOAK") == "1" {
@@ -50,7 +50,7 @@ type history struct {
 
 	edits, updates int
 	touched        map[string]int // by revision
-	drained        map[int64]bool // by grant ID
+	drained        map[int64]bool // by slot ID
 }
 
 func newHistory(seed uint64) *history {
@@ -60,7 +60,7 @@ func newHistory(seed uint64) *history {
 
 	h.liar = h.addNode()
 	h.editNode(h.liar, func(n *Node) { n.Labels = labels.Set{"liar": ""} })
-	h.silent = []int{h.liar} // it makes no honest reports
+	h.unreachable = []int{h.liar} // it makes no honest reports
 	h.selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
 		{Key: "liar", Operator: metav1.LabelSelectorOpDoesNotExist},
 	}}
@@ -94,7 +94,7 @@ func (h *history) play() error {
 	}
 	// Once the faults end, a correction must reach all nodes without manual cleanup.
 	clear(h.blocked)
-	h.silent = []int{h.liar}
+	h.unreachable = []int{h.liar}
 	h.editState(h.liar, func(s *v1alpha1.NodeState) { clear(s.Status.Rollouts) })
 	for i := range h.nodes {
 		h.finish(i, false)
@@ -138,9 +138,9 @@ func (h *history) disturb() {
 			h.cursor[i] = max(0, len(h.past)-h.random.IntN(20))
 		}
 	case n < 30:
-		h.silent = []int{h.liar, node}
+		h.unreachable = []int{h.liar, node}
 	case n < 33:
-		h.silent = []int{h.liar}
+		h.unreachable = []int{h.liar}
 	case n < 50:
 		h.collectGarbage()
 	}
@@ -159,7 +159,7 @@ func (h *history) lie() {
 			UpdateRevision:     revisions[h.random.IntN(len(revisions))],
 			FirstRevision:      revisions[h.random.IntN(len(revisions))],
 			Phase:              phases[h.random.IntN(len(phases))],
-			GrantID:            1000,
+			SlotID:             1000,
 			FailedBefore:       true,
 			Error:              "invented",
 		}
@@ -215,8 +215,8 @@ func (h *history) reconcile() error {
 			continue
 		}
 
-		isNew := slot.Grant.ID > cache.policy.Status.LastGrantID && !unavailable[slot.Node]
-		grew = grew || (isNew && slot.Grant.Purpose != v1alpha1.PurposeRepair)
+		isNew := slot.Spec.ID > cache.policy.Status.LastSlotID && !unavailable[slot.Node]
+		grew = grew || (isNew && slot.Spec.Purpose != v1alpha1.PurposeRepair)
 		repairs = repairs || isNew
 
 		if cache.nodes[nodeIndex(slot.Node)].Ready {
@@ -233,20 +233,20 @@ func (h *history) reconcile() error {
 
 func (h *history) runAgents() error {
 	for i := range h.nodes {
-		if h.random.IntN(2) == 0 || h.nodes[i] == nil || slices.Contains(h.silent, i) {
+		if h.random.IntN(2) == 0 || h.nodes[i] == nil || slices.Contains(h.unreachable, i) {
 			continue
 		}
 		h.finish(i, false)
 		if h.report(i); !h.accept(i) {
 			continue
 		}
-		g := h.states[i].Spec.Grant
+		g := h.states[i].Spec.Slot
 		h.updates++
 
-		for _, granted := range g.Revisions() {
-			h.touched[granted.Revision]++
-			if isBad(granted) && h.touched[granted.Revision] > 1 {
-				return fmt.Errorf("%s reached a second node", granted.Revision)
+		for _, assigned := range g.Revisions() {
+			h.touched[assigned.Revision]++
+			if isBad(assigned) && h.touched[assigned.Revision] > 1 {
+				return fmt.Errorf("%s reached a second node", assigned.Revision)
 			}
 		}
 	}
@@ -256,15 +256,15 @@ func (h *history) runAgents() error {
 // checkNodes verifies the true state: a node that is or may begin updating holds a slot and is drained.
 func (h *history) checkNodes() error {
 	for i, s := range h.states {
-		if _, open := s.OpenGrant(); h.nodes[i] == nil || i == h.liar || !open && !s.Updating() {
+		if _, open := s.OpenSlot(); h.nodes[i] == nil || i == h.liar || !open && !s.Updating() {
 			continue
 		}
-		g := s.Spec.Grant
-		if !slices.ContainsFunc(h.policy.Status.Slots, func(slot v1alpha1.Slot) bool { return slot.Grant.ID == g.ID && nodeIndex(slot.Node) == i }) {
-			return fmt.Errorf("%s has grant %d without a slot", s.Name, g.ID)
+		g := s.Spec.Slot
+		if !slices.ContainsFunc(h.policy.Status.Slots, func(slot v1alpha1.Slot) bool { return slot.Spec.ID == g.ID && nodeIndex(slot.Node) == i }) {
+			return fmt.Errorf("%s has slot %d, which the policy does not list", s.Name, g.ID)
 		}
 		if g.Disruption.Drains() && (!h.nodes[i].Cordoned || !h.drained[g.ID]) {
-			return fmt.Errorf("%s may reboot undrained under grant %d", s.Name, g.ID)
+			return fmt.Errorf("%s may reboot undrained under slot %d", s.Name, g.ID)
 		}
 	}
 	return nil

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxProofs is how many revisions of a NodeConfig stay proven, so that a revert is recognized.
-	maxProofs = 3
+	// maxVerified is how many revisions of a NodeConfig stay verified, so that a revert is recognized.
+	maxVerified = 3
 	// maxSharedJoins is how often a revision may fail to join together with others. Then it goes alone,
 	// so that one bad revision does not keep all others from a node.
 	maxSharedJoins = 2
@@ -25,35 +25,35 @@ const (
 // latestID returns the ID under which a new node would report the revision.
 func (r *revision) latestID() string { return cmp.Or(r.RepeatedAs, r.Revision) }
 
-func (r *revision) isProvenBy(p v1alpha1.Proof) bool {
+func (r *revision) isVerifiedBy(p v1alpha1.VerifiedRevision) bool {
 	return p.UID == r.UID && p.Revision == r.latestID() && p.NodeSelector == Selector(r.config).String()
 }
 
-// isJoinedBy reports whether the turn of a waiting node would be a join.
+// isJoinedBy reports whether the slot of a waiting node would be a join.
 func (r *revision) isJoinedBy(n *Node) bool {
 	switch {
 	case r.halted():
 		return false
 	case n.Starting:
-		return r.proven || r.proof != nil
+		return r.verified || r.verification != nil
 	default:
 		isNew := r.StartTime.Sub(n.Created) < joinWindow && n.Report(r.config).CurrentRevision == ""
-		return isNew && r.proof != nil && !n.Created.Before(r.proof.Time.Time)
+		return isNew && r.verification != nil && !n.Created.Before(r.verification.Time.Time)
 	}
 }
 
-// hasJoined reports whether the latest turn of a node for this NodeConfig was a join.
+// hasJoined reports whether the latest slot of a node for this NodeConfig was a join.
 func (r *revision) hasJoined(n *Node) bool {
-	return n.State.AcceptedGrant(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
+	return n.State.AcceptedSlot(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
 }
 
-// joinsAlone reports whether a revision needs a turn of its own on a new node.
+// joinsAlone reports whether a revision needs a slot of its own on a new node.
 func (r *revision) joinsAlone(n *Node) bool {
 	i := indexOf(r.Postponed, n.Name)
 	return isKata(r.NodeConfig) || (i >= 0 && r.Postponed[i].FailedJoins >= maxSharedJoins)
 }
 
-// assignJoins gives each new node one turn for all proven revisions, oldest first.
+// assignJoins gives each new node one slot for all verified revisions, oldest first.
 func (p planner) assignJoins(l limits) {
 	byAge := func(a, b *revision) int { return compareAge(a.config, b.config) }
 	due := map[*Node][]*revision{}
@@ -84,7 +84,7 @@ func (p planner) assignJoins(l limits) {
 	}
 }
 
-// join starts a turn. It returns the revisions that are not part of it, and why.
+// join assigns a slot. It returns the revisions that are not part of it, and why.
 func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, reason error) {
 	hasJustStarted := p.Now.Sub(n.State.CreationTimestamp.Time) < acceptTimeout
 	if missing := p.unreported(n); hasJustStarted && len(missing) > 0 {
@@ -105,7 +105,7 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 		}
 	}
 
-	p.startTurn(n, v1alpha1.PurposeJoin, together...)
+	p.startSlot(n, v1alpha1.PurposeJoin, together...)
 
 	return left, fmt.Errorf("%s is busy with another update", n.Name)
 }
@@ -144,7 +144,7 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 }
 
 // runsEverywhere reports whether all Ready nodes have a revision, and one is known to work. After a rename or
-// a retry they do so without a grant, which is why no single report is enough.
+// a retry they do so without a slot, which is why no single report is enough.
 func (d *decider) runsEverywhere(r *revision) (works bool) {
 	selector := Selector(r.config)
 
@@ -163,20 +163,20 @@ func (d *decider) runsEverywhere(r *revision) (works bool) {
 	return works
 }
 
-// recordProofs adds the revisions whose rollouts have completed, and drops those that have halted.
-func (d *decider) recordProofs() {
-	proofs := slices.Clone(d.Policy.Status.Proven)
+// recordVerified adds the revisions whose rollouts have completed, and drops those that have halted.
+func (d *decider) recordVerified() {
+	verifications := slices.Clone(d.Policy.Status.Verified)
 
 	for _, r := range d.revisions {
-		// A silent node may report an earlier revision, for which nobody waits any more.
+		// An unreachable node may report an earlier revision, for which nobody waits any more.
 		isComplete := r.State == v1alpha1.RolloutFinished && r.ObservedGeneration == r.config.Generation
 
 		switch {
 		case r.halted():
-			proofs = slices.DeleteFunc(proofs, r.isProvenBy)
-		case !isComplete, r.Leaving, slices.ContainsFunc(proofs, r.isProvenBy):
-		case r.proven && r.RepeatedAs == "", d.runsEverywhere(r):
-			proofs = append(proofs, v1alpha1.Proof{
+			verifications = slices.DeleteFunc(verifications, r.isVerifiedBy)
+		case !isComplete, r.Leaving, slices.ContainsFunc(verifications, r.isVerifiedBy):
+		case r.verified && r.RepeatedAs == "", d.runsEverywhere(r):
+			verifications = append(verifications, v1alpha1.VerifiedRevision{
 				UID:          r.UID,
 				Revision:     r.latestID(),
 				NodeSelector: Selector(r.config).String(),
@@ -187,15 +187,15 @@ func (d *decider) recordProofs() {
 
 	room := map[types.UID]int{}
 	for _, nc := range d.Configs {
-		room[nc.UID] = maxProofs
+		room[nc.UID] = maxVerified
 	}
 
-	for _, proof := range slices.Backward(proofs) {
-		if room[proof.UID] > 0 {
-			room[proof.UID]--
-			d.Status.Proven = append(d.Status.Proven, proof)
+	for _, verification := range slices.Backward(verifications) {
+		if room[verification.UID] > 0 {
+			room[verification.UID]--
+			d.Status.Verified = append(d.Status.Verified, verification)
 		}
 	}
 
-	slices.Reverse(d.Status.Proven)
+	slices.Reverse(d.Status.Verified)
 }

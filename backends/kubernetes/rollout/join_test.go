@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-func TestJoin_ignoresTheGrantsOfAnEarlierNode(t *testing.T) {
+func TestJoin_ignoresTheSlotsOfAnEarlierNode(t *testing.T) {
 	nodes := []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "a", UID: "current"}}}
 
 	for owner, want := range map[types.UID]string{"current": "a", "earlier": ""} {

@@ -8,35 +8,35 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// Another program may keep rewriting a file. With a drain, each repair needs a turn.
-func TestNodeThatKeepsDrifting_letsTheOthersHaveTheirTurn(t *testing.T) {
+// Another program may keep rewriting a file. With a drain, each repair needs a slot.
+func TestNodeThatKeepsDrifting_letsTheOthersHaveTheirSlot(t *testing.T) {
 	w := newWorld(3, "1")
 	w.apply("a", "good", drain)
 
-	var turns []int
+	var outcomes []int
 
 	for range 4 {
-		turns = append(turns, w.wave()...)
+		outcomes = append(outcomes, w.wave()...)
 		w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseWaiting })
 	}
 
-	expect(t, turns, "0 1 2 0")
+	expect(t, outcomes, "0 1 2 0")
 }
 
 func TestTwoNodesThatKeepDrifting_alternate(t *testing.T) {
 	w := newWorld(2, "1")
 	w.apply("a", "good", drain)
 
-	var turns []int
+	var outcomes []int
 
 	for range 4 {
 		for _, i := range w.wave() {
-			turns = append(turns, i)
+			outcomes = append(outcomes, i)
 			w.editReport(i, "a", func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseWaiting })
 		}
 	}
 
-	expect(t, turns, "0 1 0 1")
+	expect(t, outcomes, "0 1 0 1")
 }
 
 // The status, the alert and keel rollout status all show the newest rollout.
@@ -48,18 +48,18 @@ func TestHalt_staysVisibleWhenANewNodeTakesItsContentForNew(t *testing.T) {
 	expect(t, w.progress("a"), "Halted: .*revision bad.*n000: kubelet crashed")
 }
 
-// A node that has accepted a grant is believed, so it can halt a good revision or vouch for a bad one.
+// A node that has accepted a slot is believed, so it can halt a good revision or vouch for a bad one.
 // It must not get more than that.
-func TestLiarWithAGrant_neitherStarvesOthersNorSkipsAWave(t *testing.T) {
+func TestLiarWithASlot_neitherStarvesOthersNorSkipsAWave(t *testing.T) {
 	for seed := range uint64(300) {
-		if err := newGrantedLiar(seed).play(); err != nil {
+		if err := newLiarWithSlot(seed).play(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }
 
-// grantedLiar is a rollout in which one node accepts its grants, and then reports whatever it likes.
-type grantedLiar struct {
+// liarWithSlot is a rollout in which one node accepts its slots, and then reports whatever it likes.
+type liarWithSlot struct {
 	*world
 	random   *rand.Rand
 	revision string
@@ -74,9 +74,9 @@ type grantedLiar struct {
 
 const honestNodes = 6
 
-func newGrantedLiar(seed uint64) *grantedLiar {
+func newLiarWithSlot(seed uint64) *liarWithSlot {
 	random := rand.New(rand.NewPCG(seed, 0))
-	g := &grantedLiar{
+	g := &liarWithSlot{
 		random:   random,
 		revision: []string{"good", "bad"}[seed%2],
 		limit:    1 + random.IntN(3),
@@ -99,7 +99,7 @@ func newGrantedLiar(seed uint64) *grantedLiar {
 	return g
 }
 
-func (g *grantedLiar) play() error {
+func (g *liarWithSlot) play() error {
 	for range 30 {
 		g.now = g.now.Add(reportTimeout)
 
@@ -116,18 +116,18 @@ func (g *grantedLiar) play() error {
 	case g.revision == "bad" && g.updates > secondWave:
 		return fmt.Errorf("the bad revision reached %d honest nodes", g.updates)
 	case g.revision == "good" && g.harmless && g.updates != honestNodes:
-		return fmt.Errorf("only %d honest nodes had their turn: %s", g.updates, g.progress("a"))
+		return fmt.Errorf("only %d honest nodes had a slot: %s", g.updates, g.progress("a"))
 	}
 
 	return nil
 }
 
-func (g *grantedLiar) runAgents(granted []int) error {
-	if len(granted) > g.limit {
-		return fmt.Errorf("the grants of %v exceed the budget of %d", granted, g.limit)
+func (g *liarWithSlot) runAgents(assigned []int) error {
+	if len(assigned) > g.limit {
+		return fmt.Errorf("the slots of %v exceed the budget of %d", assigned, g.limit)
 	}
 
-	for _, i := range granted {
+	for _, i := range assigned {
 		if g.accept(i) && i != g.liar {
 			g.finish(i, false)
 			g.updates++
@@ -137,14 +137,14 @@ func (g *grantedLiar) runAgents(granted []int) error {
 	return nil
 }
 
-func (g *grantedLiar) lie() {
-	if g.states[g.liar].AcceptedGrant("a").ID == 0 {
+func (g *liarWithSlot) lie() {
+	if g.states[g.liar].AcceptedSlot("a").ID == 0 {
 		return
 	}
 
 	g.editReport(g.liar, "a", func(r *v1alpha1.NodeRollout) {
 		r.Phase = g.phases[g.random.IntN(len(g.phases))]
-		r.GrantID = g.random.Int64N(2) * 1000
+		r.SlotID = g.random.Int64N(2) * 1000
 		r.FailedBefore = g.random.IntN(2) == 0
 
 		if !g.harmless {

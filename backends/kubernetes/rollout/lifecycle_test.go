@@ -33,7 +33,7 @@ func TestSoakLifecycle(t *testing.T) {
 			applied: map[string]nodehistory.Config{},
 			retries: map[string]int{},
 			harmed:  map[string]int{},
-			doubted: map[v1alpha1.GrantedRevision]bool{},
+			mayHalt: map[v1alpha1.SlotRevision]bool{},
 		}
 
 		nodehistory.Play(l, nodehistory.Steps().Draw(t, "steps"))
@@ -51,8 +51,8 @@ type lifecycle struct {
 	applied map[string]nodehistory.Config
 	retries map[string]int
 	harmed  map[string]int // the nodes with workloads that its revision has broken
-	// doubted are the revisions that may halt although they are good.
-	doubted map[v1alpha1.GrantedRevision]bool
+	// mayHalt are the revisions that may halt although they are good.
+	mayHalt map[v1alpha1.SlotRevision]bool
 }
 
 func (l *lifecycle) Apply(c nodehistory.Config) {
@@ -72,12 +72,12 @@ func (l *lifecycle) Apply(c nodehistory.Config) {
 
 func (l *lifecycle) Delete(name string) { l.deleteConfig(name) }
 
-func (l *lifecycle) latest(name string) v1alpha1.GrantedRevision {
-	return v1alpha1.GrantedRevision{NodeConfig: name, Revision: l.config(name).Spec.Type}
+func (l *lifecycle) latest(name string) v1alpha1.SlotRevision {
+	return v1alpha1.SlotRevision{NodeConfig: name, Revision: l.config(name).Spec.Type}
 }
 
 func (l *lifecycle) Undo(name string) {
-	l.doubted[l.latest(name)] = true
+	l.mayHalt[l.latest(name)] = true
 	l.undo(name)
 }
 
@@ -91,7 +91,7 @@ func (l *lifecycle) AddNode() { l.addNewNode(l.taints) }
 // live returns the youngest node first, so that faults often hit one that joins.
 func (l *lifecycle) live() (nodes []int) {
 	for i, n := range slices.Backward(l.nodes) {
-		if n != nil && !slices.Contains(l.silent, i) {
+		if n != nil && !slices.Contains(l.unreachable, i) {
 			nodes = append(nodes, i)
 		}
 	}
@@ -101,11 +101,11 @@ func (l *lifecycle) live() (nodes []int) {
 
 func (l *lifecycle) pick(node int) int { return l.live()[node%len(l.live())] }
 
-// doubtTrials excuses the halt of the unfinished rollouts that a node has tested.
-func (l *lifecycle) doubtTrials(i int) {
+// allowCanaryHalts excuses the halt of the unfinished rollouts that a node has tested.
+func (l *lifecycle) allowCanaryHalts(i int) {
 	for _, p := range l.policy.Status.Rollouts {
-		if g := l.states[i].AcceptedGrant(p.NodeConfig); g.Revision == p.Revision && g.Purpose != v1alpha1.PurposeJoin {
-			l.doubted[g.Revisions()[0]] = true
+		if g := l.states[i].AcceptedSlot(p.NodeConfig); g.Revision == p.Revision && g.Purpose != v1alpha1.PurposeJoin {
+			l.mayHalt[g.Revisions()[0]] = true
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (l *lifecycle) LoseNode(node int) {
 
 	i := l.pick(node)
 	if !l.nodes[i].Starting {
-		l.doubtTrials(i)
+		l.allowCanaryHalts(i)
 	}
 
 	l.lose(i)
@@ -134,14 +134,14 @@ func (l *lifecycle) ToggleCordon(node int) {
 func (l *lifecycle) Reboot(node int) {
 	i := l.pick(node)
 
-	l.doubtTrials(i)
+	l.allowCanaryHalts(i)
 	l.setReady(i, false)
 	l.step()
 	l.finish(i, true)
 	l.setReady(i, true)
 }
 
-// Wait ends the turns in progress, and begins the next ones.
+// Wait ends the slots in progress, and begins the next ones.
 func (l *lifecycle) Wait() {
 	l.now = l.now.Add(30 * time.Second)
 	l.collectGarbage()
@@ -170,7 +170,7 @@ func (l *lifecycle) Wait() {
 			takenDown++
 		}
 
-		l.checkHarm(*l.states[i].Spec.Grant)
+		l.checkHarm(*l.states[i].Spec.Slot)
 	}
 
 	if takenDown > l.limit {
@@ -178,14 +178,14 @@ func (l *lifecycle) Wait() {
 	}
 }
 
-func (l *lifecycle) checkHarm(g v1alpha1.Grant) {
-	for _, granted := range g.Revisions() {
-		if isBad(granted) {
-			l.harmed[granted.NodeConfig]++
+func (l *lifecycle) checkHarm(g v1alpha1.SlotSpec) {
+	for _, assigned := range g.Revisions() {
+		if isBad(assigned) {
+			l.harmed[assigned.NodeConfig]++
 		}
 
-		if l.harmed[granted.NodeConfig] > 1 {
-			l.t.Fatalf("%v has harmed a second node", granted)
+		if l.harmed[assigned.NodeConfig] > 1 {
+			l.t.Fatalf("%v has harmed a second node", assigned)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (l *lifecycle) isCurrent(i int) bool {
 }
 
 func (l *lifecycle) Settle(configs []nodehistory.Config) {
-	for _, i := range l.silent {
+	for _, i := range l.unreachable {
 		l.deleteNode(i)
 	}
 
@@ -206,7 +206,7 @@ func (l *lifecycle) Settle(configs []nodehistory.Config) {
 	}
 
 	for _, c := range configs {
-		if l.doubted[l.latest(c.Name)] {
+		if l.mayHalt[l.latest(c.Name)] {
 			l.Retry(c.Name)
 		}
 	}

@@ -38,7 +38,7 @@ func (c Cluster) hasConfig(name string) bool {
 }
 
 // collectTombstones records the NodeConfigs that ask for pruning, and adds the deleted ones to Configs. A
-// node prunes those only with a grant, so it never mistakes an empty API server for a request.
+// node prunes those only with a slot, so it never mistakes an empty API server for a request.
 func (d *decider) collectTombstones() {
 	var prunable []v1alpha1.Prunable
 

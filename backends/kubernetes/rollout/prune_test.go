@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// leavingCluster has nodes that wait for their turn to prune nc.
+// leavingCluster has nodes that wait for an update slot to prune nc.
 func leavingCluster(nc *v1alpha1.NodeConfig) Cluster {
 	c := Cluster{Policy: &v1alpha1.RolloutPolicy{}, Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 
@@ -45,26 +45,26 @@ func TestNodesLeaveTheSelectorInWaves(t *testing.T) {
 	nc := prunable()
 	c := leavingCluster(&nc)
 	c.Configs = []v1alpha1.NodeConfig{nc}
-	expect(t, len(Decide(c).Grants), "1")
+	expect(t, len(Decide(c).Slots), "1")
 
 	c.Configs[0].Spec.Prune = false
-	expect(t, len(Decide(c).Grants), "0")
+	expect(t, len(Decide(c).Slots), "0")
 }
 
 func TestDeletionPrunesOnlyOnceItIsConfirmed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		edit      func(*v1alpha1.NodeConfigSpec)
 		deletions map[types.UID]bool
-		grants    string
+		slots     string
 		records   string
 	}{
-		"on purpose":      {deletions: map[types.UID]bool{"uid": true}, grants: "1", records: "1"},
-		"with its CRD":    {deletions: map[types.UID]bool{"uid": false}, grants: "0", records: "0"},
-		"only in a cache": {grants: "0", records: "1"},
+		"on purpose":      {deletions: map[types.UID]bool{"uid": true}, slots: "1", records: "1"},
+		"with its CRD":    {deletions: map[types.UID]bool{"uid": false}, slots: "0", records: "0"},
+		"only in a cache": {slots: "0", records: "1"},
 		"while suspended": {
 			edit:      func(s *v1alpha1.NodeConfigSpec) { s.Suspend = true },
 			deletions: map[types.UID]bool{"uid": true},
-			grants:    "0",
+			slots:     "0",
 			records:   "0",
 		},
 	} {
@@ -82,7 +82,7 @@ func TestDeletionPrunesOnlyOnceItIsConfirmed(t *testing.T) {
 			c.Deletions = tc.deletions
 			d := Decide(c)
 
-			expect(t, len(d.Grants), tc.grants)
+			expect(t, len(d.Slots), tc.slots)
 			expect(t, len(d.Status.Prunable), tc.records)
 		})
 	}

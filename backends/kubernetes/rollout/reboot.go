@@ -11,7 +11,7 @@ import (
 
 func (r *revision) reboots() bool { return r.spec().Disruption == v1alpha1.DisruptionReboot }
 
-// sharableSlot returns the slot of a node if r can have its reboot too, or nil. A grant can grow until it
+// sharableSlot returns the slot of a node if r can have its reboot too, or nil. A slot can grow until it
 // is delivered, which is after the drain.
 func (p planner) sharableSlot(r *revision, n *Node) *v1alpha1.Slot {
 	if !r.reboots() || r.reverting() || isKata(r.NodeConfig) || !p.slotted[n.Name] {
@@ -19,7 +19,7 @@ func (p planner) sharableSlot(r *revision, n *Node) *v1alpha1.Slot {
 	}
 
 	for i, slot := range p.Status.Slots {
-		g := slot.Grant
+		g := slot.Spec
 		canGrow := slot.NodeUID == n.UID && slot.Draining && !g.Revoked && !isKata(g.NodeConfig)
 		isAlike := g.Disruption == v1alpha1.DisruptionReboot && !g.Rollback && g.Purpose != v1alpha1.PurposeJoin
 
@@ -74,10 +74,10 @@ func (r *revision) bootsPatches() bool {
 	return r.config.Spec.Type == handler || slices.ContainsFunc(r.config.Spec.Resources, usesHandler)
 }
 
-// wasLastRebooted reports whether the node's latest turn allowed a reboot.
+// wasLastRebooted reports whether the node's latest slot allowed a reboot.
 func (n *Node) wasLastRebooted() bool {
 	for name := range n.State.Status.Rollouts {
-		if g := n.State.AcceptedGrant(name); g.ID == n.State.Status.AcceptedGrantID {
+		if g := n.State.AcceptedSlot(name); g.ID == n.State.Status.AcceptedSlotID {
 			return g.Disruption == v1alpha1.DisruptionReboot
 		}
 	}

@@ -31,8 +31,8 @@ type revision struct {
 	config *v1alpha1.NodeConfig
 
 	reported bool    // some node has it as its update revision
-	proven   bool    // some node has passed the checks with it, and is still healthy
-	waiting  []*Node // need a grant for it
+	verified bool    // some node has passed the checks with it, and is still healthy
+	waiting  []*Node // need a slot for it
 	updating []*Node
 	updated  []*Node // were changed by this rollout
 
@@ -44,8 +44,8 @@ type revision struct {
 	// corrected is set if a node on which it failed has other content to try.
 	corrected bool
 
-	// proof is set if a rollout of it has completed.
-	proof *v1alpha1.Proof
+	// verification is set if a rollout of it has completed.
+	verification *v1alpha1.VerifiedRevision
 
 	active  []string // what each node of the wave is doing
 	joining []string // the same for new nodes, which are in no wave
@@ -74,7 +74,7 @@ func (r *revision) reverting() bool {
 }
 
 // observe adds a node's report on this revision. Any node can write anything into its NodeState, so
-// a report affects other nodes only if it answers a grant.
+// a report affects other nodes only if it belongs to a slot.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
 	r.reported = true
 
@@ -87,15 +87,15 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	r.Leaving = report.Leaving && r.config.Spec.Prune
 	r.countIdentity(n, report)
 
-	grant := n.State.AcceptedGrant(r.NodeConfig)
-	answersGrant := grant.Revision == r.Revision
+	slot := n.State.AcceptedSlot(r.NodeConfig)
+	answersSlot := slot.Revision == r.Revision
 
 	switch {
-	case report.Phase == v1alpha1.PhaseRolledBack && grant.Rollback && indexOf(r.Failures, n.Name) >= 0:
+	case report.Phase == v1alpha1.PhaseRolledBack && slot.Rollback && indexOf(r.Failures, n.Name) >= 0:
 		// Its recorded failure is why it was told to roll back.
-	case failed(report) && answersGrant && grant.Purpose != v1alpha1.PurposeJoin:
+	case failed(report) && answersSlot && slot.Purpose != v1alpha1.PurposeJoin:
 		r.fail(n.Name, report.Message, now)
-	case report.Phase == v1alpha1.PhaseUpdating && answersGrant:
+	case report.Phase == v1alpha1.PhaseUpdating && answersSlot:
 		r.updating = append(r.updating, n)
 	case !selected:
 		return
@@ -105,9 +105,9 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 		if n.CanUndo(r.config) {
 			r.updated = append(r.updated, n)
 		}
-	case report.Phase == v1alpha1.PhaseUpdated && answersGrant:
-		r.proven = r.proven || r.passedOn(n)
-		if min(report.GrantID, grant.ID) >= r.FirstGrantID {
+	case report.Phase == v1alpha1.PhaseUpdated && answersSlot:
+		r.verified = r.verified || r.passedOn(n)
+		if min(report.SlotID, slot.ID) >= r.FirstSlotID {
 			r.updated = append(r.updated, n)
 		}
 	}
@@ -138,7 +138,7 @@ func (r *revision) passedOn(n *Node) bool {
 	report := n.Report(r.config)
 	working := n.healthy() && !n.AgentDown && report.Error == ""
 
-	return working && !report.Unproven && indexOf(r.Failures, n.Name) < 0
+	return working && !report.Unverified && indexOf(r.Failures, n.Name) < 0
 }
 
 // fail records a failed node. A later message replaces an earlier one, because the agent
@@ -177,7 +177,7 @@ func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeI
 	return &r.Postponed[len(r.Postponed)-1]
 }
 
-// nextAttempt returns when a postponed node gets its next turn. Each drain takes it out of service
+// nextAttempt returns when a postponed node gets its next slot. Each drain takes it out of service
 // for a while, so the pause grows with every one that fails.
 func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	pause := acceptTimeout
@@ -216,7 +216,7 @@ func indexOf(issues []v1alpha1.NodeIssue, node string) int {
 	return slices.IndexFunc(issues, func(i v1alpha1.NodeIssue) bool { return i.Node == node })
 }
 
-// candidates returns the nodes that need a grant now.
+// candidates returns the nodes that need a slot now.
 func (r *revision) candidates() []*Node {
 	switch {
 	case r.Undo != nil && !r.config.Spec.Suspend: // an operator may well have paused it first
@@ -232,9 +232,9 @@ func (r *revision) candidates() []*Node {
 	return r.waiting
 }
 
-// failedBefore reports whether the last update that a node was granted has failed.
+// failedBefore reports whether the last update that a node had a slot for has failed.
 func (r *revision) failedBefore(n *Node) bool {
-	return n.Report(r.config).FailedBefore && n.State.AcceptedGrant(r.NodeConfig).ID != 0
+	return n.Report(r.config).FailedBefore && n.State.AcceptedSlot(r.NodeConfig).ID != 0
 }
 
 // wave returns the number of the current wave, and how many of its 1, 2, 4... nodes have
@@ -242,7 +242,7 @@ func (r *revision) failedBefore(n *Node) bool {
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {
-		wasEmpty := r.hasJoined(n) || n.State.AcceptedGrant(r.NodeConfig).Starting
+		wasEmpty := r.hasJoined(n) || n.State.AcceptedSlot(r.NodeConfig).Starting
 		if r.passedOn(n) && !wasEmpty {
 			passed++
 		}
@@ -333,7 +333,7 @@ func (r *revision) describeHalt() string {
 }
 
 func describePostponed(issue v1alpha1.NodeIssue) string {
-	return fmt.Sprintf("%s is postponed because %s; its next turn is at %s",
+	return fmt.Sprintf("%s is postponed because %s; its next slot is at %s",
 		issue.Node, issue.Message, nextAttempt(issue).UTC().Format(time.RFC3339))
 }
 

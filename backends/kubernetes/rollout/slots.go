@@ -12,10 +12,10 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// revisionsOf returns those revisions of a grant that still have a rollout.
-func (d *decider) revisionsOf(g v1alpha1.Grant) (revisions []*revision) {
-	for _, granted := range g.Revisions() {
-		if r := d.revision(granted.NodeConfig, granted.Revision); r != nil {
+// revisionsOf returns those revisions of a slot that still have a rollout.
+func (d *decider) revisionsOf(g v1alpha1.SlotSpec) (revisions []*revision) {
+	for _, assigned := range g.Revisions() {
+		if r := d.revision(assigned.NodeConfig, assigned.Revision); r != nil {
 			revisions = append(revisions, r)
 		}
 	}
@@ -25,14 +25,14 @@ func (d *decider) revisionsOf(g v1alpha1.Grant) (revisions []*revision) {
 
 // blamedFor returns the revisions that count a failure if the node of a slot is lost.
 func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
-	if slot.Grant.Starting || slot.Grant.Purpose == v1alpha1.PurposeJoin {
+	if slot.Spec.Starting || slot.Spec.Purpose == v1alpha1.PurposeJoin {
 		return nil
 	}
 
-	return d.revisionsOf(slot.Grant)
+	return d.revisionsOf(slot.Spec)
 }
 
-// deadlineOf returns the progress deadline of a turn.
+// deadlineOf returns the progress deadline of a slot.
 func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	for _, r := range revisions {
 		deadline = max(deadline, r.spec().ProgressDeadline())
@@ -41,7 +41,7 @@ func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	return cmp.Or(deadline, new(v1alpha1.Rollout).ProgressDeadline())
 }
 
-// disruptionOf returns what a turn with at least one revision may do to a node.
+// disruptionOf returns what a slot with at least one revision may do to a node.
 func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	disruption := revisions[0].spec().Disruption
 	for _, r := range revisions {
@@ -67,12 +67,12 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 			continue
 		case n.State.Updating():
 			d.checkDeadline(slot, age)
-		case n.State.Status.AcceptedGrantID >= slot.Grant.ID:
-			d.endTurn(slot.Grant, n)
+		case n.State.Status.AcceptedSlotID >= slot.Spec.ID:
+			d.endSlot(slot.Spec, n)
 			continue
-		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
+		case revoked(n, slot.Spec), slot.Spec.Revoked && slot.Draining: // the latter was never delivered
 			continue
-		case slot.Grant.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
+		case slot.Spec.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
 			continue
 		}
 
@@ -85,7 +85,7 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 
 // checkDeadline fails a node that has been updating for too long.
 func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
-	deadline := deadlineOf(d.revisionsOf(slot.Grant))
+	deadline := deadlineOf(d.revisionsOf(slot.Spec))
 	if age <= deadline {
 		return
 	}
@@ -97,8 +97,8 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	}
 }
 
-// endTurn notes that a node has reported the outcome of a grant.
-func (d *decider) endTurn(g v1alpha1.Grant, n *Node) {
+// endSlot notes that a node has reported the outcome of a slot.
+func (d *decider) endSlot(g v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(g) {
 		switch cause := n.Report(r.config).JoinError; {
 		case g.Purpose != v1alpha1.PurposeJoin:
@@ -115,7 +115,7 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
 
 	blamed := d.blamedFor(slot)
-	accepted, known := d.DeletedGrants[slot.Grant.ID]
+	accepted, known := d.DeletedSlots[slot.Spec.ID]
 	mayLearnMore := !known && d.Now.Sub(slot.NodeDeletedTime.Time) < reportTimeout
 
 	if mayLearnMore && len(blamed) > 0 {
@@ -133,18 +133,18 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 }
 
 // revoked reports whether the NodeState proves that the agent can no longer accept g.
-func revoked(n *Node, g v1alpha1.Grant) bool {
-	delivered := n.State.Spec.Grant
+func revoked(n *Node, g v1alpha1.SlotSpec) bool {
+	delivered := n.State.Spec.Slot
 	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
 }
 
-// advance takes a slot through cordon, drain and grant, or revokes its grant.
+// advance takes a slot through cordon, drain and delivery, or revokes it.
 func (d *decider) advance(slot v1alpha1.Slot) {
 	n := d.node(slot.Node)
-	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
+	accepted := n.State.Status.AcceptedSlotID >= slot.Spec.ID
 
-	if !accepted && !slot.Grant.Revoked {
-		slot.Grant.Revoked = !d.stillWanted(slot, n)
+	if !accepted && !slot.Spec.Revoked {
+		slot.Spec.Revoked = !d.stillWanted(slot, n)
 	}
 
 	activity := "updating " + n.Name
@@ -152,18 +152,18 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 		activity = "draining " + n.Name
 	}
 
-	remaining, attempted := d.Drains[slot.Grant.ID]
-	cordonedForOtherGrant := n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID
-	lacksCordon := !n.Cordoned || cordonedForOtherGrant
+	remaining, attempted := d.Drains[slot.Spec.ID]
+	cordonedForOtherSlot := n.CordonedFor != 0 && n.CordonedFor != slot.Spec.ID
+	lacksCordon := !n.Cordoned || cordonedForOtherSlot
 
 	switch {
-	case slot.Grant.Revoked:
+	case slot.Spec.Revoked:
 		activity = "releasing " + n.Name
-	case slot.Grant.Disruption.Drains() && lacksCordon:
-		// The cordon for another grant may be a stale view, or about to be lifted.
-		d.Cordon[n.Name] = slot.Grant.ID
-	case accepted && rebootRequest(n, slot.Grant) != 0:
-		activity = d.confirmReboot(n, slot.Grant)
+	case slot.Spec.Disruption.Drains() && lacksCordon:
+		// The cordon for another slot may be a stale view, or about to be lifted.
+		d.Cordon[n.Name] = slot.Spec.ID
+	case accepted && rebootRequest(n, slot.Spec) != 0:
+		activity = d.confirmReboot(n, slot.Spec)
 	case !slot.Draining:
 		// It is up to the agent now.
 	case attempted && remaining == nil:
@@ -171,20 +171,20 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 		slot.Since = metav1.NewTime(d.Now)
 		activity = "updating " + n.Name
 	default:
-		d.Drain[n.Name] = slot.Grant.ID
+		d.Drain[n.Name] = slot.Spec.ID
 		if attempted {
 			activity += " (" + remaining.Error() + ")"
 		}
 	}
 
-	current := n.State.Spec.Grant
-	delivered := current != nil && current.Equal(slot.Grant)
+	current := n.State.Spec.Slot
+	delivered := current != nil && current.Equal(slot.Spec)
 	if !slot.Draining && !accepted && n.State.Name != "" && !delivered {
-		d.Grants[n.Name] = slot.Grant
+		d.Slots[n.Name] = slot.Spec
 	}
 
-	for _, r := range d.revisionsOf(slot.Grant) {
-		r.addActivity(activity, slot.Grant.Purpose == v1alpha1.PurposeJoin || (slot.Grant.Starting && d.overdue[n.Name]))
+	for _, r := range d.revisionsOf(slot.Spec) {
+		r.addActivity(activity, slot.Spec.Purpose == v1alpha1.PurposeJoin || (slot.Spec.Starting && d.overdue[n.Name]))
 
 		if !accepted && !n.healthy() && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
@@ -196,7 +196,7 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 }
 
 // rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
-func rebootRequest(n *Node, g v1alpha1.Grant) int64 {
+func rebootRequest(n *Node, g v1alpha1.SlotSpec) int64 {
 	request := n.State.Status.Rollouts[g.NodeConfig].RebootRequest
 	if g.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
 		return 0
@@ -205,9 +205,9 @@ func rebootRequest(n *Node, g v1alpha1.Grant) int64 {
 	return request
 }
 
-// confirmReboot drains a node once more, because someone may have uncordoned it since its grant. It
+// confirmReboot drains a node once more, because someone may have uncordoned it since the slot was delivered. It
 // returns the activity of the node.
-func (d *decider) confirmReboot(n *Node, g v1alpha1.Grant) string {
+func (d *decider) confirmReboot(n *Node, g v1alpha1.SlotSpec) string {
 	remaining, attempted := d.Drains[g.ID]
 	if attempted && remaining == nil {
 		d.Reboots[n.Name] = rebootRequest(n, g)
@@ -224,23 +224,23 @@ func (d *decider) confirmReboot(n *Node, g v1alpha1.Grant) string {
 	return activity
 }
 
-// stillWanted reports whether a grant that the agent has not accepted should stand.
+// stillWanted reports whether a slot that the agent has not accepted should stand.
 func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
-	grant := slot.Grant
-	revisions := d.revisionsOf(grant)
+	spec := slot.Spec
+	revisions := d.revisionsOf(spec)
 	waited := d.Now.Sub(slot.Since.Time)
 
 	isOutdated := func(r *revision) bool {
-		return grant.Rollback != r.reverting() || !slices.Contains(r.candidates(), n)
+		return spec.Rollback != r.reverting() || !slices.Contains(r.candidates(), n)
 	}
 
 	switch {
-	case len(revisions) < len(grant.Revisions()), slices.ContainsFunc(revisions, isOutdated):
+	case len(revisions) < len(spec.Revisions()), slices.ContainsFunc(revisions, isOutdated):
 		return false
-	case n.Leaving, grant.Disruption != disruptionOf(revisions):
+	case n.Leaving, spec.Disruption != disruptionOf(revisions):
 		return false
 	case slot.Draining && waited > deadlineOf(revisions):
-		cause := cmp.Or(d.Drains[grant.ID], errors.New("see the controller's log"))
+		cause := cmp.Or(d.Drains[spec.ID], errors.New("see the controller's log"))
 		for _, r := range revisions {
 			r.postpone(n.Name, "its drain timed out: "+cause.Error(), d.Now).FailedDrains++
 		}
@@ -248,7 +248,7 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 		return false
 	case slot.Draining:
 		return true
-	case grant.Disruption.Drains() && !n.Cordoned:
+	case spec.Disruption.Drains() && !n.Cordoned:
 		return false // pods may have returned
 	case waited > acceptTimeout:
 		for _, r := range revisions {

@@ -11,7 +11,7 @@ import (
 type Timeline struct {
 	Revision string // empty if no node has reported one
 	Waves    []Wave
-	// Unchanged counts the nodes that have the revision without a turn, because they matched it already.
+	// Unchanged counts the nodes that have the revision without a slot, because they matched it already.
 	Unchanged int
 }
 
@@ -27,12 +27,12 @@ type Wave struct {
 	Failed  []string
 	Undone  []string // passed, and were then told to roll back
 	Active  []string // are being drained or updated
-	// Waiting is the number of nodes that are still to come. Which ones is decided when they get their turn.
+	// Waiting is the number of nodes that are still to come. Which ones is decided when they get a slot.
 	Waiting int
 }
 
-// turn is the outcome of a revision on a node that was granted it.
-type turn struct {
+// slotOutcome is the outcome of a revision on a node that had a slot for it.
+type slotOutcome struct {
 	node   string
 	time   time.Time
 	failed bool
@@ -55,22 +55,22 @@ func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes 
 
 	slotted := map[string]bool{}
 	for _, slot := range policy.Status.Slots {
-		isThisUpdate := slot.Grant.RevisionOf(nc.Name) == t.Revision
-		slotted[slot.Node] = isThisUpdate && !slot.Grant.Rollback && !slot.Grant.Revoked
+		isThisUpdate := slot.Spec.RevisionOf(nc.Name) == t.Revision
+		slotted[slot.Node] = isThisUpdate && !slot.Spec.Rollback && !slot.Spec.Revoked
 	}
 
-	var turns []turn
+	var outcomes []slotOutcome
 	var active []string
 	waiting := 0
 
 	for _, n := range nodes {
 		report := n.Report(nc)
 		hasRevision := report.Concerns(t.Revision)
-		outcome, hadTurn := turnOf(n, nc, progress)
+		outcome, hadSlot := slotOutcomeOf(n, nc, progress)
 
 		switch {
-		case hasRevision && hadTurn:
-			turns = append(turns, outcome)
+		case hasRevision && hadSlot:
+			outcomes = append(outcomes, outcome)
 		case slotted[n.Name]:
 			active = append(active, n.Name)
 		case hasRevision && report.Phase == v1alpha1.PhaseUpdated:
@@ -80,7 +80,7 @@ func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes 
 		}
 	}
 
-	passed := t.addTurns(turns)
+	passed := t.addSlots(outcomes)
 	t.addRemaining(passed, active, waiting)
 	t.setStarts(progress.StartTime.Time)
 
@@ -101,10 +101,10 @@ func reportedRevision(nc *v1alpha1.NodeConfig, nodes []*Node) string {
 	return MostCommon(counts)
 }
 
-// turnOf returns the outcome of a node's turn, or false if it has had none or is in the middle of it.
-func turnOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutProgress) (turn, bool) {
+// slotOutcomeOf returns the outcome of a node's slot, or false if it has had none or is in the middle of it.
+func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutProgress) (slotOutcome, bool) {
 	report := n.Report(nc)
-	grant := n.State.AcceptedGrant(nc.Name)
+	slot := n.State.AcceptedSlot(nc.Name)
 	failure := indexOf(progress.Failures, n.Name)
 
 	i := slices.IndexFunc(report.History, func(r v1alpha1.RevisionRecord) bool {
@@ -113,20 +113,20 @@ func turnOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutProgress
 
 	switch {
 	case i < 0 && failure >= 0: // it has not reported back
-		return turn{node: n.Name, time: progress.Failures[failure].Time.Time, failed: true}, true
-	case i < 0, grant.Revision != progress.Revision:
-		return turn{}, false
+		return slotOutcome{node: n.Name, time: progress.Failures[failure].Time.Time, failed: true}, true
+	case i < 0, slot.Revision != progress.Revision:
+		return slotOutcome{}, false
 	}
 
 	committed := report.History[i].Phase == v1alpha1.PhaseUpdated
-	undone := grant.Rollback && !committed
+	undone := slot.Rollback && !committed
 
-	return turn{
+	return slotOutcome{
 		node:   n.Name,
 		time:   report.History[i].Time.Time,
 		failed: failure >= 0 || (!committed && !undone),
 		undone: undone,
-		passed: undone || (committed && !report.Unproven),
+		passed: undone || (committed && !report.Unverified),
 	}, true
 }
 
@@ -139,24 +139,24 @@ func (t *Timeline) wave(number int) *Wave {
 	return &t.Waves[number-1]
 }
 
-func (t *Timeline) addTurns(turns []turn) (passed int) {
-	slices.SortStableFunc(turns, func(a, b turn) int { return a.time.Compare(b.time) })
+func (t *Timeline) addSlots(outcomes []slotOutcome) (passed int) {
+	slices.SortStableFunc(outcomes, func(a, b slotOutcome) int { return a.time.Compare(b.time) })
 
-	for _, turn := range turns {
+	for _, outcome := range outcomes {
 		number, _ := waveAfter(passed)
 		w := t.wave(number)
-		w.End = turn.time
+		w.End = outcome.time
 
 		switch {
-		case turn.failed:
-			w.Failed = append(w.Failed, turn.node)
-		case turn.undone:
-			w.Undone = append(w.Undone, turn.node)
+		case outcome.failed:
+			w.Failed = append(w.Failed, outcome.node)
+		case outcome.undone:
+			w.Undone = append(w.Undone, outcome.node)
 		default:
-			w.Updated = append(w.Updated, turn.node)
+			w.Updated = append(w.Updated, outcome.node)
 		}
 
-		if turn.passed {
+		if outcome.passed {
 			passed++
 		}
 	}

@@ -13,8 +13,8 @@ import (
 
 // nodeAfter returns a node with a report on the revision r, and an outcome at the given second.
 func nodeAfter(name, outcome string, second int64) *Node {
-	grant := v1alpha1.Grant{ID: 1, NodeConfig: "c", Revision: "r", Rollback: outcome == "undone"}
-	report := v1alpha1.NodeRollout{UpdateRevision: "r", Phase: v1alpha1.PhaseUpdated, Unproven: outcome == "unproven"}
+	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: "c", Revision: "r", Rollback: outcome == "undone"}
+	report := v1alpha1.NodeRollout{UpdateRevision: "r", Phase: v1alpha1.PhaseUpdated, Unverified: outcome == "unverified"}
 
 	switch outcome {
 	case "failed", "undone":
@@ -31,7 +31,7 @@ func nodeAfter(name, outcome string, second int64) *Node {
 	state.Status.Rollouts = map[string]v1alpha1.NodeRollout{"c": report}
 
 	if outcome != "matched" && outcome != "waiting" {
-		state.Spec.Accepted = map[string]v1alpha1.Grant{"c": grant}
+		state.Spec.Accepted = map[string]v1alpha1.SlotSpec{"c": slot}
 	}
 
 	return &Node{Name: name, State: state}
@@ -56,7 +56,7 @@ func TestNewTimeline(t *testing.T) {
 			{Number: 2, Start: at(1), Active: []string{"n3"}, Waiting: 1},
 			{Number: 3, Waiting: 1},
 		}},
-		{"only a proven node widens the waves", []string{"unproven", "failed", "updated", "updated"}, []Wave{
+		{"only a verified node widens the waves", []string{"unverified", "failed", "updated", "updated"}, []Wave{
 			{Number: 1, End: at(3), Updated: []string{"n1", "n3"}, Failed: []string{"n2"}},
 			{Number: 2, Start: at(3), End: at(4), Updated: []string{"n4"}},
 		}},
@@ -75,7 +75,7 @@ func TestNewTimeline(t *testing.T) {
 			nodes = append([]*Node{n}, nodes...) // the order must not matter
 
 			if outcome == "active" {
-				policy.Status.Slots = []v1alpha1.Slot{{Node: n.Name, Grant: n.State.AcceptedGrant("c")}}
+				policy.Status.Slots = []v1alpha1.Slot{{Node: n.Name, Spec: n.State.AcceptedSlot("c")}}
 			}
 		}
 

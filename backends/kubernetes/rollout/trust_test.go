@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-func TestSelectedNodeWithoutAGrant_affectsNoOther(t *testing.T) {
+func TestSelectedNodeWithoutASlot_affectsNoOther(t *testing.T) {
 	for _, phase := range []v1alpha1.Phase{v1alpha1.PhaseFailed, v1alpha1.PhaseUpdated, v1alpha1.PhaseUpdating} {
 		t.Run(string(phase), func(t *testing.T) {
 			w := newWorld(5, "100%")
@@ -16,7 +16,7 @@ func TestSelectedNodeWithoutAGrant_affectsNoOther(t *testing.T) {
 			w.report(4)
 			w.editReport(4, "a", func(r *v1alpha1.NodeRollout) {
 				r.Phase = phase
-				r.GrantID = 1000
+				r.SlotID = 1000
 				r.Error = "invented"
 			})
 
@@ -25,7 +25,7 @@ func TestSelectedNodeWithoutAGrant_affectsNoOther(t *testing.T) {
 	}
 }
 
-func TestEarlierGrantDoesNotVouchForAFailure(t *testing.T) {
+func TestEarlierSlotDoesNotVouchForAFailure(t *testing.T) {
 	w := newWorld(4, "100%")
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.run()
@@ -42,9 +42,9 @@ func TestErrorOfAnUpdatedNodeHalts(t *testing.T) {
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.wave()
 
-	// Its report still counts after a grant for another NodeConfig.
+	// Its report still counts after a slot for another NodeConfig.
 	w.editState(0, func(s *v1alpha1.NodeState) {
-		s.Spec = WithGrant(s, v1alpha1.Grant{ID: 2, NodeConfig: "b", Revoked: true})
+		s.Spec = WithSlot(s, v1alpha1.SlotSpec{ID: 2, NodeConfig: "b", Revoked: true})
 	})
 	w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" })
 
@@ -62,9 +62,9 @@ func TestPressureOnAnUpdatedNodeHalts(t *testing.T) {
 	expect(t, w.progress("a"), "Halted: n000: the Node has DiskPressure after its update")
 }
 
-func TestNodeThatProvesNothingDoesNotWidenTheWave(t *testing.T) {
+func TestNodeThatVerifiesNothingDoesNotWidenTheWave(t *testing.T) {
 	for name, change := range map[string]func(*world){
-		"unhealthy before": func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Unproven = true }) },
+		"unhealthy before": func(w *world) { w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Unverified = true }) },
 		"without an agent": func(w *world) { w.editNode(0, func(n *Node) { n.AgentDown = true }) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -90,14 +90,14 @@ func TestFixReachesUnhealthyNodes(t *testing.T) {
 	expect(t, w.wave(), "")
 }
 
-// haltedWithNewID returns a rollout that has halted on a node that is now silent. Its content then gets a
+// haltedWithNewID returns a rollout that has halted on a node that is now unreachable. Its content then gets a
 // new ID, as it does when a Secret is annotated.
 func haltedWithNewID(t *testing.T) *world {
 	w := newWorld(3, "100%")
 	w.apply("a", "bad", v1alpha1.Rollout{})
 	expect(t, w.run(), "1")
 
-	w.silent = []int{0}
+	w.unreachable = []int{0}
 	w.configs[0].Spec.Type = "bad-again"
 
 	for _, i := range []int{1, 2} {
@@ -143,15 +143,15 @@ func TestUndo(t *testing.T) {
 	w.editNode(starting, func(n *Node) { n.Starting = true })
 	w.step()
 
-	excused := func() bool { return Excused(w.policy, w.config("a"), w.cluster().Nodes[starting]) }
+	exempt := func() bool { return Exempt(w.policy, w.config("a"), w.cluster().Nodes[starting]) }
 	undo := &v1alpha1.Undo{Revision: "earlier"}
 	Progress(w.policy, w.config("a")).Undo = undo
 
 	expect(t, w.run(), "1 1")
-	expect(t, w.states[0].Spec.Grant.Rollback && w.states[1].Spec.Grant.Rollback, "true")
+	expect(t, w.states[0].Spec.Slot.Rollback && w.states[1].Spec.Slot.Rollback, "true")
 	expect(t, w.progress("a"), "Halted: revision good is undone; new nodes wait under their startup taint: n004")
-	expect(t, excused(), "false")
+	expect(t, exempt(), "false")
 
 	w.editReport(starting, "a", func(r *v1alpha1.NodeRollout) { r.CurrentRevision = undo.Revision })
-	expect(t, excused(), "true")
+	expect(t, exempt(), "true")
 }

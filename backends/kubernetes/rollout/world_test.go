@@ -28,8 +28,8 @@ type world struct {
 	deleted map[int64]bool
 	now     time.Time
 
-	blocked map[string]bool // nodes that cannot be drained
-	silent  []int           // nodes whose agent does not report
+	blocked     map[string]bool // nodes that cannot be drained
+	unreachable []int           // nodes whose agent does not report
 	// selector is that of all NodeConfigs; nil selects every node.
 	selector *metav1.LabelSelector
 }
@@ -78,8 +78,8 @@ func (w *world) deleteNode(i int) {
 // collectGarbage deletes the NodeStates of deleted Nodes.
 func (w *world) collectGarbage() {
 	for i, s := range w.states {
-		if g := s.Spec.Grant; w.nodes[i] == nil && g != nil {
-			w.deleted[g.ID] = s.Status.AcceptedGrantID >= g.ID
+		if g := s.Spec.Slot; w.nodes[i] == nil && g != nil {
+			w.deleted[g.ID] = s.Status.AcceptedSlotID >= g.ID
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (w *world) config(name string) *v1alpha1.NodeConfig {
 func (w *world) report(i int) {
 	for _, nc := range w.configs {
 		r := w.states[i].Status.Rollouts[nc.Name]
-		if w.states[i].Updating() || r.ObservedGeneration == nc.Generation || slices.Contains(w.silent, i) {
+		if w.states[i].Updating() || r.ObservedGeneration == nc.Generation || slices.Contains(w.unreachable, i) {
 			continue
 		}
 		if r.UID, r.ObservedGeneration = nc.UID, nc.Generation; r.UpdateRevision != nc.Spec.Type {
@@ -136,39 +136,41 @@ func (w *world) report(i int) {
 	}
 }
 
-// accept makes an agent begin the turn that it was granted.
+// accept makes an agent begin the update that it has a slot for.
 func (w *world) accept(i int) bool {
-	g, open := w.states[i].OpenGrant()
-	isOutdated := func(granted v1alpha1.GrantedRevision) bool {
-		return w.states[i].Status.Rollouts[granted.NodeConfig].UpdateRevision != granted.Revision
+	g, open := w.states[i].OpenSlot()
+	isOutdated := func(assigned v1alpha1.SlotRevision) bool {
+		return w.states[i].Status.Rollouts[assigned.NodeConfig].UpdateRevision != assigned.Revision
 	}
 
 	if !open || w.nodes[i] == nil || w.states[i].Updating() || slices.ContainsFunc(g.Revisions(), isOutdated) {
 		return false
 	}
 
-	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedGrantID = g.ID })
+	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedSlotID = g.ID })
 
-	for _, granted := range g.Revisions() {
-		w.editReport(i, granted.NodeConfig, func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseUpdating })
+	for _, assigned := range g.Revisions() {
+		w.editReport(i, assigned.NodeConfig, func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseUpdating })
 	}
 
 	return true
 }
 
-func isBad(granted v1alpha1.GrantedRevision) bool { return strings.HasPrefix(granted.Revision, "bad") }
+func isBad(assigned v1alpha1.SlotRevision) bool {
+	return strings.HasPrefix(assigned.Revision, "bad")
+}
 
 func (w *world) finish(i int, fail bool) {
 	if !w.states[i].Updating() || w.nodes[i] == nil {
 		return
 	}
 
-	g := w.states[i].Spec.Grant
+	g := w.states[i].Spec.Slot
 	fail = fail || slices.ContainsFunc(g.Revisions(), isBad)
 
-	for _, granted := range g.Revisions() {
-		w.editReport(i, granted.NodeConfig, func(r *v1alpha1.NodeRollout) {
-			r.GrantID = 0
+	for _, assigned := range g.Revisions() {
+		w.editReport(i, assigned.NodeConfig, func(r *v1alpha1.NodeRollout) {
+			r.SlotID = 0
 			r.JoinError = ""
 			r.FailedBefore = fail && g.Purpose != v1alpha1.PurposeJoin
 
@@ -182,8 +184,8 @@ func (w *world) finish(i int, fail bool) {
 			default:
 				r.Phase = v1alpha1.PhaseUpdated
 				r.PreviousRevision = r.CurrentRevision
-				r.CurrentRevision = granted.Revision
-				r.GrantID = g.ID
+				r.CurrentRevision = assigned.Revision
+				r.SlotID = g.ID
 			}
 
 			if g.Rollback {
@@ -209,7 +211,7 @@ func (w *world) addNewNode(tainted bool) int {
 // lose turns a node off, and leaves its Node.
 func (w *world) lose(i int) {
 	w.setReady(i, false)
-	w.silent = append(w.silent, i)
+	w.unreachable = append(w.unreachable, i)
 }
 
 // undo does what keel rollout undo does.
@@ -225,7 +227,7 @@ func (w *world) undo(name string) {
 			UID:                nc.UID,
 			Revision:           nc.Spec.Type,
 			ObservedGeneration: nc.Generation,
-			FirstGrantID:       status.LastGrantID + 1,
+			FirstSlotID:        status.LastSlotID + 1,
 		})
 	}
 
@@ -233,7 +235,7 @@ func (w *world) undo(name string) {
 }
 
 func (w *world) cluster() Cluster {
-	c := Cluster{Policy: w.policy, Configs: w.configs, Drains: w.drains, DeletedGrants: w.deleted, Now: w.now}
+	c := Cluster{Policy: w.policy, Configs: w.configs, Drains: w.drains, DeletedSlots: w.deleted, Now: w.now}
 	for i, n := range w.nodes {
 		if n != nil {
 			joined := *n
@@ -255,10 +257,10 @@ func (w *world) decide(cache world) (writes []func()) {
 	}
 	for i := range cache.nodes {
 		name := nodeName(i)
-		if g, ok := d.Grants[name]; ok {
+		if g, ok := d.Slots[name]; ok {
 			writes = append(writes, func() {
 				if cache.states[i] == w.states[i] {
-					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec = WithGrant(s, g) })
+					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec = WithSlot(s, g) })
 				}
 			})
 		}
@@ -317,8 +319,8 @@ func (w *world) editReport(i int, name string, edit func(*v1alpha1.NodeRollout))
 	})
 }
 
-// step lets the agents report and the controller settle. It returns the nodes with open grants.
-func (w *world) step() (granted []int) {
+// step lets the agents report and the controller settle. It returns the nodes with open slots.
+func (w *world) step() (assigned []int) {
 	for i := range w.nodes {
 		w.report(i)
 	}
@@ -328,21 +330,21 @@ func (w *world) step() (granted []int) {
 		}
 	}
 	for i, s := range w.states {
-		if _, open := s.OpenGrant(); open && w.nodes[i] != nil {
-			granted = append(granted, i)
+		if _, open := s.OpenSlot(); open && w.nodes[i] != nil {
+			assigned = append(assigned, i)
 		}
 	}
-	return granted
+	return assigned
 }
 
 // wave runs the updates of one step to completion.
 func (w *world) wave() []int {
-	granted := w.step()
-	for _, i := range granted {
+	assigned := w.step()
+	for _, i := range assigned {
 		w.accept(i)
 		w.finish(i, false)
 	}
-	return granted
+	return assigned
 }
 
 // run returns the sizes of all further waves.

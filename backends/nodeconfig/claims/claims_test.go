@@ -313,7 +313,7 @@ func TestClaims_againAfterAnEdit(t *testing.T) {
 	err := errors.Join(claims.recheck("a"), claims.recheck("b"), claims.Conflict("c"))
 	claims.Set("d", claiming("d", 2, "path:/y"))
 	if err = errors.Join(err, claims.Conflict("d")); err != nil {
-		t.Errorf("what was given up still has an owner: %v", err)
+		t.Errorf("what was released still has an owner: %v", err)
 	}
 }
 

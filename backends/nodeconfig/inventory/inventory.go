@@ -115,11 +115,11 @@ func (l *List) Find(id string) *Entry {
 // A Store is the inventory of one host.
 type Store struct {
 	tree *host.Tree
-	host *handler.Host
+	host *handler.Executor
 }
 
 // Open returns the inventory of a host.
-func Open(tree *host.Tree, h *handler.Host) *Store { return &Store{tree: tree.Own(), host: h} }
+func Open(tree *host.Tree, h *handler.Executor) *Store { return &Store{tree: tree.Own(), host: h} }
 
 // Load returns the list in a file of the inventory. It is empty if there is none.
 func (s *Store) Load(file string) (*List, error) {

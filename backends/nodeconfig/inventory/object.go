@@ -42,7 +42,7 @@ type history struct {
 	// Superseded is the same for a part of a file.
 	Superseded bool `json:"superseded,omitempty"`
 
-	// Ran is set after a change that has no record. Only a handler.Undoer can take it back.
+	// Ran is set after a change that has no record. Only a handler.Undoer can prune it.
 	Ran bool `json:"ran,omitempty"`
 	// OnlyFailed is set with Ran for a script that has never succeeded.
 	OnlyFailed bool `json:"onlyFailed,omitempty"`
@@ -63,7 +63,7 @@ type sealedFile struct {
 type edit struct {
 	Path    []byte `json:"path"`
 	Created bool   `json:"created,omitempty"`
-	// Both are empty if a handler.Restorer takes the edit back.
+	// Both are empty if a handler.Restorer prunes the edit.
 	Before []byte `json:"before,omitempty"`
 	After  []byte `json:"after,omitempty"`
 }

@@ -98,7 +98,7 @@ func (o *Object) versions(original *host.UndoRecord) (current, earlier []byte, a
 	return current, earlier, areTexts, err
 }
 
-// editsGrantAccess reports whether taking back the edits to shared files would let someone in.
+// editsGrantAccess reports whether undoing the edits to shared files would let someone in.
 func (o *Object) editsGrantAccess() (bool, error) {
 	for _, e := range o.Edits {
 		current, err := o.text(e.Path)

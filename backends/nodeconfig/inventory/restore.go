@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/service/rcd"
 )
 
-// commandTimeout bounds a command that takes back a change, such as stopping a unit.
+// commandTimeout bounds a command that reverts a change, such as stopping a unit.
 const commandTimeout = 15 * time.Minute
 
 // Unclaimed filters files down to those that pruning may touch.
@@ -44,7 +44,7 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	}
 
 	if _, isUndoer := o.handler.(handler.Undoer); o.Ran && !isUndoer {
-		r.keep(label, "its handler cannot take this change back")
+		r.keep(label, "its handler cannot undo this change")
 		return r, nil
 	}
 
@@ -117,7 +117,7 @@ func (r *Restoration) keep(what, why string) {
 	}
 }
 
-// Restore takes back the changes to objects of one resource, and may be repeated. c is a call of their
+// Restore reverts the changes to objects of one resource, and may be repeated. c is a call of their
 // handler. In a rollout, a rollback makes the changes again.
 func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 	for _, r := range all {

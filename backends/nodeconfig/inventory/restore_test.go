@@ -45,7 +45,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, root: t.TempDir()}
 	f.tree = contract.Open(t, f.root)
-	f.store = Open(f.tree, handler.NewHost(f.root, f.tree, f))
+	f.store = Open(f.tree, handler.NewExecutor(f.root, f.tree, f))
 	f.options.Declared.ID = handler.Path(file)
 	f.write("old\n")
 
@@ -284,7 +284,7 @@ func TestRestore_files(t *testing.T) {
 		}, "new", noCopy},
 		"a change without a record": {func(f *fixture) {
 			f.ensure(func(*host.Tree, *Change) error { return nil })
-		}, "old\n", "cannot take this change back"},
+		}, "old\n", "cannot undo this change"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -544,7 +544,7 @@ func TestStore_damagedIsNotEmpty(t *testing.T) {
 	}
 }
 
-func TestRestore_takesBackTheFilesOfAnUndoerToo(t *testing.T) {
+func TestRestore_revertsTheFilesOfAnUndoerToo(t *testing.T) {
 	s := &setting{}
 
 	f := newFixture(t)

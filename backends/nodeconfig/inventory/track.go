@@ -136,7 +136,7 @@ func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, se
 	return o.save(ctx)
 }
 
-// Record implements host.Recorder. It keeps only the first of the changes that have the same way back.
+// Record implements host.Recorder. It keeps only the first of the changes that are undone in the same way.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
 	if c.needsUndo() {
 		c.Ran = true
@@ -170,7 +170,7 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	}
 }
 
-// needsUndo reports whether a handler.Undoer has to take the change back. Every run of a script may have a
+// needsUndo reports whether a handler.Undoer has to prune the change. Every run of a script may have a
 // new effect, but the repair of another object only brings back what was there.
 func (c *Change) needsUndo() bool {
 	_, isUndoer := c.handler.(handler.Undoer)
@@ -335,7 +335,7 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 		return err
 	}
 
-	// What is taken back needs no copy of the file.
+	// What is undone needs no copy of the file.
 	c.Edits = slices.DeleteFunc(c.Edits, func(e edit) bool { return !e.Created && bytes.Equal(e.Before, e.After) })
 	c.Pruning = false
 	c.Rewriting = c.resumed && !succeeded

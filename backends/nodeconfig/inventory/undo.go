@@ -40,7 +40,7 @@ func Merge(file string, earlier, now []byte) []byte {
 // NoteOverwritten marks the original of a file as obsolete, after an undo has replaced a later version. The file
 // is as Keel left it again, so pruning could not tell that its package has been upgraded.
 func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost host.Fingerprint) error {
-	s := Open(tree, new(handler.Host))
+	s := Open(tree, new(handler.Executor))
 
 	names, err := s.tree.List(objectDir)
 	if host.IsMissing(err) {

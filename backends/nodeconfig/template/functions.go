@@ -35,9 +35,9 @@ func (r *Run) functions() template.FuncMap {
 		"printf":        text.printf,
 		"quote":         text.quote,
 		"shellQuote":    text.shellQuote,
-		"hasFile":       r.ask("hasFile", Host.HasFile),
-		"hasPackage":    r.ask("hasPackage", Host.HasPackage),
-		"hasUnit":       r.ask("hasUnit", Host.HasUnit),
+		"hasFile":       r.ask("hasFile", HostQuerier.HasFile),
+		"hasPackage":    r.ask("hasPackage", HostQuerier.HasPackage),
+		"hasUnit":       r.ask("hasUnit", HostQuerier.HasUnit),
 		"hasSetting":    r.hasSetting,
 		"toJson":        r.toJSON,
 		"toYaml":        r.toYAML,
@@ -65,7 +65,7 @@ func (r *Run) functions() template.FuncMap {
 }
 
 // ask adapts a question to the host.
-func (r *Run) ask(name string, question func(Host, string) (bool, error)) func(string) (bool, error) {
+func (r *Run) ask(name string, question func(HostQuerier, string) (bool, error)) func(string) (bool, error) {
 	// It counts as this many actions, so that the templates of a NodeConfig ask at most 200 times.
 	const cost = maxSteps / 200
 
@@ -87,7 +87,7 @@ func (r *Run) ask(name string, question func(Host, string) (bool, error)) func(s
 }
 
 func (r *Run) hasSetting(path, setting string) (bool, error) {
-	question := func(h Host, setting string) (bool, error) { return h.HasSetting(path, setting) }
+	question := func(h HostQuerier, setting string) (bool, error) { return h.HasSetting(path, setting) }
 	return r.ask("hasSetting", question)(setting)
 }
 

@@ -33,11 +33,11 @@ type Data struct {
 	// Item is the current one of a resource's items, or nil.
 	Item *string
 	// Host may be nil. It then has nothing.
-	Host Host
+	Host HostQuerier
 }
 
-// A Host tells what a node has.
-type Host interface {
+// A HostQuerier tells what a node has.
+type HostQuerier interface {
 	HasFile(path string) (bool, error)
 	HasPackage(name string) (bool, error)
 	HasUnit(name string) (bool, error)

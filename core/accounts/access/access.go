@@ -39,8 +39,8 @@ type Account struct {
 // AllGroups returns the supplementary groups and the primary one.
 func (a Account) AllGroups() []string { return append(slices.Clone(a.Groups), a.Primary) }
 
-// A Host has the accounts of a machine by name, and its policies.
-type Host struct {
+// A LoginPolicy has the accounts of a machine by name, and its policies.
+type LoginPolicy struct {
 	Name     string // which rules of sudo can depend on
 	Accounts map[string]Account
 
@@ -57,7 +57,7 @@ type Host struct {
 }
 
 // Level returns what an account can do, as far as the host's files show that it works.
-func (h Host) Level(a Account) Level {
+func (h LoginPolicy) Level(a Account) Level {
 	groups := a.AllGroups()
 	sshd := h.sshd.ForGroups(groups)
 
@@ -78,7 +78,7 @@ func (h Host) Level(a Account) Level {
 }
 
 // possibleLevel is like Level, but assumes the best where the files leave a doubt.
-func (h Host) possibleLevel(a Account) Level {
+func (h LoginPolicy) possibleLevel(a Account) Level {
 	groups := a.AllGroups()
 	sshd := h.sshd.ForGroups(groups)
 	conditional := sshd.DependsOnConnection(a.Name)
@@ -101,7 +101,7 @@ func (h Host) possibleLevel(a Account) Level {
 }
 
 // isEnabled reports whether an account has a shell, and has neither expired nor been locked.
-func (h Host) isEnabled(a Account) bool {
+func (h LoginPolicy) isEnabled(a Account) bool {
 	if h.lost[SSHDProgram] || h.lacks(a.Shell) || (h.onlyRoot && a.UID != 0) {
 		return false
 	}
@@ -114,13 +114,13 @@ func (h Host) isEnabled(a Account) bool {
 }
 
 // hasCredentials reports whether an account has a key or password that leads to its shell.
-func (h Host) hasCredentials(a Account) bool {
+func (h LoginPolicy) hasCredentials(a Account) bool {
 	hasPassword := a.Usable && h.sshd.ForGroups(a.AllGroups()).AcceptsPassword(a.Name, a.UID)
 	return hasPassword || slices.ContainsFunc(a.Keys, h.opensShell)
 }
 
 // keyFiles returns where sshd looks for the keys of an account, or nil if nowhere or if that is unknown.
-func (h Host) keyFiles(a Account) []string {
+func (h LoginPolicy) keyFiles(a Account) []string {
 	files, _ := h.sshd.ForGroups(a.AllGroups()).KeyFiles(a.Name, a.Home, a.UID)
 	return files
 }
@@ -131,7 +131,7 @@ var (
 )
 
 // opensShell reports whether a line of authorized_keys gives a shell to another machine.
-func (h Host) opensShell(line string) bool {
+func (h LoginPolicy) opensShell(line string) bool {
 	key, ok := accounts.ParseKey(line)
 	if !ok || strings.Contains(strings.ToLower(key.Options), `command="`) || onlyLoopback.MatchString(key.Options) {
 		return false
@@ -142,7 +142,7 @@ func (h Host) opensShell(line string) bool {
 }
 
 // CheckChange returns an error if replacing an account takes something away that no other account can do.
-func (h Host) CheckChange(after Account) error {
+func (h LoginPolicy) CheckChange(after Account) error {
 	before, exists := h.Accounts[after.Name]
 	if exists && !slices.Equal(h.keyFiles(before), h.keyFiles(after)) {
 		after.Keys = nil // for its new groups, sshd looks elsewhere
@@ -181,7 +181,7 @@ func (h Host) CheckChange(after Account) error {
 }
 
 // with returns the host after an account is replaced.
-func (h Host) with(after Account) Host {
+func (h LoginPolicy) with(after Account) LoginPolicy {
 	keysChange := !slices.Equal(h.Accounts[after.Name].Keys, after.Keys)
 	files := h.keyFiles(after)
 
@@ -199,7 +199,7 @@ func (h Host) with(after Account) Host {
 }
 
 // best returns the highest Level of all accounts.
-func (h Host) best() (level Level) {
+func (h LoginPolicy) best() (level Level) {
 	for _, account := range h.Accounts {
 		level = max(level, h.Level(account))
 	}
@@ -208,4 +208,4 @@ func (h Host) best() (level Level) {
 }
 
 // RejectsLocked reports whether sshd turns away a new account, whose password is locked.
-func (h Host) RejectsLocked() bool { return h.sshd.RejectsLocked() }
+func (h LoginPolicy) RejectsLocked() bool { return h.sshd.RejectsLocked() }

@@ -22,7 +22,7 @@ func TestCheckChange(t *testing.T) {
 		{"the key is only for this machine", nil, `from="127.0.0.1,::1" ` + key, true},
 		{"the key is for a network", nil, `from="10.0.0.0/8" ` + key, false},
 		{"the key expires later", nil, `expiry-time="20990101" ` + key, false},
-		{"the key is cut off", nil, key[:40], true},
+		{"the key is truncated", nil, key[:40], true},
 		{"the key is commented out", nil, "# " + key, true},
 		{"the key has an unknown option", nil, "no-such-option " + key, true},
 		{"ops has no shell", tree{"etc/passwd": rootEntry + "ops:x:1000:1000::/home/ops:/sbin/nologin\n"}, key, true},
@@ -150,7 +150,7 @@ func TestCheckChange_sharedKeys(t *testing.T) {
 }
 
 func TestCheckBecoming(t *testing.T) {
-	hosts := map[Level]Host{
+	hosts := map[Level]LoginPolicy{
 		Admin: newMachine().read(t),
 		Login: newMachine(tree{rootKeys: "", "etc/sudoers": ""}).read(t),
 		None:  newMachine(tree{rootKeys: "", opsKeys: ""}).read(t),
@@ -158,7 +158,7 @@ func TestCheckBecoming(t *testing.T) {
 
 	for from, before := range hosts {
 		for to, after := range hosts {
-			if err := before.CheckBecoming(after); (err != nil) != (from == Admin && to < from) {
+			if err := before.CheckTransition(after); (err != nil) != (from == Admin && to < from) {
 				t.Errorf("from level %d to %d: got %v", from, to, err)
 			}
 		}

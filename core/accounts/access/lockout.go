@@ -14,7 +14,7 @@ type LockoutError struct{ Reason string }
 func (e *LockoutError) Error() string { return e.Reason }
 
 // adminLevel is the level that it takes to administer the host. With a password for root, the su of Linux will do.
-func (h Host) adminLevel() Level {
+func (h LoginPolicy) adminLevel() Level {
 	if !h.isFreeBSD && h.best() == Login && h.Accounts["root"].Usable {
 		return Login
 	}
@@ -23,7 +23,7 @@ func (h Host) adminLevel() Level {
 }
 
 // Administrators returns the accounts that can log in and become root, or may be able to, by name.
-func (h Host) Administrators() (all []Account) {
+func (h LoginPolicy) Administrators() (all []Account) {
 	needed := h.adminLevel()
 
 	for _, name := range slices.Sorted(maps.Keys(h.Accounts)) {
@@ -35,9 +35,9 @@ func (h Host) Administrators() (all []Account) {
 	return all
 }
 
-// CheckBecoming returns a *LockoutError if an administrator loses access in a later state of the host, and no
+// CheckTransition returns a *LockoutError if an administrator loses access in a later state of the host, and no
 // other is certain to have it.
-func (h Host) CheckBecoming(after Host) error {
+func (h LoginPolicy) CheckTransition(after LoginPolicy) error {
 	after.lost = map[string]bool{}
 	for name, works := range after.programs {
 		after.lost[name] = h.programs[name] && !works
@@ -64,12 +64,12 @@ func (h Host) CheckBecoming(after Host) error {
 }
 
 // CheckFiles is CheckBecoming for the files of the later state.
-func (h Host) CheckFiles(files Files) error {
+func (h LoginPolicy) CheckFiles(files Files) error {
 	after, err := Read(Source{Files: files, OnlyLogins: true, Now: h.now})
 
 	switch {
 	case err == nil:
-		return h.CheckBecoming(after)
+		return h.CheckTransition(after)
 	case len(h.Administrators()) > 0:
 		return &LockoutError{"it would be unknown whether an administrator can log in: " + err.Error()}
 	default:

@@ -84,7 +84,7 @@ func TestAdministrators(t *testing.T) {
 		"su is only a last resort":  {files: tree{"etc/sudoers": "", "etc/shadow": "root:$y$x:1::::::\n"}, want: 1},
 		"root may have a key":       {files: tree{config: "UsePAM yes\nAuthorizedKeysCommand /keys", rootKeys: ""}, want: 2},
 		"only SFTP":                 {files: tree{config: "UsePAM yes\nForceCommand internal-sftp"}},
-		"an entry is cut off":       {files: tree{"etc/passwd": rootEntry + "ops:x:1000:1000\n"}, want: 1},
+		"an entry is truncated":     {files: tree{"etc/passwd": rootEntry + "ops:x:1000:1000\n"}, want: 1},
 		"only root enters /home":    {home: metadata{0o750, 0, 0}, want: 1},
 		"a group may enter it":      {home: metadata{0o750, 0, 27}, want: 2},
 		"the group cannot enter it": {home: metadata{0o700, 0, 27}, want: 1},
@@ -99,7 +99,7 @@ func TestAdministrators(t *testing.T) {
 }
 
 func TestCheckBecoming_rootIsEnough(t *testing.T) {
-	if err := newMachine().read(t).CheckBecoming(newMachine(tree{opsKeys: ""}).read(t)); err != nil {
+	if err := newMachine().read(t).CheckTransition(newMachine(tree{opsKeys: ""}).read(t)); err != nil {
 		t.Error(err)
 	}
 }

@@ -34,12 +34,12 @@ type Source struct {
 
 // Read returns the accounts and policies of a host. It fails if one of their files is unreadable, except
 // for a file with keys: those then count as no way in.
-func Read(from Source) (h Host, err error) {
+func Read(from Source) (h LoginPolicy, err error) {
 	if from.KeyFiles == nil {
 		from.KeyFiles = from.Files
 	}
 
-	h = Host{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now, isFreeBSD: accounts.UsesPW(from.Files)}
+	h = LoginPolicy{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now, isFreeBSD: accounts.UsesPW(from.Files)}
 
 	h.sshd, err = accounts.LoadSSHDConfig(from.Files)
 	if err != nil {
@@ -111,7 +111,7 @@ func Read(from Source) (h Host, err error) {
 // SSHDProgram is what every login needs, besides its shell.
 const SSHDProgram = "/usr/sbin/sshd"
 
-func (h *Host) readPrograms(files Files) {
+func (h *LoginPolicy) readPrograms(files Files) {
 	required := map[string]fs.FileMode{SSHDProgram: 0o100}
 	if h.isFreeBSD {
 		required[suProgram] = fs.ModeSetuid

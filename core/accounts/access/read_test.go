@@ -102,7 +102,7 @@ func (m machine) source(t *testing.T) Source {
 	return Source{Files: m, Now: time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)}
 }
 
-func (m machine) read(t *testing.T) Host {
+func (m machine) read(t *testing.T) LoginPolicy {
 	t.Helper()
 
 	h, err := Read(m.source(t))

@@ -43,7 +43,7 @@ func ProgramOf(files accounts.Files, pkg string) string {
 }
 
 // readRootRules returns the rules of each program that runs commands as root.
-func (h Host) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
+func (h LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
 	sudo, sudoErr := accounts.LoadSudoers(sudoFiles{files})
 	if !h.isFreeBSD {
 		return map[string]accounts.Sudoers{SudoProgram: sudo}, sudoErr
@@ -55,14 +55,14 @@ func (h Host) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
 }
 
 // lacks reports whether a program cannot run. FreeBSD comes without sudo and bash, so there it must be seen.
-func (h Host) lacks(program string) bool {
+func (h LoginPolicy) lacks(program string) bool {
 	works, isKnown := h.programs[program]
 
 	return h.lost[program] || (h.isFreeBSD && h.programs[SSHDProgram] && isKnown && !works)
 }
 
 // becomesRoot reports whether an account that has logged in may be able to act as root, and whether it certainly is.
-func (h Host) becomesRoot(a Account) (possibly, certainly bool) {
+func (h LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 	if a.UID == 0 || h.maySu(a) {
 		return true, true
 	}
@@ -82,7 +82,7 @@ func (h Host) becomesRoot(a Account) (possibly, certainly bool) {
 }
 
 // maySu follows FreeBSD's /etc/pam.d/su, which takes a member of wheel, and root's password if there is one.
-func (h Host) maySu(a Account) bool {
+func (h LoginPolicy) maySu(a Account) bool {
 	root := h.Accounts["root"]
 
 	hasShell := accounts.IsShell(root.Shell) && !h.lacks(root.Shell)
@@ -92,7 +92,7 @@ func (h Host) maySu(a Account) bool {
 }
 
 // NeedsSudo reports whether an administrator depends on sudo, and returns its path.
-func (h Host) NeedsSudo(a Account) (program string, needed bool) {
+func (h LoginPolicy) NeedsSudo(a Account) (program string, needed bool) {
 	if !h.isFreeBSD {
 		return SudoProgram, a.UID != 0
 	}

@@ -31,8 +31,8 @@ func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
 	}
 }
 
-// A Distrusted is the file or directory because of which sshd ignores a file with keys.
-type Distrusted struct {
+// An UntrustedPath is the file or directory because of which sshd ignores a file with keys.
+type UntrustedPath struct {
 	Path string
 	Info host.Info // has the wrong mode or owner
 	Err  error     // is set instead if those are unknown
@@ -40,17 +40,17 @@ type Distrusted struct {
 
 // Distrusts returns why sshd ignores a key file, or nil. It reads the file as the user, and with
 // StrictModes nobody else may write to it or to its directories up to the home directory.
-func (t FileTrust) Distrusts(a Account, file string) *Distrusted {
+func (t FileTrust) Distrusts(a Account, file string) *UntrustedPath {
 	for name := file; name != "/"; name = path.Dir(name) {
 		info, err := t.files.Stat(name)
 		if err != nil {
-			return &Distrusted{Path: name, Err: err}
+			return &UntrustedPath{Path: name, Err: err}
 		}
 
 		unsafe := t.strictModes && t.writableByOthers(a, info)
 		unreadable := t.owners && !a.mayRead(info)
 		if unsafe || unreadable {
-			return &Distrusted{Path: name, Info: info}
+			return &UntrustedPath{Path: name, Info: info}
 		}
 
 		if name == a.Home {
@@ -62,13 +62,13 @@ func (t FileTrust) Distrusts(a Account, file string) *Distrusted {
 }
 
 // unreachable returns the directory above the home that the user certainly cannot pass, or nil.
-func (t FileTrust) unreachable(a Account) *Distrusted {
+func (t FileTrust) unreachable(a Account) *UntrustedPath {
 	for name := path.Dir(a.Home); name != "/"; name = path.Dir(name) {
 		info, err := t.files.Stat(name)
 
 		mayBeInGroup := info.Mode()&0o010 != 0 && info.GID != 0
 		if err == nil && t.owners && !a.mayRead(info) && !mayBeInGroup {
-			return &Distrusted{Path: name, Info: info}
+			return &UntrustedPath{Path: name, Info: info}
 		}
 	}
 

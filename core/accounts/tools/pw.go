@@ -117,7 +117,7 @@ func (t translation) useradd() ([]command.Cmd, error) {
 
 	all := []command.Cmd{pw("useradd", t.Name, options...)}
 
-	// pw creates an empty mailbox, and the owner of a file is neither pruned nor taken back.
+	// pw creates an empty mailbox, and the owner of a file is neither pruned nor undone.
 	if _, err := t.files.Lstat(mailboxes); err == nil {
 		all = append(all, command.Cmd{Argv: []string{"find", path.Join(mailboxes, t.Name), "-type", "f", "-empty", "-delete"}})
 	}

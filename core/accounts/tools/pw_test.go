@@ -75,7 +75,7 @@ func TestReverse_withPW(t *testing.T) {
 		{"userdel -- dana", "useradd -u 1001 -g 1001 -s /bin/sh -- dana", "[] [" + password + "]"},
 		{"groupdel -- wheel", "", "[] [groupadd -g 0 -- wheel pw groupmod -n wheel -M ops,root]"},
 	} {
-		h := hosttest.NewFreeBSD(t).Host
+		h := hosttest.NewFreeBSD(t).Fake
 		draft := host.NewDraft(&h.Tree.View)
 
 		changes := pretend(h, draft, tt.change)

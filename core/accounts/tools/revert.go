@@ -23,8 +23,8 @@ type Reversal struct {
 	usesPW bool
 }
 
-// Reverse plans the way back. Fields that the change left alone stay as they are. It fails if the account has
-// been removed since, or if its name or number belongs to another one now.
+// Reverse plans how to undo a change to an account. Fields that the change left alone stay as they are. It fails if
+// the account has been removed since, or if its name or number belongs to another one now.
 func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err error) {
 	r.Account = AccountOf(change)
 	r.usesPW = accounts.UsesPW(files)

@@ -15,7 +15,7 @@ import (
 )
 
 // pretend makes the changes of commands, separated by semicolons, in a draft.
-func pretend(h *hosttest.Host, draft *host.Draft, lines string) (changes []*host.AccountState) {
+func pretend(h *hosttest.Fake, draft *host.Draft, lines string) (changes []*host.AccountState) {
 	for line := range strings.SplitSeq(lines, ";") {
 		change, err := tools.Predict(draft, strings.Fields(line))
 		h.Must(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Watchdog takes a change back unless it hears in time that the checks pass.
+// A Watchdog reverts a change unless it hears in time that the checks pass.
 type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
@@ -34,7 +34,7 @@ type Watch struct {
 	Watchdog Watchdog
 	MinReady time.Duration
 	Now      func() time.Time
-	// Pause waits for the next round. It must fail once the watchdog has given up.
+	// Pause waits for the next round. It must fail once the watchdog has aborted the change.
 	Pause func(context.Context) error
 }
 

@@ -29,7 +29,7 @@ type Entry struct {
 	Records int `json:"records,omitempty"`
 	// Live is set if the host was running, and not an image.
 	Live bool `json:"live,omitempty"`
-	// Undoes is the number of the change that this one takes back, or 0.
+	// Undoes is the number of the change that this one reverts, or 0.
 	Undoes int `json:"undoes,omitempty"`
 	// Retries counts the later attempts that failed in the same way, and have no entry of their own.
 	Retries int `json:"retries,omitempty"`
@@ -50,7 +50,7 @@ type Document struct {
 	// AllowLockout is set if it may end the administrators' access.
 	AllowLockout bool `json:"allowLockout,omitempty"`
 
-	// Units read its files, and are restarted or reloaded on the way back.
+	// Units read its files, and are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
 	// Running are those that ran before, with their full names. It is only set for rc.d, which cannot tell a service
 	// that has failed from one that was stopped.
@@ -59,8 +59,8 @@ type Document struct {
 	QuietUnits bool `json:"quietUnits,omitempty"`
 	// Journals are the files in which it leaves unfinished work.
 	Journals []string `json:"journals,omitempty"`
-	// Trial is set if it has spec.rollout.
-	Trial *Trial `json:"trial,omitempty"`
+	// HealthChecks is set if the document has spec.rollout.
+	HealthChecks *HealthChecks `json:"healthChecks,omitempty"`
 
 	Result Result `json:"result,omitempty"`
 	Error  string `json:"error,omitempty"`
@@ -72,8 +72,8 @@ type Document struct {
 	RetryOf int `json:"retryOf,omitempty"`
 }
 
-// A Trial says how a change must prove itself.
-type Trial struct {
+// A HealthChecks says how a change must prove itself.
+type HealthChecks struct {
 	// Checks are shell commands.
 	Checks []string `json:"checks,omitempty"`
 	// Required are the units that must stay up, if they are.
@@ -112,7 +112,7 @@ func (r Result) Unfinished() bool { return r == Failed || r == Interrupted }
 // HidesOutput reports whether errors must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }
 
-// State returns Result, or Unconfirmed while a watchdog may take the change back.
+// State returns Result, or Unconfirmed while a watchdog may roll the change back.
 func (d *Document) State() Result {
 	if d.Watchdog != "" && d.Result == Applied {
 		return Unconfirmed

@@ -17,14 +17,14 @@ import (
 )
 
 type fixture struct {
-	*hosttest.Host
+	*hosttest.Fake
 	store *Store
 	count int
 }
 
 func newFixture(t *testing.T) *fixture {
 	h := hosttest.New(t)
-	return &fixture{Host: h, store: Open(h.Tree)}
+	return &fixture{Fake: h, store: Open(h.Tree)}
 }
 
 func as(d Document, w *Writer) host.Recorder {
@@ -309,7 +309,7 @@ func TestStore_storedFormat(t *testing.T) {
 			Watchdog:     "motd",
 			Repair:       true,
 			RetryOf:      1,
-			Trial: &Trial{
+			HealthChecks: &HealthChecks{
 				Checks:           []string{"true"},
 				Required:         []string{"a.service"},
 				MinReady:         time.Second,

@@ -63,7 +63,7 @@ func TestTrim_removesDamagedEntriesInTheirTurn(t *testing.T) {
 	f.expectNumbers("[4 3]")
 }
 
-func TestTrim_judgesAnEntryByAllItsDocuments(t *testing.T) {
+func TestTrim_evaluatesAnEntryByAllItsDocuments(t *testing.T) {
 	for second, want := range map[*Document]string{
 		{Name: "b", Repair: true}:                "[2]",
 		{Name: "b", Repair: true, Watchdog: "w"}: "[2 1]",

@@ -249,7 +249,7 @@ func (s *Store) SetResults(ctx context.Context, results map[Part]Result) error {
 	})
 }
 
-// Reopen records that a change and its retries are in effect again, because their undo was taken back.
+// Reopen records that a change and its retries are in effect again, because their undo was itself reverted.
 func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
 	if number == 0 {
 		return nil

@@ -132,7 +132,7 @@ func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.U
 	for _, d := range documents {
 		if effects[d.Name] == nil && d.Result == Failed {
 			d.Units = restart.Units{}
-			d.Trial = nil
+			d.HealthChecks = nil
 			w.Documents = append(w.Documents, d)
 		}
 	}

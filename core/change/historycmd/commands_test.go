@@ -18,7 +18,7 @@ import (
 )
 
 type fixture struct {
-	*hosttest.Host
+	*hosttest.Fake
 	entry    history.Entry
 	secret   bool
 	redo     []string
@@ -28,7 +28,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{Host: hosttest.New(t)}
+	f := &fixture{Fake: hosttest.New(t)}
 	f.Write("/etc/a", "0")
 
 	return f

@@ -19,7 +19,7 @@ func lastChange(store *history.Store, only []string) (newest int, _ error) {
 
 	for e, err := range store.All() {
 		if err != nil {
-			return 0, report.Exitf(report.ExitUnreadable, "%w; to take back an earlier change, name its number", err)
+			return 0, report.Exitf(report.ExitUnreadable, "%w; to undo an earlier change, name its number", err)
 		}
 
 		documents := inEffect(e, only)
@@ -54,7 +54,7 @@ func inEffect(e *history.Entry, only []string) []*history.Document {
 	})
 }
 
-// A selection is what one keel undo takes back: documents of a change, and their retries.
+// A selection is what one keel undo reverts: documents of a change, and their retries.
 type selection struct {
 	store *history.Store
 	entry *history.Entry
@@ -149,7 +149,7 @@ func (s *selection) records() (selected []*host.UndoRecord, errs error) {
 	return selected, errs
 }
 
-// Document implements transaction.Documented. The way back has the units and the trials of all documents.
+// Document implements transaction.Documented. The undo has the units and the health checks of all documents.
 func (s *selection) Document() *history.Document {
 	sum := new(history.Document)
 
@@ -159,17 +159,17 @@ func (s *selection) Document() *history.Document {
 		sum.QuietUnits = sum.QuietUnits || v.QuietUnits
 		sum.Redacted = sum.Redacted || v.Redacted
 
-		if v.Trial == nil {
+		if v.HealthChecks == nil {
 			continue
 		}
 
-		t := cmp.Or(sum.Trial, new(history.Trial))
-		t.Checks = append(t.Checks, v.Trial.Checks...)
-		t.Required = append(t.Required, v.Trial.Required...)
-		t.MinReady = max(t.MinReady, v.Trial.MinReady)
-		t.UnhealthyTimeout = max(t.UnhealthyTimeout, v.Trial.UnhealthyTimeout)
-		t.Deadline = max(t.Deadline, v.Trial.Deadline)
-		sum.Trial = t
+		t := cmp.Or(sum.HealthChecks, new(history.HealthChecks))
+		t.Checks = append(t.Checks, v.HealthChecks.Checks...)
+		t.Required = append(t.Required, v.HealthChecks.Required...)
+		t.MinReady = max(t.MinReady, v.HealthChecks.MinReady)
+		t.UnhealthyTimeout = max(t.UnhealthyTimeout, v.HealthChecks.UnhealthyTimeout)
+		t.Deadline = max(t.Deadline, v.HealthChecks.Deadline)
+		sum.HealthChecks = t
 	}
 
 	return sum

@@ -21,7 +21,7 @@ type undoSettings struct {
 	Root         string        `flag:"root" usage:"root directory of the host"`
 	ExecMode     string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
 	DryRun       bool          `flag:"dry-run" usage:"show the planned changes without making them"`
-	Only         []string      `flag:"document" usage:"take back only this document of the change; may be repeated"`
+	Only         []string      `flag:"document" usage:"undo only this document of the change; may be repeated"`
 	Force        bool          `flag:"force" usage:"also restore what has changed since; the history keeps what is overwritten"`
 	Rerun        bool          `flag:"rerun" usage:"run the onChange commands that have no undo again, on the restored files"`
 	RunRootTools bool          `flag:"run-root-tools" usage:"with --root, allow running the programs of that tree as root"`
@@ -37,13 +37,13 @@ func undoCommand(b Backends) plugin.Command {
 	return plugin.Command{
 		Name:    "undo",
 		Args:    "[NUMBER]",
-		Summary: "take back a change to this host",
-		Long: `Take back a change from keel history, together with its retries. The default is
+		Summary: "undo a change to this host",
+		Long: `Undo a change from keel history, together with its retries. The default is
 the newest one that is still in effect, so repeating the command goes further
-back. An undo, and a repair by an agent, are taken back only by number.
+back. An undo, and a repair by an agent, are undone only by number.
 
 The plan starts from the host as it is now. What someone has changed since is
-kept and named, as is what cannot be taken back; the exit code is then 16.
+kept and named, as is what cannot be undone; the exit code is then 16.
 An undo is guarded, checked and recorded like any other change.
 
 It does not edit your documents. Revert them too, or the next apply repeats the
@@ -109,7 +109,7 @@ func parseNumber(args []string) (int, error) {
 	return number, nil
 }
 
-// meansUndecided reports whether the command is about a change that a watchdog still has. That way back does not
+// meansUndecided reports whether the command is about a change that a watchdog still has. That rollback does not
 // need the history.
 func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number int) bool {
 	if transaction.CheckIdle(env, tree) == nil || len(s.Only) > 0 || !transaction.Booted(&tree.View) || !s.mayRunPrograms(env) {

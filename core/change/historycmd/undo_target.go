@@ -43,11 +43,11 @@ func (u *undo) Observe(context.Context) (declared, observed drift.State, err err
 	return drift.State{{Path: field, Value: true}}, drift.State{{Path: field, Value: u.ran}}, nil
 }
 
-// Plan shows the way back, and refuses it before anything changes if it is not safe.
+// Plan shows the undo, and refuses it before anything changes if it is not safe.
 func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	records, err := u.records()
 	if err != nil && (!u.Force || len(records) == 0) {
-		return nil, fmt.Errorf("%w; --force takes back the readable part, if there is one", err)
+		return nil, fmt.Errorf("%w; --force reverts the readable part, if there is one", err)
 	}
 
 	u.prepare(records)
@@ -61,7 +61,7 @@ func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	}
 
 	return []drift.Step{{
-		Text:    "take it back",
+		Text:    "undo it",
 		Writes:  []drift.Path{r[0].Path},
 		Effects: u.effects,
 		Do:      func(ctx context.Context) (bool, error) { return true, errors.Join(u.do(ctx), err) },
@@ -145,7 +145,7 @@ func (u *undo) show() error {
 func describe(a *revert.Action, would string) string {
 	text := would + string(a.Verb) + " " + a.Object
 	if a.Verb == revert.Impossible || a.Err != nil {
-		text = "cannot take back " + a.Object
+		text = "cannot undo " + a.Object
 	}
 
 	switch {
@@ -174,7 +174,7 @@ func (u *undo) details(d display, a *revert.Action) string {
 	}
 }
 
-// checkPrograms refuses commands that must not run, or that could not be taken back as promised.
+// checkPrograms refuses commands that must not run, or that could not be undone as promised.
 func (u *undo) checkPrograms() error {
 	runsPrograms := u.units != nil
 
@@ -199,7 +199,7 @@ func (u *undo) checkPrograms() error {
 	return nil
 }
 
-// checkAccess judges the final state. Others may have relied on the change since.
+// checkAccess evaluates the final state. Others may have relied on the change since.
 func (u *undo) checkAccess(ctx context.Context) error {
 	err := errors.Join(
 		access.CheckDraft(&u.tree.View, u.plan.Draft(), u.env.Now()),
@@ -227,7 +227,7 @@ func (u *undo) effects(context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// do does not fail because something stays. That is no reason to take the rest of an undo back.
+// do does not fail because something stays. That is no reason to roll back the rest of an undo.
 func (u *undo) do(ctx context.Context) error {
 	u.ran = true
 	errs := u.plan.Apply(ctx, u.units)

@@ -168,7 +168,7 @@ func TestUndo_abortsAnUnconfirmedChangeOnlyIfThatIsMeant(t *testing.T) {
 	f.Expect("/etc/b", "1")
 }
 
-func TestUndo_takesBackOnlyTheNamedDocument(t *testing.T) {
+func TestUndo_revertsOnlyTheNamedDocument(t *testing.T) {
 	f := newFixture(t)
 	f.addRecord(host.UndoRecord{Command: []string{"run"}}, new(applied), &history.Document{Name: "b"})
 
@@ -186,12 +186,12 @@ func TestUndo_runsNoAccountToolOfAnUntrustedTree(t *testing.T) {
 
 func TestSelection_isAsCarefulAsAnyOfItsDocuments(t *testing.T) {
 	careful := &history.Document{
-		Sensitive:  true,
-		Redacted:   true,
-		QuietUnits: true,
-		Trial:      &history.Trial{Checks: []string{"a"}, Required: []string{"b"}, MinReady: 1, UnhealthyTimeout: 2, Deadline: 3},
+		Sensitive:    true,
+		Redacted:     true,
+		QuietUnits:   true,
+		HealthChecks: &history.HealthChecks{Checks: []string{"a"}, Required: []string{"b"}, MinReady: 1, UnhealthyTimeout: 2, Deadline: 3},
 	}
-	plain := history.Version{Document: &history.Document{Trial: &history.Trial{}}}
+	plain := history.Version{Document: &history.Document{HealthChecks: &history.HealthChecks{}}}
 
 	s := selection{versions: []history.Version{plain, {Document: careful}, plain}}
 	if diff := cmp.Diff(careful, s.Document()); diff != "" {
@@ -207,7 +207,7 @@ func TestUndo_startsOnlyWhatAFailedChangeHasLeftDownUnderRC(t *testing.T) {
 		rc := hosttest.NewFreeBSD(t)
 
 		f := newFixture(t)
-		f.Host = rc.Host
+		f.Fake = rc.Fake
 
 		units := restart.Units{Restart: []string{"a", "b"}, Reload: []string{"sshd"}}
 		f.add(history.Document{Name: "a", Units: units, Running: []string{"a.service"}, Result: result}, "/etc/a", "1")

@@ -89,7 +89,7 @@ func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
 }
 
 // Unrecorded returns the changes to accounts and files since the checkpoint that records do not explain. A Plan
-// takes them back once they are in its log.
+// reverts them once they are in its log.
 func (c *Checkpoint) Unrecorded(tree *host.Tree, records []*host.UndoRecord, now time.Time) []host.Change {
 	files := slices.Concat(c.Files, c.newFiles(tree, now))
 

@@ -122,7 +122,7 @@ func TestCheckpoint_onFreeBSD(t *testing.T) {
 	h.Replace("/etc/group", ",ops", "")
 	h.Replace("/etc/master.passwd", "$6$root", "*")
 
-	f := &fixture{Host: h.Host, log: h.Tree.UndoLog(logDir)}
+	f := &fixture{Fake: h.Fake, log: h.Tree.UndoLog(logDir)}
 	for _, change := range append(c.Unrecorded(h.Tree, nil, time.Now()), c.ServerCommands(&h.Tree.View)...) {
 		h.Must(f.Record(t.Context(), change))
 	}

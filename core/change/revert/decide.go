@@ -32,7 +32,7 @@ type FileReversal struct {
 
 // decide sets the verb of an action, for the given files.
 func (p *Plan) decide(a *Action, files *host.Draft) {
-	*a = Action{Record: a.Record, later: a.later, older: a.older, held: a.held}
+	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
 	switch r := a.Record; {
 	case r.File != nil:
@@ -47,11 +47,11 @@ func (p *Plan) decide(a *Action, files *host.Draft) {
 	}
 
 	if destroys := a.Verb == Remove || a.Verb == Run; destroys && p.Needed != nil && p.Mode == KeepLater {
-		a.held = cmp.Or(a.held, p.Needed(a.Record))
+		a.blocked = cmp.Or(a.blocked, p.Needed(a.Record))
 	}
 
-	if a.held != "" && (a.Acts() || a.Verb == Leave) {
-		a.decline(Keep, a.held)
+	if a.blocked != "" && (a.Acts() || a.Verb == Leave) {
+		a.decline(Keep, a.blocked)
 	}
 
 	if a.Verb == Keep && a.Record.IsOwn() {

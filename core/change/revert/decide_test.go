@@ -225,7 +225,7 @@ func TestPlan_aRollbackRecordsWhatItOverwrites(t *testing.T) {
 	}
 }
 
-func TestPlan_theWayBackFromASecretIsSecret(t *testing.T) {
+func TestPlan_theUndoOfASecretIsSecret(t *testing.T) {
 	f := newFixture(t)
 	f.add(host.UndoRecord{Command: []string{"logout"}, Redo: []string{"login", "hunter2"}, Secret: true})
 

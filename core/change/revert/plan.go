@@ -38,7 +38,7 @@ type Options struct {
 	Offline bool
 	// Sensitive withholds commands and their output.
 	Sensitive bool
-	// Needed, if set, returns why something must be neither removed nor taken back by a command, or "".
+	// Needed, if set, returns why something must be neither removed nor undone by a command, or "".
 	Needed func(*host.UndoRecord) string
 	// MergeOwn, if set, combines two versions of one of Keel's own files, or returns nil if the present one stays.
 	MergeOwn func(path string, earlier, now []byte) []byte
@@ -61,7 +61,7 @@ const (
 	Leave Verb = "leave"
 	// Keep is for what someone has changed since.
 	Keep Verb = "keep"
-	// Impossible is for what cannot be taken back.
+	// Impossible is for what cannot be undone.
 	Impossible Verb = "impossible"
 )
 
@@ -88,8 +88,8 @@ type Action struct {
 	later []*host.UndoRecord
 	// older are the earlier records of a path.
 	older []*host.UndoRecord
-	// held is the reason why it must not be made, because of another action.
-	held           string
+	// blocked is the reason why it must not be made, because of another action.
+	blocked        string
 	mustOwnNothing bool
 	finished       bool
 }
@@ -97,10 +97,10 @@ type Action struct {
 // Acts reports whether the action changes the host.
 func (a *Action) Acts() bool { return a.Verb == Restore || a.Verb == Remove || a.Verb == Run }
 
-// Stays reports whether something stays that a later attempt could take back.
+// Stays reports whether something stays that a later attempt could undo.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
 
-// A Plan takes changes back. It can be interrupted at any point, and a new one continues.
+// A Plan reverts changes. It can be interrupted at any point, and a new one continues.
 type Plan struct {
 	Options
 
@@ -108,7 +108,7 @@ type Plan struct {
 	draft   *host.Draft
 }
 
-// New plans the way back from records, which are in the order of their changes. It changes nothing. The caller
+// New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
 // must hold the host lock until the plan has run.
 func New(o Options, records []*host.UndoRecord) *Plan {
 	p := &Plan{Options: o, actions: actionsFor(records)}
@@ -190,7 +190,7 @@ func (p *Plan) holdDependents() (found bool) {
 
 		for _, a := range p.actions {
 			if a.Acts() && a.dependsOn(kept) {
-				a.held = kept.Object + " stays"
+				a.blocked = kept.Object + " stays"
 				found = true
 			}
 		}

@@ -23,7 +23,7 @@ const (
 )
 
 type fixture struct {
-	*hosttest.Host
+	*hosttest.Fake
 	log    *host.UndoLog
 	shared bool
 }
@@ -32,7 +32,7 @@ func newFixture(t *testing.T) *fixture {
 	h := hosttest.New(t)
 	h.Write("/a", "old\n")
 
-	return &fixture{Host: h, log: h.Tree.UndoLog(logDir)}
+	return &fixture{Fake: h, log: h.Tree.UndoLog(logDir)}
 }
 
 func (f *fixture) Record(ctx context.Context, c host.Change) error {

@@ -183,7 +183,7 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 	return fmt.Errorf("run %s: it did not start, or did not end in time", r.Command[0])
 }
 
-// Problems returns an error for each change that was not taken back.
+// Problems returns an error for each change that was not undone.
 func (p *Plan) Problems() (errs []error) {
 	for _, a := range p.Actions() {
 		switch {

@@ -18,14 +18,14 @@ type baseline struct {
 	env  plugin.Env
 	tree *host.Tree
 
-	who     access.Host
+	who     access.LoginPolicy
 	server  servers
 	hadSudo bool
 	// checkpoint is nil if nobody could.
 	checkpoint *revert.Checkpoint
 }
 
-func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who access.Host, consulted *host.Draft) *baseline {
+func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who access.LoginPolicy, consulted *host.Draft) *baseline {
 	b := &baseline{env: env, tree: tree, who: who}
 
 	administrators := who.Administrators()
@@ -73,7 +73,7 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 func (b *baseline) checkFiles() error { return b.who.CheckFiles(host.NewDraft(&b.tree.View)) }
 
 // sudoAgrees asks sudo itself, which knows its syntax best, whether one of the accounts can become root.
-func (b *baseline) sudoAgrees(ctx context.Context, who access.Host) bool {
+func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool {
 	return slices.ContainsFunc(who.Administrators(), func(a access.Account) bool {
 		sudo, needed := who.NeedsSudo(a)
 		if !needed {

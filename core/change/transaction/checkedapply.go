@@ -16,9 +16,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// HasTrial reports whether a target must run through Ensure, and not together with others in a pass.
-func (t *Transaction) HasTrial(target drift.Target) bool {
-	return !t.SkipRollout && DocumentOf(target).Trial != nil
+// HasHealthChecks reports whether a target must run through Ensure, and not together with others in a pass.
+func (t *Transaction) HasHealthChecks(target drift.Target) bool {
+	return !t.SkipRollout && DocumentOf(target).HealthChecks != nil
 }
 
 // EngineOptions returns the options for the runs of a command.
@@ -26,10 +26,10 @@ func (t *Transaction) EngineOptions() drift.Options {
 	return drift.Options{DryRun: t.DryRun, Lock: t.Lock, Supervisor: t}
 }
 
-// Ensure runs one target of a command. If its document has a trial, the change stays only if it passes that.
+// Ensure runs one target of a command. If its document has health checks, the change stays only if they pass.
 // The caller must not hold the host lock.
 func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Result {
-	if !t.HasTrial(target) {
+	if !t.HasHealthChecks(target) {
 		return drift.Ensure(ctx, target, t.EngineOptions())
 	}
 
@@ -47,7 +47,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 		return drift.Ensure(ctx, target, options) // for its bookkeeping
 	}
 
-	r := &trial{Transaction: t, target: target, change: t.changeOf(target)}
+	r := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}
 
 	res.Err = r.checkAllowed()
 
@@ -64,8 +64,8 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 	}
 }
 
-// A trial applies a document under a watchdog, as an agent does in a rollout.
-type trial struct {
+// A checkedApply applies a document under a watchdog, as an agent does in a rollout.
+type checkedApply struct {
 	*Transaction
 	target drift.Planner
 	change *change
@@ -74,10 +74,10 @@ type trial struct {
 	listed []string // the units that must stay up, if they run before or after the change
 }
 
-func (r *trial) checkAllowed() error {
-	switch spec := r.change.Trial; {
+func (r *checkedApply) checkAllowed() error {
+	switch spec := r.change.HealthChecks; {
 	case spec.Paused:
-		return errors.New("the change is held back by spec.rollout.paused: remove that, or use --skip-rollout")
+		return errors.New("the change is blocked by spec.rollout.paused: remove that, or use --skip-rollout")
 	case spec.Drains && Live(r.env, &r.tree.View):
 		return report.Invalid(errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --skip-rollout"))
 	default:
@@ -85,8 +85,8 @@ func (r *trial) checkAllowed() error {
 	}
 }
 
-func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
-	unlock, err := r.env.Lock(ctx, r.tree, watchdog.TrialLockHolder)
+func (r *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
+	unlock, err := r.env.Lock(ctx, r.tree, watchdog.ApplyLockHolder)
 	if err != nil {
 		res.Err = err
 		return res
@@ -108,7 +108,7 @@ func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
 		cause = r.verify(ctx)
 	}
 
-	if r.change.Watchdog == watchdog.Trial {
+	if r.change.Watchdog == watchdog.Apply {
 		r.change.Watchdog = ""
 	}
 
@@ -116,7 +116,7 @@ func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
 		return res
 	}
 
-	res.Err = r.takeBack(context.WithoutCancel(ctx), unlock, cause)
+	res.Err = r.abortAndRollBack(context.WithoutCancel(ctx), unlock, cause)
 	r.change.Error = report.OneLine(res.Err)
 	drift.Forget(r.target)
 
@@ -128,20 +128,20 @@ func (r *trial) run(ctx context.Context, res drift.Result) drift.Result {
 }
 
 // prepare finds the checks that count, and arms the watchdog.
-func (r *trial) prepare(ctx context.Context) (err error) {
+func (r *checkedApply) prepare(ctx context.Context) (err error) {
 	if err := r.CheckIdle(); err != nil {
 		return err
 	}
 
 	c := r.change
-	spec := c.Trial
-	c.onTrial = true
+	spec := c.HealthChecks
+	c.withChecks = true
 
 	if !Live(r.env, &r.tree.View) {
 		spec.MinReady = 0
 		spec.Checks = nil
 
-		return nil // an image has no health, but a failure is taken back
+		return nil // an image has no health, but a failure is rolled back
 	}
 
 	if !Booted(&r.tree.View) {
@@ -156,7 +156,7 @@ func (r *trial) prepare(ctx context.Context) (err error) {
 		return err
 	}
 
-	w := watchdog.Open(r.tree, r.env, watchdog.Trial)
+	w := watchdog.Open(r.tree, r.env, watchdog.Apply)
 	update := watchdog.Update{
 		UnhealthyTimeout: spec.UnhealthyTimeout,
 		Deadline:         spec.Deadline,
@@ -172,15 +172,15 @@ func (r *trial) prepare(ctx context.Context) (err error) {
 	r.watchWith(w)
 
 	if c.Watchdog == "" {
-		c.Watchdog = watchdog.Trial
+		c.Watchdog = watchdog.Apply
 	}
 
 	return nil
 }
 
 // takeBaseline runs the checks before the change. The history gets those that pass: they must after an undo too.
-func (r *trial) takeBaseline(ctx context.Context) {
-	spec := r.change.Trial
+func (r *checkedApply) takeBaseline(ctx context.Context) {
+	spec := r.change.HealthChecks
 	scripts := health.Scripts(r.env.Run, spec.Checks, r.change.HidesOutput())
 
 	before := health.TakeBaseline(ctx, scripts, nil, r.env.Log.With("target", r.change.Name))
@@ -193,7 +193,7 @@ func (r *trial) takeBaseline(ctx context.Context) {
 }
 
 // interrupted returns an error once the change must not continue.
-func (r *trial) interrupted(ctx context.Context) error {
+func (r *checkedApply) interrupted(ctx context.Context) error {
 	if r.Watchdog == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -206,13 +206,13 @@ func (r *trial) interrupted(ctx context.Context) error {
 	return err
 }
 
-func (r *trial) pause(ctx context.Context) error {
+func (r *checkedApply) pause(ctx context.Context) error {
 	_ = wait.Sleep(ctx, health.Interval) // interrupted checks ctx
 	return r.interrupted(ctx)
 }
 
 // apply changes the host while the checks run in the background.
-func (r *trial) apply(ctx context.Context) drift.Result {
+func (r *checkedApply) apply(ctx context.Context) drift.Result {
 	if w := r.Watchdog; w != nil {
 		stop := every(ctx, health.Interval, func(ctx context.Context) {
 			_, _ = health.Probe(ctx, w, r.checks, false) // the watchdog gets the result
@@ -237,13 +237,13 @@ func (r *trial) apply(ctx context.Context) drift.Result {
 	}
 }
 
-// verify waits until the change has proved itself, and commits it.
-func (r *trial) verify(ctx context.Context) error {
+// verify waits until the change has passed its health checks, and commits it.
+func (r *checkedApply) verify(ctx context.Context) error {
 	if r.Watchdog == nil {
 		return nil
 	}
 
-	spec := r.change.Trial
+	spec := r.change.HealthChecks
 
 	units, err := health.ActiveUnits(ctx, r.env.Run, r.listed)
 	if err != nil {
@@ -273,8 +273,8 @@ func (r *trial) verify(ctx context.Context) error {
 	return nil
 }
 
-// takeBack rolls the change back, and returns the error to report. unlock releases the host lock.
-func (r *trial) takeBack(ctx context.Context, unlock func(), cause error) error {
+// abortAndRollBack rolls the change back, and returns the error to report. unlock releases the host lock.
+func (r *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), cause error) error {
 	c := r.change
 
 	switch {
@@ -298,7 +298,7 @@ func (r *trial) takeBack(ctx context.Context, unlock func(), cause error) error 
 	}
 
 	if len(result.Problems) == 0 {
-		if err := health.AwaitRecovery(ctx, r.checks, c.Trial.Deadline, r.env.Now, func(context.Context) {}); err != nil {
+		if err := health.AwaitRecovery(ctx, r.checks, c.HealthChecks.Deadline, r.env.Now, func(context.Context) {}); err != nil {
 			result.Problems = []string{"still failing: " + report.OneLine(err)}
 		}
 	}

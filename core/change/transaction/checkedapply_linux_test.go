@@ -15,11 +15,11 @@ import (
 	"github.com/tlspu/keel/test/statetest"
 )
 
-func onTrial(checks ...string) history.Document {
-	return history.Document{Trial: &history.Trial{Checks: checks, UnhealthyTimeout: time.Hour, Deadline: time.Hour}}
+func withChecks(checks ...string) history.Document {
+	return history.Document{HealthChecks: &history.HealthChecks{Checks: checks, UnhealthyTimeout: time.Hour, Deadline: time.Hour}}
 }
 
-func TestEnsure_aTrialThatMustNotStart(t *testing.T) {
+func TestEnsure_aCheckedApplyThatMustNotStart(t *testing.T) {
 	for want, prepare := range map[string]func(fixture){
 		"":              func(f fixture) { f.tx.DryRun = true },
 		"needs systemd": func(f fixture) { f.tx.env.Root = "/" },
@@ -31,7 +31,7 @@ func TestEnsure_aTrialThatMustNotStart(t *testing.T) {
 		f := newFixture(t, Options{})
 		prepare(f)
 
-		f.ExpectError(f.run(fake{doc: onTrial()}), want)
+		f.ExpectError(f.run(fake{doc: withChecks()}), want)
 		f.Expect("/etc/motd", "old")
 	}
 }
@@ -44,9 +44,9 @@ func (d *drifting) Observe(ctx context.Context) (declared, observed drift.State,
 	return d.fake.Observe(ctx)
 }
 
-func TestEnsure_makesNoChangeThatHasMissedItsTrial(t *testing.T) {
+func TestEnsure_makesNoChangeThatHasMissedItsHealthChecks(t *testing.T) {
 	f := newFixture(t, Options{})
-	target := &drifting{fake{doc: onTrial(), done: true, do: func() error { return f.Put(f.tx, "/etc/motd", "new") }}}
+	target := &drifting{fake{doc: withChecks(), done: true, do: func() error { return f.Put(f.tx, "/etc/motd", "new") }}}
 
 	f.ExpectError(f.tx.Ensure(t.Context(), target).Err, "run again")
 	f.Expect("/etc/motd", "old")
@@ -55,14 +55,14 @@ func TestEnsure_makesNoChangeThatHasMissedItsTrial(t *testing.T) {
 func TestEnsure_tellsTheWatchdogOfSecrets(t *testing.T) {
 	f := booted(t, Options{})
 
-	doc := onTrial()
+	doc := withChecks()
 	doc.Sensitive = true
 
 	var update watchdog.Update
 	f.ExpectError(f.run(fake{doc: doc, do: func() error {
 		f.Must(f.tx.Watchdog.Load(string(watchdog.Pending), &update))
 
-		if got := history.Open(f.Tree).Latest()["a"]; !got.Sensitive || got.Watchdog != watchdog.Trial {
+		if got := history.Open(f.Tree).Latest()["a"]; !got.Sensitive || got.Watchdog != watchdog.Apply {
 			t.Errorf("after a crash, the history would have %+v", got.Document)
 		}
 
@@ -86,12 +86,12 @@ func TestEnsure_reportsAHostThatDoesNotRecover(t *testing.T) {
 		return nil, nil
 	}
 
-	doc := onTrial("check")
+	doc := withChecks("check")
 	doc.Sensitive = true
 
 	err := f.run(fake{doc: doc, do: func() error {
 		f.Write("/broken", "")
-		f.tx.current.Trial.Deadline = 0
+		f.tx.current.HealthChecks.Deadline = 0
 
 		return fs.ErrInvalid
 	}})

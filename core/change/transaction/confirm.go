@@ -35,7 +35,7 @@ func CheckIdle(env plugin.Env, tree *host.Tree) error {
 		return err
 	}
 
-	return checkDecided(watchdog.Open(tree, env, watchdog.Trial))
+	return checkDecided(watchdog.Open(tree, env, watchdog.Apply))
 }
 
 func checkDecided(w *watchdog.Watchdog) error {
@@ -216,7 +216,7 @@ func commit(tree *host.Tree, w *watchdog.Watchdog) error {
 func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (result watchdog.Result, err error) {
 	result.Cause = cause
 
-	for _, name := range []string{watchdog.Trial, watchdog.Confirm} {
+	for _, name := range []string{watchdog.Apply, watchdog.Confirm} {
 		w := watchdog.Open(tree, env, name)
 		if checkDecided(w) == nil {
 			continue

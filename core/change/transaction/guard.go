@@ -23,8 +23,8 @@ const maxPolicyFile = 16 << 20
 // errForGood marks a lockout that no watchdog could end.
 var errForGood = errors.New("the removal of a package cannot be reverted")
 
-// errInDoubt marks a lockout that an earlier step may prevent. The check of the change itself decides.
-var errInDoubt = errors.New("this will be refused, unless an earlier command or package provides an administrator")
+// errPossibleLockout marks a lockout that an earlier step may prevent. The check of the change itself decides.
+var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an administrator")
 
 // A guard keeps one administrator able to log in after every single change, so that it does not matter when Keel
 // is killed. It looks three times: at the plan, at each change before it is made, and at the host afterwards.
@@ -50,12 +50,12 @@ func (g *guard) forget() { g.consulted = nil }
 
 // read returns who can log in with the files of a draft. If that is unknown, there is nobody to protect: the
 // change may be the repair.
-func (g *guard) read(files *host.Draft) access.Host {
+func (g *guard) read(files *host.Draft) access.LoginPolicy {
 	g.consulted = files.Clone()
 
 	h, err := access.Read(access.Source{Files: g.consulted, OnlyLogins: true, Now: g.env.Now()})
 	if err != nil {
-		return access.Host{}
+		return access.LoginPolicy{}
 	}
 
 	return h
@@ -98,7 +98,7 @@ func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool
 		}
 	}()
 
-	var doubt error
+	var possibleLockout error
 
 	for i, e := range effects {
 		commands = append(commands, e.Command)
@@ -121,14 +121,14 @@ func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool
 			g.planned = intact
 			return fmt.Errorf("%w (%w)", err, errForGood)
 		case followsUnknown:
-			doubt = fmt.Errorf("%w: %w", errInDoubt, err)
+			possibleLockout = fmt.Errorf("%w: %w", errPossibleLockout, err)
 		default:
 			g.planned = intact
 			return err
 		}
 	}
 
-	return cmp.Or(g.foreseeServers(ctx, files, commands), doubt)
+	return cmp.Or(g.foreseeServers(ctx, files, commands), possibleLockout)
 }
 
 func (g *guard) foreseeServers(ctx context.Context, files *host.Draft, commands [][]string) error {

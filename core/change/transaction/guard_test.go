@@ -157,7 +157,7 @@ func TestAdmit_anAgentTriesACorrectionAtOnce(t *testing.T) {
 	f.Must(f.run(fake{doc: history.Document{Digest: "corrected"}}))
 }
 
-func TestRecord_anAllowedLockoutHasItsWayBackBeforeTheNextStep(t *testing.T) {
+func TestRecord_anAllowedLockoutHasItsWatchdogBeforeTheNextStep(t *testing.T) {
 	f := newFixture(t, Options{AllowLockout: true})
 
 	f.Must(f.run(fake{do: func() error {
@@ -185,7 +185,7 @@ func TestRecord_keepsNoSecretKeys(t *testing.T) {
 	}
 }
 
-func TestRecord_keelsOwnFilesFollowTheWayBack(t *testing.T) {
+func TestRecord_keelsOwnFilesAreRolledBackToo(t *testing.T) {
 	const own = "/var/lib/keel/own"
 
 	f := newFixture(t, Options{})
@@ -227,7 +227,7 @@ func TestSupervise_letsTheServerReadWhatItHasRestored(t *testing.T) {
 	f.ExpectError(f.run(fake{do: f.script(func() { f.Write("/etc/ssh/sshd_config", "DenyUsers ops") })}), lockout)
 
 	if records := f.Read(history.Dir + "/00000001/records"); !strings.Contains(records, "try-reload-or-restart") {
-		t.Errorf("the way back has only %s", records)
+		t.Errorf("the undo log has only %s", records)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 func onFreeBSD(t *testing.T) (fixture, *hosttest.FreeBSD) {
 	h := hosttest.NewFreeBSD(t)
 
-	return fixture{Host: h.Host, tx: New(h.Env(), h.Tree, Options{})}, h
+	return fixture{Fake: h.Fake, tx: New(h.Env(), h.Tree, Options{})}, h
 }
 
 func TestAdmit_onFreeBSD(t *testing.T) {
@@ -30,7 +30,7 @@ func TestAdmit_onFreeBSD(t *testing.T) {
 	}
 }
 
-func TestSupervise_takesBackWhatKeepsRCFromStartingTheServer(t *testing.T) {
+func TestSupervise_rollsBackWhatKeepsRCFromStartingTheServer(t *testing.T) {
 	for _, file := range []string{"/etc/rc.conf", "/etc/rc.d/sshd"} {
 		f, rc := onFreeBSD(t)
 		before := f.Read(file)

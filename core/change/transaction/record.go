@@ -69,7 +69,7 @@ func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (
 }
 
 // guardChange looks at what the last command has done, and at the next change. A lockout that is allowed still
-// needs its way back.
+// needs its watchdog.
 func (t *Transaction) guardChange(ctx context.Context, change host.Change) error {
 	c := t.current
 	past := t.guard.recheck()

@@ -35,7 +35,7 @@ func (s Settings) Options(files *host.View, command string, dryRun bool) (o Opti
 	return Options{
 		Command:           command,
 		DryRun:            dryRun,
-		AllowLockout:      s.AllowLockout || within > 0, // the watchdog is the way back
+		AllowLockout:      s.AllowLockout || within > 0, // the watchdog can restore access
 		OnlyUntilReverted: !s.AllowLockout,
 		ConfirmWithin:     within,
 		SkipRollout:       s.SkipRollout,

@@ -35,7 +35,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	err := t.guard.foresee(ctx, effects, t.DryRun)
 
 	switch {
-	case errors.Is(err, errInDoubt):
+	case errors.Is(err, errPossibleLockout):
 		if t.DryRun && t.guards(c) {
 			t.env.Note(c.Name, err.Error())
 		}
@@ -57,7 +57,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	return nil
 }
 
-// warnOfFinalSteps says beforehand what the way back will lack.
+// warnOfFinalSteps says beforehand what cannot be undone.
 func (t *Transaction) warnOfFinalSteps(c *change, steps []drift.Step, effects []drift.Effect) {
 	for _, s := range steps {
 		if t.ConfirmWithin > 0 && s.Irreversible && !s.Recheck {
@@ -92,7 +92,7 @@ func (t *Transaction) warnOfSize(c *change, path string, size int64) {
 	}
 }
 
-// CheckIdle keeps a command from building on a change that may yet be taken back.
+// CheckIdle keeps a command from building on a change that may yet be rolled back.
 func (t *Transaction) CheckIdle() error {
 	switch {
 	case t.Agent, t.DryRun, !Booted(&t.tree.View): // no watchdog runs in an image
@@ -122,7 +122,7 @@ func (t *Transaction) WithRemedy(lockout error) error {
 func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
 
 // Supervise implements drift.Supervisor. If part has ended the administrators' access in a way that could not be
-// foreseen, such as by a command, it takes all changes of the document back.
+// foreseen, such as by a command, it rolls back all changes of the document.
 func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func()) (reverted bool, err error) {
 	t.current = t.changes[target.ID()]
 	defer func() { t.current = nil }()
@@ -175,7 +175,7 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	return reverted, err
 }
 
-// rollBack takes the changes of a document back in this process, and adds the outcome to their cause. active are
+// rollBack reverts the changes of a document in this process, and adds the outcome to their cause. active are
 // the units that must run afterwards.
 func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, cause error) (complete bool, _ error) {
 	records, err := t.writer.Records()
@@ -223,7 +223,7 @@ func verifier(sensitive bool) systemd.Verifier {
 	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
 }
 
-// RemoveJournals drops the unfinished work of a change that was taken back.
+// RemoveJournals drops the unfinished work of a change that was rolled back.
 func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	for _, journal := range journals {
 		if host.OwnPath(path.Clean(journal)) {
@@ -235,7 +235,7 @@ func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	return errs
 }
 
-// Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the way back.
+// Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the undo command.
 func (t *Transaction) Conclude(target drift.Target, err error) error {
 	c := t.changes[target.ID()]
 	if err != nil && !t.Agent {
@@ -258,7 +258,7 @@ func (t *Transaction) Conclude(target drift.Target, err error) error {
 
 	c.Result = history.Failed
 
-	isAutomatic := t.Agent || c.onTrial || t.Undoes != 0 || errors.As(err, new(*drift.Wait))
+	isAutomatic := t.Agent || c.withChecks || t.Undoes != 0 || errors.As(err, new(*drift.Wait))
 	if isAutomatic {
 		return err
 	}

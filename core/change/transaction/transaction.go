@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// lockoutPause is how long an agent does not repeat a change that it had to take back.
+// lockoutPause is how long an agent does not repeat a change that it had to roll back.
 const lockoutPause = time.Hour
 
 // Options configure a Transaction.
@@ -33,17 +33,17 @@ type Options struct {
 	// Agent is set for a command that keeps enforcing its documents.
 	Agent  bool
 	DryRun bool
-	// Undoes is the number of the change that is being taken back, or 0.
+	// Undoes is the number of the change that is being undone, or 0.
 	Undoes int
-	// Watchdog, if set, is armed already, and takes back what fails.
+	// Watchdog, if set, is armed already, and rolls back what fails.
 	Watchdog *watchdog.Watchdog
 
-	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can take back.
+	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can roll back.
 	AllowLockout      bool
 	OnlyUntilReverted bool
 	// ConfirmWithin, unless it is 0, has all changes reverted if keel confirm does not follow in that time.
 	ConfirmWithin time.Duration
-	// SkipRollout applies a document without its trial.
+	// SkipRollout applies a document without its health checks.
 	SkipRollout bool
 }
 
@@ -81,9 +81,9 @@ type change struct {
 	// described has the recorders that know the document.
 	described map[host.Recorder]bool
 	// preserved has those of Keel's own files that the current part has recorded.
-	preserved map[string]bool
-	refusal   error
-	onTrial   bool
+	preserved  map[string]bool
+	refusal    error
+	withChecks bool
 	// touched is set after a change that is not to Keel's own files, and restarted once its units may have read it.
 	touched   bool
 	restarted bool
@@ -170,7 +170,7 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 	d.Follow(t.latest[d.Name].Document, t.latest[d.Name].Number)
 
 	if t.SkipRollout {
-		d.Trial = nil
+		d.HealthChecks = nil
 	}
 
 	d.Journals = slices.DeleteFunc(d.Journals, func(file string) bool {
@@ -193,8 +193,8 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 
 func (t *Transaction) guards(c *change) bool { return !t.AllowLockout && !c.AllowLockout }
 
-// UndoHint names the command that takes back the changes so far, with those of an attempt that they continue.
-// It is empty if there is nothing to take back.
+// UndoHint names the command that reverts the changes so far, with those of an attempt that they continue.
+// It is empty if there is nothing to undo.
 func (t *Transaction) UndoHint() string {
 	if t.writer == nil || t.DryRun {
 		return ""
@@ -210,7 +210,7 @@ func (t *Transaction) UndoHint() string {
 }
 
 func undoHintFor(env plugin.Env, number int) string {
-	return "to take back what was changed, run " + UndoCommand(env, number)
+	return "to undo what was changed, run " + UndoCommand(env, number)
 }
 
 func (t *Transaction) undoHint(documents ...*history.Document) string {
@@ -229,7 +229,7 @@ func (t *Transaction) undoHint(documents ...*history.Document) string {
 	return ""
 }
 
-// UndoCommand returns the command line that takes a change back.
+// UndoCommand returns the command line that reverts a change.
 func UndoCommand(env plugin.Env, number int) string {
 	argv := []string{"keel", "undo", strconv.Itoa(number)}
 	if path.Clean(env.Root) != "/" {

@@ -32,8 +32,8 @@ func (*fake) ID() string { return "a" }
 
 func (f *fake) Document() *history.Document {
 	d := f.doc
-	if d.Trial != nil {
-		d.Trial = new(*d.Trial)
+	if d.HealthChecks != nil {
+		d.HealthChecks = new(*d.HealthChecks)
 	}
 
 	return &d
@@ -55,7 +55,7 @@ func (f *fake) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 }
 
 type fixture struct {
-	*hosttest.Host
+	*hosttest.Fake
 	tx *Transaction
 }
 
@@ -63,7 +63,7 @@ func newFixture(t *testing.T, o Options) fixture {
 	h := hosttest.New(t)
 	h.Write("/etc/motd", "old")
 
-	return fixture{Host: h, tx: New(h.Env(), h.Tree, o)}
+	return fixture{Fake: h, tx: New(h.Env(), h.Tree, o)}
 }
 
 // run is a whole transaction, which first changes /etc/motd.
@@ -206,7 +206,7 @@ func TestRecord_changesNothingThatItCannotRecord(t *testing.T) {
 	f.Expect("/etc/motd", "old")
 }
 
-func TestSupervise_takesBackWhatAScriptHasDone(t *testing.T) {
+func TestSupervise_rollsBackWhatAScriptHasDone(t *testing.T) {
 	const dropIn = "/etc/ssh/sshd_config.d/new.conf"
 
 	f := newFixture(t, Options{Agent: true})
@@ -291,7 +291,7 @@ func TestConclude_namesTheFirstAttempt(t *testing.T) {
 	}
 }
 
-func TestEnsure_aTrialOnAnImage(t *testing.T) {
+func TestEnsure_healthChecksOnAnImage(t *testing.T) {
 	const (
 		journal      = "/var/lib/keel/new"
 		olderJournal = "/var/lib/keel/older"
@@ -299,9 +299,9 @@ func TestEnsure_aTrialOnAnImage(t *testing.T) {
 
 	f := newFixture(t, Options{})
 	f.Write(olderJournal, "work")
-	f.ExpectError(f.run(fake{doc: history.Document{Trial: &history.Trial{Paused: true}}}), "paused")
+	f.ExpectError(f.run(fake{doc: history.Document{HealthChecks: &history.HealthChecks{Paused: true}}}), "paused")
 
-	doc := history.Document{Trial: &history.Trial{}, Journals: []string{journal, olderJournal, "/foreign"}}
+	doc := history.Document{HealthChecks: &history.HealthChecks{}, Journals: []string{journal, olderJournal, "/foreign"}}
 	f.ExpectError(f.run(fake{doc: doc, do: func() error {
 		f.Write(journal, "work")
 		f.Write("/foreign", "data")
@@ -315,10 +315,10 @@ func TestEnsure_aTrialOnAnImage(t *testing.T) {
 	f.Expect("/foreign", "data")
 
 	f.Boot()
-	f.ExpectError(f.run(fake{doc: history.Document{Trial: &history.Trial{Drains: true}}}), "draining needs a cluster")
+	f.ExpectError(f.run(fake{doc: history.Document{HealthChecks: &history.HealthChecks{Drains: true}}}), "draining needs a cluster")
 }
 
-func TestSettings_allowALockoutOnlyWithAWayBack(t *testing.T) {
+func TestSettings_allowALockoutOnlyWithAWatchdog(t *testing.T) {
 	h := hosttest.New(t)
 
 	_, err := Settings{ConfirmWithin: "1h"}.Options(&h.Tree.View, "", false)
@@ -371,7 +371,7 @@ func TestRemoveJournals_staysInKeelsDirectories(t *testing.T) {
 }
 
 func TestCheckIdle_looksAtBothWatchdogs(t *testing.T) {
-	for _, name := range []string{"trial", "confirm"} {
+	for _, name := range []string{"apply", "confirm"} {
 		for phase, want := range map[string]string{"pending": "keel undo", "aborted": "being reverted", "committed": ""} {
 			h := hosttest.New(t)
 			h.Write("/var/lib/keel/watchdog/"+name+"/"+phase, "")

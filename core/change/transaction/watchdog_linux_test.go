@@ -27,7 +27,7 @@ func booted(t *testing.T, o Options) fixture {
 	f.Boot()
 	f.Write("/etc/systemd/system/.keep", "")
 	f.Systemd.Add(t, watchdog.ConfirmUnit, contract.SystemdUnit{})
-	f.Systemd.Add(t, watchdog.TrialUnit, contract.SystemdUnit{})
+	f.Systemd.Add(t, watchdog.ApplyUnit, contract.SystemdUnit{})
 
 	f.OnCommand = func(c command.Cmd) ([]byte, error) {
 		if c.Argv[0] == "sh" && f.Read("/etc/motd") != "old" {
@@ -103,11 +103,11 @@ func TestAbort_needsNoHistory(t *testing.T) {
 }
 
 func TestTransaction_changesNothingWithoutItsWatchdog(t *testing.T) {
-	for within, trial := range map[time.Duration]*history.Trial{time.Hour: nil, 0: {}} {
+	for within, checks := range map[time.Duration]*history.HealthChecks{time.Hour: nil, 0: {}} {
 		f := newFixture(t, Options{ConfirmWithin: within})
 		f.Boot()
 
-		f.ExpectError(f.run(fake{doc: history.Document{Trial: trial}}), "start the watchdog")
+		f.ExpectError(f.run(fake{doc: history.Document{HealthChecks: checks}}), "start the watchdog")
 		f.Expect("/etc/motd", "old")
 	}
 }
@@ -120,23 +120,23 @@ func TestTransaction_leavesANewerWatchdogAlone(t *testing.T) {
 	statetest.ExpectNewer(t, f.confirmFrom(finishedAt+1))
 }
 
-func TestEnsure_aTrialDecidesByItsChecks(t *testing.T) {
+func TestEnsure_healthChecksDecide(t *testing.T) {
 	f := booted(t, Options{})
 	f.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
 
-	trial := &history.Trial{Checks: []string{"check"}, UnhealthyTimeout: time.Second, Deadline: time.Hour}
-	f.ExpectError(f.run(fake{doc: history.Document{Trial: trial}}), "rolled back")
+	checks := &history.HealthChecks{Checks: []string{"check"}, UnhealthyTimeout: time.Second, Deadline: time.Hour}
+	f.ExpectError(f.run(fake{doc: history.Document{HealthChecks: checks}}), "rolled back")
 	f.Expect("/etc/motd", "old")
 
-	trial = &history.Trial{Required: []string{"a.service"}, UnhealthyTimeout: time.Hour, Deadline: time.Hour}
+	checks = &history.HealthChecks{Required: []string{"a.service"}, UnhealthyTimeout: time.Hour, Deadline: time.Hour}
 	crash := f.script(func() {
 		f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = "failed" })
 	})
 
-	f.ExpectError(f.run(fake{doc: history.Document{Trial: trial, Sensitive: true}, do: crash}), "rolled back: a.service")
+	f.ExpectError(f.run(fake{doc: history.Document{HealthChecks: checks, Sensitive: true}, do: crash}), "rolled back: a.service")
 	f.expectResult(history.RolledBack)
 
-	f.Must(errors.Join(f.run(fake{doc: history.Document{Trial: trial}}), CheckIdle(f.Env(), f.Tree)))
+	f.Must(errors.Join(f.run(fake{doc: history.Document{HealthChecks: checks}}), CheckIdle(f.Env(), f.Tree)))
 	f.expectResult(history.Applied)
 }
 
@@ -159,11 +159,11 @@ func TestConfirm_keepsItsPromiseOrRefuses(t *testing.T) {
 
 // The process dies before it can review the script, so Abort has only the files of the watchdog.
 func TestAbort_restoresAccessAfterAnInterruptedScript(t *testing.T) {
-	for within, trial := range map[time.Duration]*history.Trial{time.Hour: nil, 0: {Deadline: time.Hour, UnhealthyTimeout: time.Hour}} {
+	for within, checks := range map[time.Duration]*history.HealthChecks{time.Hour: nil, 0: {Deadline: time.Hour, UnhealthyTimeout: time.Hour}} {
 		f := booted(t, Options{ConfirmWithin: within})
 		crashed := booted(t, Options{})
 
-		f.Must(f.run(fake{doc: history.Document{Trial: trial}, do: f.script(func() {
+		f.Must(f.run(fake{doc: history.Document{HealthChecks: checks}, do: f.script(func() {
 			f.Must(os.CopyFS(crashed.Root+"/var/lib/keel/watchdog", os.DirFS(f.Root+"/var/lib/keel/watchdog")))
 			crashed.Write(hosttest.Keys, "")
 		})}))

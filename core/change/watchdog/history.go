@@ -9,7 +9,7 @@ import (
 
 // The watchdog tells the history what it does, but never depends on it: all errors here are ignored.
 
-// settle marks the changes that a rollback has taken back.
+// settle marks the changes that a rollback has reverted.
 func (g group) settle(ctx context.Context, r Result) {
 	for _, w := range g {
 		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
@@ -47,7 +47,7 @@ func (e entry) Record(ctx context.Context, c host.Change) error {
 	return nil
 }
 
-// markUndone marks a committed update as taken back.
+// markUndone marks a committed update as undone.
 func (e entry) markUndone(ctx context.Context, r Result) {
 	result := history.Undone
 	if len(r.Problems) > 0 {

@@ -22,8 +22,8 @@ import (
 const (
 	// AgentLockHolder is the name under which the node agent takes the host lock.
 	AgentLockHolder = "keel node-agent"
-	// TrialLockHolder is that of a command that has a change on trial.
-	TrialLockHolder = "keel, with a change on trial"
+	// ApplyLockHolder is that of a command during a health-checked apply.
+	ApplyLockHolder = "keel, during a health-checked apply"
 	// watchdogLockHolder is that of a rollback.
 	watchdogLockHolder = "keel rollback-watchdog"
 	// agentGracePeriod is how long either may keep that lock after an abort.
@@ -50,7 +50,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
 		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
 		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
-		isWatchdog := name == Unit || name == ConfirmUnit || name == TrialUnit
+		isWatchdog := name == Unit || name == ConfirmUnit || name == ApplyUnit
 
 		if running && persistent && !isWatchdog && !slices.Contains(u.Active, name) {
 			u.Active = append(u.Active, name)
@@ -128,7 +128,7 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 		r.note(w.awaitTransactions(ctx))
 	}
 
-	result := r.takeBack(ctx, early)
+	result := r.revertLog(ctx, early)
 	if early || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -162,8 +162,8 @@ func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 
 		agent, err := os.FindProcess(held.PID)
 		isSupervised := held.Who == AgentLockHolder
-		if w.name == Trial {
-			isSupervised = held.Who == TrialLockHolder
+		if w.name == Apply {
+			isSupervised = held.Who == ApplyLockHolder
 		}
 
 		if err == nil && isSupervised && held.PID > 1 {
@@ -203,8 +203,8 @@ func (r *reverter) note(errs ...error) {
 	}
 }
 
-// takeBack reverts the log.
-func (r *reverter) takeBack(ctx context.Context, early bool) Result {
+// revertLog reverts the log.
+func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	records, errs := r.Watchdog.group(r.update).records(ctx)
 	r.note(errs...)
 
@@ -254,7 +254,7 @@ func (r *reverter) takeBack(ctx context.Context, early bool) Result {
 	return result
 }
 
-// guard refuses to take back an update if the administrators' access now depends on it.
+// guard refuses to undo an update if the administrators' access now depends on it.
 func (r *reverter) guard(plan *revert.Plan) error {
 	if !r.update.Administered || r.update.AllowLockout {
 		return nil

@@ -23,8 +23,8 @@ const (
 	// Unit is the watchdog's systemd unit. It exists only during an update.
 	Unit = "keel-rollback.service"
 
-	// TrialUnit watches the trial of a command, which may run during a rollout.
-	TrialUnit = "keel-trial-rollback.service"
+	// ApplyUnit watches the health-checked apply of a command, which may run during a rollout.
+	ApplyUnit = "keel-apply-rollback.service"
 
 	// ConfirmUnit watches a change that waits for keel confirm.
 	ConfirmUnit = "keel-confirm-rollback.service"
@@ -70,8 +70,8 @@ func (w *Watchdog) service() service {
 // unit returns the name of the watchdog's unit.
 func (s service) unit() string {
 	switch s.name {
-	case Trial:
-		return TrialUnit
+	case Apply:
+		return ApplyUnit
 	case Confirm:
 		return ConfirmUnit
 	default:

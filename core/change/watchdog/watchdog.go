@@ -13,7 +13,7 @@
 //
 // The agent's heartbeat is in /run, so its absence reveals a boot.
 //
-// Commands have two more watchdogs, Trial and Confirm, each with a directory and a unit of its own.
+// Commands have two more watchdogs, Apply and Confirm, each with a directory and a unit of its own.
 package watchdog
 
 import (
@@ -40,8 +40,8 @@ const Dir = "/var/lib/keel/rollout"
 
 // The names of the watchdogs of commands. Neither is a valid name for a NodeConfig.
 const (
-	// Trial supervises a document with spec.rollout.
-	Trial = "_trial"
+	// Apply supervises the health-checked apply of a document with spec.rollout.
+	Apply = "_apply"
 	// Confirm waits for keel confirm.
 	Confirm = "_confirm"
 
@@ -97,12 +97,12 @@ type Update struct {
 	Journals []string `json:"journals"`
 	// Administered is set by Begin if an administrator could log in. A rollback then never ends that.
 	Administered bool `json:"administered,omitempty"`
-	// Late is set if the update is taken back after its commit. What has changed since then stays.
+	// Late is set if the update is undone after its commit. What has changed since then stays.
 	Late bool `json:"late,omitempty"`
 	// AllowLockout overrides Administered.
 	AllowLockout bool `json:"allowLockout,omitempty"`
 	// With names the watchdogs whose changes follow this one's, and share its outcome. They stay Idle, but have
-	// their own logs, so that each can be taken back alone after the commit.
+	// their own logs, so that each can be undone alone after the commit.
 	With []string `json:"with,omitempty"`
 }
 
@@ -155,7 +155,7 @@ type Watchdog struct {
 	name string
 }
 
-// Open returns Trial, Confirm, or the watchdog in the subdirectory name of Dir.
+// Open returns Apply, Confirm, or the watchdog in the subdirectory name of Dir.
 func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
 	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name}
 }
@@ -164,7 +164,7 @@ func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
 func (w *Watchdog) Name() string { return w.name }
 
 func (w *Watchdog) path(file string) string {
-	if w.name == Trial || w.name == Confirm {
+	if w.name == Apply || w.name == Confirm {
 		return path.Join(commandDir, w.name[1:], file)
 	}
 

@@ -199,7 +199,7 @@ func TestWatchdog_leavesNoCopiesBehind(t *testing.T) {
 func TestWatchdogs_shareNoFile(t *testing.T) {
 	seen := map[string]bool{}
 
-	for _, name := range []string{Trial, Confirm, "trial"} {
+	for _, name := range []string{Apply, Confirm, "apply"} {
 		s := service{name: name}
 
 		for _, file := range []string{(&Watchdog{name: name}).path(""), s.unitPath(), s.wantsPath(), s.binaryPath(), s.heartbeatFile()} {

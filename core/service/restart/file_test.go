@@ -67,7 +67,7 @@ func TestFile_broken(t *testing.T) {
 	const good = `{"formatVersion": 1, "phase": "restarting", "units": {"a.service": "1"}}`
 	tests := []struct{ name, content, wantErr string }{
 		{"empty", "", "is corrupt"},
-		{"cut off", good[:20], "is corrupt"},
+		{"truncated", good[:20], "is corrupt"},
 		{"zeroes", strings.Repeat("\x00", 100), "is corrupt"},
 		{"a list", "[]", "is corrupt"},
 		{"more than one", good + good, "invalid JSON"},

@@ -22,8 +22,8 @@ data:
       health.status = "Suspended"
     end
 
-    if current.LeftBehind ~= nil then
-      health.message = health.message .. "; " .. current.LeftBehind.message
+    if current.Orphaned ~= nil then
+      health.message = health.message .. "; " .. current.Orphaned.message
     end
 
     return health

@@ -25,7 +25,7 @@ spec:
       serviceAccountName: keel-controlplane
       automountServiceAccountToken: true
       enableServiceLinks: false
-      # It must be able to take back a change that broke the pod network.
+      # It must be able to roll back a change that broke the pod network.
       hostNetwork: true
       # Only the workload clusters of 5-Spot may need cluster DNS.
       dnsPolicy: ClusterFirstWithHostNet

@@ -32,7 +32,7 @@ groups:
         annotations:
           summary: The rollout of NodeConfig {{ $labels.nodeconfig }} has halted after a node failed
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/rollouts.md#metrics-and-alerts
-      - alert: KeelRolloutHeldBack
+      - alert: KeelRolloutWaiting
         expr: time() - min by (nodeconfig) (keel_rollout_start_time_seconds{state=~"Paused|Blocked|Stalled|Progressing"}) > 86400
         for: 5m
         labels: {severity: warning}

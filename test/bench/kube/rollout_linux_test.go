@@ -42,9 +42,9 @@ func measureRollout(b *testing.B, nodes int) {
 	if err := do(http.MethodPost, nodeConfigs, spec, &nc); err != nil {
 		b.Fatal(err)
 	}
-	report := func(node string, phase v1alpha1.Phase, grant int64) error {
-		next := v1alpha1.NodeStateStatus{AcceptedGrantID: grant, Rollouts: map[string]v1alpha1.NodeRollout{
-			nc.Name: {UID: nc.UID, ObservedGeneration: 1, UpdateRevision: "r", Phase: phase, GrantID: grant},
+	report := func(node string, phase v1alpha1.Phase, slot int64) error {
+		next := v1alpha1.NodeStateStatus{AcceptedSlotID: slot, Rollouts: map[string]v1alpha1.NodeRollout{
+			nc.Name: {UID: nc.UID, ObservedGeneration: 1, UpdateRevision: "r", Phase: phase, SlotID: slot},
 		}}
 		if phase == v1alpha1.PhaseUpdated {
 			next.Configs = map[string]v1alpha1.NodeStatus{nc.Name: {LastRunTime: metav1.Now(), LastResult: v1alpha1.Success, ObservedGeneration: 1}}
@@ -61,12 +61,12 @@ func measureRollout(b *testing.B, nodes int) {
 		}}
 		return errors.Join(err, do(http.MethodPost, nodeStates, state, nil), report(n.Name, v1alpha1.PhaseWaiting, 0))
 	})
-	granted, start := watchGrants(b, s, nodes), time.Now()
+	assigned, start := watchSlots(b, s, nodes), time.Now()
 	controller := startController(b, s)
 	each(b, nodes, func(int) error {
 		select {
-		case state := <-granted:
-			id := state.Spec.Grant.ID
+		case state := <-assigned:
+			id := state.Spec.Slot.ID
 
 			return errors.Join(
 				report(state.Name, v1alpha1.PhaseUpdating, id),
@@ -75,7 +75,7 @@ func measureRollout(b *testing.B, nodes int) {
 				report(state.Name, v1alpha1.PhaseUpdated, id),
 			)
 		case <-time.After(2 * time.Minute):
-			return errors.New("no grant arrived")
+			return errors.New("no slot arrived")
 		}
 	})
 	until(b, "the NodeConfig is Ready", time.Second, time.Minute, func() bool {
@@ -124,13 +124,13 @@ func observe(b *testing.B, s *kubetest.Server, node string, id int64) error {
 	})
 }
 
-func watchGrants(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.NodeState {
+func watchSlots(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.NodeState {
 	must := func(err error) {
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
-	scheme, granted := runtime.NewScheme(), make(chan *v1alpha1.NodeState, nodes)
+	scheme, assigned := runtime.NewScheme(), make(chan *v1alpha1.NodeState, nodes)
 	must(v1alpha1.AddToScheme(scheme))
 	ctrl.SetLogger(logr.Discard())
 	informers, err := cache.New(s.Admin(), cache.Options{Scheme: scheme})
@@ -139,13 +139,13 @@ func watchGrants(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.N
 	informer, err := informers.GetInformer(b.Context(), &v1alpha1.NodeState{})
 	must(err)
 	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{UpdateFunc: func(before, after any) {
-		if state := after.(*v1alpha1.NodeState); before.(*v1alpha1.NodeState).Spec.Grant == nil && state.Spec.Grant != nil {
-			granted <- state
+		if state := after.(*v1alpha1.NodeState); before.(*v1alpha1.NodeState).Spec.Slot == nil && state.Spec.Slot != nil {
+			assigned <- state
 		}
 	}})
 	must(err)
 	informers.WaitForCacheSync(b.Context())
-	return granted
+	return assigned
 }
 
 // BenchmarkRepair edits 1,000 managed files by hand, 20 a second, and times each repair.

@@ -26,8 +26,8 @@ accounts() {
 
 	nodeconfig staff "resources: [$motd]"
 	apply staff 2>&1 | tee output
-	grep 'left behind.*user ann.*/etc/sudoers.d/ann' output
-	keel diff -f staff.yaml | grep 'user ann.*left behind'
+	grep 'orphaned.*user ann.*/etc/sudoers.d/ann' output
+	keel diff -f staff.yaml | grep 'user ann.*orphaned'
 	id ann
 
 	usermod -aG audio old
@@ -123,7 +123,7 @@ running_system() {
 
 agent() { keel node-agent --source dir --config-dir configs --host-root / --stability-window 0s --once; }
 
-# The agent is dead when the watchdog takes back the pruning.
+# The agent is dead when the watchdog rolls back the pruning.
 rollback() {
 	mkdir configs
 	nodeconfig app "prune: true, rollout: {minReadySeconds: 1}, resources: [$motd, $running]"

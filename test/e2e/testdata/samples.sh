@@ -130,7 +130,7 @@ round() {
 	$2
 	"${SAMPLES}_pruned"
 
-	# After an undo the copies of originals stay, because taking that back needs them.
+	# After an undo the copies of originals stay, because reverting the undo needs them.
 	test -z "$(find /var/lib/keel/inventory/objects -type f ! -name content ! -name '*.input')"
 
 	# What stays is listed in docs/reference/pruning.md.

@@ -26,7 +26,7 @@ type client struct {
 type clientParser func(text string) (c client, invalid string)
 
 // ReadClient reads the database settings of the first supported application it finds.
-func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
+func ReadClient(_ context.Context, h observe.Inspector) []observe.Reading {
 	apps := []struct {
 		files string
 		parse clientParser
@@ -52,7 +52,7 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 	return []observe.Reading{noReplicas()}
 }
 
-func readClientFile(h observe.Host, file observe.Content, parse clientParser) []observe.Reading {
+func readClientFile(h observe.Inspector, file observe.Content, parse clientParser) []observe.Reading {
 	if !file.OK() {
 		return unreadableClient(file.Problem)
 	}

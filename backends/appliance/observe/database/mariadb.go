@@ -12,7 +12,7 @@ import (
 )
 
 // readMariaDB queries the server for its role, which its option files do not record.
-func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
+func readMariaDB(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"mariadb", "--batch", "--execute"}
 	texts, problem := queryAll(ctx, h, client,
 		`SHOW ALL REPLICAS STATUS\G`,

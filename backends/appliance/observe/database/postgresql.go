@@ -13,7 +13,7 @@ import (
 )
 
 // readPostgreSQL queries the server for its role.
-func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
+func readPostgreSQL(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c"}
 	texts, problem := queryAll(ctx, h, client,
 		"SELECT pg_is_in_recovery(), (SELECT count(*) FROM pg_stat_replication), current_setting('port')",

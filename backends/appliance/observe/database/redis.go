@@ -10,7 +10,7 @@ import (
 )
 
 // readRedis queries the server for its role.
-func readRedis(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
+func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	options, problem := redisConf(h)
 	if problem != nil {
 		return s, problem
@@ -58,7 +58,7 @@ func readRedis(ctx context.Context, h observe.Host) (s server, problem *drift.Un
 }
 
 // redisConf reads the configuration file of the server.
-func redisConf(h observe.Host) ([]conf.Directive, *drift.Unknown) {
+func redisConf(h observe.Inspector) ([]conf.Directive, *drift.Unknown) {
 	name := "/etc/redis/redis.conf"
 	if exists, _ := h.Exists(name); !exists {
 		name = "/etc/redis.conf"

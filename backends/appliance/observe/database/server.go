@@ -40,7 +40,7 @@ type engine struct {
 	port     string
 	binaries []string // patterns
 	// read returns the server's replication state.
-	read func(ctx context.Context, h observe.Host) (server, *drift.Unknown)
+	read func(ctx context.Context, h observe.Inspector) (server, *drift.Unknown)
 }
 
 func engines() []engine {
@@ -53,7 +53,7 @@ func engines() []engine {
 
 // ReadServer reads the database server that is installed. Without one, nothing
 // below database.server exists.
-func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "server"}, names...) }
 
 	installed, binaries, problem := installedEngines(h)
@@ -101,7 +101,7 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 }
 
 // installedEngines returns the engines on the host, and the binary of each for messages.
-func installedEngines(h observe.Host) (installed []engine, binaries []string, problem *drift.Unknown) {
+func installedEngines(h observe.Inspector) (installed []engine, binaries []string, problem *drift.Unknown) {
 	for _, e := range engines() {
 		for _, pattern := range e.binaries {
 			names, problem := h.GlobExisting(pattern)
@@ -203,7 +203,7 @@ func (s server) replication(e engine) []observe.Reading {
 }
 
 // listenAddresses returns the addresses that the server listens on.
-func listenAddresses(ctx context.Context, h observe.Host, e engine, port string) observe.Reading {
+func listenAddresses(ctx context.Context, h observe.Inspector, e engine, port string) observe.Reading {
 	at := []string{"database", "server", "listen"}
 
 	if port == "" {
@@ -263,7 +263,7 @@ func localOrigin(s string) bool {
 }
 
 // queryAll runs queries concurrently and returns their output or the first failure.
-func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...string) ([]string, *drift.Unknown) {
+func queryAll(ctx context.Context, h observe.Inspector, argv []string, queries ...string) ([]string, *drift.Unknown) {
 	results := make([]observe.Content, len(queries))
 	var all sync.WaitGroup
 	for i, query := range queries {

@@ -12,7 +12,7 @@ import (
 
 // ifcfgInterfaces returns the interfaces in the ifcfg files of Red Hat and SUSE. Keel does not understand their
 // settings, so those are unknown, rather than absent.
-func ifcfgInterfaces(h observe.Host) (found []conf.Interface, problem *drift.Unknown) {
+func ifcfgInterfaces(h observe.Inspector) (found []conf.Interface, problem *drift.Unknown) {
 	dir := "/etc/sysconfig/network-scripts"
 	if info, err := h.Files.Stat("/etc/sysconfig/network"); err == nil && info.IsDir() { // Red Hat has a file there
 		dir = "/etc/sysconfig/network"

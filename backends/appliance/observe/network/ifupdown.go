@@ -13,7 +13,7 @@ const interfacesFile = "/etc/network/interfaces"
 
 // loadStanzas reads interfaces(5) and every file that it includes, in place. A missing
 // file is empty. An unreadable one makes everything unknown.
-func loadStanzas(h observe.Host) ([]conf.Stanza, *drift.Unknown) {
+func loadStanzas(h observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
 	r := interfacesReader{h: h}
 	if problem := r.file(interfacesFile, 0); problem != nil {
 		return nil, problem
@@ -23,7 +23,7 @@ func loadStanzas(h observe.Host) ([]conf.Stanza, *drift.Unknown) {
 }
 
 type interfacesReader struct {
-	h          observe.Host
+	h          observe.Inspector
 	files      int
 	statements []conf.Stanza
 }

@@ -18,7 +18,7 @@ import (
 const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
 
 // ReadManagedBy reads whether the host of a container configures the network.
-func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
+func ReadManagedBy(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"network", "managed_by"}
 	uplinks, problem := configuredInterfaces(h)
 	if len(uplinks) == 0 {
@@ -38,7 +38,7 @@ func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
 
 // ReadInterfaces reads the network interfaces that ifupdown, systemd-networkd, netplan or
 // NetworkManager configures.
-func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadInterfaces(ctx context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	uplinks, problem := configuredInterfaces(h)
 	var all []observe.Reading
@@ -72,7 +72,7 @@ func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
 }
 
 // interfaceReadings returns the readings of one address family.
-func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []observe.Reading {
+func interfaceReadings(ctx context.Context, h observe.Inspector, i conf.Interface) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	if i.Name != "" {
 		at = append(at, i.Name)
@@ -140,7 +140,7 @@ func undeclarable(i conf.Interface) *drift.Unknown {
 
 // dhcpOrAuto finds out what "inet6 dhcp" of interfaces(5) means: it is also written for
 // SLAAC. A lease shows DHCPv6, an address from a router advertisement SLAAC.
-func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method observe.Reading) observe.Reading {
+func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
 		return method // networkd distinguishes the two
 	}
@@ -209,7 +209,7 @@ func advertised(text, name string) string {
 
 // configuredInterfaces returns the interfaces in the host's configuration files. If it
 // also returns a problem, the list may be incomplete.
-func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	stanzas, problem := loadStanzas(h)
 	if problem != nil {
 		return nil, problem
@@ -253,7 +253,7 @@ func besides(managed, known []conf.Interface) []conf.Interface {
 
 // managedInterfaces returns the interfaces of systemd-networkd, netplan and NetworkManager, and a
 // problem if the list may be incomplete.
-func managedInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	found, networkdProblem := networkdInterfaces(h)
 	profiles, profileProblem := profileInterfaces(h)
 
@@ -280,7 +280,7 @@ func managedInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 }
 
 // startsAtBoot makes the method of an interface drift if the service that configures it is disabled.
-func startsAtBoot(ctx context.Context, h observe.Host, i conf.Interface, method observe.Reading) observe.Reading {
+func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !h.Booted() || i.Method == "manual" {
 		return method
 	}

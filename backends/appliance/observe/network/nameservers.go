@@ -23,7 +23,7 @@ func isStub(a netip.Addr) bool {
 // options of interfaces(5), then those in resolv.conf, without duplicates, IPv6 first.
 // A loopback address is a local resolver that hides its servers. It is omitted, with a
 // hint.
-func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
+func ReadNameservers(_ context.Context, h observe.Inspector) []observe.Reading {
 	effective, problem := findNameservers(h)
 	configured, complete := profileNameservers(h)
 
@@ -48,7 +48,7 @@ func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // reading returns the servers in the order that the spec has chosen.
-func (all nameservers) reading(h observe.Host) observe.Reading {
+func (all nameservers) reading(h observe.Inspector) observe.Reading {
 	// Specs conventionally list IPv6 first, but the order of the files is just as right.
 	equal := func(a netip.Addr, s string) bool {
 		declared, _ := netip.ParseAddr(s)
@@ -76,7 +76,7 @@ type nameservers struct {
 	hint    string
 }
 
-func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
+func findNameservers(h observe.Inspector) (nameservers, *drift.Unknown) {
 	used, unused, problem := dnsOptions(h)
 	if problem != nil {
 		return nameservers{}, problem
@@ -117,7 +117,7 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 }
 
 // upstream reads the servers behind systemd-resolved.
-func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
+func upstream(h observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
 	file := h.ReadFile(upstreams)
 	switch {
 	case file.OK():
@@ -163,7 +163,7 @@ func family(a netip.Addr) int {
 // dnsOptions returns the dns-nameservers of interfaces(5) in file order. They reach
 // resolv.conf only through a program such as resolvconf(8); without one they have no
 // effect, and a hint reports that.
-func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unknown) {
+func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drift.Unknown) {
 	statements, problem := loadStanzas(h)
 	if problem != nil {
 		return nil, "", problem
@@ -210,7 +210,7 @@ func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unk
 
 // resolvConfManager returns the program that writes resolv.conf, according to its location or its
 // comments, or "" if a person may have written it.
-func resolvConfManager(h observe.Host, name, text string) string {
+func resolvConfManager(h observe.Inspector, name, text string) string {
 	target := h.ResolveLinks(name)
 	var comments strings.Builder
 	for line := range strings.Lines(text) {

@@ -20,7 +20,7 @@ type networkFile struct {
 
 // networkdInterfaces returns the interfaces configured by systemd-networkd, and a problem
 // if the list may be incomplete. Vendor files under /usr contribute only drop-ins.
-func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+func networkdInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	files, problem := networkFiles(h)
 	if problem != nil {
 		return nil, problem
@@ -87,7 +87,7 @@ func matchedNames(files []networkFile, live bool) (names []string, incomplete *d
 var addressSetting = regexp.MustCompile(`(?m)^\s*(Address|Gateway|DHCP|IPv6AcceptRA|Unmanaged)\s*=`)
 
 // networkFiles returns the files in the order in which systemd-networkd tries them.
-func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
+func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 	dirs := []string{"/etc/systemd/network", "/run/systemd/network", "/usr/lib/systemd/network"}
 	names, problem := layeredFiles(h, dirs[:2], "", ".network")
 	if problem != nil {
@@ -135,7 +135,7 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 
 // layeredFiles returns the files with a suffix in a directory below several others, sorted by
 // name. A file hides those of the same name in later directories.
-func layeredFiles(h observe.Host, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
+func layeredFiles(h observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
 	pathOf := map[string]string{}
 	for _, dir := range dirs {
 		dir = path.Join(dir, below)

@@ -15,7 +15,7 @@ const keyfileDir = "/etc/NetworkManager/system-connections"
 
 // loadProfiles returns the devices of netplan and then those of NetworkManager, in the order
 // in which they claim interfaces.
-func loadProfiles(h observe.Host) ([]conf.Profile, *drift.Unknown) {
+func loadProfiles(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
 	netplan, problem := loadNetplan(h)
 	if problem != nil {
 		return nil, problem
@@ -25,7 +25,7 @@ func loadProfiles(h observe.Host) ([]conf.Profile, *drift.Unknown) {
 	return append(netplan, keyfiles...), problem
 }
 
-func loadNetplan(h observe.Host) ([]conf.Profile, *drift.Unknown) {
+func loadNetplan(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
 	names, problem := layeredFiles(h, []string{"/run/netplan", "/etc/netplan", "/lib/netplan"}, "", ".yaml")
 	if problem != nil {
 		return nil, problem
@@ -51,7 +51,7 @@ func loadNetplan(h observe.Host) ([]conf.Profile, *drift.Unknown) {
 	return profiles, nil
 }
 
-func loadKeyfiles(h observe.Host) (profiles []conf.Profile, problem *drift.Unknown) {
+func loadKeyfiles(h observe.Inspector) (profiles []conf.Profile, problem *drift.Unknown) {
 	names, problem := h.Glob(keyfileDir + "/*")
 	if problem != nil {
 		return nil, problem
@@ -89,7 +89,7 @@ func loadKeyfiles(h observe.Host) (profiles []conf.Profile, problem *drift.Unkno
 
 // profileInterfaces returns the interfaces that netplan and NetworkManager configure, and a
 // problem if the list may be incomplete.
-func profileInterfaces(h observe.Host) (found []conf.Interface, incomplete *drift.Unknown) {
+func profileInterfaces(h observe.Inspector) (found []conf.Interface, incomplete *drift.Unknown) {
 	profiles, problem := loadProfiles(h)
 	if problem != nil {
 		return nil, problem
@@ -126,7 +126,7 @@ func profileInterfaces(h observe.Host) (found []conf.Interface, incomplete *drif
 }
 
 // selectedNames returns the interfaces to which a profile applies.
-func selectedNames(h observe.Host, p conf.Profile) (names []string, problem *drift.Unknown) {
+func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem *drift.Unknown) {
 	isLiteral := p.Pattern != "" && !strings.ContainsAny(p.Pattern, "*?[")
 
 	switch {
@@ -163,7 +163,7 @@ func selectedNames(h observe.Host, p conf.Profile) (names []string, problem *dri
 
 // profileNameservers returns the servers that netplan and NetworkManager configure. complete is
 // false if DHCP or the configuration of systemd-resolved may add others.
-func profileNameservers(h observe.Host) (found nameservers, complete bool) {
+func profileNameservers(h observe.Inspector) (found nameservers, complete bool) {
 	profiles, _ := loadProfiles(h) // ReadInterfaces reports the problem
 	complete = true
 
@@ -189,7 +189,7 @@ func profileNameservers(h observe.Host) (found nameservers, complete bool) {
 }
 
 // OwnAddresses returns the addresses of the host: the declared, the configured and the running ones.
-func OwnAddresses(ctx context.Context, h observe.Host) (own []netip.Addr) {
+func OwnAddresses(ctx context.Context, h observe.Inspector) (own []netip.Addr) {
 	texts := conf.Words(h.Query(ctx, "ip", "-brief", "addr", "show").Text)
 	for _, name := range h.Spec.Keys("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {

@@ -14,7 +14,7 @@ import (
 )
 
 // runningAddress adds the interface's current addresses to r if they lack the configured one.
-func runningAddress(ctx context.Context, h observe.Host, i conf.Interface, r observe.Reading) observe.Reading {
+func runningAddress(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !h.Live {
 		return r
 	}
@@ -47,7 +47,7 @@ func runningAddress(ctx context.Context, h observe.Host, i conf.Interface, r obs
 }
 
 // runningGateway adds the interface's current default gateways to r if they lack the configured one.
-func runningGateway(ctx context.Context, h observe.Host, i conf.Interface, r observe.Reading) observe.Reading {
+func runningGateway(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !h.Live {
 		return r
 	}
@@ -94,7 +94,7 @@ func wordAfter(words []string, key string) string {
 // compared, because peers roam.
 func runningWireGuard(
 	ctx context.Context,
-	h observe.Host,
+	h observe.Inspector,
 	device string,
 	config conf.WireGuard,
 	all []observe.Reading,
@@ -152,7 +152,7 @@ func wireGuardStatus(value string, keys ...string) observe.Reading {
 	return r
 }
 
-func runningListenPort(ctx context.Context, h observe.Host, device string, r observe.Reading) observe.Reading {
+func runningListenPort(ctx context.Context, h observe.Inspector, device string, r observe.Reading) observe.Reading {
 	port := h.Query(ctx, "wg", "show", device, "listen-port")
 	if _, err := strconv.Atoi(strings.TrimSpace(port.Text)); err != nil && port.OK() {
 		port.Problem = observe.UnexpectedOutput(port)
@@ -162,7 +162,7 @@ func runningListenPort(ctx context.Context, h observe.Host, device string, r obs
 }
 
 // handshakes returns the age of the latest handshake with each peer.
-func handshakes(ctx context.Context, h observe.Host, device string, peers []conf.Peer) (found []observe.Reading) {
+func handshakes(ctx context.Context, h observe.Inspector, device string, peers []conf.Peer) (found []observe.Reading) {
 	latest, _ := peerTable(ctx, h, device, "latest-handshakes")
 	for _, peer := range peers {
 		seconds, err := strconv.ParseInt(strings.Join(latest[peer.PublicKey], ""), 10, 64)
@@ -184,7 +184,7 @@ func handshakes(ctx context.Context, h observe.Host, device string, peers []conf
 
 // peerTable returns one column of "wg show" by public key. It avoids "wg show dump", which
 // prints the private key.
-func peerTable(ctx context.Context, h observe.Host, device, column string) (map[string][]string, observe.Content) {
+func peerTable(ctx context.Context, h observe.Inspector, device, column string) (map[string][]string, observe.Content) {
 	const keyLength = 44
 	out := h.Query(ctx, "wg", "show", device, column)
 	table := map[string][]string{}

@@ -15,7 +15,7 @@ import (
 
 // ReadWireGuard reads the wg-quick file of the declared interface, or else wg0.conf, or else
 // the first file. The private key is never read.
-func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
 	names, problem := h.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, wireGuardPath()...)}
@@ -90,7 +90,7 @@ func (r *wireGuardReadings) addAddress(config conf.WireGuard, key string, inFami
 	}
 }
 
-func (r *wireGuardReadings) addPort(h observe.Host, config conf.WireGuard) {
+func (r *wireGuardReadings) addPort(h observe.Inspector, config conf.WireGuard) {
 	switch {
 	case config.ListenPort > 0:
 		r.add(int64(config.ListenPort), "listen_port")

@@ -11,7 +11,7 @@ import (
 )
 
 // CheckHostsOwner returns an error if cloud-init rewrites /etc/hosts at each boot.
-func CheckHostsOwner(h observe.Host) error {
+func CheckHostsOwner(h observe.Inspector) error {
 	const main = "/etc/cloud/cloud.cfg"
 
 	installed, _ := h.Exists(main)

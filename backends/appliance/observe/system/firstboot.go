@@ -13,7 +13,7 @@ import (
 )
 
 // ReadSecrets names the secrets that the host needs. It reads none of them.
-func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
+func ReadSecrets(_ context.Context, h observe.Inspector) []observe.Reading {
 	variables := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
 	var all []observe.Reading
@@ -38,7 +38,7 @@ func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // ReadApp reads the application's first-boot variables, except possible secrets.
-func ReadApp(_ context.Context, h observe.Host) []observe.Reading {
+func ReadApp(_ context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(inithooksConf)
 	switch {
 	case file.Absent(): // the first boot may remove it
@@ -83,7 +83,7 @@ func MayBeSecret(name, value string) bool {
 
 // ReadChannels reads the channels for notifications. A URL may be a credential, so the
 // document refers to a file with it.
-func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
+func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile("/etc/keel/monitor.json")
 	if file.Absent() {
 		return nil
@@ -147,7 +147,7 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // ReadIdentity reads name, version, release and architecture of the appliance's image.
-func ReadIdentity(_ context.Context, h observe.Host) []observe.Reading {
+func ReadIdentity(_ context.Context, h observe.Inspector) []observe.Reading {
 	identity := "unknown appliance"
 	name := conf.FirstWord(h.ReadFile("/etc/turnkey_version").Text)
 	for _, prefix := range []string{"turnkey-", "keel-"} {

@@ -18,7 +18,7 @@ import (
 const KernelHostname = "/proc/sys/kernel/hostname"
 
 // ReadHostname reads the name that the host gets at boot.
-func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
+func ReadHostname(_ context.Context, h observe.Inspector) []observe.Reading {
 	name, problem := hostname(h)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "instance", "hostname")}
@@ -40,7 +40,7 @@ func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // hostname returns the first word of the first line that is not a comment.
-func hostname(h observe.Host) (string, *drift.Unknown) {
+func hostname(h observe.Inspector) (string, *drift.Unknown) {
 	file := h.ReadFile("/etc/hostname")
 	if file.Absent() {
 		file.Problem.Kind = drift.Unset
@@ -77,7 +77,7 @@ func unprintable(r rune) bool {
 
 // ReadFQDN reads the host's fully qualified name. The first source that has one wins:
 // /etc/hosts, on a running system "hostname -f", then a host name with a domain.
-func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
 	fqdn := func(value any, source string) observe.Reading {
 		return observe.Found(value, source, "instance", "fqdn")
 	}
@@ -124,7 +124,7 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 }
 
 // queryFQDN runs "hostname -f", unless that could send a DNS query.
-func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
+func queryFQDN(ctx context.Context, h observe.Inspector) observe.Content {
 	services, problem := nameServices(h, "hosts")
 	onlyFiles := problem == nil && slices.Equal(services, []string{"files"})
 	if h.Live && !onlyFiles {

@@ -20,7 +20,7 @@ const ZoneInfo = "/usr/share/zoneinfo"
 const maxZoneFile = 1 << 20
 
 // ReadTimezone reads the time zone that libc uses: that of /etc/localtime, or UTC without it.
-func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
+func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 	const link = "/etc/localtime"
 
 	timezoneFile := h.ReadFile("/etc/timezone")
@@ -66,7 +66,7 @@ func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // identifyZone sets r to the first of the candidate zones whose file has the given content.
-func identifyZone(h observe.Host, r *observe.Reading, content []byte, candidates ...string) {
+func identifyZone(h observe.Inspector, r *observe.Reading, content []byte, candidates ...string) {
 	r.Value = *observe.Unknownf(drift.Unsupported,
 		"%s is not a symlink into %s, and there is no zone to compare its content with",
 		r.Source, ZoneInfo)
@@ -89,7 +89,7 @@ func identifyZone(h observe.Host, r *observe.Reading, content []byte, candidates
 
 // ReadLang reads the locale of new sessions. systemd and newer Debian releases have it in
 // /etc/locale.conf.
-func ReadLang(_ context.Context, h observe.Host) []observe.Reading {
+func ReadLang(_ context.Context, h observe.Inspector) []observe.Reading {
 	for _, name := range []string{"/etc/default/locale", "/etc/locale.conf"} {
 		file := h.ReadFile(name)
 		if file.Absent() {

@@ -14,7 +14,7 @@ import (
 
 // Undeliverable returns why a booted host cannot deliver mail to an address, with a remedy, or "".
 // It knows only what the host itself rejects, and sends nothing.
-func Undeliverable(ctx context.Context, h observe.Host, address string) (string, *drift.Unknown) {
+func Undeliverable(ctx context.Context, h observe.Inspector, address string) (string, *drift.Unknown) {
 	if !h.Booted() {
 		return "", nil
 	}
@@ -85,7 +85,7 @@ func Undeliverable(ctx context.Context, h observe.Host, address string) (string,
 // virtual_alias_maps first: see TABLE SEARCH ORDER in virtual(5).
 func bypassesAliases(
 	ctx context.Context,
-	h observe.Host,
+	h observe.Inspector,
 	settings map[string]string,
 	address string,
 ) (string, *drift.Unknown) {
@@ -129,7 +129,7 @@ func bypassesAliases(
 func postfixList(value string) []string { return strings.Fields(strings.ReplaceAll(value, ",", " ")) }
 
 // isRecipient reports whether a name may be an alias or a user.
-func isRecipient(h observe.Host, name string) bool {
+func isRecipient(h observe.Inspector, name string) bool {
 	_, isAlias := conf.ParseAliases(h.ReadFile(AliasesFile).Text)[name]
 	if isAlias || h.Spec.Has("users", name) {
 		return true
@@ -145,7 +145,7 @@ func isRecipient(h observe.Host, name string) bool {
 }
 
 // deliverableAlerts makes the reading of security.alerts drift if mail does not reach its address.
-func deliverableAlerts(ctx context.Context, h observe.Host, r observe.Reading) observe.Reading {
+func deliverableAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
 		return r

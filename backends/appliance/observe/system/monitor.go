@@ -14,7 +14,7 @@ import (
 )
 
 // ReadMonitor reads the checks in Keel's file for Monit.
-func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(monit.ChecksFile)
 	if file.Absent() {
 		r := observe.Found(false, file.Source, "monitor", "enabled")
@@ -73,7 +73,7 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 }
 
 // monitStatus compares Keel's checks with those that the running Monit executes.
-func monitStatus(ctx context.Context, h observe.Host) observe.Reading {
+func monitStatus(ctx context.Context, h observe.Inspector) observe.Reading {
 	const want = "all checks run"
 
 	r := observe.Found(want, "monit summary", "monitor", "status")
@@ -95,7 +95,7 @@ func monitStatus(ctx context.Context, h observe.Host) observe.Reading {
 
 // runningMonit adds the daemon's state to the reading of monitor.enabled. It returns a problem
 // if Monit rejects its configuration.
-func runningMonit(ctx context.Context, h observe.Host, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
+func runningMonit(ctx context.Context, h observe.Inspector, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
 	running, err := monit.Running(ctx, h)
 	if err != nil {
 		enabled.Value = drift.UnknownFrom(err)

@@ -20,7 +20,7 @@ const inithooksConf = "/etc/inithooks.conf"
 const AliasesFile = "/etc/aliases"
 
 // ReadAlerts reads who receives root's mail. "skip" means that it is delivered locally.
-func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadAlerts(ctx context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(AliasesFile)
 	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
 	elsewhere, _ := h.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
@@ -48,7 +48,7 @@ func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
 }
 
 // StaleAliases reports whether Postfix's alias database is older than its source.
-func StaleAliases(h observe.Host) bool {
+func StaleAliases(h observe.Inspector) bool {
 	source, errSource := h.Files.Stat(AliasesFile)
 	compiled, errCompiled := h.Files.Stat(AliasesFile + ".db")
 	postfix, _ := h.Exists("/usr/sbin/postalias")
@@ -57,7 +57,7 @@ func StaleAliases(h observe.Host) bool {
 }
 
 // runningAlerts adds the recipients in the alias database, which is what Postfix uses.
-func runningAlerts(ctx context.Context, h observe.Host, r observe.Reading) observe.Reading {
+func runningAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
 	out := h.Query(ctx, "postalias", "-s", AliasesFile)
 	if !out.OK() {
 		return r.WithRunning(*out.Problem, out.Source)
@@ -67,7 +67,7 @@ func runningAlerts(ctx context.Context, h observe.Host, r observe.Reading) obser
 }
 
 // rootRecipients returns the remote addresses for root's mail, "skip", or an Unknown.
-func rootRecipients(h observe.Host, aliases map[string]conf.Alias) any {
+func rootRecipients(h observe.Inspector, aliases map[string]conf.Alias) any {
 	source := h.DisplayPath(AliasesFile)
 
 	addresses, local, err := recipients(aliases, "root")
@@ -91,7 +91,7 @@ func rootRecipients(h observe.Host, aliases map[string]conf.Alias) any {
 }
 
 // checkForwardFiles returns a problem if a user who gets mail may forward it with a .forward file.
-func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
+func checkForwardFiles(h observe.Inspector, names []string) *drift.Unknown {
 	if len(names) == 0 {
 		return nil
 	}
@@ -161,7 +161,7 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 
 // ReadFirstBootUpdates reads whether the first boot installed security updates, using the
 // update schedule as a proxy if there is no record.
-func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
+func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"security", "updates_at_first_boot"}
 	setting := func(text string) string { return conf.Assignments(text, "SEC_UPDATES")["SEC_UPDATES"] }
 
@@ -206,7 +206,7 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // ReadHub reads whether the host is registered with the hub. The key is never read.
-func ReadHub(_ context.Context, h observe.Host) []observe.Reading {
+func ReadHub(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"hub", "api_key"}
 	key, problem := h.Exists("/etc/keel/secrets/cloud_api_key")
 	if problem != nil {

@@ -21,7 +21,7 @@ type keyPolicy struct {
 }
 
 // loadKeyPolicy reads the files.
-func loadKeyPolicy(h observe.Host) keyPolicy {
+func loadKeyPolicy(h observe.Inspector) keyPolicy {
 	config, err := accounts.LoadSSHDConfig(h.Files)
 
 	p := keyPolicy{config: config, trust: access.NewFileTrust(h.Files, config)}
@@ -35,7 +35,7 @@ func loadKeyPolicy(h observe.Host) keyPolicy {
 }
 
 // readKeyPolicy also checks that the configuration is valid and in effect.
-func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
+func readKeyPolicy(ctx context.Context, h observe.Inspector) keyPolicy {
 	p := loadKeyPolicy(h)
 
 	// sshd validates its own configuration best, but needs this directory to do so.
@@ -52,7 +52,7 @@ func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
 }
 
 // checkRunningSSHD returns a problem if sshd rejects its configuration, or runs with another one.
-func checkRunningSSHD(ctx context.Context, h observe.Host, config accounts.SSHDConfig) *drift.Unknown {
+func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.SSHDConfig) *drift.Unknown {
 	if syntax := h.Query(ctx, append([]string{"sshd", "-t"}, config.Arguments()...)...); !syntax.OK() {
 		return syntax.Problem
 	}
@@ -71,7 +71,7 @@ func checkRunningSSHD(ctx context.Context, h observe.Host, config accounts.SSHDC
 }
 
 // authorizedKeys reads the keys that sshd accepts for a user, with their options.
-func (p keyPolicy) authorizedKeys(h observe.Host, user access.Account) observe.Reading {
+func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) observe.Reading {
 	r := observe.Found(nil, "", "users", user.Name, "authorized_keys")
 	var keys, sources []string
 	files, err := p.config.KeyFiles(user.Name, user.Home, user.UID)
@@ -155,7 +155,7 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 }
 
 // rejects returns why sshd ignores a key file, or "".
-func (p keyPolicy) rejects(h observe.Host, user access.Account, file string) string {
+func (p keyPolicy) rejects(h observe.Inspector, user access.Account, file string) string {
 	cause := p.trust.Distrusts(user, file)
 
 	switch {

@@ -41,11 +41,11 @@ func TestReadUsers_accessIsUnknownUnlessTheFilesDecide(t *testing.T) {
 func TestReadUsers_countsOnlyTheKeysThatSSHDAccepts(t *testing.T) {
 	key := hosttest.Key(1)
 
-	for want, change := range map[string]func(*hosttest.Host){
-		strings.TrimSpace(key):       func(*hosttest.Host) {},
-		"a file that sshd ignores":   func(h *hosttest.Host) { h.Must(os.Chmod(h.Root+hosttest.Keys, 0o666)) },
-		"unrecognized key on line 1": func(h *hosttest.Host) { h.Write(hosttest.Keys, key[:40]) },
-		"unrecognized key on line 2": func(h *hosttest.Host) { h.Write(hosttest.Keys, "\nhunter2 "+key) },
+	for want, change := range map[string]func(*hosttest.Fake){
+		strings.TrimSpace(key):       func(*hosttest.Fake) {},
+		"a file that sshd ignores":   func(h *hosttest.Fake) { h.Must(os.Chmod(h.Root+hosttest.Keys, 0o666)) },
+		"unrecognized key on line 1": func(h *hosttest.Fake) { h.Write(hosttest.Keys, key[:40]) },
+		"unrecognized key on line 2": func(h *hosttest.Fake) { h.Write(hosttest.Keys, "\nhunter2 "+key) },
 	} {
 		h := hosttest.New(t)
 		change(h)

@@ -19,7 +19,7 @@ const maxUsers = 10000
 
 // ReadUsers reads the accounts of passwd(5). An account without SSH keys is compared with
 // a document that declares it, but not listed.
-func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
+func ReadUsers(ctx context.Context, h observe.Inspector) []observe.Reading {
 	source := h.DisplayPath("/etc/passwd")
 	users, err := accounts.Users().Load(h.Files)
 	if err != nil {
@@ -87,7 +87,7 @@ type groupFile struct {
 	irregular map[string]bool     // users in malformed lines
 }
 
-func readGroupFile(h observe.Host) groupFile {
+func readGroupFile(h observe.Inspector) groupFile {
 	groups, err := accounts.Groups().Load(h.Files)
 	groupsOf, nameOf := memberships(groups)
 
@@ -162,7 +162,7 @@ func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map
 
 // checkAccountSources returns why an account that passwd does not list may exist: the lines of
 // compat mode, or a name service such as LDAP.
-func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
+func checkAccountSources(h observe.Inspector, users accounts.List) *drift.Unknown {
 	if users.Compat() {
 		return &drift.Unknown{
 			Kind:   drift.Unsupported,
@@ -191,7 +191,7 @@ const nsswitch = "/etc/nsswitch.conf"
 
 // nameServices returns where libc looks names of a database up, see
 // nsswitch.conf(5).
-func nameServices(h observe.Host, database string) (services []string, problem *drift.Unknown) {
+func nameServices(h observe.Inspector, database string) (services []string, problem *drift.Unknown) {
 	file := h.ReadFile(nsswitch)
 	if file.Failed() {
 		return nil, file.Problem

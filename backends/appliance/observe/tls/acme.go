@@ -22,7 +22,7 @@ const (
 
 // ReadACME reads whether the host serves a certificate that dehydrated requested, and
 // for which domains. It reads no private key.
-func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
+func ReadACME(_ context.Context, h observe.Inspector) []observe.Reading {
 	found := readDehydrated(h)
 	if found[0].Value != false {
 		return found
@@ -36,7 +36,7 @@ func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 }
 
 // readDehydrated returns the reading of tls.acme.enabled first.
-func readDehydrated(h observe.Host) []observe.Reading {
+func readDehydrated(h observe.Inspector) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
 	off := func(source, remark string) observe.Reading {
 		r := observe.Found(false, source, at("enabled")...)
@@ -81,7 +81,7 @@ func readDehydrated(h observe.Host) []observe.Reading {
 }
 
 // checkOtherClients returns a problem if another ACME client is set up.
-func checkOtherClients(h observe.Host) *drift.Unknown {
+func checkOtherClients(h observe.Inspector) *drift.Unknown {
 	clients := []struct {
 		name  string
 		files string
@@ -122,7 +122,7 @@ func dehydratedDomains(text string) (domains []string) {
 	return domains
 }
 
-func challenge(h observe.Host) observe.Reading {
+func challenge(h observe.Inspector) observe.Reading {
 	at := []string{"tls", "acme", "challenge"}
 	for _, name := range []string{"/etc/dehydrated/confconsole.config", "/etc/dehydrated/config"} {
 		file := h.ReadFile(name)
@@ -149,7 +149,7 @@ func challenge(h observe.Host) observe.Reading {
 
 // certificate reads from the served certificate whether ACME is on: a CA issued it, it is
 // valid now, and it covers the domains.
-func certificate(h observe.Host, domains []string) observe.Reading {
+func certificate(h observe.Inspector, domains []string) observe.Reading {
 	file := h.ReadFile(servedCertificate)
 	r := observe.Found(false, file.Source, "tls", "acme", "enabled")
 	if file.Absent() {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// A sandbox has proved itself once it has been idle for minIdleTime. That cannot be much longer,
+	// A sandbox counts as stable once it has been idle for minIdleTime. That cannot be much longer,
 	// because the kubelet looks for unknown pods every two seconds. A busy node only makes it slower.
 	minIdleTime     = 750 * time.Millisecond
 	sandboxAttempts = 5

@@ -24,8 +24,8 @@ type Observer interface {
 	Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error)
 }
 
-// Gate checks one node.
-type Gate struct {
+// Checker checks one node.
+type Checker struct {
 	Client   *kubeclient.Client
 	Observer Observer
 	Node     string
@@ -46,13 +46,13 @@ type Baseline struct {
 	// KernelArguments are those that the files of the boot loader declared.
 	KernelArguments []string `json:"kernelArguments,omitempty"`
 
-	Reach Reach `json:"reach,omitzero"`
+	Connectivity Connectivity `json:"reach,omitzero"`
 	// Observation is nil if the controller did not answer.
 	Observation *v1alpha1.Observation `json:"observation,omitempty"`
 }
 
-// Reach is what a node and its pods could connect to.
-type Reach struct {
+// Connectivity is what a node and its pods could connect to.
+type Connectivity struct {
 	ClusterDNS ClusterDNS `json:"clusterDNS,omitzero"`
 	Paths      []Path     `json:"paths,omitempty"`
 	// NameServers has the best answer of the name servers of the host, and of those that the kubelet gives to pods.
@@ -67,14 +67,14 @@ type Answer int
 
 // The answers.
 const (
-	Silent Answer = iota
+	Unreachable Answer = iota
 	Refused
 	Served
 )
 
 // Baseline describes the node before an update. formerPorts are the PodPorts from before a drain, which those pods
 // will need when they return.
-func (g Gate) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (Baseline, error) {
+func (g Checker) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (Baseline, error) {
 	node, err := g.node(ctx)
 	if err != nil {
 		return Baseline{}, err
@@ -101,40 +101,40 @@ func (g Gate) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts 
 }
 
 // survey finds out what works. Whatever fails here is not required later.
-func (g Gate) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout, formerPorts []int) {
+func (g Checker) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout, formerPorts []int) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	b.Reach.ClusterDNS, _ = readClusterDNS(g.Root)
+	b.Connectivity.ClusterDNS, _ = readClusterDNS(g.Root)
 
-	network := g.network(b.Reach)
+	network := g.network(b.Connectivity)
 	outside := g.outside(*b)
 	ports := MergePorts(g.PodPorts(ctx), formerPorts)
 
 	var probes sync.WaitGroup
 
-	probes.Go(func() { b.Reach.Paths = network.survey(ctx, ports) })
-	probes.Go(func() { b.Reach.NameServers = g.resolvers().survey(ctx) })
+	probes.Go(func() { b.Connectivity.Paths = network.survey(ctx, ports) })
+	probes.Go(func() { b.Connectivity.NameServers = g.resolvers().survey(ctx) })
 	probes.Go(func() {
 		b.Observation, _ = outside.observe(ctx)
-		b.Reach.Inbound = inbound{outside}.survey(ctx, ports, b.Observation)
+		b.Connectivity.Inbound = inbound{outside}.survey(ctx, ports, b.Observation)
 	})
 
 	if !spec.Skips(v1alpha1.CheckImagePull) {
-		probes.Go(func() { b.Reach.Registries = surveyRegistries(ctx, g.runtime()) })
+		probes.Go(func() { b.Connectivity.Registries = surveyRegistries(ctx, g.runtime()) })
 	}
 
 	probes.Wait()
 }
 
 // Checks returns the checks for one update. A failure names the first that fails, so causes precede their effects.
-func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
+func (g Checker) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 	runtime := g.runtime()
 	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
 	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
 
 	outside := g.outside(before)
-	network := g.network(before.Reach)
+	network := g.network(before.Connectivity)
 	network.isDNSDown = outside.isDNSDown
 	network.haveNewPolicies = outside.haveNewPolicies
 
@@ -148,7 +148,7 @@ func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 		{Name: v1alpha1.CheckKubeletSettings, Run: always(g.checkKubelet), QuotesConfig: true},
 		g.forwardingCheck(before),
 		{Name: v1alpha1.CheckNewPod, Run: always(runtime.StartPod), Slow: true, QuotesConfig: true},
-		g.resolvers().check(before.Reach.NameServers),
+		g.resolvers().check(before.Connectivity.NameServers),
 	}
 
 	return slices.Concat(
@@ -156,12 +156,12 @@ func (g Gate) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
 		ofNode,
 		network.checks(),
 		inbound{outside}.checks(),
-		pullChecks(runtime, before.Reach.Registries),
+		pullChecks(runtime, before.Connectivity.Registries),
 		outside.checks(spec.MinReady()),
 	)
 }
 
-func (g Gate) runtime() cri.Runtime { return cri.Runtime{Root: g.Root} }
+func (g Checker) runtime() cri.Runtime { return cri.Runtime{Root: g.Root} }
 
 func always(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, _ bool) error { return f(ctx) }

@@ -120,7 +120,7 @@ func (in inbound) ask(ctx context.Context, fresh cri.Sandbox, ports []int) ([]v1
 
 // checks returns none if there was no port to try.
 func (in inbound) checks() []health.Check {
-	before := in.before.Reach.Inbound
+	before := in.before.Connectivity.Inbound
 	if len(before) == 0 {
 		return nil
 	}

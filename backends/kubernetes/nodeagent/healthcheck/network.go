@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// maxWitnesses is how many running pods vouch for a path, out of the oldest maxCandidates. A NetworkPolicy
-	// may cut off any of them.
-	maxWitnesses  = 3
+	// maxSamplePods is how many running pods are sampled for a path, out of the oldest maxCandidates. A NetworkPolicy
+	// may isolate any of them.
+	maxSamplePods = 3
 	maxCandidates = 16
 	maxPorts      = 32
 	// podAttempts allows for the kubelet, which may stop a new pod in the middle of its probes.
@@ -55,7 +55,7 @@ type Path struct {
 
 func (p Path) needsNewPod() bool { return p.From == fromNewPod || p.Port != 0 }
 
-// kind is the same for the paths of all witnesses.
+// kind is the same for the paths of all sample pods.
 func (p Path) kind() Path {
 	p.Pod = ""
 	return p
@@ -93,7 +93,7 @@ type podRuntime interface {
 
 // network probes the paths of a node's pods.
 type network struct {
-	before  Reach
+	before  Connectivity
 	runtime podRuntime
 	// service is the address of the kubernetes Service.
 	service    string
@@ -105,7 +105,7 @@ type network struct {
 	newPod singleflight.Group
 }
 
-func (g Gate) network(before Reach) *network {
+func (g Checker) network(before Connectivity) *network {
 	return &network{
 		before:  before,
 		runtime: g.runtime(),
@@ -118,7 +118,7 @@ func (g Gate) network(before Reach) *network {
 // results has the outcome of each path whose pod still runs.
 type results map[Path]error
 
-// firstBroken returns the error of a kind of path on which all remaining witnesses fail.
+// firstBroken returns the error of a kind of path on which all remaining sample pods fail.
 func (r results) firstBroken(paths []Path) error {
 	works := map[Path]bool{}
 	for p, err := range r {
@@ -134,8 +134,8 @@ func (r results) firstBroken(paths []Path) error {
 	return nil
 }
 
-// failingWitnesses returns the UIDs of the pods from which any of the paths fails.
-func (r results) failingWitnesses(paths []Path) (uids []string) {
+// failingSamplePods returns the UIDs of the pods from which any of the paths fails.
+func (r results) failingSamplePods(paths []Path) (uids []string) {
 	for _, p := range paths {
 		if r[p] != nil {
 			uids = append(uids, p.Pod)
@@ -145,13 +145,13 @@ func (r results) failingWitnesses(paths []Path) (uids []string) {
 	return uids
 }
 
-// working returns the paths that work, with a few witnesses for each kind.
+// working returns the paths that work, with a few sample pods for each kind.
 func (r results) working(paths []Path) (working []Path) {
-	witnesses := map[Path]int{}
+	samplePods := map[Path]int{}
 
 	for _, p := range paths {
-		if err, tried := r[p]; tried && err == nil && witnesses[p.kind()] < maxWitnesses {
-			witnesses[p.kind()]++
+		if err, tried := r[p]; tried && err == nil && samplePods[p.kind()] < maxSamplePods {
+			samplePods[p.kind()]++
 			working = append(working, p)
 		}
 	}
@@ -201,7 +201,7 @@ func (n *network) usableChecks() (checks []string) {
 }
 
 // PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
-func (g Gate) PodPorts(ctx context.Context) []int {
+func (g Checker) PodPorts(ctx context.Context) []int {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 
@@ -220,7 +220,7 @@ func (g Gate) PodPorts(ctx context.Context) []int {
 	return ports
 }
 
-// MergePorts returns as many distinct ports as the gate probes, the recent ones first.
+// MergePorts returns as many distinct ports as the checker probes, the recent ones first.
 func MergePorts(recent, older []int) (ports []int) {
 	for _, port := range slices.Concat(recent, older) {
 		if len(ports) < maxPorts && !slices.Contains(ports, port) {
@@ -231,8 +231,8 @@ func MergePorts(recent, older []int) (ports []int) {
 	return ports
 }
 
-// witnesses returns those pods of the paths that still run.
-func (n *network) witnesses(ctx context.Context, paths []Path) ([]cri.Sandbox, error) {
+// samplePods returns those pods of the paths that still run.
+func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, error) {
 	return n.runtime.Sandboxes(ctx, func(uid string) bool {
 		return slices.ContainsFunc(paths, func(p Path) bool { return p.Pod == uid })
 	})
@@ -264,7 +264,7 @@ func (n *network) probeWithNewPods(ctx context.Context, paths []Path) (results, 
 
 // probeWithNewPod fails if no pod starts.
 func (n *network) probeWithNewPod(ctx context.Context, paths []Path) (results, error) {
-	pods, err := n.witnesses(ctx, paths)
+	pods, err := n.samplePods(ctx, paths)
 	if err != nil {
 		return nil, err
 	}
@@ -342,10 +342,10 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-func (n *network) try(ctx context.Context, p Path, witness, fresh cri.Sandbox) error {
+func (n *network) try(ctx context.Context, p Path, samplePod, fresh cri.Sandbox) error {
 	origins := map[string]netprobe.Network{
 		fromNode:       netprobe.Own,
-		fromRunningPod: witness.Network(),
+		fromRunningPod: samplePod.Network(),
 		fromNewPod:     fresh.Network(),
 	}
 
@@ -403,7 +403,7 @@ func (n *network) check(name, from string) health.Check {
 		switch {
 		case err == nil, errors.Is(err, health.ErrUnconfirmed):
 			return err
-		case from == fromRunningPod && n.haveNewPolicies(ctx, outcomes.failingWitnesses(paths)):
+		case from == fromRunningPod && n.haveNewPolicies(ctx, outcomes.failingSamplePods(paths)):
 			return health.ErrUnusable
 		case name == v1alpha1.CheckClusterDNS && n.isOutage(ctx):
 			return health.ErrUnusable
@@ -420,7 +420,7 @@ func (n *network) resultsOf(ctx context.Context, paths []Path) (results, error) 
 		return n.newPodResults(ctx)
 	}
 
-	pods, err := n.witnesses(ctx, paths)
+	pods, err := n.samplePods(ctx, paths)
 
 	return n.probe(ctx, paths, pods, cri.Sandbox{}), err
 }

@@ -28,12 +28,12 @@ func (b Baseline) UnderPressure() bool {
 	})
 }
 
-func (g Gate) node(ctx context.Context) (*corev1.Node, error) {
+func (g Checker) node(ctx context.Context) (*corev1.Node, error) {
 	node := new(corev1.Node)
 	return node, g.Client.Get(ctx, types.NamespacedName{Name: g.Node}, node)
 }
 
-func (g Gate) checkReady(ctx context.Context) error {
+func (g Checker) checkReady(ctx context.Context) error {
 	node, err := g.node(ctx)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (g Gate) checkReady(ctx context.Context) error {
 	return errors.New("has no Ready condition")
 }
 
-func (g Gate) checkKubelet(context.Context) error {
+func (g Checker) checkKubelet(context.Context) error {
 	settings, err := kubelet.Read(g.Root)
 
 	switch {
@@ -64,8 +64,8 @@ func (g Gate) checkKubelet(context.Context) error {
 	return settings.CheckPodSettings(g.Root)
 }
 
-// forwardingCheck catches a popular hardening rule that cuts off all pods.
-func (g Gate) forwardingCheck(before Baseline) health.Check {
+// forwardingCheck catches a popular hardening rule that disconnects all pods.
+func (g Checker) forwardingCheck(before Baseline) health.Check {
 	check := health.Check{Name: v1alpha1.CheckIPForwarding, Optional: true}
 
 	if before.Boot == "" || before.Boot == process.Boot(g.Root) {
@@ -108,7 +108,7 @@ func checkForwarding() error {
 }
 
 // checkStatus fails if the Node has a new problem, or has lost its room for pods.
-func (g Gate) checkStatus(ctx context.Context, before Baseline) error {
+func (g Checker) checkStatus(ctx context.Context, before Baseline) error {
 	node, err := g.node(ctx)
 	if err != nil {
 		return err
@@ -226,7 +226,7 @@ func isNamedForHealth(condition string) bool {
 	return false
 }
 
-// leaseCheck notices a silent kubelet long before its Node turns NotReady.
+// leaseCheck notices an unresponsive kubelet long before its Node turns NotReady.
 type leaseCheck struct {
 	client *kubeclient.Client
 	node   string

@@ -39,7 +39,7 @@ type outside struct {
 	lastRequest time.Time
 }
 
-func (g Gate) outside(before Baseline) *outside {
+func (g Checker) outside(before Baseline) *outside {
 	return &outside{
 		observer: g.Observer,
 		runtime:  g.runtime(),
@@ -60,7 +60,7 @@ func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
 		o.lastRequest = o.now()
 		request := v1alpha1.ObservationRequest{ID: o.lastRequest.UnixMicro()}
 
-		if dns := o.before.Reach.ClusterDNS; len(dns.Servers) > 0 {
+		if dns := o.before.Connectivity.ClusterDNS; len(dns.Servers) > 0 {
 			request.DNSServer = dns.Servers[0]
 			request.DNSDomain = dns.Domain
 		}
@@ -180,7 +180,7 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 			return fmt.Errorf("pod %s %w", o.nameOf(ctx, string(uid)), problem)
 		case elapsed < min(watch.probeTime, minReady+minReady/2):
 			return health.ErrUnconfirmed
-		case watch.hasLostWitness:
+		case watch.hasLostSamplePod:
 			return health.ErrUnusable
 		default:
 			return nil

@@ -23,8 +23,8 @@ type podWatch struct {
 	connect func(ctx context.Context, address string) error
 	// probeTime is how long it may take until a broken pod is reported as such.
 	probeTime time.Duration
-	// hasLostWitness is set once a pod has failed for which either the update or a NetworkPolicy is to blame.
-	hasLostWitness bool
+	// hasLostSamplePod is set once a pod has failed for which either the update or a NetworkPolicy is to blame.
+	hasLostSamplePod bool
 }
 
 type watchedPod struct {
@@ -92,15 +92,15 @@ func (w *podWatch) firstBroken(ctx context.Context, after *v1alpha1.Observation)
 		// A NetworkPolicy never applies to the pod's own node.
 		isDropped := errors.Is(problems[i], netprobe.ErrDropped)
 		if watched.wasBroken && !isDropped && hasNewPolicies(w.before, after, string(pod.UID)) {
-			w.hasLostWitness = true
+			w.hasLostSamplePod = true
 			continue
 		}
 
 		// A program cannot cause these by flapping.
-		isCutOff := isDropped || errors.Is(problems[i], errUnreachable)
+		isUnreachable := isDropped || errors.Is(problems[i], errUnreachable)
 		isExcused := watched.flaps || pod.FailsElsewhere
 
-		if problem == nil && watched.wasBroken && (isCutOff || !isExcused) {
+		if problem == nil && watched.wasBroken && (isUnreachable || !isExcused) {
 			uid = pod.UID
 			problem = problems[i]
 		}

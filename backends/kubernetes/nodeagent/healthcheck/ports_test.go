@@ -28,10 +28,10 @@ func TestSurvey_triesFormerPortsThatNoProbeCovers(t *testing.T) {
 
 	var b Baseline
 
-	g := Gate{Root: t.TempDir(), Observer: fixedObserver{seen}, Now: time.Now}
+	g := Checker{Root: t.TempDir(), Observer: fixedObserver{seen}, Now: time.Now}
 	g.survey(t.Context(), &b, &v1alpha1.Rollout{}, []int{80, 443, 8080})
 
-	if diff := cmp.Diff(map[int]bool{80: false, 443: false}, b.Reach.Inbound); diff != "" {
+	if diff := cmp.Diff(map[int]bool{80: false, 443: false}, b.Connectivity.Inbound); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 
@@ -42,7 +42,7 @@ func TestSurvey_triesFormerPortsThatNoProbeCovers(t *testing.T) {
 		}
 	}
 
-	t.Error("the gate lacks the check")
+	t.Error("the checker lacks the check")
 }
 
 func TestMergePorts(t *testing.T) {
@@ -83,7 +83,7 @@ func TestInbound(t *testing.T) {
 
 	in := inbound{newOutside(fixedObserver{answer}, nil)}
 	in.runtime = runtime
-	in.before.Reach.Inbound = in.survey(t.Context(), []int{80}, answer)
+	in.before.Connectivity.Inbound = in.survey(t.Context(), []int{80}, answer)
 	check := in.checks()[0]
 
 	for _, step := range []struct {

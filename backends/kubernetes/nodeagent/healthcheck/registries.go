@@ -47,7 +47,7 @@ func answerOf(pull error) Answer {
 	case errors.Is(pull, cri.ErrDenied), errors.Is(pull, cri.ErrRateLimited):
 		return Refused
 	default:
-		return Silent
+		return Unreachable
 	}
 }
 
@@ -56,7 +56,7 @@ func resolveTag(ctx context.Context, runtime imageRuntime, image string) error {
 	repository, _, _ := strings.Cut(image, "@")
 
 	err := runtime.Pull(ctx, repository+":keel-health-check")
-	if answerOf(err) != Silent || errors.Is(err, cri.ErrUnknownImage) {
+	if answerOf(err) != Unreachable || errors.Is(err, cri.ErrUnknownImage) {
 		return nil
 	}
 
@@ -84,7 +84,7 @@ func surveyRegistries(ctx context.Context, runtime imageRuntime) []Registry {
 			}
 		}
 
-		best.ResolvesTags = best.Answer != Silent && resolveTag(ctx, runtime, best.Image) == nil
+		best.ResolvesTags = best.Answer != Unreachable && resolveTag(ctx, runtime, best.Image) == nil
 		registries[i] = best
 	})
 
@@ -114,7 +114,7 @@ func pullChecks(runtime imageRuntime, registries []Registry) (checks []health.Ch
 		}
 
 		name := v1alpha1.CheckVariant(v1alpha1.CheckImagePull, before.Name)
-		checks = append(checks, optional(name, before.Answer != Silent, always(run)))
+		checks = append(checks, optional(name, before.Answer != Unreachable, always(run)))
 	}
 
 	return checks

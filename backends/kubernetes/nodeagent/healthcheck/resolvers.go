@@ -31,7 +31,7 @@ type resolvers struct {
 	port string
 }
 
-func (g Gate) resolvers() resolvers { return resolvers{root: g.Root, port: netprobe.DNSPort} }
+func (g Checker) resolvers() resolvers { return resolvers{root: g.Root, port: netprobe.DNSPort} }
 
 // servers returns the addresses of the name servers of hostResolver or kubeletResolver.
 func (r resolvers) servers(resolver string) ([]string, error) {
@@ -98,7 +98,7 @@ func checkNameServiceSwitch(view *host.View) error {
 func (r resolvers) ask(ctx context.Context, resolver string) (best Answer, err error) {
 	servers, err := r.servers(resolver)
 	if err != nil {
-		return Silent, err
+		return Unreachable, err
 	}
 
 	err = errors.New("it names no server")
@@ -120,7 +120,7 @@ func (r resolvers) survey(ctx context.Context) map[string]Answer {
 	answers := map[string]Answer{}
 
 	for _, resolver := range []string{hostResolver, kubeletResolver} {
-		if answer, _ := r.ask(ctx, resolver); answer != Silent {
+		if answer, _ := r.ask(ctx, resolver); answer != Unreachable {
 			answers[resolver] = answer
 		}
 	}

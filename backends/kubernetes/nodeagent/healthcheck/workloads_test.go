@@ -30,8 +30,8 @@ func TestResults_firstBroken(t *testing.T) {
 		results results
 		want    string
 	}{
-		"a policy cuts off one pod": {results{a: errBroken, b: nil}, ""},
-		"all witnesses are gone":    {results{}, ""},
+		"a policy isolates one pod": {results{a: errBroken, b: nil}, ""},
+		"all sample pods are gone":  {results{}, ""},
 		"the remaining one fails":   {results{b: errBroken}, "broken"},
 		"one port is closed":        {results{a: nil, b: nil, port: errBroken}, "broken"},
 	} {
@@ -177,19 +177,19 @@ func TestPodWatch(t *testing.T) {
 		history history
 		want    string
 	}{
-		"stays Ready":           {history{{Ready: true}, {Ready: true}}, ""},
-		"turns NotReady":        {history{{Ready: true}, {}, {}}, "no longer Ready"},
-		"was NotReady":          {history{{}, {}}, ""},
-		"is replaced":           {history{{Ready: true}, {UID: "other"}}, ""},
-		"has flapped before":    {history{{Ready: true, Unsteady: true}, {ProbeAddress: "refused"}}, ""},
-		"begins to flap":        {history{{Ready: true}, {}, {Ready: true}, {}}, ""},
-		"begins to crash":       {history{{Ready: true, Settled: true}, {}, {Ready: true}, {}}, "no longer Ready"},
-		"is cut off everywhere": {history{{Ready: true}, {FailsElsewhere: true, ProbeAddress: "dropped"}}, "no answer"},
-		"fails everywhere":      {history{{Ready: true}, {FailsElsewhere: true}}, ""},
-		"its probe is barred":   {history{{Ready: true}, {Ready: true, ProbeAddress: "refused"}}, "cannot be probed"},
-		"flaps, and is cut off": {history{{Ready: true, Unsteady: true}, {ProbeAddress: "dropped"}}, "no answer"},
-		"was isolated":          {history{{Ready: true, Connection: "Failed"}, {Ready: true, Connection: "Failed"}}, ""},
-		"becomes isolated":      {history{{Ready: true, Connection: "Passed"}, {Ready: true, Connection: "Failed"}}, "another node"},
+		"stays Ready":               {history{{Ready: true}, {Ready: true}}, ""},
+		"turns NotReady":            {history{{Ready: true}, {}, {}}, "no longer Ready"},
+		"was NotReady":              {history{{}, {}}, ""},
+		"is replaced":               {history{{Ready: true}, {UID: "other"}}, ""},
+		"has flapped before":        {history{{Ready: true, Unsteady: true}, {ProbeAddress: "refused"}}, ""},
+		"begins to flap":            {history{{Ready: true}, {}, {Ready: true}, {}}, ""},
+		"begins to crash":           {history{{Ready: true, Settled: true}, {}, {Ready: true}, {}}, "no longer Ready"},
+		"is unreachable everywhere": {history{{Ready: true}, {FailsElsewhere: true, ProbeAddress: "dropped"}}, "no answer"},
+		"fails everywhere":          {history{{Ready: true}, {FailsElsewhere: true}}, ""},
+		"its probe is barred":       {history{{Ready: true}, {Ready: true, ProbeAddress: "refused"}}, "cannot be probed"},
+		"flaps, and is unreachable": {history{{Ready: true, Unsteady: true}, {ProbeAddress: "dropped"}}, "no answer"},
+		"was isolated":              {history{{Ready: true, Connection: "Failed"}, {Ready: true, Connection: "Failed"}}, ""},
+		"becomes isolated":          {history{{Ready: true, Connection: "Passed"}, {Ready: true, Connection: "Failed"}}, "another node"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			watch := newPodWatch(&v1alpha1.Observation{Pods: tt.history[:1]}, connect)
@@ -204,7 +204,7 @@ func TestPodWatch(t *testing.T) {
 	}
 }
 
-// fixedObserver is silent if its answer is nil.
+// fixedObserver is unreachable if its answer is nil.
 type fixedObserver struct{ answer *v1alpha1.Observation }
 
 func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
@@ -216,7 +216,7 @@ func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationReques
 }
 
 func newOutside(observer Observer, before *v1alpha1.Observation) *outside {
-	o := Gate{Observer: observer, Now: time.Now}.outside(Baseline{Observation: before})
+	o := Checker{Observer: observer, Now: time.Now}.outside(Baseline{Observation: before})
 	o.runtime = &fakeRuntime{}
 
 	return o
@@ -282,7 +282,7 @@ func TestNetworkPolicy_excusesOnlyThePodsForWhichItIsNew(t *testing.T) {
 		{hashes{"a": "2"}, "", "network", "no longer Ready"},
 		{hashes{"a": "2", "b": "2"}, "", "cannot be used", "cannot be used"},
 		{hashes{"a": "2", "b": "2"}, "dropped", "cannot be used", "no answer"},
-		{nil, "", "network", "not confirmed"}, // the controller is silent
+		{nil, "", "network", "not confirmed"}, // the controller is unreachable
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var after *v1alpha1.Observation

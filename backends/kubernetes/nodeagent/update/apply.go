@@ -46,9 +46,9 @@ func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 }
 
 // begin stores the attempts and arms the watchdog. configs has the NodeConfig of each member.
-func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Config) (err error) {
+func (m *Manager) begin(ctx context.Context, t *batch, configs []*nodeconfig.Config) (err error) {
 	for i, s := range t.members {
-		s.Probation = nil
+		s.Soak = nil
 		s.Attempt.Sensitive = m.isSensitive(s, configs[i])
 		s.Attempt.RemovesSecret = m.host.RemovesSecret(configs[i])
 
@@ -65,7 +65,7 @@ func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Conf
 	}
 
 	u := m.describe(t, configs)
-	if t.first().Grant.Rollback {
+	if t.first().Slot.Rollback {
 		return m.beginUndo(ctx, t, u)
 	}
 
@@ -73,7 +73,7 @@ func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Conf
 
 	for _, s := range t.members {
 		s.Attempt.Sentinel = m.sentinelTime()
-		s.GrantID = 0
+		s.SlotID = 0
 
 		if err := m.store.save(ctx, s); err != nil {
 			return err
@@ -83,15 +83,15 @@ func (m *Manager) begin(ctx context.Context, t *turn, configs []*nodeconfig.Conf
 	return t.watchdog.Begin(ctx, u)
 }
 
-// describe returns what the watchdog needs to know about a turn.
-func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) watchdog.Update {
+// describe returns what the watchdog needs to know about a batch.
+func (m *Manager) describe(t *batch, configs []*nodeconfig.Config) watchdog.Update {
 	a := t.first()
 	u := watchdog.Update{
 		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
 		Deadline:         a.Rollout.ProgressDeadline(),
 		Window:           m.host.Verifier.Window,
 		Sensitive:        a.Sensitive,
-		MayReboot:        a.Grant.Disruption == v1alpha1.DisruptionReboot,
+		MayReboot:        a.Slot.Disruption == v1alpha1.DisruptionReboot,
 		AllowLockout:     true,
 	}
 
@@ -108,10 +108,10 @@ func (m *Manager) describe(t *turn, configs []*nodeconfig.Config) watchdog.Updat
 	return u
 }
 
-// beginUndo has the watchdog take back a committed revision.
-func (m *Manager) beginUndo(ctx context.Context, t *turn, u watchdog.Update) error {
+// beginUndo has the watchdog roll back a committed revision.
+func (m *Manager) beginUndo(ctx context.Context, t *batch, u watchdog.Update) error {
 	s := t.members[0]
-	if s.GrantID == 0 {
+	if s.SlotID == 0 {
 		return errors.New("this revision has no undo log")
 	}
 
@@ -127,9 +127,9 @@ func (m *Manager) beginUndo(ctx context.Context, t *turn, u watchdog.Update) err
 	return t.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 }
 
-// complete drives a turn to its end and records the outcome. If ctx is cancelled, it
-// leaves the turn to the watchdog and the next agent.
-func (m *Manager) complete(ctx context.Context, t *turn) {
+// complete drives a batch to its end and records the outcome. If ctx is cancelled, it
+// leaves the batch to the watchdog and the next agent.
+func (m *Manager) complete(ctx context.Context, t *batch) {
 	for _, s := range t.open() {
 		m.publish(s.Name, new(s.updating()))
 	}
@@ -141,7 +141,7 @@ func (m *Manager) complete(ctx context.Context, t *turn) {
 		case err != nil:
 			// Logged below, and retried.
 		case phase == watchdog.Pending:
-			if cause := (&run{manager: m, turn: t}).attempt(ctx); cause != nil && ctx.Err() == nil {
+			if cause := (&run{manager: m, batch: t}).attempt(ctx); cause != nil && ctx.Err() == nil {
 				err = t.watchdog.Abort(ctx, t.blame(cause))
 			}
 		case phase == watchdog.Aborted:
@@ -163,15 +163,15 @@ func (m *Manager) complete(ctx context.Context, t *turn) {
 	}
 }
 
-// finish ends a turn that is decided. After a rollback, the checks that passed before the update must pass again.
-func (m *Manager) finish(ctx context.Context, t *turn, phase watchdog.Phase) {
+// finish ends a batch that is decided. After a rollback, the checks that passed before the update must pass again.
+func (m *Manager) finish(ctx context.Context, t *batch, phase watchdog.Phase) {
 	var unhealthy error
 
-	open := &turn{members: t.open()}
+	open := &batch{members: t.open()}
 	if phase == watchdog.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
 		limit := open.first().Rollout.ProgressDeadline()
 
-		unhealthy = health.AwaitRecovery(ctx, m.health.checksOfTurn(open), limit, m.Env.Now, m.Catalog.Sync)
+		unhealthy = health.AwaitRecovery(ctx, m.health.checksOfBatch(open), limit, m.Env.Now, m.Catalog.Sync)
 		if ctx.Err() != nil {
 			return
 		}
@@ -186,7 +186,7 @@ func (m *Manager) finish(ctx context.Context, t *turn, phase watchdog.Phase) {
 
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(ctx context.Context, t *turn, s *state, phase watchdog.Phase, unhealthy error) {
+func (m *Manager) record(ctx context.Context, t *batch, s *state, phase watchdog.Phase, unhealthy error) {
 	if phase == watchdog.Idle { // never begun
 		return
 	}
@@ -219,7 +219,7 @@ func (m *Manager) record(ctx context.Context, t *turn, s *state, phase watchdog.
 	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 }
 
-// discardUndoLog gives up the way back from a committed update, because it holds copies of a Secret's files.
+// discardUndoLog deletes the undo log of a committed update, because it holds copies of a Secret's files.
 func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdog) {
 	err := watchdog.Log().Clear()
 	if err == nil {
@@ -250,7 +250,7 @@ func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 
 // recordRollback records how the attempt was undone. unhealthy is the check that still fails, if any.
 func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy error) {
-	if s.Attempt.Grant.Rollback {
+	if s.Attempt.Slot.Rollback {
 		s.Current = s.Previous
 		s.Previous = nil
 		s.RebootFields = nil
@@ -284,14 +284,14 @@ func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy 
 }
 
 // conclude stores the outcome and removes the watchdog.
-func (m *Manager) conclude(ctx context.Context, t *turn) {
+func (m *Manager) conclude(ctx context.Context, t *batch) {
 	ctx = context.WithoutCancel(ctx)
 
 	for _, s := range t.members {
 		s.Attempt = nil
 
-		if s.Probation == nil { // an earlier agent may have stored one just before a rollback
-			m.aftercare.endProbation(s.Name)
+		if s.Soak == nil { // an earlier agent may have stored one just before a rollback
+			m.soakMonitor.endSoak(s.Name)
 		}
 
 		if s.lost == nil || len(s.Failures) > 0 || s.JoinError != "" {
@@ -312,13 +312,13 @@ func (m *Manager) conclude(ctx context.Context, t *turn) {
 	}
 }
 
-// newProbation returns the probation of an update that is about to commit, or nil if it needs none.
-func (m *Manager) newProbation(a *attempt, unitChecks []health.Check) *probationRecord {
+// newSoak returns the soak period of an update that is about to commit, or nil if it needs none.
+func (m *Manager) newSoak(a *attempt, unitChecks []health.Check) *soakRecord {
 	if m.Coordinator == nil || len(unitChecks) == 0 {
 		return nil
 	}
 
-	record := &probationRecord{
+	record := &soakRecord{
 		Checksum:  a.Revision.Checksum,
 		Until:     m.Env.Now().Add(a.Rollout.ProgressDeadline()),
 		Boot:      process.Boot(m.Env.Root),

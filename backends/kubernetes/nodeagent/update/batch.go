@@ -12,22 +12,22 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 )
 
-// A turn is the work under one grant. Its NodeConfigs share one watchdog, one reboot, one run of the checks and
-// one outcome.
-type turn struct {
-	// members are in the order of the grant. After a crash, some may have no Attempt any more.
+// A batch is the set of updates that a node applies in one slot. Its NodeConfigs share one watchdog, one reboot, one
+// run of the checks and one outcome.
+type batch struct {
+	// members are in the order of the slot. After a crash, some may have no Attempt any more.
 	members  []*state
 	watchdog *watchdog.Watchdog
 }
 
 // add inserts a member at its place.
-func (t *turn) add(s *state) {
+func (t *batch) add(s *state) {
 	place := func(s *state) int {
 		if s.Attempt == nil {
 			return -1
 		}
 
-		return slices.IndexFunc(s.Attempt.Grant.With, func(g v1alpha1.GrantedRevision) bool { return g.NodeConfig == s.Name })
+		return slices.IndexFunc(s.Attempt.Slot.With, func(g v1alpha1.SlotRevision) bool { return g.NodeConfig == s.Name })
 	}
 
 	t.members = append(t.members, s)
@@ -35,9 +35,9 @@ func (t *turn) add(s *state) {
 }
 
 // first returns the attempt that stands for all in what they share.
-func (t *turn) first() *attempt { return t.members[0].Attempt }
+func (t *batch) first() *attempt { return t.members[0].Attempt }
 
-func (t *turn) names() (names []string) {
+func (t *batch) names() (names []string) {
 	for _, s := range t.members {
 		names = append(names, s.Name)
 	}
@@ -45,20 +45,20 @@ func (t *turn) names() (names []string) {
 	return names
 }
 
-func (t *turn) String() string { return strings.Join(t.names(), ", ") }
+func (t *batch) String() string { return strings.Join(t.names(), ", ") }
 
 // open returns the members whose outcome is not stored yet.
-func (t *turn) open() []*state {
+func (t *batch) open() []*state {
 	return slices.DeleteFunc(slices.Clone(t.members), func(s *state) bool { return s.Attempt == nil })
 }
 
-// isIntact reports whether there is an attempt for each revision of the grant.
-func (t *turn) isIntact() bool {
-	return t.first() != nil && len(t.open()) == len(t.first().Grant.Revisions())
+// isIntact reports whether there is an attempt for each revision of the slot.
+func (t *batch) isIntact() bool {
+	return t.first() != nil && len(t.open()) == len(t.first().Slot.Revisions())
 }
 
 // disruption returns what the members together may do to the node.
-func (t *turn) disruption() v1alpha1.Disruption {
+func (t *batch) disruption() v1alpha1.Disruption {
 	disruption := t.first().Rollout.Disruption
 	for _, s := range t.members {
 		disruption = disruption.Max(s.Attempt.Rollout.Disruption)
@@ -68,7 +68,7 @@ func (t *turn) disruption() v1alpha1.Disruption {
 }
 
 // damage returns the node's health before an incomplete rollback of any member, or nil.
-func (t *turn) damage() (before *baseline) {
+func (t *batch) damage() (before *baseline) {
 	for _, s := range t.members {
 		before = cmp.Or(before, s.Damage)
 	}
@@ -77,7 +77,7 @@ func (t *turn) damage() (before *baseline) {
 }
 
 // align gives all attempts the longest of their times, and what any of them skips or hides.
-func (t *turn) align() {
+func (t *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
 		for _, s := range t.members {
@@ -115,7 +115,7 @@ func (e *memberError) Error() string { return e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
 // blame spares the members that a failure is known not to come from, and returns its description.
-func (t *turn) blame(cause error) string {
+func (t *batch) blame(cause error) string {
 	culprit, known := errors.AsType[*memberError](cause)
 
 	for _, s := range t.open() {
@@ -126,7 +126,7 @@ func (t *turn) blame(cause error) string {
 }
 
 // suspects returns the members that may have caused a failure.
-func (t *turn) suspects() (names []string) {
+func (t *batch) suspects() (names []string) {
 	for _, s := range t.open() {
 		if !s.Attempt.Bystander {
 			names = append(names, s.Name)

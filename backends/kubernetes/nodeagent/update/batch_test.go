@@ -38,7 +38,7 @@ func (g guarded) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 // pair is a node that waits to write "new" to /etc/one and /etc/two, for NodeConfigs of these names.
 type pair struct {
 	*node
-	both v1alpha1.Grant
+	both v1alpha1.SlotSpec
 	// beforeChange is called before each change, and may fail it.
 	beforeChange func(path string) error
 }
@@ -54,12 +54,12 @@ func newPair(t *testing.T, purpose v1alpha1.Purpose, disruption v1alpha1.Disrupt
 	p.spec = fmt.Sprintf(spec, "one", disruption)
 	p.others = map[string]string{"two": fmt.Sprintf(spec, "two", disruption)}
 
-	p.both = v1alpha1.Grant{
+	p.both = v1alpha1.SlotSpec{
 		ID:         1,
 		Purpose:    purpose,
 		NodeConfig: "one",
 		Revision:   p.reportOn("one").UpdateRevision,
-		With:       []v1alpha1.GrantedRevision{{NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}},
+		With:       []v1alpha1.SlotRevision{{NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}},
 		Disruption: disruption,
 	}
 
@@ -103,14 +103,14 @@ func TestJoin_retriesWhatNeedsALaterConfig(t *testing.T) {
 		return err
 	}
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Updated:new Updated:new")
 
 	undo := p.both.For("two")
 	undo.Purpose = v1alpha1.PurposeRepair
 	undo.Rollback = true
 
-	p.runTurn(undo)
+	p.runBatch(undo)
 	p.expectBoth("Updated:new RolledBack:")
 }
 
@@ -118,7 +118,7 @@ func TestJoin_isRolledBackAsOneAndCanBeRepeated(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
 	p.checks = failsOnceApplied("app")
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Waiting:old Waiting:")
 
 	if got := p.reportOn("two").JoinError; !strings.Contains(got, "it is broken") {
@@ -126,7 +126,7 @@ func TestJoin_isRolledBackAsOneAndCanBeRepeated(t *testing.T) {
 	}
 
 	p.checks = nil
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Updated:new Updated:new")
 }
 
@@ -137,29 +137,29 @@ func TestJoin_neverRetriesALockout(t *testing.T) {
 		return new(access.LockoutError)
 	}
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Waiting:old Waiting:")
 }
 
-func TestTurn_blamesOnlyAKnownCulprit(t *testing.T) {
-	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionReboot)
+func TestBatch_blamesOnlyAKnownCulprit(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionReboot)
 	p.beforeChange = func(path string) error { return map[string]error{"/etc/two": errors.New("no")}[path] }
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Waiting:old RolledBack:")
 }
 
-func TestTurn_needsAllItsRevisions(t *testing.T) {
+func TestBatch_needsAllItsRevisions(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
 	p.both.With[0].Revision = "earlier"
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("Waiting:old Waiting:")
 }
 
-func TestTurn_rebootsOnceAfterAChange(t *testing.T) {
-	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionReboot)
-	if !p.runTurn(p.both) {
+func TestBatch_rebootsOnceAfterAChange(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionReboot)
+	if !p.runBatch(p.both) {
 		t.Fatal("the node did not reboot")
 	}
 
@@ -168,7 +168,7 @@ func TestTurn_rebootsOnceAfterAChange(t *testing.T) {
 	_, err := p.manager.store.watchdog("one").Check(t.Context())
 	must(t, err)
 
-	if p.runTurn(v1alpha1.Grant{}) {
+	if p.runBatch(v1alpha1.SlotSpec{}) {
 		t.Fatal("the node rebooted twice")
 	}
 
@@ -179,8 +179,8 @@ func TestTurn_rebootsOnceAfterAChange(t *testing.T) {
 	}
 }
 
-func TestTurn_isSensitiveIfAnyMemberIs(t *testing.T) {
-	shared := &turn{members: []*state{{Attempt: &attempt{}}, {Attempt: &attempt{Sensitive: true}}}}
+func TestBatch_isSensitiveIfAnyMemberIs(t *testing.T) {
+	shared := &batch{members: []*state{{Attempt: &attempt{}}, {Attempt: &attempt{Sensitive: true}}}}
 	shared.align()
 
 	if !shared.first().Sensitive {
@@ -189,7 +189,7 @@ func TestTurn_isSensitiveIfAnyMemberIs(t *testing.T) {
 }
 
 func TestSkipChecks(t *testing.T) {
-	h := healthChecker{gate: &node{checks: failsOnceApplied("image pull (docker.io)")}}
+	h := healthChecker{checker: &node{checks: failsOnceApplied("image pull (docker.io)")}}
 
 	for skipped, want := range map[string]int{v1alpha1.CheckImagePull: 0, v1alpha1.CheckService: 1} {
 		if got := len(h.checks(&attempt{Rollout: v1alpha1.Rollout{SkipChecks: []string{skipped}}})); got != want {
@@ -200,17 +200,17 @@ func TestSkipChecks(t *testing.T) {
 
 func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
 	s := &state{Attempt: &attempt{}, Damage: &baseline{}}
-	s.Damage.Node.Reach.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
+	s.Damage.Node.Connectivity.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
 
 	h := healthChecker{env: nodetest.NewFixture(t).Env}
-	must(t, h.takeBaseline(t.Context(), &turn{members: []*state{s}}, nil))
+	must(t, h.takeBaseline(t.Context(), &batch{members: []*state{s}}, nil))
 
-	if len(s.Attempt.Node.Reach.Paths) == 0 {
+	if len(s.Attempt.Node.Connectivity.Paths) == 0 {
 		t.Error("a retry would pass without the Service")
 	}
 }
 
-func TestOutageElsewhere_isNamedAndProvesNothing(t *testing.T) {
+func TestOutageElsewhere_isNamedAndVerifiesNothing(t *testing.T) {
 	t.Parallel()
 
 	n := waitingNode(t)
@@ -221,16 +221,16 @@ func TestOutageElsewhere_isNamedAndProvesNothing(t *testing.T) {
 	n.runUpdate()
 	n.expect(v1alpha1.PhaseUpdated, "new")
 
-	if !n.report.Unproven || !strings.HasSuffix(n.report.Message, ": DNS") {
+	if !n.report.Unverified || !strings.HasSuffix(n.report.Message, ": DNS") {
 		t.Errorf("got %+v", n.report)
 	}
 }
 
-func TestNewTerms_tryFailedContentAgain(t *testing.T) {
-	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionNone)
+func TestNewCheckSettings_tryFailedContentAgain(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionNone)
 	p.checks = failsOnceApplied("app")
 
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 	p.expectBoth("RolledBack:old RolledBack:")
 
 	p.spec = strings.Replace(p.spec, "None", "Reboot", 1)
@@ -262,7 +262,7 @@ func TestKernelArgumentThatIsOnlyWritten_needsAReboot(t *testing.T) {
 
 func TestReport_isUnhealthyOnlyAfterAFailedUpdate(t *testing.T) {
 	for _, isUndo := range []bool{false, true} {
-		s := &state{Unrecovered: &unrecovered{Attempt: attempt{Grant: v1alpha1.Grant{Rollback: isUndo}}}}
+		s := &state{Unrecovered: &unrecovered{Attempt: attempt{Slot: v1alpha1.SlotSpec{Rollback: isUndo}}}}
 
 		if got := s.report(1, "r", v1alpha1.PhaseFailed, "").Unhealthy; got == isUndo {
 			t.Errorf("undo: %t, unhealthy: %t", isUndo, got)
@@ -271,21 +271,21 @@ func TestReport_isUnhealthyOnlyAfterAFailedUpdate(t *testing.T) {
 }
 
 func TestDrain_keepsThePortsOfEvictedPods(t *testing.T) {
-	p := newPair(t, v1alpha1.PurposeTrial, v1alpha1.DisruptionDrain)
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionDrain)
 	p.podPorts = []int{8080}
 	p.reportOn("one")
 
 	p.podPorts = nil
 	must(t, p.manager.Open(p.manager.host)) // as after a restart
-	p.runTurn(p.both)
+	p.runBatch(p.both)
 
 	if !slices.Equal(p.probedPorts, []int{8080}) {
-		t.Errorf("the gate probes %v", p.probedPorts)
+		t.Errorf("the checker probes %v", p.probedPorts)
 	}
 }
 
 func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
-	s := &state{Attempt: &attempt{Grant: v1alpha1.Grant{Purpose: v1alpha1.PurposeJoin}}}
+	s := &state{Attempt: &attempt{Slot: v1alpha1.SlotSpec{Purpose: v1alpha1.PurposeJoin}}}
 	s.recordRollback(time.Now(), watchdog.Result{}, errors.New("no pod starts"))
 
 	if !s.report(1, "", v1alpha1.PhaseWaiting, "").Unhealthy {

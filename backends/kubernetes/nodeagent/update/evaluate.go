@@ -22,8 +22,8 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
-// awaits reports whether the node is in the phase that a grant requires.
-func (e evaluation) awaits(g v1alpha1.Grant) bool {
+// awaits reports whether the node is in the phase that a slot requires.
+func (e evaluation) awaits(g v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
 	if g.Rollback {
 		required = v1alpha1.PhaseUpdated
@@ -45,7 +45,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	m.noteRevision(ctx, s, revision, c.Rollout)
 
 	for _, f := range slices.Backward(s.Failures) {
-		sameContent := f.Retry == c.Rollout.Retry && f.Terms == c.Rollout.Terms() && f.Checksum == revision.Checksum
+		sameContent := f.Retry == c.Rollout.Retry && f.CheckSettings == c.Rollout.CheckSettings() && f.Checksum == revision.Checksum
 
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
 		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
@@ -54,14 +54,14 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		}
 	}
 
-	if steps, needed := m.needsGrant(ctx, c, s, revision); needed {
-		if m.Gate != nil && c.Rollout.Disruption.Drains() {
-			m.store.notePodPorts(ctx, s, m.Gate.PodPorts(ctx))
+	if steps, needed := m.needsSlot(ctx, c, s, revision); needed {
+		if m.NodeChecker != nil && c.Rollout.Disruption.Drains() {
+			m.store.notePodPorts(ctx, s, m.NodeChecker.PodPorts(ctx))
 		}
 
-		message := "waiting for its turn to apply revision " + revision.ID
+		message := "waiting for an update slot to apply revision " + revision.ID
 		if c.Rollout.Paused {
-			message = "revision " + revision.ID + " is held back by spec.rollout.paused"
+			message = "revision " + revision.ID + " is blocked by spec.rollout.paused"
 		} else if s.JoinError != "" {
 			message = "waiting to join again, after: " + s.JoinError
 		}
@@ -76,10 +76,10 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	e := evaluation{state: s, revision: revision}
 	e.Enforce = c
 	e.Note = s.Note
-	e.Granted = s.GrantID != 0
+	e.Updated = s.SlotID != 0
 	e.checksum = revision.Checksum
 	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
-	e.report.Error = m.aftercare.lateError(c.Name, revision.Checksum)
+	e.report.Error = m.soakMonitor.lateError(c.Name, revision.Checksum)
 
 	return e
 }
@@ -87,9 +87,9 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 // noteRevision remembers under which ID the node first saw some content. Only the node can tell that
 // the content is the same, because no hash of a Secret may leave it.
 func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, spec *v1alpha1.Rollout) {
-	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: spec.Retry, Terms: spec.Terms()}
+	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: spec.Retry, CheckSettings: spec.CheckSettings()}
 
-	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry && s.Seen.Terms == seen.Terms {
+	if s.Seen.Checksum == seen.Checksum && s.Seen.Retry == seen.Retry && s.Seen.CheckSettings == seen.CheckSettings {
 		seen.FirstID = s.Seen.FirstID
 	}
 
@@ -116,15 +116,15 @@ func (m *Manager) hold(
 		message += "; no earlier revision is stored, so none is enforced"
 	}
 
-	e.Held = &HeldError{Phase: phase, Message: message, FailedBefore: s.LastFailed}
+	e.Outdated = &OutdatedError{Phase: phase, Message: message, FailedBefore: s.LastFailed}
 	e.report = s.report(c.Generation, revision.ID, phase, message)
 
 	return e
 }
 
-// needsGrant reports whether the node must wait for its turn to reach a revision, and returns
+// needsSlot reports whether the node must wait for an update slot to reach a revision, and returns
 // what it would then do.
-func (m *Manager) needsGrant(
+func (m *Manager) needsSlot(
 	ctx context.Context,
 	c *nodeconfig.Config,
 	s *state,
@@ -149,10 +149,10 @@ func (m *Manager) needsGrant(
 	})
 
 	drifted := findings.Count(drift.Drift) > 0
-	unproven := !committed && (dryRun.Before == nil || !findings.InSync())
+	unverified := !committed && (dryRun.Before == nil || !findings.InSync())
 	unbooted := len(m.unbootedArguments(c)) > 0
 
-	if !drifted && !unproven && !damaged && !unbooted {
+	if !drifted && !unverified && !damaged && !unbooted {
 		return nil, false
 	}
 
@@ -219,7 +219,7 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 
 	if invalid != nil && m.host.Claims.Conflict(c.Name) == nil {
 		e.Enforce = m.current(c, s)
-		e.Held = report.Invalid(invalid)
+		e.Outdated = report.Invalid(invalid)
 	}
 
 	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Idle()))
@@ -231,18 +231,18 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 	return e
 }
 
-// release stops enforcing the current revision, so that enforcing it again needs a grant. The
+// release stops enforcing the current revision, so that enforcing it again needs a slot. The
 // failures stay.
 func (m *Manager) release(ctx context.Context, s *state) {
 	if s.Current != nil {
 		s.Current = nil
 		s.Previous = nil
-		s.GrantID = 0
+		s.SlotID = 0
 		_ = m.store.save(ctx, s) // logged
 	}
 }
 
-// current returns the committed revision, or nil if it cannot be enforced without a grant.
+// current returns the committed revision, or nil if it cannot be enforced without a slot.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
 	if s.Current != nil && !s.Disruptive && !drains {
@@ -269,7 +269,7 @@ func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *
 	// The undo log stays valid as long as the content does.
 	if s.Current == nil || s.Current.Checksum != r.Checksum {
 		s.Previous = nil
-		s.GrantID = 0
+		s.SlotID = 0
 	}
 
 	s.Current = r

@@ -44,8 +44,8 @@ func (n *node) attemptAtDesired() *state {
 	return s
 }
 
-func (n *node) turnOf(s *state) *turn {
-	return &turn{members: []*state{s}, watchdog: n.manager.store.watchdog(s.Name)}
+func (n *node) batchOf(s *state) *batch {
+	return &batch{members: []*state{s}, watchdog: n.manager.store.watchdog(s.Name)}
 }
 
 func TestBegin_isSensitiveIfAnyRevisionIs(t *testing.T) {
@@ -69,7 +69,7 @@ func TestBegin_isSensitiveIfAnyRevisionIs(t *testing.T) {
 			n.manager.host.Claims.Set("two", &claims.Claimant{SensitiveUnits: []string{"a.service"}})
 		}
 
-		_ = n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
+		_ = n.manager.begin(t.Context(), n.batchOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
 		if s.Attempt.Sensitive != (holder != "none") {
 			t.Errorf("with a Secret in %s: sensitive is %t", holder, s.Attempt.Sensitive)
@@ -81,9 +81,9 @@ func TestBegin_rollsBackOnlyWithAnUndoLog(t *testing.T) {
 	n := newNode(t, "rollout: {}")
 
 	s := n.attemptAtDesired()
-	s.Attempt.Grant.Rollback = true
+	s.Attempt.Slot.Rollback = true
 
-	if err := n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}); !strings.Contains(fmt.Sprint(err), "no undo log") {
+	if err := n.manager.begin(t.Context(), n.batchOf(s), []*nodeconfig.Config{n.Desired("one")}); !strings.Contains(fmt.Sprint(err), "no undo log") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -92,7 +92,7 @@ func TestChecks_ofASensitiveUpdateQuoteNothing(t *testing.T) {
 	failure := &command.ExitError{Code: 1, Stderr: "swordfish"}
 	quoting := health.Check{Name: "runtime", QuotesConfig: true, Run: func(context.Context, bool) error { return failure }}
 
-	h := healthChecker{gate: &node{checks: []health.Check{quoting}}}
+	h := healthChecker{checker: &node{checks: []health.Check{quoting}}}
 	h.env.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, failure })
 
 	for _, sensitive := range []bool{false, true} {
@@ -116,7 +116,7 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 
 		a := &attempt{Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
 
-		must(t, h.takeBaseline(t.Context(), &turn{members: []*state{{Attempt: a, Damage: damage}}}, nil))
+		must(t, h.takeBaseline(t.Context(), &batch{members: []*state{{Attempt: a, Damage: damage}}}, nil))
 
 		for _, applied := range []bool{false, true} {
 			if err := errors.Join(health.RunAll(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
@@ -133,12 +133,12 @@ func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 
 	n.spec = "type: setting, params: {path: /etc/two, value: new}, prune: true, rollout: {}"
 	s := n.attemptAtDesired()
-	_ = n.manager.begin(t.Context(), n.turnOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
+	_ = n.manager.begin(t.Context(), n.batchOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
 	w := n.manager.store.watchdog("one")
 	must(t, n.manager.host.Tree.Preserve(t.Context(), w.Log(), host.Follow, "/etc/one"))
 
-	n.manager.record(t.Context(), n.turnOf(s), s, watchdog.Committed, nil)
+	n.manager.record(t.Context(), n.batchOf(s), s, watchdog.Committed, nil)
 
 	records, err := w.Log().Records()
 	must(t, err)
@@ -158,7 +158,7 @@ func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
 		"the NodeConfig is another":   {func(r *run) { r.members[0].UID = "deleted" }, "was deleted"},
 	} {
 		n := waitingNode(t)
-		r := &run{manager: n.manager, turn: n.turnOf(n.attemptAtDesired())}
+		r := &run{manager: n.manager, batch: n.batchOf(n.attemptAtDesired())}
 
 		must(t, r.watchdog.Save(t.Context(), string(watchdog.Aborted), watchdog.Update{}))
 		tt.change(r)
@@ -214,10 +214,10 @@ func TestFailedUpdateIsRolledBackAndNotRepeated(t *testing.T) {
 				t.Errorf("it was not rolled back at once: %s", n.report.Message)
 			}
 
-			n.grant.ID = 2
+			n.slot.ID = 2
 			n.expect(v1alpha1.PhaseRolledBack, "old")
 
-			n.grant.ID = 0
+			n.slot.ID = 0
 			n.spec = strings.Replace(n.spec, "minReadySeconds: 0", "retry: 1", 1)
 			n.expect(v1alpha1.PhaseWaiting, "old")
 		})
@@ -239,7 +239,7 @@ func TestRecordRollback_remembersEarlierDamage(t *testing.T) {
 	n.expect(v1alpha1.PhaseWaiting, "old") // although the host matches
 }
 
-func TestEnforcingAgainNeedsAGrant(t *testing.T) {
+func TestEnforcingAgainNeedsASlot(t *testing.T) {
 	for spec, phase := range map[string]v1alpha1.Phase{
 		"mode: Audit":                         "",
 		"nodeSelector: {matchLabels: {a: b}}": v1alpha1.PhaseIdle,
@@ -271,15 +271,15 @@ func TestDrainNeedsACluster(t *testing.T) {
 	n.manager.Coordinator = nil
 	n.declare("new", "rollout: {disruption: Drain}")
 
-	if s := n.manager.Select(t.Context(), n.Desired("one")); !strings.Contains(fmt.Sprint(s.Held), "needs a cluster") {
-		t.Errorf("got %v", s.Held)
+	if s := n.manager.Select(t.Context(), n.Desired("one")); !strings.Contains(fmt.Sprint(s.Outdated), "needs a cluster") {
+		t.Errorf("got %v", s.Outdated)
 	}
 }
 
-func TestGrantOfTheOtherAgentIsIgnored(t *testing.T) {
+func TestSlotOfTheOtherAgentIsIgnored(t *testing.T) {
 	n := waitingNode(t)
 	n.manager.Kata = true
-	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+	n.slot = v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
 
 	n.expect(v1alpha1.PhaseWaiting, "old")
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Gate provides the checks that every update must pass.
-type Gate interface {
+// A NodeChecker provides the checks that every update must pass.
+type NodeChecker interface {
 	// PodPorts returns the ports on which pods listen.
 	PodPorts(ctx context.Context) []int
 	// Baseline describes the node before an update.
@@ -26,10 +26,10 @@ type Gate interface {
 	Checks(before healthcheck.Baseline, spec *v1alpha1.Rollout) []health.Check
 }
 
-// A healthChecker judges a node before, during and after an update.
+// A healthChecker evaluates a node before, during and after an update.
 type healthChecker struct {
-	env  plugin.Env
-	gate Gate // may be nil
+	env     plugin.Env
+	checker NodeChecker // may be nil
 }
 
 // checks returns the checks of an attempt, without the skipped ones.
@@ -38,8 +38,8 @@ func (h healthChecker) checks(a *attempt) []health.Check {
 }
 
 func (h healthChecker) allChecks(a *attempt) (checks []health.Check) {
-	if h.gate != nil {
-		for _, c := range h.gate.Checks(a.Node, &a.Rollout) {
+	if h.checker != nil {
+		for _, c := range h.checker.Checks(a.Node, &a.Rollout) {
 			if !a.Rollout.Skips(c.Name) {
 				checks = append(checks, h.explained(c, a))
 			}
@@ -53,8 +53,8 @@ func (h healthChecker) scripts(a *attempt) []health.Check {
 	return health.Scripts(h.env.Run, a.Rollout.HealthChecks, a.Sensitive)
 }
 
-// checksOfTurn returns the built-in checks once, and the scripts of all members.
-func (h healthChecker) checksOfTurn(t *turn) []health.Check {
+// checksOfBatch returns the built-in checks once, and the scripts of all members.
+func (h healthChecker) checksOfBatch(t *batch) []health.Check {
 	checks := h.checks(t.first())
 
 	for _, s := range t.members[1:] {
@@ -101,8 +101,8 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 
 // nodeBaseline retries, so that one lost request does not fail an update.
 func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout, ports []int) (b healthcheck.Baseline, err error) {
-	for attempt := 1; h.gate != nil; attempt++ {
-		b, err = h.gate.Baseline(ctx, spec, ports)
+	for attempt := 1; h.checker != nil; attempt++ {
+		b, err = h.checker.Baseline(ctx, spec, ports)
 		if err == nil || attempt == health.BaselineAttempts {
 			break
 		}
@@ -115,7 +115,7 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout,
 
 // takeBaseline runs the checks before anything is changed, and stores the outcome in each attempt. What an
 // earlier update broke is not excused.
-func (h healthChecker) takeBaseline(ctx context.Context, t *turn, formerPorts []int) error {
+func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts []int) error {
 	builtIn := attempt{Rollout: t.first().Rollout, Sensitive: t.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil
 
@@ -128,7 +128,7 @@ func (h healthChecker) takeBaseline(ctx context.Context, t *turn, formerPorts []
 
 	damage := t.damage()
 	if damage != nil {
-		builtIn.Node.Reach = damage.Node.Reach
+		builtIn.Node.Connectivity = damage.Node.Connectivity
 	}
 
 	var gating sync.WaitGroup

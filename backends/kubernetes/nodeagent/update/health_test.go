@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 )
 
-// waitingNode returns a node that needs a grant to change /etc/one from "old" to "new".
+// waitingNode returns a node that needs a slot to change /etc/one from "old" to "new".
 func waitingNode(t *testing.T) *node {
 	n := newNode(t, "rollout: {}")
 	n.declare("new", "rollout: {minReadySeconds: 0}")
@@ -24,7 +24,7 @@ func waitingNode(t *testing.T) *node {
 	return n
 }
 
-func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
+func TestUnhealthyNodeGetsTheUpdateButVerifiesNothing(t *testing.T) {
 	broken := func(context.Context, bool) error { return errors.New("broken") }
 
 	tests := []struct {
@@ -54,8 +54,8 @@ func TestUnhealthyNodeGetsTheUpdateButProvesNothing(t *testing.T) {
 			n.runUpdate()
 			n.expect(v1alpha1.PhaseUpdated, "new")
 
-			if n.report.Unproven != test.want {
-				t.Errorf("unproven is %t, want %t", n.report.Unproven, test.want)
+			if n.report.Unverified != test.want {
+				t.Errorf("unverified is %t, want %t", n.report.Unverified, test.want)
 			}
 		})
 	}

@@ -1,5 +1,5 @@
 // Package update implements the node's side of spec.rollout: it decides which revision of a
-// NodeConfig the agent enforces, and applies a new one under the watchdog of package rollback.
+// NodeConfig the agent enforces, and applies a new one under the watchdog of package watchdog.
 package update
 
 import (
@@ -16,10 +16,10 @@ import (
 
 // Coordinator is the agent's connection to the rollout controller.
 type Coordinator interface {
-	// Grant returns the grant that can be accepted, if any.
-	Grant() (v1alpha1.Grant, bool)
-	// Accept publishes reports in phase Updating, by NodeConfig name. It fails if the grant was revoked.
-	Accept(ctx context.Context, g v1alpha1.Grant, reports map[string]v1alpha1.NodeRollout) error
+	// Slot returns the slot that can be accepted, if any.
+	Slot() (v1alpha1.SlotSpec, bool)
+	// Accept publishes reports in phase Updating, by NodeConfig name. It fails if the slot was revoked.
+	Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error
 	// SetRollout publishes a report in the background. nil removes it.
 	SetRollout(name string, r *v1alpha1.NodeRollout)
 	// Rollouts returns the names of the NodeConfigs that have a report.
@@ -46,20 +46,20 @@ type Catalog interface {
 type Manager struct {
 	Env     plugin.Env
 	Catalog Catalog
-	// Coordinator is nil without a cluster. Updates then need no grant.
+	// Coordinator is nil without a cluster. Updates then need no slot.
 	Coordinator Coordinator
-	// Gate has the built-in health checks. It may be nil.
-	Gate Gate
+	// NodeChecker has the built-in health checks. It may be nil.
+	NodeChecker NodeChecker
 	// Kata selects the KataConfigs instead of the NodeConfigs. Two agents share the NodeState and
 	// the watchdog of a host, and the controller lets one of them update at a time.
 	Kata bool
 
-	host      *nodeconfig.Host
-	store     *store
-	health    healthChecker
-	aftercare *aftercare
-	applied   map[string]*Applied             // not yet returned by Select
-	reports   map[string]v1alpha1.NodeRollout // as published, of the updated ones
+	host        *nodeconfig.Applier
+	store       *store
+	health      healthChecker
+	soakMonitor *soakMonitor
+	applied     map[string]*Applied             // not yet returned by Select
+	reports     map[string]v1alpha1.NodeRollout // as published, of the updated ones
 }
 
 // Applied describes the changes of a committed update.
@@ -72,46 +72,46 @@ type Applied struct {
 type Selection struct {
 	// Enforce is the content to run, or nil.
 	Enforce *nodeconfig.Config
-	// Held is set if that is not the desired content.
-	Held error
+	// Outdated is set if Enforce is not the desired content.
+	Outdated error
 	// Applied is set once after an update.
 	Applied *Applied
 	// Note is a warning about the current revision.
 	Note string
-	// Granted is set if an update, with its restarts, has put Enforce in place.
-	Granted bool
+	// Updated is set if an update, with its restarts, has put Enforce in place.
+	Updated bool
 
 	checksum string // of the committed revision
 }
 
-// HeldError explains why a node does not have the latest revision.
-type HeldError struct {
+// OutdatedError explains why a node does not have the latest revision.
+type OutdatedError struct {
 	Phase   v1alpha1.Phase // Waiting, RolledBack or Failed
 	Message string
 	// FailedBefore is set if the previous update failed on this node.
 	FailedBefore bool
 }
 
-func (e *HeldError) Error() string { return e.Message }
+func (e *OutdatedError) Error() string { return e.Message }
 
 // Open loads the state of a host. Call it before any other method.
-func (m *Manager) Open(h *nodeconfig.Host) (err error) {
+func (m *Manager) Open(h *nodeconfig.Applier) (err error) {
 	m.host = h
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
-	m.health = healthChecker{env: m.Env, gate: m.Gate}
+	m.health = healthChecker{env: m.Env, checker: m.NodeChecker}
 	m.store, err = openStore(h.Tree, m.Env, m.owns)
 
-	m.aftercare = &aftercare{
+	m.soakMonitor = &soakMonitor{
 		env:        m.Env,
 		catalog:    m.Catalog,
 		host:       h,
 		store:      m.store,
 		health:     m.health,
-		probations: map[string]*probation{},
+		soaks:      map[string]*soak{},
 		lateErrors: map[string]lateError{},
 	}
-	m.aftercare.resumeProbations()
+	m.soakMonitor.resumeSoaks()
 
 	return err
 }
@@ -193,13 +193,13 @@ func (m *Manager) forget(name string) {
 	if m.store.has(name) {
 		m.store.delete(name)
 		delete(m.applied, name)
-		m.aftercare.forget(name)
+		m.soakMonitor.forget(name)
 	}
 
 	m.publish(name, nil)
 }
 
-// Advance finishes an interrupted update, and then performs the granted one. Without a
+// Advance finishes an interrupted update, and then performs the one that has a slot. Without a
 // Coordinator it updates all candidates that are waiting. It blocks until the outcome is known,
 // so that no other NodeConfig changes the host meanwhile, and returns the names to run next.
 func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
@@ -209,15 +209,15 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		finished = append(finished, t.names()...)
 	}
 
-	finished = append(finished, m.aftercare.checkProbations(ctx)...)
-	finished = append(finished, m.aftercare.checkRecoveries(ctx)...)
+	finished = append(finished, m.soakMonitor.checkSoaks(ctx)...)
+	finished = append(finished, m.soakMonitor.checkRecoveries(ctx)...)
 
 	known := m.store.names()
 	if m.Coordinator != nil {
 		known = append(known, m.Coordinator.Rollouts()...)
 	}
 
-	for _, g := range m.grants(candidates) {
+	for _, g := range m.slots(candidates) {
 		if ctx.Err() == nil {
 			finished = append(finished, m.update(ctx, g)...)
 		}
@@ -233,30 +233,30 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// grants returns the turns that may begin.
-func (m *Manager) grants(candidates []string) (grants []v1alpha1.Grant) {
+// slots returns the slots whose updates may begin.
+func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
-			grants = append(grants, v1alpha1.Grant{NodeConfig: name})
+			slots = append(slots, v1alpha1.SlotSpec{NodeConfig: name})
 		}
-	} else if g, ok := m.Coordinator.Grant(); ok && m.owns(g.NodeConfig) {
-		grants = append(grants, g)
+	} else if g, ok := m.Coordinator.Slot(); ok && m.owns(g.NodeConfig) {
+		slots = append(slots, g)
 	}
 
-	return grants
+	return slots
 }
 
-// update acts on a grant unless any part of it is outdated, and returns the NodeConfigs that must run.
-func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
-	t := &turn{watchdog: m.store.watchdog(g.NodeConfig)}
+// update acts on a slot unless any part of it is outdated, and returns the NodeConfigs that must run.
+func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
+	t := &batch{watchdog: m.store.watchdog(g.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
 
 	var configs []*nodeconfig.Config
 
 	m.host.Handlers.Forget()
 
-	for _, granted := range g.Revisions() {
-		name := granted.NodeConfig
+	for _, assigned := range g.Revisions() {
+		name := assigned.NodeConfig
 
 		c := m.Catalog.Desired(name)
 		if !m.manages(c) || c.Rollout == nil {
@@ -269,8 +269,8 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 		}
 
 		e := m.evaluate(ctx, c)
-		if !e.awaits(g) || (m.Coordinator != nil && !e.report.Concerns(granted.Revision)) {
-			m.publish(name, &e.report) // makes the controller revoke the grant
+		if !e.awaits(g) || (m.Coordinator != nil && !e.report.Concerns(assigned.Revision)) {
+			m.publish(name, &e.report) // makes the controller revoke the slot
 
 			if e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback {
 				return []string{name}
@@ -280,11 +280,11 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 		}
 
 		e.state.Attempt = &attempt{
-			Revision:   e.revision,
-			Generation: c.Generation,
-			Grant:      g,
-			Rollout:    spec,
-			Terms:      c.Rollout.Terms(),
+			Revision:      e.revision,
+			Generation:    c.Generation,
+			Slot:          g,
+			Rollout:       spec,
+			CheckSettings: c.Rollout.CheckSettings(),
 		}
 
 		reports[name] = e.state.updating()
@@ -294,11 +294,11 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 
 	if m.Coordinator != nil {
 		if g.Disruption != t.disruption() {
-			return nil // the controller sees the edit too, and revokes the grant
+			return nil // the controller sees the edit too, and revokes the slot
 		}
 
 		if err := m.Coordinator.Accept(ctx, g, reports); err != nil {
-			m.Env.Log.Warn("failed to accept a grant", "target", t.String(), "err", err)
+			m.Env.Log.Warn("failed to accept a slot", "target", t.String(), "err", err)
 			return nil
 		}
 	}
@@ -308,9 +308,9 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.Grant) []string {
 	return t.names()
 }
 
-// rolloutUnder returns the spec.rollout that counts for a grant. Of a deleted NodeConfig, a node knows only the
+// rolloutUnder returns the spec.rollout that counts for a slot. Of a deleted NodeConfig, a node knows only the
 // one of its last run, and the controller the final one. They would never agree.
-func rolloutUnder(g v1alpha1.Grant, c *nodeconfig.Config) v1alpha1.Rollout {
+func rolloutUnder(g v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
 
 	if c.Deleted {
@@ -321,12 +321,12 @@ func rolloutUnder(g v1alpha1.Grant, c *nodeconfig.Config) v1alpha1.Rollout {
 	return spec
 }
 
-// perform carries out an accepted turn. configs has the NodeConfig of each member.
-func (m *Manager) perform(ctx context.Context, t *turn, configs []*nodeconfig.Config) {
+// perform carries out an accepted batch. configs has the NodeConfig of each member.
+func (m *Manager) perform(ctx context.Context, t *batch, configs []*nodeconfig.Config) {
 	for _, s := range t.members {
-		m.aftercare.forget(s.Name)
+		m.soakMonitor.forget(s.Name)
 		m.Env.Log.Info("update started", "target", s.Name, "revision", s.Attempt.Revision.ID,
-			"rollback", s.Attempt.Grant.Rollback)
+			"rollback", s.Attempt.Slot.Rollback)
 	}
 
 	err := m.begin(ctx, t, configs)
@@ -346,12 +346,12 @@ func (m *Manager) perform(ctx context.Context, t *turn, configs []*nodeconfig.Co
 // what Select returned for that run.
 func (m *Manager) RecordRun(name string, s Selection, message string) {
 	r, reported := m.reports[name]
-	if !reported || s.Held != nil || r.GrantID == 0 {
+	if !reported || s.Outdated != nil || r.SlotID == 0 {
 		return
 	}
 
-	m.aftercare.noteRun(name, s.checksum, message)
+	m.soakMonitor.noteRun(name, s.checksum, message)
 
-	r.Error = m.aftercare.lateError(name, s.checksum)
+	r.Error = m.soakMonitor.lateError(name, s.checksum)
 	m.publish(name, &r)
 }

@@ -45,7 +45,7 @@ type node struct {
 	stopAgent func()
 
 	report    *v1alpha1.NodeRollout
-	grant     v1alpha1.Grant
+	slot      v1alpha1.SlotSpec
 	acceptErr error
 
 	podPorts    []int
@@ -66,7 +66,7 @@ func newNode(t *testing.T, rollout string) *node {
 
 // Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
 func (n *node) Sync(ctx context.Context) {
-	w := n.manager.store.watchdog(cmp.Or(n.grant.NodeConfig, "one"))
+	w := n.manager.store.watchdog(cmp.Or(n.slot.NodeConfig, "one"))
 
 	if phase, _ := w.Phase(); phase == watchdog.Aborted && n.stopAgent != nil {
 		must(n.t, w.Revert(ctx))
@@ -77,7 +77,7 @@ func (n *node) Deleted(name string) bool                     { return name == n.
 func (n *node) Names() []string                              { return slices.Sorted(maps.Keys(n.others)) }
 func (n *node) Invalidate(string)                            {}
 func (n *node) Rollouts() []string                           { return nil }
-func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }
+func (n *node) Slot() (v1alpha1.SlotSpec, bool)              { return n.slot, n.slot.ID > 0 }
 func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
 func (n *node) PodPorts(context.Context) []int { return n.podPorts }
@@ -100,7 +100,7 @@ func (n *node) RebootConfirmed(request int64) bool {
 	return !n.occupied && request != 0 && request == n.report.RebootRequest
 }
 
-func (n *node) Accept(context.Context, v1alpha1.Grant, map[string]v1alpha1.NodeRollout) error {
+func (n *node) Accept(context.Context, v1alpha1.SlotSpec, map[string]v1alpha1.NodeRollout) error {
 	return n.acceptErr
 }
 
@@ -114,8 +114,8 @@ func (n *node) Desired(name string) *nodeconfig.Config {
 }
 
 func (n *node) restart() {
-	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n, Gate: n}
-	h, err := nodeconfig.OpenHost(n.Env)
+	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n, NodeChecker: n}
+	h, err := nodeconfig.OpenApplier(n.Env)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -146,11 +146,11 @@ func (n *node) expect(phase v1alpha1.Phase, content string) {
 	}
 }
 
-func TestUpdateNeedsAMatchingGrant(t *testing.T) {
+func TestUpdateNeedsAMatchingSlot(t *testing.T) {
 	for name, change := range map[string]func(*node){
-		"none":             func(n *node) { n.grant.ID = 0 },
-		"other revision":   func(n *node) { n.grant.Revision = n.report.CurrentRevision },
-		"for a rollback":   func(n *node) { n.grant.Rollback = true },
+		"none":             func(n *node) { n.slot.ID = 0 },
+		"other revision":   func(n *node) { n.slot.Revision = n.report.CurrentRevision },
+		"for a rollback":   func(n *node) { n.slot.Rollback = true },
 		"not drained":      func(n *node) { n.declare("new", "rollout: {disruption: Reboot}") },
 		"paused meanwhile": func(n *node) { n.declare("new", "rollout: {paused: true}") },
 		"revoked":          func(n *node) { n.acceptErr = errors.New("conflict") },
@@ -159,13 +159,13 @@ func TestUpdateNeedsAMatchingGrant(t *testing.T) {
 			n := newNode(t, "rollout: {}")
 			n.declare("new", "rollout: {}")
 			n.expect(v1alpha1.PhaseWaiting, "old")
-			matching := v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
-			n.grant = matching
+			matching := v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+			n.slot = matching
 			change(n)
 			n.expect(v1alpha1.PhaseWaiting, "old")
 
 			n.declare("new", "rollout: {}")
-			n.grant, n.acceptErr = matching, nil
+			n.slot, n.acceptErr = matching, nil
 			n.expect(v1alpha1.PhaseFailed, "old")
 		})
 	}
@@ -190,7 +190,7 @@ func TestWaitingNodeKeepsItsRevision(t *testing.T) {
 	n.expect("", "new") // without spec.rollout
 }
 
-func TestChangedFactsNeedAGrant(t *testing.T) {
+func TestChangedFactsNeedASlot(t *testing.T) {
 	n := newNode(t, "rollout: {}")
 	n.declare("{{ .Node.Labels.zone }}", "rollout: {}")
 	n.inputs.Facts.Node.Labels = map[string]string{"zone": "old"}
@@ -215,14 +215,14 @@ func TestReportDoesNotDependOnSecretData(t *testing.T) {
 	}
 }
 
-// runUpdate grants the waiting revision on a host with a fake systemd, and reports whether the
+// runUpdate assigns a slot for the waiting revision on a host with a fake systemd, and reports whether the
 // update rebooted it.
 func (n *node) runUpdate() (rebooted bool) {
-	return n.runTurn(v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption})
+	return n.runBatch(v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption})
 }
 
-// runTurn is runUpdate for any grant.
-func (n *node) runTurn(g v1alpha1.Grant) (rebooted bool) {
+// runBatch is runUpdate for any slot.
+func (n *node) runBatch(g v1alpha1.SlotSpec) (rebooted bool) {
 	ctx, shutdown := context.WithCancel(n.t.Context())
 	defer shutdown()
 	n.stopAgent = shutdown
@@ -243,9 +243,9 @@ func (n *node) runTurn(g v1alpha1.Grant) (rebooted bool) {
 		n.t.Fatal(err)
 	}
 	n.restart()
-	n.grant = g
+	n.slot = g
 	n.manager.Advance(ctx, nil)
-	n.grant.ID = 0
+	n.slot.ID = 0
 	return rebooted
 }
 

@@ -14,11 +14,11 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// rebootIfDue returns only if the turn needs no reboot, may have none, or has failed.
+// rebootIfDue returns only if the batch needs no reboot, may have none, or has failed.
 func (r *run) rebootIfDue(ctx context.Context) error {
 	sentinel := r.manager.sentinelTime()
 	sentinelTouched := !sentinel.IsZero() && !sentinel.Equal(r.first().Sentinel)
-	mayReboot := r.first().Grant.Disruption == v1alpha1.DisruptionReboot
+	mayReboot := r.first().Slot.Disruption == v1alpha1.DisruptionReboot
 
 	var required error
 
@@ -61,8 +61,8 @@ func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 	return healthcheck.MissingArguments(m.Env.Root, &spec)
 }
 
-// requireArguments makes a turn boot into those arguments, and verify them as if it had added them.
-func (m *Manager) requireArguments(t *turn, configs []*nodeconfig.Config) {
+// requireArguments makes a batch boot into those arguments, and verify them as if it had added them.
+func (m *Manager) requireArguments(t *batch, configs []*nodeconfig.Config) {
 	before := &t.first().Node
 
 	for i, c := range configs {

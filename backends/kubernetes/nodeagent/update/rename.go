@@ -12,23 +12,23 @@ import (
 // followRename passes the last update of a deleted NodeConfig to one with the same content, which can then undo it.
 func (m *Manager) followRename(ctx context.Context, deleted string) {
 	old, err := m.store.load(deleted)
-	if err != nil || old.GrantID == 0 || old.Current == nil || old.Attempt != nil {
+	if err != nil || old.SlotID == 0 || old.Current == nil || old.Attempt != nil {
 		return
 	}
 
 	for _, name := range m.Catalog.Names() {
 		c := m.Catalog.Desired(name)
 
-		heir := m.heirOf(&old, c)
-		if heir == nil {
+		successor := m.successorOf(&old, c)
+		if successor == nil {
 			continue
 		}
 
-		if err := m.store.replace(ctx, deleted, heir); err != nil {
+		if err := m.store.replace(ctx, deleted, successor); err != nil {
 			m.Env.Log.Error("failed to keep the undo log of a renamed NodeConfig", "target", name, "err", err)
 		}
 
-		m.aftercare.forget(deleted)
+		m.soakMonitor.forget(deleted)
 		delete(m.applied, deleted)
 		m.publish(name, new(m.evaluate(ctx, c).report))
 
@@ -36,8 +36,8 @@ func (m *Manager) followRename(ctx context.Context, deleted string) {
 	}
 }
 
-// heirOf returns the state with which c continues a deleted NodeConfig, or nil if it does not.
-func (m *Manager) heirOf(old *state, c *nodeconfig.Config) *state {
+// successorOf returns the state with which c continues a deleted NodeConfig, or nil if it does not.
+func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
 		return nil
 	}
@@ -48,24 +48,24 @@ func (m *Manager) heirOf(old *state, c *nodeconfig.Config) *state {
 	}
 
 	s := m.store.stateOf(c)
-	if hasOwnUpdate := s.GrantID != 0 || s.Attempt != nil || s.LastFailed; hasOwnUpdate {
+	if hasOwnUpdate := s.SlotID != 0 || s.Attempt != nil || s.LastFailed; hasOwnUpdate {
 		return nil
 	}
 
 	s.Current = revision
 	s.Previous = old.Previous
-	s.GrantID = old.GrantID
+	s.SlotID = old.SlotID
 	s.Disruptive = old.Disruptive
-	s.Unproven = old.Unproven
+	s.Unverified = old.Unverified
 	s.Irreversible = old.Irreversible
 	s.RanBefore = old.RanBefore
 
 	return s
 }
 
-// replace gives the directory of a deleted NodeConfig to its heir. If that is interrupted, the heir adopts its
-// revision again, at worst without the undo log.
-func (st *store) replace(ctx context.Context, deleted string, heir *state) error {
+// replace gives the directory of a deleted NodeConfig to its successor. If that is interrupted, the successor adopts
+// its revision again, at worst without the undo log.
+func (st *store) replace(ctx context.Context, deleted string, successor *state) error {
 	from := st.watchdog(deleted)
 	log := from.Log()
 
@@ -82,11 +82,11 @@ func (st *store) replace(ctx context.Context, deleted string, heir *state) error
 		return err
 	}
 
-	if err := from.MoveTo(st.watchdog(heir.Name)); err != nil {
+	if err := from.MoveTo(st.watchdog(successor.Name)); err != nil {
 		return err
 	}
 
 	st.delete(deleted)
 
-	return st.save(ctx, heir)
+	return st.save(ctx, successor)
 }

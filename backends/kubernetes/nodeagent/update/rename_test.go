@@ -45,7 +45,7 @@ func TestRename_keepsTheUndo(t *testing.T) {
 
 			remove(p)
 			must(t, p.manager.host.RemoveInventory(t.Context(), "one"))
-			p.runTurn(v1alpha1.Grant{ID: 2, NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision, Rollback: true})
+			p.runBatch(v1alpha1.SlotSpec{ID: 2, NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision, Rollback: true})
 
 			content, _ := os.ReadFile(p.Env.Root + "/etc/one")
 			if r := p.reportOn("two"); string(content) != "old" || r.Phase != v1alpha1.PhaseRolledBack || r.CurrentRevision != previous {
@@ -72,10 +72,10 @@ func TestRename_isNotAssumed(t *testing.T) {
 		"other content":       func(p *pair) { p.others["two"] = strings.Replace(p.spec, "new", "other", 1) },
 		"suspended":           func(p *pair) { p.others["two"] += ", suspend: true" },
 		"only audited":        func(p *pair) { p.others["two"] += ", mode: Audit" },
-		"its own undo log":    edit("two", func(s *state) { s.GrantID = 7 }),
+		"its own undo log":    edit("two", func(s *state) { s.SlotID = 7 }),
 		"its own update":      edit("two", func(s *state) { s.Attempt = &attempt{} }),
 		"its own failure":     edit("two", func(s *state) { s.LastFailed = true }),
-		"no undo log":         edit("one", func(s *state) { s.GrantID = 0 }),
+		"no undo log":         edit("one", func(s *state) { s.SlotID = 0 }),
 		"an undo in progress": edit("one", func(s *state) { s.Attempt = &attempt{} }),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestRename_isNotAssumed(t *testing.T) {
 	}
 }
 
-func TestPruning_followsTheGrantThroughAReboot(t *testing.T) {
+func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 	p := renaming(t)
 	p.others = nil
 
@@ -109,8 +109,8 @@ func TestPruning_followsTheGrantThroughAReboot(t *testing.T) {
 
 	readTombstone()
 
-	g := v1alpha1.Grant{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
-	if !p.runTurn(g) {
+	g := v1alpha1.SlotSpec{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
+	if !p.runBatch(g) {
 		t.Fatalf("the node did not reboot: %+v", p.reportOn("one"))
 	}
 
@@ -120,6 +120,6 @@ func TestPruning_followsTheGrantThroughAReboot(t *testing.T) {
 	must(t, err)
 
 	readTombstone()
-	p.runTurn(v1alpha1.Grant{})
+	p.runBatch(v1alpha1.SlotSpec{})
 	p.expect(v1alpha1.PhaseUpdated, "old")
 }

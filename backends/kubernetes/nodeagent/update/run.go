@@ -19,9 +19,9 @@ import (
 // joinAttempts is how often a join repeats what has failed, if nothing else has succeeded meanwhile.
 const joinAttempts = 3
 
-// run is one process's work on a pending turn.
+// run is one process's work on a pending batch.
 type run struct {
-	*turn
+	*batch
 	manager *Manager
 	checks  []health.Check
 
@@ -30,14 +30,14 @@ type run struct {
 	unitChecks map[string][]health.Check
 }
 
-// attempt applies, verifies and commits the turn. An error is the reason to roll back.
+// attempt applies, verifies and commits the batch. An error is the reason to roll back.
 // Every step can be repeated, so the same code resumes after a restart or a planned boot.
 func (r *run) attempt(ctx context.Context) error {
 	if !r.isIntact() {
 		return errors.New("the agent's record of the update is lost")
 	}
 
-	r.checks = r.manager.health.checksOfTurn(r.turn)
+	r.checks = r.manager.health.checksOfBatch(r.batch)
 	r.applied = map[string]*Applied{}
 	r.unitChecks = map[string][]health.Check{}
 
@@ -60,7 +60,7 @@ func (r *run) attempt(ctx context.Context) error {
 	}
 
 	for _, s := range r.members {
-		r.manager.aftercare.startProbation(s.Name, s.Probation, r.unitChecks[s.Name])
+		r.manager.soakMonitor.startSoak(s.Name, s.Soak, r.unitChecks[s.Name])
 		r.manager.applied[s.Name] = r.applied[s.Name]
 	}
 
@@ -234,14 +234,14 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 }
 
 // target returns the target of the update. The history gets the checks that passed before it.
-func (s *state) target(h *nodeconfig.Host, c *nodeconfig.Config) drift.Planner {
+func (s *state) target(h *nodeconfig.Applier, c *nodeconfig.Config) drift.Planner {
 	target := h.Target(c.Name, c)
 
 	return transaction.WithDocument(target, func() *history.Document {
 		d := transaction.DocumentOf(target)
-		if d.Trial != nil {
-			d.Trial.Checks = s.Attempt.PassedScripts(d.Trial.Checks)
-			d.Trial.Required = s.Attempt.Running
+		if d.HealthChecks != nil {
+			d.HealthChecks.Checks = s.Attempt.PassedScripts(d.HealthChecks.Checks)
+			d.HealthChecks.Required = s.Attempt.Running
 		}
 
 		return d
@@ -268,22 +268,22 @@ func (r *run) verify(ctx context.Context) error {
 		return err
 	}
 
-	return r.recordProof(ctx, unusable)
+	return r.recordVerification(ctx, unusable)
 }
 
-// recordProof stores what the update proves, and what it has yet to prove, before it is committed. The
+// recordVerification stores whether the update counts as verified, and its soak period, before it is committed. The
 // agent may die in between. unusable are the checks that an outage elsewhere has taken away.
-func (r *run) recordProof(ctx context.Context, unusable []string) error {
+func (r *run) recordVerification(ctx context.Context, unusable []string) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt
 		a.Skipped = append(a.Skipped, unusable...)
-		a.Unproven = a.Unproven || len(unusable) > 0 || r.manager.health.provesNothing(ctx, a)
+		a.Unverified = a.Unverified || len(unusable) > 0 || r.manager.health.provesNothing(ctx, a)
 	})
 
 	for _, s := range r.members {
-		s.Probation = r.manager.newProbation(s.Attempt, r.unitChecks[s.Name])
+		s.Soak = r.manager.newSoak(s.Attempt, r.unitChecks[s.Name])
 
-		if s.Attempt.Unproven || s.Probation != nil {
+		if s.Attempt.Unverified || s.Soak != nil {
 			_ = r.manager.store.save(ctx, s) // logged
 		}
 	}

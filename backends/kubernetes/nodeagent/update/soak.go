@@ -14,38 +14,38 @@ import (
 )
 
 const (
-	// probationInterval is how often the units of a committed update are checked.
-	probationInterval = 2 * time.Second
+	// soakInterval is how often the units of a committed update are checked.
+	soakInterval = 2 * time.Second
 	// The pause between two checks of a node that has not recovered doubles within these limits.
 	minRecoveryPause = 5 * time.Second
 	maxRecoveryPause = 2 * time.Minute
 )
 
-// aftercare follows updates that have ended: a committed one may still fail, and a node may recover late
+// soakMonitor follows updates that have ended: a committed one may still fail, and a node may recover late
 // from a rollback. Its maps are by NodeConfig name.
-type aftercare struct {
+type soakMonitor struct {
 	env     plugin.Env
 	catalog Catalog
-	host    *nodeconfig.Host
+	host    *nodeconfig.Applier
 	store   *store
 	health  healthChecker
 
-	probations map[string]*probation
+	soaks      map[string]*soak
 	lateErrors map[string]lateError
 }
 
-// probation watches the units of a committed update while other nodes may be following its example.
+// soak watches the units of a committed update while other nodes may be following its example.
 // It makes no requests to the API server.
-type probation struct {
-	*probationRecord
+type soak struct {
+	*soakRecord
 	checks []health.Check
 	next   time.Time
 	// wasDown tolerates one observation of a unit that someone is restarting.
 	wasDown bool
 }
 
-// probationRecord lets the next agent continue a probation.
-type probationRecord struct {
+// soakRecord lets the next agent continue a soak period.
+type soakRecord struct {
 	Checksum  string    `json:"checksum"` // of the revision
 	Units     []string  `json:"units"`
 	Until     time.Time `json:"until"`
@@ -69,37 +69,37 @@ type recoveryTimer struct {
 	pause time.Duration
 }
 
-// startProbation begins to watch the units of an update, unless record is nil.
-func (a *aftercare) startProbation(name string, record *probationRecord, checks []health.Check) {
+// startSoak begins to watch the units of an update, unless record is nil.
+func (a *soakMonitor) startSoak(name string, record *soakRecord, checks []health.Check) {
 	if record != nil {
-		a.probations[name] = &probation{probationRecord: record, checks: checks}
+		a.soaks[name] = &soak{soakRecord: record, checks: checks}
 	}
 }
 
-func (a *aftercare) endProbation(name string) { delete(a.probations, name) }
+func (a *soakMonitor) endSoak(name string) { delete(a.soaks, name) }
 
-// forget drops the probation and the error of a NodeConfig.
-func (a *aftercare) forget(name string) {
-	a.endProbation(name)
+// forget drops the soak period and the error of a NodeConfig.
+func (a *soakMonitor) forget(name string) {
+	a.endSoak(name)
 	delete(a.lateErrors, name)
 }
 
-// resumeProbations continues what an earlier agent was watching. A boot ends a probation, because a
+// resumeSoaks continues what an earlier agent was watching. A boot ends a soak period, because a
 // unit may then start late, or on demand.
-func (a *aftercare) resumeProbations() {
-	for name, record := range a.store.storedProbations {
+func (a *soakMonitor) resumeSoaks() {
+	for name, record := range a.store.storedSoaks {
 		switch {
 		case record.Failure != "":
 			a.lateErrors[name] = record.lastingError()
 		case record.Boot == process.Boot(a.env.Root):
-			a.startProbation(name, record, a.resumedChecks(record))
+			a.startSoak(name, record, a.resumedChecks(record))
 		}
 	}
 
-	clear(a.store.storedProbations)
+	clear(a.store.storedSoaks)
 }
 
-func (a *aftercare) resumedChecks(record *probationRecord) (checks []health.Check) {
+func (a *soakMonitor) resumedChecks(record *soakRecord) (checks []health.Check) {
 	verifier := a.host.Verifier
 	if record.Sensitive {
 		verifier.Sensitive = func(string) bool { return true }
@@ -108,36 +108,36 @@ func (a *aftercare) resumedChecks(record *probationRecord) (checks []health.Chec
 	return health.Units(a.env.Run, record.Units, verifier)
 }
 
-func (r *probationRecord) lastingError() lateError {
+func (r *soakRecord) lastingError() lateError {
 	return lateError{checksum: r.Checksum, message: r.Failure, lasting: true}
 }
 
-// failProbation ends a probation with an error, which stays for as long as the content does.
-func (a *aftercare) failProbation(ctx context.Context, name string, cause error) {
-	record := a.probations[name].probationRecord
+// failSoak ends a soak period with an error, which stays for as long as the content does.
+func (a *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
+	record := a.soaks[name].soakRecord
 	record.Failure = nodeconfig.Truncate(health.Describe(cause), maxMessage)
 
 	a.lateErrors[name] = record.lastingError()
-	delete(a.probations, name)
+	delete(a.soaks, name)
 
 	c := a.catalog.Desired(name)
 	if c == nil {
 		return
 	}
 
-	if s := a.store.stateOf(c); s.Probation != nil {
-		s.Probation = record
+	if s := a.store.stateOf(c); s.Soak != nil {
+		s.Soak = record
 		_ = a.store.save(ctx, s) // logged
 	}
 }
 
-// checkProbations returns the NodeConfigs whose units have failed.
-func (a *aftercare) checkProbations(ctx context.Context) (failed []string) {
+// checkSoaks returns the NodeConfigs whose units have failed.
+func (a *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	now := a.env.Now()
 
-	for name, p := range a.probations {
+	for name, p := range a.soaks {
 		if now.After(p.Until) {
-			delete(a.probations, name)
+			delete(a.soaks, name)
 		}
 		if now.After(p.Until) || now.Before(p.next) {
 			continue
@@ -148,11 +148,11 @@ func (a *aftercare) checkProbations(ctx context.Context) (failed []string) {
 		down := errors.Is(err, health.ErrUnitInactive)
 
 		if crashed || (down && p.wasDown) {
-			a.failProbation(ctx, name, err)
+			a.failSoak(ctx, name, err)
 			failed = append(failed, name)
 		}
 
-		p.next = now.Add(probationInterval)
+		p.next = now.Add(soakInterval)
 		p.wasDown = down
 	}
 
@@ -160,14 +160,14 @@ func (a *aftercare) checkProbations(ctx context.Context) (failed []string) {
 }
 
 // noteRun keeps the error of a run, which is empty after a success, unless that content has a lasting one.
-func (a *aftercare) noteRun(name, checksum, message string) {
+func (a *soakMonitor) noteRun(name, checksum, message string) {
 	if late := a.lateErrors[name]; !late.lasting || late.checksum != checksum {
 		a.lateErrors[name] = lateError{checksum: checksum, message: message}
 	}
 }
 
 // lateError returns the message for NodeRollout.Error.
-func (a *aftercare) lateError(name, checksum string) string {
+func (a *soakMonitor) lateError(name, checksum string) string {
 	if late := a.lateErrors[name]; late.checksum == checksum {
 		return nodeconfig.Truncate(late.message, maxMessage)
 	}
@@ -177,7 +177,7 @@ func (a *aftercare) lateError(name, checksum string) string {
 
 // checkRecoveries corrects the reports of rollbacks that were complete, but whose checks passed late,
 // for example because the API server was down. It returns the NodeConfigs concerned.
-func (a *aftercare) checkRecoveries(ctx context.Context) (recovered []string) {
+func (a *soakMonitor) checkRecoveries(ctx context.Context) (recovered []string) {
 	for name, timer := range a.store.recovering {
 		c := a.catalog.Desired(name)
 		if c == nil || a.env.Now().Before(timer.next) {

@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-func TestProbation(t *testing.T) {
+func TestUpdate_soakPeriod(t *testing.T) {
 	crash := &systemd.UnitError{Unit: "app.service", Cause: "exit status 1"}
 
 	tests := []struct {
@@ -45,10 +45,10 @@ func TestProbation(t *testing.T) {
 			checks := []health.Check{{Name: "app.service", Run: func(context.Context, bool) error { return observed }}}
 			committed := &attempt{Revision: n.manager.store.stateOf(n.Desired("one")).Current}
 
-			n.manager.aftercare.startProbation("one", n.manager.newProbation(committed, checks), checks)
+			n.manager.soakMonitor.startSoak("one", n.manager.newSoak(committed, checks), checks)
 
 			for _, observed = range test.observations {
-				now = now.Add(probationInterval)
+				now = now.Add(soakInterval)
 				n.expect(v1alpha1.PhaseUpdated, "new")
 			}
 
@@ -58,7 +58,7 @@ func TestProbation(t *testing.T) {
 			if (n.report.Error != "") != test.wantError {
 				t.Errorf("got the error %q, want one: %t", n.report.Error, test.wantError)
 			}
-			if got := n.manager.aftercare.lateError("one", "other checksum"); got != "" {
+			if got := n.manager.soakMonitor.lateError("one", "other checksum"); got != "" {
 				t.Errorf("other content has the error %q", got)
 			}
 		})
@@ -109,7 +109,7 @@ func (n *watchedNode) restartAndObserve(activeState string) string {
 	n.restart()
 
 	for range 2 {
-		n.now = n.now.Add(probationInterval)
+		n.now = n.now.Add(soakInterval)
 		n.manager.Advance(n.t.Context(), nil)
 	}
 
@@ -118,7 +118,7 @@ func (n *watchedNode) restartAndObserve(activeState string) string {
 	return n.report.Error
 }
 
-func TestProbation_outlivesTheAgent(t *testing.T) {
+func TestUpdate_soakPeriod_outlivesTheAgent(t *testing.T) {
 	t.Parallel()
 
 	n := newWatchedNode(t)
@@ -137,7 +137,7 @@ func TestProbation_outlivesTheAgent(t *testing.T) {
 	}
 }
 
-func TestProbation_ends(t *testing.T) {
+func TestUpdate_soakPeriod_ends(t *testing.T) {
 	for name, end := range map[string]func(*watchedNode){
 		"at its deadline": func(n *watchedNode) { n.now = n.now.Add(time.Hour) },
 		"with a boot":     func(n *watchedNode) { n.boot("second") },
@@ -155,7 +155,7 @@ func TestProbation_ends(t *testing.T) {
 	}
 }
 
-func TestProbation_ofASensitiveUpdateQuotesNoLog(t *testing.T) {
+func TestUpdate_soakPeriod_ofASensitiveUpdateQuotesNoLog(t *testing.T) {
 	t.Parallel()
 
 	for _, sensitive := range []bool{false, true} {
@@ -172,8 +172,8 @@ func TestProbation_ofASensitiveUpdateQuotesNoLog(t *testing.T) {
 		})
 		n.restart()
 
-		record := &probationRecord{Units: []string{"app.service"}, Sensitive: sensitive}
-		message := health.Describe(health.RunAll(t.Context(), n.manager.aftercare.resumedChecks(record), true)[0])
+		record := &soakRecord{Units: []string{"app.service"}, Sensitive: sensitive}
+		message := health.Describe(health.RunAll(t.Context(), n.manager.soakMonitor.resumedChecks(record), true)[0])
 
 		if strings.Contains(message, "bad value") == sensitive {
 			t.Errorf("sensitive: %t; got %s", sensitive, message)

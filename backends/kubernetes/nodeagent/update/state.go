@@ -37,20 +37,20 @@ type state struct {
 
 	Current  *nodeconfig.Revision `json:"current,omitempty"`
 	Previous *nodeconfig.Revision `json:"previous,omitempty"` // what the undo log returns to
-	// GrantID is the grant that made Current. It is 0 if there is no undo log for it.
-	GrantID int64 `json:"grantID,omitempty"`
+	// SlotID is the slot that made Current. It is 0 if there is no undo log for it.
+	SlotID int64 `json:"slotID,omitempty"`
 	// Disruptive is set if a repair of Current needs a drain.
 	Disruptive bool `json:"disruptive,omitempty"`
 	// RebootFields still differ, because they need a reboot that the rollout did not allow.
 	RebootFields []string `json:"rebootFields,omitempty"`
 	Note         string   `json:"note,omitempty"`
-	// Unproven and Irreversible describe the update that made Current; see v1alpha1.NodeRollout.
-	Unproven     bool   `json:"unproven,omitempty"`
+	// Unverified and Irreversible describe the update that made Current; see v1alpha1.NodeRollout.
+	Unverified   bool   `json:"unverified,omitempty"`
 	Irreversible string `json:"irreversible,omitempty"`
 	// RanBefore are the listed units that were running before that update.
 	RanBefore []string `json:"ranBefore,omitempty"`
-	// Probation is the watch over the units of the latest update.
-	Probation *probationRecord `json:"probation,omitempty"`
+	// Soak is the watch over the units of the latest update.
+	Soak *soakRecord `json:"soak,omitempty"`
 	// PodPorts is store.podPorts as of the last wait for a drain.
 	PodPorts []int `json:"podPorts,omitempty"`
 
@@ -60,7 +60,7 @@ type state struct {
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
 	LastFailed bool      `json:"lastFailed,omitempty"`
-	// JoinError is why the latest turn failed, if that was a join.
+	// JoinError is why the latest batch failed, if that was a join.
 	JoinError string `json:"joinError,omitempty"`
 	// Damage is the health before an update whose rollback was incomplete. Until another update
 	// commits, the host counts as broken even if it matches the spec.
@@ -74,11 +74,11 @@ type state struct {
 
 // seenContent is the latest content that the node has seen.
 type seenContent struct {
-	FirstID  string `json:"firstID"`
-	LatestID string `json:"latestID"`
-	Checksum string `json:"checksum"`
-	Retry    int64  `json:"retry"`
-	Terms    string `json:"terms,omitempty"`
+	FirstID       string `json:"firstID"`
+	LatestID      string `json:"latestID"`
+	Checksum      string `json:"checksum"`
+	Retry         int64  `json:"retry"`
+	CheckSettings string `json:"checkSettings,omitempty"`
 }
 
 // historyEntry is stored for a v1alpha1.RevisionRecord.
@@ -99,7 +99,7 @@ type unrecovered struct {
 type attempt struct {
 	Revision   *nodeconfig.Revision `json:"revision"`
 	Generation int64                `json:"generation"`
-	Grant      v1alpha1.Grant       `json:"grant"`
+	Slot       v1alpha1.SlotSpec    `json:"slot"`
 	Rollout    v1alpha1.Rollout     `json:"rollout"`
 	Sensitive  bool                 `json:"sensitive,omitempty"`
 	// RemovesSecret is set if the undo log must not outlast the commit.
@@ -109,16 +109,16 @@ type attempt struct {
 	Sentinel       time.Time `json:"sentinel,omitzero"`
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
 	RebootFields   []string  `json:"rebootFields,omitempty"`
-	Unproven       bool      `json:"unproven,omitempty"`
-	// Terms are those of Rollout before turn.align.
-	Terms string `json:"terms,omitempty"`
+	Unverified     bool      `json:"unverified,omitempty"`
+	// CheckSettings are those of Rollout before batch.align.
+	CheckSettings string `json:"checkSettings,omitempty"`
 	// Unbooted is set if the files had a kernel argument already, but the kernel did not.
 	Unbooted bool `json:"unbooted,omitempty"`
-	// Bystander is set if the turn has failed because of another NodeConfig.
+	// Bystander is set if the batch has failed because of another NodeConfig.
 	Bystander bool `json:"bystander,omitempty"`
 }
 
-func (a *attempt) isJoin() bool { return a.Grant.Purpose == v1alpha1.PurposeJoin }
+func (a *attempt) isJoin() bool { return a.Slot.Purpose == v1alpha1.PurposeJoin }
 
 // baseline is the health of a node before an update.
 type baseline struct {
@@ -132,12 +132,12 @@ type baseline struct {
 func (b *baseline) owes(check string) bool { return b != nil && !slices.Contains(b.Skipped, check) }
 
 type failure struct {
-	Revision string         `json:"revision"`
-	Checksum string         `json:"checksum"`
-	Retry    int64          `json:"retry"`
-	Terms    string         `json:"terms,omitempty"`
-	Phase    v1alpha1.Phase `json:"phase"`
-	Message  string         `json:"message"`
+	Revision      string         `json:"revision"`
+	Checksum      string         `json:"checksum"`
+	Retry         int64          `json:"retry"`
+	CheckSettings string         `json:"checkSettings,omitempty"`
+	Phase         v1alpha1.Phase `json:"phase"`
+	Message       string         `json:"message"`
 }
 
 func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, message string) v1alpha1.NodeRollout {
@@ -146,7 +146,7 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 		ObservedGeneration: generation,
 		UpdateRevision:     revision,
 		Phase:              phase,
-		GrantID:            s.GrantID,
+		SlotID:             s.SlotID,
 		FailedBefore:       s.LastFailed,
 		Leaving:            s.leaving,
 		JoinError:          s.JoinError,
@@ -154,14 +154,14 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 	}
 
 	// After an undo, a check of what the revision provided is bound to fail.
-	r.Unhealthy = s.Unrecovered != nil && !s.Unrecovered.Attempt.Grant.Rollback
+	r.Unhealthy = s.Unrecovered != nil && !s.Unrecovered.Attempt.Slot.Rollback
 
 	if s.Current != nil {
 		r.CurrentRevision = s.Current.ID
 	}
 
-	if s.GrantID != 0 {
-		r.Unproven = s.Unproven
+	if s.SlotID != 0 {
+		r.Unverified = s.Unverified
 		r.Irreversible = s.Irreversible
 
 		if s.Previous != nil {
@@ -242,7 +242,7 @@ func (s *state) commit(now time.Time, irreversible []string) {
 
 	s.Previous = s.Current
 	s.Current = a.Revision
-	s.GrantID = a.Grant.ID
+	s.SlotID = a.Slot.ID
 	s.Disruptive = a.Rollout.Disruption.Drains()
 	s.RebootFields = a.RebootFields
 	s.Note = strings.Join(notes, "; ")
@@ -253,7 +253,7 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.Damage = nil
 	s.Unrecovered = nil
 
-	s.Unproven = a.Unproven
+	s.Unverified = a.Unverified
 	s.RanBefore = a.Running
 	s.Irreversible = nodeconfig.Truncate(strings.Join(irreversible, ", "), maxMessage)
 	s.addHistory(a.Revision.ID, a.Generation, v1alpha1.PhaseUpdated, now)
@@ -263,8 +263,8 @@ func (s *state) commit(now time.Time, irreversible []string) {
 func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 
-	s.GrantID = 0
-	s.Probation = nil
+	s.SlotID = 0
+	s.Soak = nil
 	s.Unrecovered = nil
 	s.JoinError = ""
 
@@ -278,16 +278,16 @@ func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	}
 
 	s.Failures = append(s.Failures, failure{
-		Revision: a.Revision.ID,
-		Checksum: a.Revision.Checksum,
-		Retry:    a.Rollout.Retry,
-		Terms:    a.Terms,
-		Phase:    phase,
-		Message:  nodeconfig.Truncate(message, maxMessage),
+		Revision:      a.Revision.ID,
+		Checksum:      a.Revision.Checksum,
+		Retry:         a.Rollout.Retry,
+		CheckSettings: a.CheckSettings,
+		Phase:         phase,
+		Message:       nodeconfig.Truncate(message, maxMessage),
 	})
 
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
-	s.LastFailed = !a.Grant.Rollback
+	s.LastFailed = !a.Slot.Rollback
 	s.addHistory(a.Revision.ID, a.Generation, phase, now)
 }
 
@@ -301,8 +301,8 @@ type store struct {
 	interrupted []*state
 	// podPorts are those of the pods that drains have taken from the node.
 	podPorts []int
-	// storedProbations are those that an earlier agent has left, by NodeConfig name.
-	storedProbations map[string]*probationRecord
+	// storedSoaks are those that an earlier agent has left, by NodeConfig name.
+	storedSoaks map[string]*soakRecord
 }
 
 // openStore reads the states whose names owns accepts.
@@ -314,7 +314,7 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		unsaved:    map[string]state{},
 		recovering: map[string]recoveryTimer{},
 
-		storedProbations: map[string]*probationRecord{},
+		storedSoaks: map[string]*soakRecord{},
 	}
 
 	dirs, err := tree.List(watchdog.Dir)
@@ -336,8 +336,8 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 		st.add(s)
 		st.podPorts = healthcheck.MergePorts(st.podPorts, s.PodPorts)
 
-		if s.Probation != nil {
-			st.storedProbations[s.Name] = s.Probation
+		if s.Soak != nil {
+			st.storedSoaks[s.Name] = s.Soak
 		}
 
 		phase, err := w.Phase()
@@ -368,28 +368,28 @@ func (st *store) notePodPorts(ctx context.Context, s *state, ports []int) {
 	}
 }
 
-// takeInterrupted returns the turns that an earlier agent has not concluded.
-func (st *store) takeInterrupted() (turns []*turn) {
+// takeInterrupted returns the batches that an earlier agent has not concluded.
+func (st *store) takeInterrupted() (batches []*batch) {
 	for _, s := range st.interrupted {
 		leader := s.Name
 		if s.Attempt != nil {
-			leader = cmp.Or(s.Attempt.Grant.NodeConfig, leader)
+			leader = cmp.Or(s.Attempt.Slot.NodeConfig, leader)
 		}
 
 		w := st.watchdog(leader)
 
-		i := slices.IndexFunc(turns, func(t *turn) bool { return t.watchdog.Name() == w.Name() })
+		i := slices.IndexFunc(batches, func(t *batch) bool { return t.watchdog.Name() == w.Name() })
 		if i < 0 {
-			i = len(turns)
-			turns = append(turns, &turn{watchdog: w})
+			i = len(batches)
+			batches = append(batches, &batch{watchdog: w})
 		}
 
-		turns[i].add(s)
+		batches[i].add(s)
 	}
 
 	st.interrupted = nil
 
-	return turns
+	return batches
 }
 
 func (st *store) watchdog(name string) *watchdog.Watchdog {

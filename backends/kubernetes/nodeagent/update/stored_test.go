@@ -44,7 +44,7 @@ func TestState_storedFormat(t *testing.T) {
 				{Name: "kubelet", Unit: "kubelet.service", Started: "7", Patterns: []string{"/etc/k*"}, Files: map[string]string{"/etc/k": "3f"}},
 			},
 			KernelArguments: []string{"quiet"},
-			Reach: healthcheck.Reach{
+			Connectivity: healthcheck.Connectivity{
 				ClusterDNS:  healthcheck.ClusterDNS{Servers: []string{"10.0.0.10"}, Domain: "cluster.local"},
 				Paths:       []healthcheck.Path{{Check: v1alpha1.CheckPodPorts, From: "running pod", Pod: "uid", Port: 80}},
 				Inbound:     map[int]bool{80: true},
@@ -78,7 +78,7 @@ func TestState_storedFormat(t *testing.T) {
 		UID:          "uid",
 		Current:      revision,
 		Previous:     revision,
-		GrantID:      6,
+		SlotID:       6,
 		Disruptive:   true,
 		RebootFields: []string{"kmod.loaded"},
 		Note:         "a note",
@@ -86,7 +86,7 @@ func TestState_storedFormat(t *testing.T) {
 		Attempt: &attempt{
 			Revision:   revision,
 			Generation: 3,
-			Grant: v1alpha1.Grant{
+			Slot: v1alpha1.SlotSpec{
 				ID:         7,
 				NodeConfig: "motd",
 				Revision:   revision.ID,
@@ -95,7 +95,7 @@ func TestState_storedFormat(t *testing.T) {
 				Starting:   true,
 				Revoked:    true,
 				Purpose:    v1alpha1.PurposeRepair,
-				With:       []v1alpha1.GrantedRevision{{NodeConfig: "users", Revision: "5f"}},
+				With:       []v1alpha1.SlotRevision{{NodeConfig: "users", Revision: "5f"}},
 			},
 			Rollout: v1alpha1.Rollout{
 				Paused:                  true,
@@ -113,29 +113,29 @@ func TestState_storedFormat(t *testing.T) {
 			baseline:       health,
 			Sentinel:       time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
 			AwaitingReboot: true,
-			Terms:          "Reboot",
+			CheckSettings:  "Reboot",
 			RemovesSecret:  true,
 			Unbooted:       true,
 			Bystander:      true,
-			Unproven:       true,
+			Unverified:     true,
 			RebootFields:   []string{"kmod.loaded"},
 		},
 		Failures: []failure{
-			{Revision: "0f", Checksum: "1f", Terms: "Reboot", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
+			{Revision: "0f", Checksum: "1f", CheckSettings: "Reboot", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
 		},
 		LastFailed:   true,
 		Damage:       &health,
-		Unproven:     true,
+		Unverified:   true,
 		PodPorts:     []int{8080},
 		RanBefore:    []string{"a.service"},
 		Irreversible: "package nginx",
-		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", Terms: "Reboot", Retry: 1},
+		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", CheckSettings: "Reboot", Retry: 1},
 		History: []historyEntry{
 			{Revision: "0f", Generation: 2, Phase: v1alpha1.PhaseRolledBack, Time: time.Date(2026, 10, 15, 11, 0, 0, 0, time.UTC)},
 		},
 	}
 	example.Unrecovered = &unrecovered{Attempt: *example.Attempt, Cause: "a.service failed"}
-	example.Probation = &probationRecord{
+	example.Soak = &soakRecord{
 		Checksum:  "1f",
 		Units:     []string{"a.service"},
 		Until:     time.Date(2026, 10, 15, 12, 15, 0, 0, time.UTC),
@@ -163,7 +163,7 @@ func TestStore_findsAStoredUpdate(t *testing.T) {
 	}
 
 	interrupted := st.takeInterrupted()
-	if len(interrupted) != 1 || interrupted[0].members[0].lost != nil || interrupted[0].first().Grant.ID != 7 {
+	if len(interrupted) != 1 || interrupted[0].members[0].lost != nil || interrupted[0].first().Slot.ID != 7 {
 		t.Errorf("interrupted updates: %+v", interrupted)
 	}
 }

@@ -14,19 +14,19 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// leftBehind says what the object has left on the nodes, or returns "".
-func (s *session) leftBehind(ctx context.Context) (string, error) {
+// orphaned says what the object has left on the nodes, or returns "".
+func (s *session) orphaned(ctx context.Context) (string, error) {
 	if s.kind.name != v1alpha1.Kind {
 		return "", nil
 	}
 
-	description, err := controller.LeftBehind(ctx, s, s.name)
+	description, err := controller.Orphaned(ctx, s, s.name)
 
 	return description, kubeclient.ExitError(err)
 }
 
 func (s *session) warnOfLeftovers(ctx context.Context, nc *v1alpha1.NodeConfig) error {
-	description, err := s.leftBehind(ctx)
+	description, err := s.orphaned(ctx)
 	if description != "" {
 		s.warn(controller.WithPruneHint(description, s.name, nc.Spec.Prune))
 	}
@@ -36,7 +36,7 @@ func (s *session) warnOfLeftovers(ctx context.Context, nc *v1alpha1.NodeConfig) 
 
 // withLeftovers adds what has stayed on the nodes, if anything, to the reason why a command can do nothing.
 func (s *session) withLeftovers(ctx context.Context, err error) error {
-	description, _ := s.leftBehind(ctx) // err matters more
+	description, _ := s.orphaned(ctx) // err matters more
 	if description == "" {
 		return err
 	}
@@ -110,7 +110,7 @@ func (s *session) progressOfPruning(
 		return "it is deleted; waiting for all agents to notice", false, nil
 	}
 
-	kept, err := s.leftBehind(ctx)
+	kept, err := s.orphaned(ctx)
 	if kept != "" {
 		return "it is deleted; " + controller.WithPruneHint(kept, s.name, true), true, nil
 	}

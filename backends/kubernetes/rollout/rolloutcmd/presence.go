@@ -14,7 +14,7 @@ import (
 // defaultNamespace is where the manifests put the controller.
 const defaultNamespace = "keel-system"
 
-var errNoController = errors.New("no controller is running, so no node gets a turn and the status stands still: " +
+var errNoController = errors.New("no controller is running, so no node gets a slot and the status stands still: " +
 	"see kubectl get pods -A -l " + controller.NameLabel + "=" + controller.LeaseName)
 
 // lacksController reports whether it is known that no controller runs.

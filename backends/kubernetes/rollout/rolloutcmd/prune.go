@@ -104,7 +104,7 @@ func (p pruner) run(ctx context.Context, out io.Writer) error {
 
 // describeWork returns "" if there is nothing to do.
 func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
-	description, err := p.leftBehind(ctx)
+	description, err := p.orphaned(ctx)
 	if description != "" || err != nil {
 		return description, err
 	}
@@ -155,12 +155,12 @@ func (p pruner) enable(ctx context.Context, nc *v1alpha1.NodeConfig) error {
 	return kubeclient.ExitError(p.Patch(ctx, nc, client.MergeFrom(base)))
 }
 
-// finish takes back the edit of the NodeConfig, and fails if something has stayed.
+// finish reverts the edit of the NodeConfig, and fails if something has stayed.
 func (p pruner) finish(ctx context.Context) error {
 	var kept string
 
 	err := wait.Poll{Interval: pollInterval, Timeout: reportDelay}.Until(ctx, func() (done bool, err error) {
-		kept, err = p.leftBehind(ctx)
+		kept, err = p.orphaned(ctx)
 		return kept == "", err
 	})
 	if err != nil && !errors.Is(err, wait.ErrTimeout) {

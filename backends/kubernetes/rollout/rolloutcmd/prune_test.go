@@ -49,7 +49,7 @@ func newPruner() (pruner, *editedCluster) {
 	return p, cluster
 }
 
-func TestPrune_takesBackOnlyItsOwnEdit(t *testing.T) {
+func TestPrune_revertsOnlyItsOwnEdit(t *testing.T) {
 	for want, edit := range map[string]func(*v1alpha1.NodeConfig){
 		"prune=false delete": func(*v1alpha1.NodeConfig) {},
 		"prune=false":        func(nc *v1alpha1.NodeConfig) { nc.Spec.Params = nil },
@@ -128,7 +128,7 @@ func (c keepingCluster) List(_ context.Context, into client.ObjectList, _ ...cli
 	case *v1alpha1.NodeStateList:
 		list.Items = []v1alpha1.NodeState{{
 			ObjectMeta: metav1.ObjectMeta{Name: "node-1", OwnerReferences: []metav1.OwnerReference{{Kind: "Node", UID: "1"}}},
-			Status:     v1alpha1.NodeStateStatus{LeftBehind: map[string]v1alpha1.ObjectList{"a": "/etc/motd"}},
+			Status:     v1alpha1.NodeStateStatus{Orphaned: map[string]v1alpha1.ObjectList{"a": "/etc/motd"}},
 		}}
 	}
 

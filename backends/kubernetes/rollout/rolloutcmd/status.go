@@ -157,7 +157,7 @@ func (s *session) outcome(
 		return "waiting for the controller to observe the latest change", false, err
 	}
 
-	groups = withoutNodes(groups, current.Excused)
+	groups = withoutNodes(groups, current.Exempt)
 
 	progress := rollout.Progress(policy, nc)
 	halted := progress.Is(v1alpha1.RolloutHalted) && current.Counts.Matched > 0

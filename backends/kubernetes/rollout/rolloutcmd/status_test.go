@@ -47,7 +47,7 @@ func (c *reportingCluster) List(_ context.Context, into client.ObjectList, _ ...
 	return nil
 }
 
-// A Secret was annotated twice, and one agent fell silent in between.
+// A Secret was annotated twice, and one agent became unreachable in between.
 func TestStatus_reportsAHaltThatNodesRepeatUnderSeveralIDs(t *testing.T) {
 	cluster := new(reportingCluster)
 	s := &session{Client: cluster, kind: nodeConfigKind(), name: "a", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
@@ -70,8 +70,8 @@ func TestStatus_reportsAHaltThatNodesRepeatUnderSeveralIDs(t *testing.T) {
 	// Without a first revision, the latest one is a correction that the controller has yet to see.
 	for firstRevision, wantHalt := range map[string]bool{"first": true, "": false} {
 		cluster.reports = map[string]v1alpha1.NodeRollout{
-			"current": {Phase: v1alpha1.PhaseWaiting, UpdateRevision: latest, FirstRevision: firstRevision},
-			"silent":  {Phase: v1alpha1.PhaseWaiting, UpdateRevision: "second", FirstRevision: "first"},
+			"current":     {Phase: v1alpha1.PhaseWaiting, UpdateRevision: latest, FirstRevision: firstRevision},
+			"unreachable": {Phase: v1alpha1.PhaseWaiting, UpdateRevision: "second", FirstRevision: "first"},
 		}
 
 		line, done, err := s.outcome(t.Context(), nc, policy)

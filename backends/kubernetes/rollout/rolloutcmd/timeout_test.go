@@ -16,10 +16,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// silentCluster has a NodeConfig with a rollout, and one node that never reports.
-type silentCluster struct{ client.Client }
+// unreachableCluster has a NodeConfig with a rollout, and one node that never reports.
+type unreachableCluster struct{ client.Client }
 
-func (silentCluster) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
+func (unreachableCluster) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
 	if nc, ok := into.(*v1alpha1.NodeConfig); ok {
 		nc.Generation = 2
 		nc.Spec.Rollout = &v1alpha1.Rollout{}
@@ -28,7 +28,7 @@ func (silentCluster) Get(_ context.Context, _ client.ObjectKey, into client.Obje
 	return nil
 }
 
-func (silentCluster) List(_ context.Context, into client.ObjectList, _ ...client.ListOption) error {
+func (unreachableCluster) List(_ context.Context, into client.ObjectList, _ ...client.ListOption) error {
 	if nodes, ok := into.(*corev1.NodeList); ok {
 		nodes.Items = make([]corev1.Node, 1)
 		nodes.Items[0].Name = "node-1"
@@ -38,7 +38,7 @@ func (silentCluster) List(_ context.Context, into client.ObjectList, _ ...client
 }
 
 func TestTimeout_zeroMeansNoLimit(t *testing.T) {
-	s := &session{Client: silentCluster{}, kind: nodeConfigKind(), name: "kubelet", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
+	s := &session{Client: unreachableCluster{}, kind: nodeConfigKind(), name: "kubelet", now: time.Now, stderr: io.Discard, warned: map[string]bool{}}
 
 	commands := map[string]func(context.Context, io.Writer, time.Duration) error{
 		"status": func(ctx context.Context, out io.Writer, timeout time.Duration) error {

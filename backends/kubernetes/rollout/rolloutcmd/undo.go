@@ -127,7 +127,7 @@ func markUndone(status *v1alpha1.RolloutPolicyStatus, nc *v1alpha1.NodeConfig, p
 			State:              v1alpha1.RolloutHalted,
 			Message:            "revision " + id + " is undone",
 			StartTime:          metav1.NewTime(now),
-			FirstGrantID:       status.LastGrantID + 1,
+			FirstSlotID:        status.LastSlotID + 1,
 		})
 	}
 
@@ -141,7 +141,7 @@ func markUndone(status *v1alpha1.RolloutPolicyStatus, nc *v1alpha1.NodeConfig, p
 	}
 }
 
-// awaitUndo waits until no node has yet to roll back, and judges the result by the nodes' own reports.
+// awaitUndo waits until no node has yet to roll back, and evaluates the result by the nodes' own reports.
 func (s *session) awaitUndo(
 	ctx context.Context,
 	out io.Writer,
@@ -200,8 +200,8 @@ func (s *session) awaitUndo(
 	return err
 }
 
-// hasOpenGrant reports whether a node may begin an update of nc at any moment.
-func hasOpenGrant(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
-	grant, open := n.State.OpenGrant()
-	return open && grant.NodeConfig == nc.Name
+// hasOpenSlot reports whether a node may begin an update of nc at any moment.
+func hasOpenSlot(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
+	slot, open := n.State.OpenSlot()
+	return open && slot.NodeConfig == nc.Name
 }

@@ -25,7 +25,7 @@ func undoFixture(reports ...v1alpha1.NodeRollout) (*v1alpha1.NodeConfig, []*roll
 
 		state := new(v1alpha1.NodeState)
 		state.Status.Rollouts = map[string]v1alpha1.NodeRollout{nc.Name: r}
-		state.Spec.Accepted = map[string]v1alpha1.Grant{nc.Name: {ID: r.GrantID}}
+		state.Spec.Accepted = map[string]v1alpha1.SlotSpec{nc.Name: {ID: r.SlotID}}
 
 		nodes = append(nodes, &rollout.Node{Name: fmt.Sprint("n", i), State: state})
 	}
@@ -39,7 +39,7 @@ func TestPlanUndo_saysWhatItCannotUndo(t *testing.T) {
 			Phase:            v1alpha1.PhaseUpdated,
 			CurrentRevision:  "bad",
 			PreviousRevision: "good",
-			GrantID:          1,
+			SlotID:           1,
 			Irreversible:     "package nginx",
 		},
 		v1alpha1.NodeRollout{Phase: v1alpha1.PhaseUpdated, CurrentRevision: "bad"},
@@ -79,7 +79,7 @@ func TestPlanUndo_refusesWithoutAnyRecord(t *testing.T) {
 
 func TestMarkUndone_usesTheIDOfTheController(t *testing.T) {
 	nc, nodes := undoFixture(
-		v1alpha1.NodeRollout{Phase: v1alpha1.PhaseUpdated, CurrentRevision: "bad", FirstRevision: "first", GrantID: 1},
+		v1alpha1.NodeRollout{Phase: v1alpha1.PhaseUpdated, CurrentRevision: "bad", FirstRevision: "first", SlotID: 1},
 	)
 
 	plan, err := planUndo(nc, nodes, false)

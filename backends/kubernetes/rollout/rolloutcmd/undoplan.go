@@ -158,7 +158,7 @@ func (p *undoPlan) progress(nc *v1alpha1.NodeConfig, nodes []*rollout.Node) (pen
 		case r.UpdateRevision != p.revision && hasRevision:
 			problems = append(problems, n.Name+" has a newer revision to apply, or cannot evaluate this one")
 		case r.UpdateRevision != p.revision:
-		case r.Phase == v1alpha1.PhaseUpdating, hasOpenGrant(nc, n):
+		case r.Phase == v1alpha1.PhaseUpdating, hasOpenSlot(nc, n):
 			pending = append(pending, n.Name)
 		case r.Phase == v1alpha1.PhaseUpdated && n.CanUndo(nc):
 			pending = append(pending, n.Name)

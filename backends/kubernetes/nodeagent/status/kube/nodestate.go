@@ -45,8 +45,8 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 
 	if s != nil {
 		r.adopt(s)
-		if _, open := s.OpenGrant(); open && r.opts.OnGrant != nil {
-			r.opts.OnGrant()
+		if _, open := s.OpenSlot(); open && r.opts.OnSlot != nil {
+			r.opts.OnSlot()
 		}
 	} else if r.opts.Mode == ModeNode || r.state.object != nil {
 		r.invalidate()
@@ -149,7 +149,7 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	now := r.state
 	changes := r.changes()
 	rollouts := r.rolloutChanges()
-	leftBehind := r.leftBehindChanges()
+	orphaned := r.orphanedChanges()
 	foreign := r.staleOwner()
 	r.mu.Unlock()
 
@@ -160,8 +160,8 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	if len(rollouts) > 0 {
 		status["rollouts"] = rollouts
 	}
-	if len(leftBehind) > 0 {
-		status["leftBehind"] = leftBehind
+	if len(orphaned) > 0 {
+		status["orphaned"] = orphaned
 	}
 	if !now.synced || (len(status) == 0 && !foreign) {
 		return time.Hour, nil // until woken by the watch or Enqueue

@@ -6,43 +6,43 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// SetLeftBehind queues what a NodeConfig has left on the node. An empty list removes its entry.
-func (r *Store) SetLeftBehind(name string, objects v1alpha1.ObjectList) {
+// SetOrphaned queues what a NodeConfig has left on the node. An empty list removes its entry.
+func (r *Store) SetOrphaned(name string, objects v1alpha1.ObjectList) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.leftBehind[name] = objects
+	r.orphaned[name] = objects
 	r.wakeups.Notify()
 }
 
-// SetAbandoned queues what all deleted NodeConfigs have left on the node, by their names.
-func (r *Store) SetAbandoned(all map[string]v1alpha1.ObjectList) {
+// SetOrphanedByDeletion queues what all deleted NodeConfigs have left on the node, by their names.
+func (r *Store) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.abandoned = all
+	r.orphanedByDeletion = all
 	r.wakeups.Notify()
 }
 
-// leftBehindChanges returns the entries to write, and nil for those to remove. One that an earlier agent
+// orphanedChanges returns the entries to write, and nil for those to remove. One that an earlier agent
 // has written stays until this one knows better.
-func (r *Store) leftBehindChanges() map[string]*v1alpha1.ObjectList {
+func (r *Store) orphanedChanges() map[string]*v1alpha1.ObjectList {
 	var published map[string]v1alpha1.ObjectList
 	if r.state.object != nil {
-		published = r.state.object.Status.LeftBehind
+		published = r.state.object.Status.Orphaned
 	}
 
-	maps.DeleteFunc(r.leftBehind, func(name string, _ v1alpha1.ObjectList) bool { return r.opts.Cache.Absent(name) })
+	maps.DeleteFunc(r.orphaned, func(name string, _ v1alpha1.ObjectList) bool { return r.opts.Cache.Absent(name) })
 
 	wanted := map[string]v1alpha1.ObjectList{}
 	for name := range published {
-		if r.abandoned != nil && r.opts.Cache.Absent(name) {
+		if r.orphanedByDeletion != nil && r.opts.Cache.Absent(name) {
 			wanted[name] = ""
 		}
 	}
 
-	maps.Copy(wanted, r.abandoned)
-	maps.Copy(wanted, r.leftBehind)
+	maps.Copy(wanted, r.orphanedByDeletion)
+	maps.Copy(wanted, r.orphaned)
 
 	changes := map[string]*v1alpha1.ObjectList{}
 

@@ -36,16 +36,16 @@ func (r *Store) Rollouts() []string {
 	return slices.AppendSeq(published, maps.Keys(r.rollouts))
 }
 
-// Grant returns the grant that this node can accept, if any.
-func (r *Store) Grant() (v1alpha1.Grant, bool) {
+// Slot returns the slot that this node can accept, if any.
+func (r *Store) Slot() (v1alpha1.SlotSpec, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	if r.state.object == nil || r.staleOwner() {
-		return v1alpha1.Grant{}, false
+		return v1alpha1.SlotSpec{}, false
 	}
 
-	return r.state.object.OpenGrant()
+	return r.state.object.OpenSlot()
 }
 
 // RebootConfirmed reports whether the controller has found the node empty since a request.
@@ -56,9 +56,9 @@ func (r *Store) RebootConfirmed(request int64) bool {
 	return r.state.object != nil && r.state.object.Spec.ConfirmedReboot == request
 }
 
-// Accept writes reports together with the ID of the grant. The write is conditional, so
-// either the agent accepts a grant or the controller revokes it, but never both.
-func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, reports map[string]v1alpha1.NodeRollout) error {
+// Accept writes reports together with the ID of the slot. The write is conditional, so
+// either the agent accepts a slot or the controller revokes it, but never both.
+func (r *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
 	r.sending.Lock()
 	defer r.sending.Unlock()
 
@@ -66,8 +66,8 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, reports map[string
 	base := cmp.Or(r.state.object, &v1alpha1.NodeState{})
 	r.mu.Unlock()
 
-	if open, _ := base.OpenGrant(); !open.Equal(g) {
-		return errors.New("the grant was revoked")
+	if open, _ := base.OpenSlot(); !open.Equal(g) {
+		return errors.New("the slot was revoked")
 	}
 
 	next := base.DeepCopy()
@@ -75,7 +75,7 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, reports map[string
 		next.Status.Rollouts = map[string]v1alpha1.NodeRollout{}
 	}
 
-	next.Status.AcceptedGrantID = g.ID
+	next.Status.AcceptedSlotID = g.ID
 	maps.Copy(next.Status.Rollouts, reports)
 
 	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})

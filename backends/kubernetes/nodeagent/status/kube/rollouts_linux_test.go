@@ -10,32 +10,32 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestAccept_revokedGrant(t *testing.T) {
+func TestAccept_revokedSlot(t *testing.T) {
 	const name = "revoked"
 	s := server(t)
 	deploy(t, s)
 	report := v1alpha1.NodeRollout{UID: config(t, s, name), Phase: v1alpha1.PhaseUpdating}
 	a := deployedAgent(t, s, name, ModeNode)
 	a.send(t, name, statusOf("waiting", 1))
-	deliver := func(g v1alpha1.Grant) *v1alpha1.NodeState {
-		do(t, s, http.MethodPatch, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+name, body{"spec": body{"grant": g}})
-		kubetest.Await(t, "the agent sees the grant", func() bool { _, open := a.Grant(); return open != g.Revoked })
+	deliver := func(g v1alpha1.SlotSpec) *v1alpha1.NodeState {
+		do(t, s, http.MethodPatch, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+name, body{"spec": body{"slot": g}})
+		kubetest.Await(t, "the agent sees the slot", func() bool { _, open := a.Slot(); return open != g.Revoked })
 		return stateOf(t, s, name)
 	}
-	grant := v1alpha1.Grant{ID: 1, NodeConfig: name, Revision: "r"}
-	revoked := grant
+	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: name, Revision: "r"}
+	revoked := slot
 	revoked.Revoked = true
-	outdated := deliver(grant)
+	outdated := deliver(slot)
 	deliver(revoked)
-	if err := a.Accept(t.Context(), grant, map[string]v1alpha1.NodeRollout{name: report}); err == nil {
-		t.Error("accepted a revoked grant")
+	if err := a.Accept(t.Context(), slot, map[string]v1alpha1.NodeRollout{name: report}); err == nil {
+		t.Error("accepted a revoked slot")
 	}
 
 	store := a.Store
 	store.mu.Lock()
 	store.state.object = outdated // as if the watch were lagging
 	store.mu.Unlock()
-	if err := a.Accept(t.Context(), grant, map[string]v1alpha1.NodeRollout{name: report}); !apierrors.IsConflict(err) {
+	if err := a.Accept(t.Context(), slot, map[string]v1alpha1.NodeRollout{name: report}); !apierrors.IsConflict(err) {
 		t.Errorf("Accept() with a stale cache = %v, want a conflict", err)
 	}
 }

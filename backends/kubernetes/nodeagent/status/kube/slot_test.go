@@ -14,17 +14,17 @@ type recreatedNode struct{ Cache }
 
 func (recreatedNode) NodeUID() types.UID { return "new" }
 
-func TestStore_ignoresTheGrantOfADeletedNode(t *testing.T) {
+func TestStore_ignoresTheSlotOfADeletedNode(t *testing.T) {
 	for owner, want := range map[types.UID]bool{"old": false, "new": true} {
 		object := &v1alpha1.NodeState{}
 		object.OwnerReferences = []metav1.OwnerReference{{Kind: "Node", UID: owner}}
-		object.Spec.Grant = &v1alpha1.Grant{ID: 1}
+		object.Spec.Slot = &v1alpha1.SlotSpec{ID: 1}
 
 		var store Store
 		store.opts.Cache = recreatedNode{}
 		store.state.object = object
 
-		if _, open := store.Grant(); open != want {
+		if _, open := store.Slot(); open != want {
 			t.Errorf("owned by the %s Node: open = %v", owner, open)
 		}
 	}

@@ -58,8 +58,8 @@ type Options struct {
 	// Event records an Event for a NodeConfig. OnWrite, if set, is called for every write.
 	Event   func(name string, uid types.UID, kind, reason, message string)
 	OnWrite func(kubeclient.Outcome)
-	// OnGrant, if set, enables rollouts. It is called when the node may have a new grant.
-	OnGrant func()
+	// OnSlot, if set, enables rollouts. It is called when the node may have a new slot.
+	OnSlot func()
 }
 
 // Store writes the latest status of each NodeConfig in the background and retries until
@@ -82,8 +82,8 @@ type Store struct {
 	err      error // the error that blocks all queued writes
 
 	// These are by the names of the NodeConfigs that exist, and of those that are deleted.
-	leftBehind map[string]v1alpha1.ObjectList
-	abandoned  map[string]v1alpha1.ObjectList // nil until it is known
+	orphaned           map[string]v1alpha1.ObjectList
+	orphanedByDeletion map[string]v1alpha1.ObjectList // nil until it is known
 }
 
 // update is the latest status of one NodeConfig.
@@ -112,7 +112,7 @@ func NewStore(o Options) *Store {
 		updates:  map[string]*update{},
 		rollouts: map[string]*v1alpha1.NodeRollout{},
 
-		leftBehind: map[string]v1alpha1.ObjectList{},
+		orphaned: map[string]v1alpha1.ObjectList{},
 	}
 }
 
@@ -218,7 +218,7 @@ func (r *Store) Withheld() (n int) {
 
 // Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
 func (r *Store) Run(ctx context.Context) {
-	if r.opts.Mode == ModeNode || r.opts.OnGrant != nil {
+	if r.opts.Mode == ModeNode || r.opts.OnSlot != nil {
 		r.watchNodeState(ctx)
 	}
 
@@ -357,8 +357,8 @@ func (r *Store) unsent() (final bool, err error) {
 		final = false
 	}
 
-	if r.state.synced && len(r.leftBehindChanges()) > 0 {
-		names = append(names, "what is left behind")
+	if r.state.synced && len(r.orphanedChanges()) > 0 {
+		names = append(names, "the orphaned objects")
 		final = false
 	}
 
