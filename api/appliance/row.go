@@ -96,7 +96,7 @@ func onPair() reason {
 	}}
 }
 
-// A Field describes how the values at one path are compared.
+// A Field describes how keel diff compares and displays one field of an instance spec, such as instance.hostname.
 type Field struct {
 	// Path is the row's pattern, such as users.*.shell.
 	Path string
@@ -107,7 +107,7 @@ type Field struct {
 	kind     kind
 }
 
-// Field returns the row of the table for a path. The reason may depend on the document.
+// Field returns the rules for comparing the field at a path. The reason may depend on the document.
 func (s *Spec) Field(path []string) Field {
 	r := s.fields.find(path)
 	f := Field{Path: r.path.String(), kind: r.kind}

@@ -30,7 +30,7 @@ const Version = 1
 // DefaultPath is where an appliance keeps its spec.
 const DefaultPath = "/etc/keel/instance.yaml"
 
-// A Spec is an instance document. It does not change after reading.
+// A Spec is a parsed instance spec: the YAML document that describes one appliance. It does not change after reading.
 type Spec struct {
 	// Warnings lists the deprecated keys in use.
 	Warnings []string
@@ -39,8 +39,8 @@ type Spec struct {
 	fields *node
 }
 
-// An Entry is one declared scalar or list. A section that is reported as a single line is
-// an Entry without a value. Nulls and empty mappings produce no Entry.
+// An Entry is one scalar or list that an instance spec declares, with its path, such as instance.hostname. A section
+// that is reported as a single line is an Entry without a value. Nulls and empty mappings produce no Entry.
 type Entry struct {
 	// Path has one element for each key. A key may contain dots.
 	Path []string

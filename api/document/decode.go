@@ -28,7 +28,7 @@ type Decoder struct {
 	Scalars map[reflect.Type]ScalarType
 }
 
-// A ScalarType decodes a type from the text of a scalar.
+// A ScalarType tells a Decoder how to parse a custom Go type, such as a duration, from the text of a YAML scalar.
 type ScalarType struct {
 	Must  string // "must be a duration": the message for an invalid text
 	Parse func(text string) (any, error)
@@ -37,7 +37,8 @@ type ScalarType struct {
 // Ignored is the type of a field whose key is accepted and ignored.
 type Ignored struct{}
 
-// Refused is the type of a field whose key is an error. The tag refuse has the reason.
+// Refused is the type of a struct field whose key must not appear in a document. A Decoder reports the key as an
+// error, with the reason from the field's "refuse" tag.
 type Refused struct{}
 
 // Decode fills the struct that into points to, as far as v is valid.

@@ -2,8 +2,8 @@ package document
 
 import "slices"
 
-// Nearest returns the name in names that was probably meant by name, or "". A third of
-// the letters plus one may differ.
+// Nearest returns the entry of names that name is probably a misspelling of, or "". Up to a third of the letters,
+// plus one, may differ.
 func Nearest(name string, names []string) string {
 	return nearest(name, names, len(name)/3+2)
 }

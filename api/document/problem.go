@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A Code identifies the rule that a value breaks. Use errors.Is to find it in an error.
+// A Code identifies the validation rule that a Problem violates. Use errors.Is to find it in an error.
 type Code string
 
 // Codes of problems found while reading.

@@ -9,7 +9,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// A Kind is the type of a Value.
+// A Kind is the type of a Value, such as a mapping or a list.
 type Kind uint8
 
 // The kinds of values.
@@ -19,7 +19,8 @@ const (
 	Mapping
 )
 
-// A Value is one value of a document. Do not change it: aliases share Values.
+// A Value is one node of a parsed document (a scalar, a list or a mapping), with its position in the file. Do not
+// change it: aliases share Values.
 type Value struct {
 	Kind  Kind
 	plain bool // a scalar without quotes, block or tag

@@ -65,8 +65,8 @@ func Hash(content []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Ref selects the content for a Node and the unit to restart after a change. All fields
-// are required. They are sorted to match 5-Spot's encoding.
+// Ref is the Node annotation that tells the kata agent which key of a ConfigMap or Secret to write, and which systemd
+// unit to restart afterwards. All fields are required. They are sorted to match 5-Spot's encoding.
 type Ref struct {
 	Key            string `json:"key"`
 	Kind           string `json:"kind"` // ConfigMap or Secret
@@ -136,8 +136,8 @@ const (
 	Done    = "done"
 )
 
-// Restarted records a restart. The agent writes it beforehand, because the restart may
-// kill the agent.
+// Restarted is the Node annotation in which the kata agent records the restart of a unit. The agent writes it
+// beforehand, because the restart may kill the agent.
 type Restarted struct {
 	Hash   string `json:"hash"` // of the content to restart for, or Absent
 	Unit   string `json:"unit"`
@@ -187,7 +187,8 @@ const (
 // MaxFailureMessage is the maximum length of Failure.Message in bytes.
 const MaxFailureMessage = 768
 
-// Failure reports why the agent could not deliver a content to a unit.
+// Failure is the Node annotation in which the kata agent reports why it could not deliver the containerd
+// configuration.
 type Failure struct {
 	Hash    string `json:"hash"`
 	Unit    string `json:"unit"`

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Data is a ConfigMap or Secret in a file, for use in templates.
+// Data is a ConfigMap or Secret, reduced to the identity and the values that templates need.
 // +kubebuilder:object:generate=false
 type Data struct {
 	Kind            string // ConfigMapKind or SecretKind

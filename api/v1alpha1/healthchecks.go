@@ -46,14 +46,16 @@ func SkippableChecks() []string {
 // CheckVariant names one of several forms of a check, as in "image pull (docker.io)".
 func CheckVariant(check, variant string) string { return check + " (" + variant + ")" }
 
-// Skips reports whether SkipChecks names a check, or the one of which it is a variant.
+// Skips reports whether SkipChecks disables a check. For example, "image pull" also disables "image pull
+// (docker.io)".
 func (r *Rollout) Skips(check string) bool {
 	name, _, _ := strings.Cut(check, " (")
 	return slices.Contains(r.SkipChecks, name)
 }
 
-// CheckSettings identifies the fields with which an operator answers a failed check. Like Retry they are part of the
-// revision, so that editing them tries failed content again. It is empty for the defaults.
+// CheckSettings returns, as one string, the settings that an operator edits to get past a failed health check:
+// SkipChecks, and whether a reboot is allowed. Like Retry they are part of the revision, so that editing them tries
+// failed content again. It is empty for the defaults.
 func (r *Rollout) CheckSettings() string {
 	terms := slices.Sorted(slices.Values(r.SkipChecks))
 	if r.Disruption == DisruptionReboot {

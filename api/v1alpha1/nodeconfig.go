@@ -250,7 +250,7 @@ type NodeCounts struct {
 	RebootRequired int32 `json:"rebootRequired"`
 }
 
-// A Result is the outcome of a run.
+// A Result is the outcome of one reconciliation of a NodeConfig on a node.
 // +kubebuilder:validation:Enum=success;error
 type Result string
 
@@ -293,7 +293,7 @@ const (
 	ReasonFailed Reason = "Failed"
 )
 
-// NodeStatus is the result on one node. The agent updates it only when a run changes the
+// NodeStatus is the result of reconciling a NodeConfig on one node. The agent updates it only when a run changes the
 // node or has a different outcome.
 type NodeStatus struct {
 	// LastRunTime is the time of the run with this result.

@@ -7,8 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// NodeState connects one node to the controller during rollouts. Large clusters also use it
-// instead of status.nodes. It is named after its Node and garbage-collected with it.
+// NodeState is the object through which one node's agent and the controller communicate during rollouts. In large
+// clusters it also holds the node's results, instead of status.nodes of each NodeConfig. It is named after its Node
+// and garbage-collected with it.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nst,categories=keel
@@ -70,7 +71,7 @@ type NodeStateStatus struct {
 	Orphaned map[string]ObjectList `json:"orphaned,omitempty"`
 }
 
-// ObjectList names objects on a host for people, as in "user ops, /etc/motd".
+// ObjectList is a human-readable list of objects on a host, such as "user ops, /etc/motd".
 // +kubebuilder:validation:MaxLength=256
 type ObjectList string
 
@@ -173,8 +174,8 @@ type NodeRollout struct {
 	History []RevisionRecord `json:"history"`
 }
 
-// Concerns reports whether the content that the node is to get is that of a revision, even if it has
-// another ID by now.
+// Concerns reports whether the node's update has the content of the given revision, even if that content has since
+// got another revision ID.
 func (r NodeRollout) Concerns(revision string) bool {
 	return r.UpdateRevision == revision || r.FirstRevision == revision
 }
@@ -182,7 +183,7 @@ func (r NodeRollout) Concerns(revision string) bool {
 // OriginalRevision returns the ID under which the node first saw the content of UpdateRevision.
 func (r NodeRollout) OriginalRevision() string { return cmp.Or(r.FirstRevision, r.UpdateRevision) }
 
-// RevisionRecord is what became of one revision on one node.
+// RevisionRecord is an entry in a node's rollout history: a revision and its outcome, such as RolledBack.
 type RevisionRecord struct {
 	// Revision is its ID.
 	// +kubebuilder:validation:MaxLength=64

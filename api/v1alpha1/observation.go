@@ -26,7 +26,8 @@ type ObservationRequest struct {
 	Addresses []string `json:"addresses"`
 }
 
-// Outcome is the result of a probe. It is empty if there was none, or if its result is unknown.
+// Outcome is the result of a probe by the controller: Passed or Failed. It is empty if the probe did not run, or if
+// its result is unknown.
 type Outcome string
 
 // The outcomes of a probe.
@@ -35,8 +36,9 @@ const (
 	OutcomeFailed Outcome = "Failed"
 )
 
-// Observation is a node as the controller sees it. An agent can neither read Pods nor reach its node from
-// outside, so it compares one from before an update with those after it.
+// Observation is the controller's view of a node: the state of its pods, and whether they and the kubelet are
+// reachable. An agent can neither read Pods nor probe its node from outside, so it requests Observations before and
+// after an update and compares them.
 type Observation struct {
 	// RequestID is the request that it answers.
 	RequestID int64 `json:"requestID"`
@@ -67,7 +69,7 @@ type Observation struct {
 	Connections []Outcome `json:"connections,omitempty"`
 }
 
-// ObservedPod is the state of a pod. All agents can read it, so it has no name.
+// ObservedPod is the state of one pod in an Observation. It omits the pod's name, because all agents can read it.
 type ObservedPod struct {
 	// UID of the Pod.
 	UID types.UID `json:"uid"`

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Params are the parameters of a handler, which gets each as a string. In a document, true and false stand
-// for those words, and a list of strings for its entries on separate lines.
+// Params are the parameters of a resource, such as path and mode for a file. The handler gets each as a string: a
+// YAML boolean becomes "true" or "false", and a list of strings becomes one line for each entry.
 //
 // A number is an error, because YAML changes it before Keel sees it: 0644 becomes 420, and 1.10 becomes 1.1.
 type Params map[string]string

@@ -19,7 +19,7 @@ const (
 	ModeAudit Mode = "Audit"
 )
 
-// Disruption is what an update may do to the workloads of a node.
+// Disruption says how far an update may disturb the workloads of a node, for example by a drain or a reboot.
 // +kubebuilder:validation:Enum=None;Drain;Reboot
 type Disruption string
 
@@ -35,7 +35,7 @@ const (
 // Drains reports whether a node is drained before its update.
 func (d Disruption) Drains() bool { return d == DisruptionDrain || d == DisruptionReboot }
 
-// Max returns whichever of two disruptions allows more. If neither does, it returns d.
+// Max returns the more disruptive of two values, such as Reboot rather than Drain. In a tie it returns d.
 func (d Disruption) Max(other Disruption) Disruption {
 	if other.Drains() && d != DisruptionReboot {
 		return other

@@ -127,7 +127,8 @@ type RolloutPolicyStatus struct {
 	Verified []VerifiedRevision `json:"verified,omitempty"`
 }
 
-// VerifiedRevision records that a revision has passed the health checks. It outlives the nodes on which it did.
+// VerifiedRevision records that a revision has passed the health checks, so that new nodes can apply it without a
+// canary. The record stays when the nodes that ran the checks are deleted.
 type VerifiedRevision struct {
 	// UID of the NodeConfig.
 	UID types.UID `json:"uid"`
@@ -140,7 +141,8 @@ type VerifiedRevision struct {
 	Time metav1.Time `json:"time"`
 }
 
-// Prunable is what the controller needs to know to prune a NodeConfig after its deletion.
+// Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
+// NodeConfig is deleted.
 type Prunable struct {
 	// Name of the NodeConfig.
 	Name string `json:"name"`
@@ -159,7 +161,7 @@ type Prunable struct {
 	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
 }
 
-// Tombstone returns the NodeConfig that stands for a deleted one while it is pruned. Agents and the
+// Tombstone returns an empty NodeConfig that replaces a deleted NodeConfig while the nodes are pruned. Agents and the
 // controller each build it from their own records. rollout may be nil.
 func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 	if rollout == nil {
@@ -180,7 +182,7 @@ const tombstoneSuffix = "-deleted"
 // IsTombstone reports whether the NodeConfig is a result of Tombstone.
 func (nc *NodeConfig) IsTombstone() bool { return strings.HasSuffix(string(nc.UID), tombstoneSuffix) }
 
-// Slot is one node's share of the budgets.
+// Slot is the controller's record of an update slot that is in use, while its node is being drained or updated.
 type Slot struct {
 	// Node is the name of the Node.
 	Node string `json:"node"`
@@ -199,7 +201,7 @@ type Slot struct {
 	NodeDeletedTime *metav1.Time `json:"nodeDeletedTime,omitempty"`
 }
 
-// RolloutState summarizes a rollout.
+// RolloutState summarizes a rollout in one word, such as Progressing or Halted.
 type RolloutState string
 
 const (
@@ -217,7 +219,7 @@ const (
 	RolloutFinished RolloutState = "Finished"
 )
 
-// RolloutProgress is the state of one revision of a NodeConfig.
+// RolloutProgress is the state of the rollout of one revision of a NodeConfig.
 type RolloutProgress struct {
 	// NodeConfig is the name of the NodeConfig.
 	NodeConfig string `json:"nodeConfig"`
@@ -265,10 +267,10 @@ type RolloutProgress struct {
 	Leaving bool `json:"leaving,omitempty"`
 }
 
-// Is reports whether a rollout is in a state. p may be nil, which is in none.
+// Is reports whether the rollout is in the given state. It returns false if p is nil.
 func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.State == state }
 
-// Undo halts a rollout, and rolls back all nodes that its revision has changed.
+// Undo is an operator's request to halt a rollout, and to roll back all nodes that its revision has changed.
 type Undo struct {
 	// Revision is the last good revision, if nodes have a record of one. New nodes that have it
 	// lose their startup taint.

@@ -2,7 +2,7 @@ package v1alpha1
 
 import "reflect"
 
-// Purpose says why a node gets a slot.
+// Purpose says why a node gets an update slot: Canary, Join or Repair.
 type Purpose string
 
 const (
@@ -14,7 +14,8 @@ const (
 	PurposeRepair Purpose = "Repair"
 )
 
-// SlotSpec gives a node one slot, in which it applies revisions or rolls one back.
+// SlotSpec describes an update slot: the controller's permission for one node to apply revisions, or to roll one
+// back.
 type SlotSpec struct {
 	// ID increases with every slot in the cluster.
 	ID int64 `json:"id"`
@@ -44,7 +45,7 @@ type SlotSpec struct {
 	Revoked bool `json:"revoked,omitempty"`
 }
 
-// SlotRevision is one revision of a Slot.
+// SlotRevision names a NodeConfig and the revision of it that a node may apply in an update slot.
 type SlotRevision struct {
 	// NodeConfig is the name of the NodeConfig.
 	NodeConfig string `json:"nodeConfig"`
@@ -57,7 +58,7 @@ func (g SlotSpec) Revisions() []SlotRevision {
 	return append([]SlotRevision{{NodeConfig: g.NodeConfig, Revision: g.Revision}}, g.With...)
 }
 
-// RevisionOf returns the revision that is granted of a NodeConfig, or "".
+// RevisionOf returns the revision of the named NodeConfig that the slot covers, or "".
 func (g SlotSpec) RevisionOf(name string) string {
 	if g.NodeConfig == name {
 		return g.Revision

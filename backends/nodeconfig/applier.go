@@ -24,7 +24,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Applier is an opened root file system to which NodeConfigs are applied.
+// An Applier builds the targets that apply NodeConfigs to one host. It holds what they share: the open root file
+// system, the handlers' cache and the claims.
 type Applier struct {
 	env  plugin.Env
 	Tree *host.Tree
@@ -46,7 +47,7 @@ type Applier struct {
 	listed map[string]bool
 }
 
-// OpenApplier opens env.Root. Long-running callers must close Tree.
+// OpenApplier returns an Applier for the host at env.Root. Long-running callers must close Tree.
 func OpenApplier(env plugin.Env) (*Applier, error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {

@@ -46,15 +46,15 @@ func (h *Applier) inventoryOf(name string) (*inventory.List, error) {
 	return list, nil
 }
 
-// Inventories returns the lists of the NodeConfigs that came from h.Source.
+// Inventories returns the inventory of each NodeConfig that came from h.Source.
 func (h *Applier) Inventories() ([]*inventory.List, error) {
 	lists, err := h.inventory().Lists()
 
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
 }
 
-// RecordPruneOptOut records that deleting a NodeConfig must not prune it, if c says so. That cannot wait for a
-// successful run: there may be none before the deletion.
+// RecordPruneOptOut records that a NodeConfig must not be pruned when it is deleted, if c no longer asks for pruning.
+// That cannot wait for a successful run: there may be none before the deletion.
 func (h *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	if c.prunesOnDeletion() {
 		return nil
@@ -98,7 +98,8 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	return c
 }
 
-// Release records that a deleted NodeConfig no longer needs its objects. It returns those that it leaves behind.
+// Release records that a deleted NodeConfig no longer needs its objects, and returns the objects that are now
+// orphaned.
 func (h *Applier) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
 	labels = h.OrphanedByDeletion(ctx, list.Name)
 
@@ -123,7 +124,7 @@ func (h *Applier) PartlyPruned() (names []string, _ error) {
 	return names, err
 }
 
-// OrphanedByDeletion returns what a deleted NodeConfig still has on the host.
+// OrphanedByDeletion returns the objects that a deleted NodeConfig still has on the host.
 func (h *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels []string) {
 	for _, e := range h.storedInventorySync(name).orphaned(ctx) {
 		labels = append(labels, e.Label)

@@ -50,7 +50,8 @@ func (l *inventorySync) wasSensitive() bool {
 	return l != nil && slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 
-// IsEnforced reports whether the last agent that ran on a host had a document. If that is unknown, it may have.
+// IsEnforced reports whether the last agent that ran on a host managed the named NodeConfig. It returns true if that
+// is unknown.
 func IsEnforced(files *host.View, d *history.Document) bool {
 	agent := claims.NewRegistry(files)
 	return agent.Load() != nil || agent.Has(d.Name)

@@ -16,7 +16,7 @@ import (
 // have this name.
 const OrphanedField = "orphaned"
 
-// Orphaned returns what a report lists as orphaned.
+// Orphaned returns the objects that a report lists as orphaned: still on the host, but no longer declared.
 func Orphaned(r drift.Report) (labels []string) {
 	for _, f := range r {
 		if len(f.Path) == 2 && f.Path[0] == OrphanedField {

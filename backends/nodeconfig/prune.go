@@ -279,7 +279,8 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 	}, nil
 }
 
-// A LossError refuses to destroy what may only have moved to a document that has yet to be applied.
+// A LossError reports that pruning was refused because it would destroy data, such as a user's password, although the
+// object may only have moved to a NodeConfig that was not given.
 type LossError struct {
 	Label    string
 	Loss     string   // see handler.Preview

@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// Inputs determine the content of a NodeConfig on this node.
+// Inputs are the facts, ConfigMaps and Secrets with which a NodeConfig's templates are rendered for one node.
 type Inputs struct {
 	Facts facts.Facts
 	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
@@ -366,5 +366,5 @@ func (f *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	}
 }
 
-// Depends reports whether other facts or data may change c.
+// Depends reports whether the rendered content of c depends on facts, ConfigMaps or Secrets.
 func (c *Config) Depends() bool { return c.depends }

@@ -1,4 +1,5 @@
-// Package accounts reads the users and groups that a machine's files list.
+// Package accounts parses the files that define a machine's users and groups and control their access: passwd, group,
+// shadow, authorized_keys, sshd_config and sudoers.
 package accounts
 
 import (
@@ -28,7 +29,7 @@ var digits = regexp.MustCompile(`^[0-9]+$`)
 // IsNumber reports whether text is a number, which is never a name.
 func IsNumber(text string) bool { return digits.MatchString(text) }
 
-// A Source is a kind of account and its files.
+// A Source selects one of a machine's account databases: users (passwd) or groups (group).
 type Source struct {
 	noun string // user or group
 	name string // name of its files
@@ -37,10 +38,10 @@ type Source struct {
 // String returns "user" or "group".
 func (s Source) String() string { return s.noun }
 
-// Users are the machine's users.
+// Users returns the Source for a machine's users.
 func Users() Source { return Source{"user", "passwd"} }
 
-// Groups are the machine's groups.
+// Groups returns the Source for a machine's groups.
 func Groups() Source { return Source{"group", "group"} }
 
 // dirs returns the directories that list accounts. Systems with an immutable /usr have

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// ReadOnly refuses all commands except queries. Use it for diff, Plan and dry runs.
+// ReadOnly is a Runner that refuses all commands except queries. Use it for diff, Plan and dry runs.
 type ReadOnly struct{ next Runner }
 
 // NewReadOnly returns a Runner that passes only queries to r.

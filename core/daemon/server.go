@@ -48,8 +48,8 @@ func defaults() limits {
 	}
 }
 
-// A Server serves handlers at any number of addresses. All have deadlines: a handler that
-// streams extends its own with an http.ResponseController.
+// A Server is an HTTP server that listens on any number of addresses. Every request has a deadline, which a streaming
+// handler extends with an http.ResponseController.
 type Server struct {
 	// Retry, if set, selects the errors after which Listen succeeds, and Serve keeps trying to open the address.
 	Retry func(error) bool
@@ -151,7 +151,7 @@ func Monitor(
 	return s, nil
 }
 
-// Monitor opens the addresses of the function Monitor on an existing Server.
+// Monitor adds the metrics and health listeners to an existing Server; see the function Monitor.
 func (s *Server) Monitor(ctx context.Context, metricsAddr, healthAddr string, metrics, probes http.Handler) error {
 	if metricsAddr == healthAddr {
 		mux := http.NewServeMux()

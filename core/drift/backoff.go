@@ -2,16 +2,15 @@ package drift
 
 import "time"
 
-// Backoff computes delays: each start doubles the delay, up to Max. The delay is reset
-// after a target was seen running without interruption for Reset. The caller holds the
-// state and decides.
+// Backoff computes the exponential delay between restarts of a failing target. Each start doubles the delay, up to
+// Max. The delay is reset once the target has run without interruption for Reset. The caller stores the BackoffState.
 type Backoff struct {
 	Min   time.Duration
 	Max   time.Duration
 	Reset time.Duration
 }
 
-// BackoffState is the state of one target. The zero value means "never failed".
+// BackoffState is the current Backoff delay of one target. The zero value means "never failed".
 type BackoffState struct {
 	Delay time.Duration `json:"delay"` // before the next start; 0: Min
 	Until time.Time     `json:"until"` // no start before this time

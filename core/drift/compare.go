@@ -2,7 +2,8 @@ package drift
 
 import "slices"
 
-// Verdict is the result for one field. Its text is part of the output format.
+// Verdict is the result of comparing one field's declared and observed values, such as same, drift or unknown. Its
+// text is part of the output format.
 type Verdict string
 
 // The verdicts.
@@ -14,8 +15,8 @@ const (
 	NotCompared Verdict = "not compared"
 )
 
-// Finding is the verdict on one field. Reason reports why the field is unknown or not
-// compared. Note warns that a change could destroy data.
+// Finding is the comparison of one field: its declared value, its observed value and the Verdict. Reason reports why
+// the field is unknown or not compared. Note warns that a change could destroy data.
 type Finding struct {
 	Path     Path
 	Verdict  Verdict
@@ -33,8 +34,8 @@ type Finding struct {
 // blocked reports whether the field could not be read, so that writing it is unsafe.
 func (f Finding) blocked() bool { return f.Verdict == Unreadable && f.Kind != Unset }
 
-// Report lists the declared fields in declared order, then the undeclared ones in
-// observed order.
+// Report is the result of comparing a target, with one Finding for each field. The declared fields come first, in
+// their order, and then the undeclared ones.
 type Report []Finding
 
 // Count returns the number of findings with verdict v.

@@ -32,7 +32,7 @@ func (r Result) Last() Report {
 	return r.Before
 }
 
-// Options for one run.
+// Options configure one reconciliation of a target, for example as a dry run.
 type Options struct {
 	DryRun bool // plan only
 	Hook   Hook

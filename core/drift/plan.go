@@ -37,15 +37,16 @@ func Forget(t Target) {
 	}
 }
 
-// A Bookkeeper is a Target with records of its own. They are no drift, and updating them is no change.
+// A Bookkeeper is a Target that updates Keel's own records after a successful run, such as the inventory of a
+// NodeConfig. Outdated records do not count as drift, and updating them does not count as a change.
 type Bookkeeper interface {
 	// Bookkeeping returns the update that is due after a successful run, or nil. The update runs
 	// under the lock.
 	Bookkeeping(ctx context.Context) func(context.Context) error
 }
 
-// A Planner is a Target that can be changed. Ensure calls Plan if a declared field is
-// not the same. Plan itself changes nothing.
+// A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field is not
+// the same. Plan itself changes nothing.
 //
 // Each such field must be covered by the Writes of a step. A field under Do must be the
 // same afterwards. A field under Note is reported without an error. A field under Refuse,
@@ -55,9 +56,8 @@ type Planner interface {
 	Plan(ctx context.Context, r Report) ([]Step, error)
 }
 
-// A Step is one action. Exactly one of Do, Note and Refuse is set. A path in Writes
-// covers all paths below it. Run refuses a Do that writes a field with a note or an
-// unknown field.
+// A Step is one action of a plan, such as "write /etc/hosts". Exactly one of Do, Note and Refuse is set. A path in
+// Writes covers all paths below it. Run refuses a Do that writes a field with a note or an unknown field.
 type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
@@ -97,7 +97,7 @@ type Step struct {
 	Undo func(context.Context) error
 }
 
-// Acts reports whether any step has a Do.
+// Acts reports whether any of the steps would change something, that is, has a Do function.
 func Acts(steps []Step) bool {
 	return slices.ContainsFunc(steps, func(s Step) bool { return s.Do != nil })
 }
@@ -120,8 +120,8 @@ func (o Outcome) Failed() bool { return o.Refused != "" || o.Err != nil }
 // error. An error after the step is ignored.
 type Hook func(ctx context.Context, i int, s Step, o *Outcome) error
 
-// Wait is an error that is not a failure: run the target again at Until. If the target
-// still waits GiveUp after its first Wait, the caller reports a failure; 0 means never.
+// Wait is the error by which a target asks to be run again at Until, for example because dpkg is busy. It is not a
+// failure unless the target is still waiting after the duration GiveUp; 0 means no limit.
 type Wait struct {
 	Until  time.Time
 	Reason string

@@ -11,8 +11,8 @@ import (
 // drift that only the first made visible, and one more.
 const maxRounds = 3
 
-// A Reconciliation is Ensure split in two. A pass calls Begin for all targets and then
-// Finish for all, so that deferred steps run after every change. See Step.Deferred.
+// A Reconciliation is a run of one target that does the work of Ensure in two phases, Begin and Finish. A pass calls
+// Begin for all targets and then Finish for all, so that deferred steps run after every change. See Step.Deferred.
 type Reconciliation struct {
 	target     Planner
 	options    Options

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Trigger is the reason why a target is due.
+// Trigger is the reason why a target is due to run, such as an edit or the end of its interval.
 type Trigger string
 
 // The reasons. Logs and Schedule.String contain the text.

@@ -67,8 +67,8 @@ func (l Field) display() any {
 	return Canon(l.Value)
 }
 
-// State is one side of a comparison, in the order of the spec document or of the
-// reader.
+// State is the list of a target's fields, either as declared or as observed. The order is that of the spec document
+// or of the reader.
 type State []Field
 
 // Kinds of Unknown.
@@ -83,17 +83,16 @@ const (
 	Bug         = "bug"         // a bug in Keel
 )
 
-// Unknown stands in an observed State for a value that could not be read, at a field or
-// at a prefix of fields. Reason is shown to the operator; Kind is one of the constants
-// above.
+// Unknown is the placeholder, in an observed State, for a field or a group of fields that could not be read. Reason
+// is shown to the operator; Kind is one of the constants above.
 type Unknown struct {
 	Kind   string
 	Reason string
 }
 
-// Skip stands in a declared State for a field, or a prefix of fields, that is not
-// compared. Value is the declared value, for output only. Withhold hides the values of
-// both sides. In an observed State, Skip applies only to undeclared fields.
+// Skip is the placeholder, in a declared State, for a field or a group of fields that is not compared. Value is the
+// declared value, for output only. Withhold hides the values of both sides. In an observed State, Skip applies only
+// to undeclared fields.
 type Skip struct {
 	Value    any
 	Reason   string

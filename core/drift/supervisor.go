@@ -5,7 +5,8 @@ import (
 	"io/fs"
 )
 
-// A Supervisor follows the runs of targets. The engine calls it on the goroutine of the run.
+// A Supervisor can refuse a target's plan before it runs, and roll its changes back afterwards, for example to
+// prevent a lockout. The engine calls it on the goroutine of the run.
 type Supervisor interface {
 	// Admit is called with each plan that acts, also in a dry run. After an error, no step runs.
 	Admit(ctx context.Context, t Target, steps []Step) error

@@ -2,8 +2,8 @@ package drift
 
 import "context"
 
-// Texts is a text as observed and as declared. If Withheld is set, it is the reason why
-// neither is shown.
+// Texts holds the observed and the declared content of a file, for showing a diff. If Withheld is set, it is the
+// reason why neither is shown.
 type Texts struct {
 	Name     string
 	Observed []byte
@@ -14,8 +14,9 @@ type Texts struct {
 	Parts map[string]Texts
 }
 
-// A Texter is a Target that manages text: that of its first field. Only the command line
-// calls Texts, after it found that this field drifted. The target must withhold text that may be secret.
+// A Texter is a Target whose first field stands for text, such as a file's content, that can be shown as a diff. Only
+// the command line calls Texts, after it found that this field drifted. The target must withhold text that may be
+// secret.
 type Texter interface {
 	Texts(ctx context.Context) Texts
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Kind is a class of things on a machine. Handlers add their own, such as "port": one lower-case word,
-// which messages show and which must not change after a release.
+// A Kind is the type of object that a Claim names, such as "file" or "package". Handlers add their own, such as
+// "port": one lower-case word, which messages show and which must not change after a release.
 type Kind string
 
 // The kinds that have a meaning outside their handlers. A path is absolute, or is in the home of a user as
@@ -29,8 +29,8 @@ const (
 	KindUnit Kind = "unit"
 )
 
-// A Claim names one thing on a machine. Two resources with the same claim conflict, unless they declare the
-// same. Claims are shown and stored, so they hold no secrets.
+// A Claim names an object that a resource manages, such as the file /etc/motd or the package curl. Two resources with
+// the same claim conflict, unless they declare the same state. Claims are shown and stored, so they hold no secrets.
 type Claim struct {
 	Kind Kind `json:"kind"`
 	// Name is empty or has a template if it is not known yet.
@@ -64,10 +64,11 @@ func (c Claim) IsZero() bool { return c == Claim{} }
 // IsFile reports whether Name is a claimed path.
 func (c Claim) IsFile() bool { return c.Kind == KindPath || c.Kind == KindFile || c.Kind == KindShared }
 
-// IsPart reports whether the thing shares its path with others.
+// IsPart reports whether the claim is for a part of a file, such as a line or a key.
 func (c Claim) IsPart() bool { return c.In != "" }
 
-// Location returns the path that is or contains the thing, or "" if it has none.
+// Location returns the path of the claimed file, or of the file that contains the claimed part. It returns "" for an
+// object without a path.
 func (c Claim) Location() string {
 	if c.IsFile() {
 		return c.Name

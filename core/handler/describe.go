@@ -23,7 +23,8 @@ type Param struct {
 	Policy bool
 }
 
-// A Resource describes one set of parameters.
+// A Resource is a handler's description of one entry of a NodeConfig: which objects its parameters manage, and which
+// other entries it reacts to.
 type Resource struct {
 	// Objects are what it manages. One that leaves nothing on a machine has none.
 	Objects []Object
@@ -70,8 +71,9 @@ type Object struct {
 	PruneTogether bool
 }
 
-// A Script has an effect that Keel cannot see. The name of its resource identifies it, and is required with
-// Undo. It is not pruned while a declared script has one of its texts.
+// A Script describes a shell script that a resource runs, whose effect Keel cannot observe. It is identified by the
+// name of its resource, so a script with Undo needs a named resource. It is not pruned while another declared script
+// shares one of its Traits.
 type Script struct {
 	Text string
 	// Undo is the script that reverts the effect. It may be empty.
@@ -94,7 +96,7 @@ func (s Script) Traits() []string {
 	return traits
 }
 
-// Manages returns the description of a resource that has nothing but objects.
+// Manages returns a Resource with the given objects and no other settings.
 func Manages(objects ...Object) Resource { return Resource{Objects: objects} }
 
 // Describe returns the description of a resource, in which all objects have Params. It is zero if h is nil or no

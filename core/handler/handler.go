@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// A Handler manages one kind of setting on a machine. It keeps no state between calls.
+// A Handler manages one type of resource on a machine, such as files, packages or users. It keeps no state between
+// calls.
 type Handler interface {
 	// Name is the value of spec.type. It is lower case and must not change after a
 	// release.
@@ -149,7 +150,8 @@ type Previewer interface {
 	Preview(ctx context.Context, l Request) (Preview, error)
 }
 
-// A Preview shows a change that has not been made. Each of its fields is optional.
+// A Preview describes a planned change for a dry run, such as the diff of a file or the commands that would run. Each
+// of its fields is optional.
 type Preview struct {
 	// Texts has the file that is or contains the object, before and after the change. It stands for the
 	// handler's first field. Withhold text that not every user of the machine may read.

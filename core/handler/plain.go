@@ -50,7 +50,7 @@ func (a adapted) Ensure(ctx context.Context, c Call) (changed bool, err error) {
 
 func (adapted) plain() {}
 
-// IsPlain reports whether a handler cannot observe.
+// IsPlain reports whether a handler was made by Adapt, and so cannot observe the host.
 func IsPlain(h Handler) bool {
 	_, is := h.(interface{ plain() })
 	return is

@@ -25,9 +25,9 @@ type ObjectState map[string]string
 // Absent reports whether the object does not exist.
 func (s ObjectState) Absent() bool { return s["ensure"] == "absent" }
 
-// A Restorer is a Describer that prunes an object by returning it to an earlier state, because restoring files
-// or lines would not do. For a handler that is neither this nor an Undoer, pruning reverts what Call.Tree and
-// Call.OnRollback have recorded.
+// A Restorer is a Describer that prunes an object by returning it to a state that it captured earlier. Packages and
+// users need that, because restoring files would not undo them. For a handler that is neither a Restorer nor an
+// Undoer, pruning reverts what Call.Tree and Call.OnRollback have recorded.
 type Restorer interface {
 	// Capture returns the state of one object, or nil if the recorded changes suffice. The
 	// parameters are its Object.Params, or an earlier result.
@@ -53,8 +53,8 @@ type PrunePreviewer interface {
 	PreviewPrune(ctx context.Context, l Request, states []ObjectState) (Preview, error)
 }
 
-// A Finder is a Describer that can tell when nothing is left of an object that has no path, which ends the
-// reports about it.
+// A Finder is a Describer that can check whether an object without a path, such as a user, still exists. Once the
+// object is gone, Keel stops reporting it as orphaned.
 type Finder interface {
 	Exists(ctx context.Context, l Request, id Claim) (bool, error)
 }
@@ -72,7 +72,8 @@ type LineEditor interface {
 // WouldGrant is the reason for not restoring something that would let someone in.
 const WouldGrant = "pruning never gives back access or privileges"
 
-// KeptError is returned by Restore and Undo for what stays on the host. Pruning reports it, and goes on.
+// KeptError is returned by Restore and Undo when they deliberately leave an object on the host. Pruning reports it,
+// and goes on.
 type KeptError struct {
 	Reason string
 	// Only describes the objects that stay, if others were restored.
@@ -81,13 +82,13 @@ type KeptError struct {
 
 func (e *KeptError) Error() string { return e.Reason }
 
-// A Tracker keeps what a resource replaces, so that it can be pruned.
+// A Tracker records the state of objects before a handler changes them, so that pruning can restore them.
 type Tracker interface {
 	// Track is called before the objects in l.Params are changed.
 	Track(ctx context.Context, l Request) (Tracking, error)
 }
 
-// A Tracking follows one call of Ensure.
+// A Tracking records, for a Tracker, the changes that one call of Handler.Ensure makes.
 type Tracking interface {
 	host.Recorder
 
@@ -134,10 +135,10 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	})
 }
 
-// Request returns what the handler of s gets to observe the machine.
+// Request returns the Request with which the handler of s observes the machine.
 func (m *Executor) Request(s Spec) Request { return m.target(s).request() }
 
-// Call returns what the handler of s gets to prune. Call ForgetQueries after a change.
+// Call returns the Call with which the handler of s prunes an object. Call ForgetQueries after a change.
 func (m *Executor) Call(ctx context.Context, s Spec) Call {
 	c := m.target(s).call(ctx, nil)
 	c.prunes = true

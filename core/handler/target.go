@@ -17,7 +17,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// An Executor gives handlers access to one machine and caches what they observe.
+// An Executor runs handlers on one machine. It gives them access to files and commands, and caches the results of
+// their queries.
 type Executor struct {
 	root  string
 	tree  *host.Tree
@@ -28,8 +29,8 @@ type Executor struct {
 	hasSELinux func() bool // turning it on takes a boot
 }
 
-// NewExecutor returns the machine at root, for which tree is open and run executes
-// commands. The caller closes tree.
+// NewExecutor returns an Executor for the machine at root, which uses tree for files and run for commands. The caller
+// closes tree.
 func NewExecutor(root string, tree *host.Tree, run command.Runner) *Executor {
 	return &Executor{
 		root:  root,
@@ -57,7 +58,8 @@ func (m *Executor) ForgetQueries() { m.cache.Forget() }
 // Query returns a Runner for queries. It caches results until something changes.
 func (m *Executor) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
-// A Spec is one setting of a machine.
+// A Spec is one resource to reconcile, such as a file: its handler, its parameters and the options of the run.
+// Executor.Target turns it into a drift.Target.
 type Spec struct {
 	ID             string
 	Subject        string // names it in the history; empty: its first claim
@@ -75,8 +77,7 @@ type Spec struct {
 	Tracker        Tracker               // nil: nothing is kept for pruning
 }
 
-// Target returns a setting as a target for the engine. Its plan is one step that calls
-// Ensure.
+// Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
 func (m *Executor) Target(s Spec) drift.Planner { return m.target(s) }
 
 func (m *Executor) target(s Spec) *target {

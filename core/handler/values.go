@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// Values reads the parameters of a call and collects their errors.
+// Values parses a handler's string parameters into booleans, paths and durations, and collects the errors.
 type Values struct {
 	Params    map[string]string
 	Raw       bool // for Validate: ignore values that contain "{{"
@@ -154,7 +154,7 @@ func (v *Values) Fail(key, format string, args ...any) {
 // Err returns all errors so far, each a *ParamError, or nil.
 func (v *Values) Err() error { return errors.Join(v.errs...) }
 
-// Listed returns the first ten words for a message, and the number of the others.
+// Listed joins words for a message. It shows the first ten, and counts the rest.
 func Listed(words []string) string {
 	const most = 10
 	text := strings.Join(words[:min(len(words), most)], ", ")

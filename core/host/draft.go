@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// A Draft shows the files of a host as planned changes would leave them. It writes nothing, and notes which
-// paths its answers depend on. It is not safe for concurrent use.
+// A Draft is an in-memory overlay that shows the files of a host as planned changes would leave them. It writes
+// nothing, and records which paths were read through it. It is not safe for concurrent use.
 type Draft struct {
 	view   *View
 	staged map[string]stagedFile // by path without symlinks
@@ -37,7 +37,8 @@ func (d *Draft) Clone() *Draft {
 	return clone
 }
 
-// Stage gives a path a state, and creates its parents. If content is nil, the file keeps what it has.
+// Stage sets the state of a path in the draft, and creates its parent directories there. If content is nil, the file
+// keeps what it has.
 func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 	name = d.Resolve(name, Replace)
 

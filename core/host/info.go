@@ -119,8 +119,8 @@ func idOf(st *unix.Stat_t) fileID {
 	return fileID{dev: uint64(st.Dev), ino: uint64(st.Ino)} //nolint:unconvert // the widths differ between systems
 }
 
-// A Version differs from an earlier one if the file was written, replaced or given other
-// attributes. The entries of a directory do not count.
+// A Version is a comparable stamp of a file, which changes when the file is written, replaced or given other
+// attributes. Adding or removing entries does not change the Version of a directory.
 type Version struct {
 	id      fileID
 	size    int64

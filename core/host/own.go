@@ -32,7 +32,7 @@ func (t *Tree) Own() *Tree {
 	return &with
 }
 
-// Foreign is the opposite of Own.
+// Foreign returns the same Tree without permission to change Keel's own files; see Own.
 func (t *Tree) Foreign() *Tree {
 	with := *t
 	with.own = false

@@ -8,7 +8,8 @@ import (
 	"io/fs"
 )
 
-// An UndoRecord describes one change. Exactly one of File, Account, Command and Irreversible is set.
+// An UndoRecord describes one change to a host and how to revert it, such as the earlier state of a file. Exactly one
+// of File, Account, Command and Irreversible is set.
 type UndoRecord struct {
 	// Number is the position in its log, from 1.
 	Number int `json:"number"`
@@ -90,12 +91,14 @@ type FileState struct {
 	Shared bool              `json:"shared,omitempty"`
 }
 
-// A Recorder is told about each change to a host before it is made. After an error, it is not made.
+// A Recorder is told about each change to a host before the change is made, for example to write an undo log. If
+// Record fails, the change is not made.
 type Recorder interface {
 	Record(ctx context.Context, c Change) error
 }
 
-// A Change is an UndoRecord with its attachments. The readers are valid only during Record.
+// A Change is what a Recorder receives: an UndoRecord, with data such as the old and new content of the file. The
+// readers are valid only during Record.
 type Change struct {
 	UndoRecord
 	// Old is the content that a regular file loses, and Size its length in bytes.
@@ -148,7 +151,7 @@ type RecorderFunc func(context.Context, Change) error
 // Record calls f.
 func (f RecorderFunc) Record(ctx context.Context, c Change) error { return f(ctx, c) }
 
-// AsShared returns c for a file that others edit too.
+// AsShared returns c marked as an edit of a file that other programs edit too.
 func (c Change) AsShared() Change {
 	if c.File != nil && !c.Removal {
 		c.File = new(*c.File)
@@ -158,7 +161,7 @@ func (c Change) AsShared() Change {
 	return c
 }
 
-// Recorders is a Recorder that tells each of its members.
+// Recorders is a Recorder that passes each change to all Recorders in a list.
 type Recorders []Recorder
 
 // Record implements Recorder.

@@ -44,7 +44,8 @@ type UndoLog struct {
 	irreversible *UndoRecord            // the latest one
 }
 
-// UndoLimits bound the copies in a log, in bytes. A file that exceeds them is recorded without its content.
+// UndoLimits bound the size of the file copies in an UndoLog, in bytes. A file that exceeds them is recorded without
+// its content.
 type UndoLimits struct {
 	// Backup limits the previous content of one file, and Total all content.
 	Backup int64
@@ -54,7 +55,7 @@ type UndoLimits struct {
 	Result int64
 }
 
-// An Extent is a part of the content of a log, in bytes.
+// An Extent locates the copy of one file within the content file of an UndoLog, in bytes.
 type Extent struct {
 	Offset int64 `json:"offset"`
 	Size   int64 `json:"size"`

@@ -9,7 +9,8 @@ import (
 	"slices"
 )
 
-// A Fingerprint identifies the state in which a change left a path.
+// A Fingerprint summarizes the state of a path: its mode, owner and checksum or link target. An undo compares
+// fingerprints to detect later edits.
 type Fingerprint struct {
 	Absent bool        `json:"absent,omitempty"`
 	Mode   fs.FileMode `json:"mode,omitempty"` // as stat reports it, with the type

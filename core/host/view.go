@@ -308,8 +308,8 @@ func (v *View) Resolve(path string) (string, error) {
 // An Identity distinguishes a directory from all others that exist at the same time.
 type Identity struct{ id fileID }
 
-// A Place is a name in a directory. Paths that end in the same Place name the same
-// file, whatever symlinks and mounts they contain.
+// A Place identifies a directory entry by its parent directory and its name. Paths that end in the same Place name
+// the same file, whatever symlinks and mounts they contain.
 type Place struct {
 	Directory Identity
 	Name      string // "." for the directory itself

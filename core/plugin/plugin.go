@@ -22,7 +22,8 @@ type Doc struct {
 	Value *document.Value
 }
 
-// A Kind is one kind of document that a backend supports.
+// A Kind describes a type of document that a backend supports, such as NodeConfig or Jail, with the functions that
+// validate and apply it.
 type Kind struct {
 	Name string // "NodeConfig", "Jail", "Instance"
 	// APIVersion is only set for a kind whose name is also in the Data of another. It then gets the
@@ -76,7 +77,7 @@ type Schema struct {
 	Load func() (map[string]any, error)
 }
 
-// A Listing is the result of Kind.Get.
+// A Listing is the output of keel get for one kind: a table, and the same objects for JSON and YAML.
 type Listing struct {
 	// Rows is the table. The first row is the heading, the first column the name.
 	Rows [][]string
@@ -164,7 +165,8 @@ type Backend struct {
 	GroupFlags map[string]map[string]string
 }
 
-// Env is what the program passes to a backend.
+// Env is the environment in which a backend's command runs: the host's root directory, a command runner, the standard
+// streams, a clock and a logger.
 type Env struct {
 	Root     string         // absolute path of the machine's root directory; "/" is this machine
 	Run      command.Runner // runs commands on the machine at Root
@@ -195,7 +197,7 @@ type Env struct {
 	ReadErr error
 }
 
-// A Set is everything in one binary.
+// A Set holds all backends and handlers that are compiled into a keel binary.
 type Set struct {
 	Backends *Registry[Backend]
 	Handlers *Registry[handler.Handler]

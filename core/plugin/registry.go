@@ -1,4 +1,4 @@
-// Package plugin defines what a binary consists of, backends and handlers, and the
+// Package plugin defines how backends register their commands and kinds of document with the keel binary, and the
 // environment in which they run.
 package plugin
 

@@ -27,7 +27,7 @@ type RolloutKind struct {
 	Actions map[RolloutVerb]RolloutAction
 }
 
-// A RolloutAction is what a subcommand of keel rollout does for one kind.
+// A RolloutAction implements one subcommand of keel rollout for one kind, such as "status" for NodeConfigs.
 type RolloutAction struct {
 	// Long is a paragraph of help, with lines of at most 80 characters. It may be empty.
 	Long string

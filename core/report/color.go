@@ -19,7 +19,7 @@ const (
 	Cyan   Color = "36"
 )
 
-// Painter colors text if it is true.
+// Painter adds ANSI colors to text. A Painter that is false returns text unchanged.
 type Painter bool
 
 // PainterFor enables color if w is a terminal, following https://no-color.org.

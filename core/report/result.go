@@ -23,8 +23,8 @@ const (
 	NotStarted  = "not started" // interrupted before the target was run
 )
 
-// A Result is the result for one target, as JSON and as a line of text. Changed may be
-// true together with an error: something was changed before the error.
+// A Result is the outcome of one target as a command prints it, in JSON or as a line of text. Changed may be true
+// together with an error: something was changed before the error.
 type Result struct {
 	Target  string `json:"target"`
 	Result  string `json:"result"`

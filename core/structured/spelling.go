@@ -73,8 +73,8 @@ func (f Format) Check(value any) error {
 	return nil
 }
 
-// Source returns the value of a key as a valid text has it, with the comments in it. ok is false if the key is
-// missing.
+// Source returns the value of a key exactly as it is written in a valid text, including comments. ok is false if the
+// key is missing.
 func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 	text = append(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), '\n')
 	if start, end, ok := f.syntax().span(text, key); ok {
@@ -104,7 +104,7 @@ func Comparable(value any) any {
 	return value
 }
 
-// Comparable does the same for the value that a text has for a key.
+// Comparable is like the function Comparable, for the value of a key in a text.
 func (f Format) Comparable(text []byte, key Key, value any) any {
 	if !isFraction(value) {
 		return value

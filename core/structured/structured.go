@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// A Format is the syntax of a file.
+// A Format is the syntax of a file: TOML, YAML or JSON.
 type Format string
 
 // The formats.

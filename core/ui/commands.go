@@ -6,10 +6,11 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A Show presents a fleet, and returns once it no longer needs its Source.
+// A Show is a function that presents a Site, as web pages for keel ui or as text for keel status. It returns once it
+// no longer needs the site's Source.
 type Show func(ctx context.Context, env plugin.Env, o Options, site Site) error
 
-// A Backend connects keel ui and keel status to one kind of fleet.
+// A Backend connects keel ui and keel status to one kind of fleet, such as a Kubernetes cluster or a jail cluster.
 type Backend struct {
 	// Settings and IsInUse are those of a plugin.Command. The settings embed Options.
 	Settings func() any

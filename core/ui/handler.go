@@ -18,7 +18,8 @@ const detailTimeout = 3 * time.Second
 //go:embed page.html static
 var files embed.FS
 
-// A Site is what a backend shows.
+// A Site describes the pages of one fleet: their title, the kinds of object that have a page, and the source of the
+// data.
 type Site struct {
 	Title  string   // names the fleet
 	Kinds  []string // of the objects that have pages

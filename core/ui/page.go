@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// A Fleet is the result of one read. Its methods are called concurrently, and their results are not modified.
+// A Fleet is a snapshot of the managed machines and their objects, from which pages are built. Its methods are called
+// concurrently, and their results are not modified.
 type Fleet interface {
 	// Overview returns the first screen.
 	Overview() Page
@@ -31,7 +32,8 @@ type Ref struct {
 // Path returns the URL of the page relative to the overview, such as nodeconfig/motd.
 func (r Ref) Path() string { return strings.ToLower(r.Kind) + "/" + url.PathEscape(r.Name) }
 
-// A Page is the overview, or describes one object. All its text is escaped when it is rendered.
+// A Page is the content of one web page: the overview, or the details of one object such as a node. All its text is
+// escaped when it is rendered.
 type Page struct {
 	Status   Cell // of the object
 	Problems []Problem
@@ -39,13 +41,14 @@ type Page struct {
 	Tables   []Table
 }
 
-// A Fact is a property of an object. An empty one is not shown.
+// A Fact is a named property on an object's page, such as its revision. A Fact with an empty value is not shown.
 type Fact struct {
 	Name  string
 	Value Cell
 }
 
-// A Problem needs an operator, or explains a wait. Objects with the same cause share one.
+// A Problem is a condition that needs an operator's attention or explains a delay, such as "Node down". Objects with
+// the same cause share one Problem.
 type Problem struct {
 	State    State
 	Title    string // a few words, such as "Node down"

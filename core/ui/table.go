@@ -10,7 +10,7 @@ import (
 // maxLinks is the number of links that a cell shows. The filter finds the others too.
 const maxLinks = 4
 
-// State is the health of a cell. Greater values are worse.
+// State is the health that a table cell or a problem shows, as a color and a symbol. Greater values are worse.
 type State uint8
 
 // The states. The zero value marks a plain cell.
@@ -63,7 +63,7 @@ func (r Row) state() (worst State) {
 	return worst
 }
 
-// A Cell is one value.
+// A Cell is one value in a table: text, which may come with a health state, a progress bar or links.
 type Cell struct {
 	Text  string
 	State State
@@ -100,10 +100,10 @@ func (c Cell) IsEmpty() bool { return c.Text == "" && len(c.Links)+len(c.Lines) 
 // ShownLinks returns the first few links.
 func (c Cell) ShownLinks() []Ref { return c.Links[:min(len(c.Links), maxLinks)] }
 
-// HiddenLinks returns the number of the others.
+// HiddenLinks returns the number of links that ShownLinks omits.
 func (c Cell) HiddenLinks() int { return len(c.Links) - len(c.ShownLinks()) }
 
-// A Bar shows Value as a share of Max.
+// A Bar is a progress bar that shows Value as a share of Max.
 type Bar struct {
 	Value int64
 	Max   int64

@@ -1,5 +1,5 @@
-// Package all lists what is in the keel binary. It is the only package that imports
-// both backends and plugins.
+// Package all registers the backends and handlers that are compiled into the keel binary. It is the only package that
+// imports both backends and plugins.
 package all
 
 import (
@@ -34,7 +34,7 @@ import (
 	"github.com/tlspu/keel/plugins/user"
 )
 
-// Set returns everything in the keel binary.
+// Set returns all backends and handlers of the keel binary.
 func Set() plugin.Set {
 	return plugin.Set{Backends: backends(), Handlers: handlers()}
 }

@@ -20,7 +20,7 @@ import (
 // manages.
 type Directory struct{ unowned Unowned }
 
-// Unowned returns those of the files that no package owns.
+// Unowned is a function that returns those of the given files that belong to no installed package.
 type Unowned func(ctx context.Context, req handler.Request, files []string) ([]string, error)
 
 // NewDirectory returns the handler. It queries unowned before it removes a file.

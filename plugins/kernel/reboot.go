@@ -16,8 +16,8 @@ import (
 // defaultSentinel is where the packages of Debian and Ubuntu ask for a reboot.
 const defaultSentinel = "/run/reboot-required"
 
-// Reboot reports a reboot that the system's updater has asked for as drift. It changes nothing itself: a rollout
-// with the disruption Reboot carries it out.
+// Reboot is the handler that reports drift when the system asks for a reboot, as with /run/reboot-required. It
+// changes nothing itself: a rollout with the disruption Reboot reboots the node.
 type Reboot struct{ handler.AlwaysReversible }
 
 // Name returns "reboot".

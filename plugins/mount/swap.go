@@ -20,7 +20,7 @@ import (
 // swapTimeout allows swapoff to read a large area back into memory.
 const swapTimeout = 15 * time.Minute
 
-// Swap manages one swap area, or the absence of all.
+// Swap is the handler that manages one swap area, or turns all swap off.
 type Swap struct{ handler.AlwaysReversible }
 
 // Name returns "swap".

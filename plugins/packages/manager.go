@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A Manager is one package manager, registered under its name.
+// A Manager describes one package manager, such as apt: the systems that use it, its lock files and the Tool that
+// runs it.
 type Manager struct {
 	Systems []string // IDs in os-release, each exactly
 	// Signs that another program holds the lock: locked files, a lock file that exists only
@@ -52,7 +53,7 @@ type State struct {
 	All string
 }
 
-// A Package is installed, at least in part.
+// A Package is the state of a fully or partly installed package, such as its version and whether it is held.
 type Package struct {
 	Version string
 	Also    []string // other versions that are there beside it, as of kernels
@@ -78,14 +79,14 @@ func (p Package) String() string {
 	return p.Version + " (" + p.Broken + ")"
 }
 
-// An Offer is what the package index provides for a name.
+// An Offer lists the versions of a package that the repositories provide.
 type Offer struct {
 	Candidate string   // the version that the machine's preferences choose; empty: none
 	Versions  []string // all, newest first
 	Providers []string // packages that a virtual name or a group stands for
 }
 
-// A Change is what a package manager must do, in one transaction.
+// A Change is one transaction for a package manager, such as installing a list of packages.
 type Change struct {
 	Action
 	Items []Item // empty for Refresh and Repair
@@ -120,7 +121,7 @@ func (c Change) reinstalls() bool {
 	return slices.ContainsFunc(c.Items, func(i Item) bool { return i.Current.Broken == halfInstalled })
 }
 
-// Action is the kind of a Change.
+// Action is the operation of a Change, such as Install, Remove or Hold.
 type Action string
 
 // The actions.

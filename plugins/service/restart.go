@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Restart marks the place in a list of resources at which the services of the NodeConfig restart. It is
-// a barrier, so the NodeConfig does the work.
+// Restart is the handler that makes a NodeConfig's services restart at its position in spec.resources, instead of at
+// the end. It only marks that position; package nodeconfig performs the restarts.
 type Restart struct{ handler.AlwaysReversible }
 
 // Name returns "restart".

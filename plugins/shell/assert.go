@@ -19,7 +19,7 @@ import (
 // maxShown limits the observed value of an assertion, in bytes.
 const maxShown = 200
 
-// Assert compares what a command says with what is expected. It changes nothing.
+// Assert is the handler that runs a command and compares its result with the expected one. It changes nothing.
 type Assert struct{ handler.AlwaysReversible }
 
 // Name returns "assert".

@@ -28,7 +28,7 @@ const (
 	wrapper = `trap 'exit 143' HUP INT PIPE TERM; sh -ec "$1"; rm -f -- "$2" || true`
 )
 
-// Handler runs a command when its guards call for it.
+// Handler runs a shell command when its conditions, such as creates or unless, say that the command is needed.
 type Handler struct{ now func() time.Time }
 
 // New returns the handler.

@@ -30,7 +30,7 @@ const (
 
 type object = map[string]any
 
-// A Browser has one window.
+// A Browser is a headless Chromium with one window, which a test controls.
 type Browser struct{ session string }
 
 // Start starts a browser that can only reach 127.0.0.1, and stops with the test.

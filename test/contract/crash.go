@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Crashes describes a run of a product that is killed at every step.
+// Crashes describes a crash test, which kills an operation at each of its steps and checks the result.
 type Crashes struct {
 	// Setup creates a machine in the empty directory dir on which a run changes
 	// something.

@@ -44,7 +44,7 @@ type Handlers struct {
 	Reversible bool
 }
 
-// Good is a set of parameters with a suitable machine.
+// Good is a test case with valid parameters for a handler, and the set-up of a machine on which they work.
 type Good struct {
 	Name   string
 	Params map[string]string

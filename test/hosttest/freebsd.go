@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A FreeBSD is a Host with a fake rc.d, on which ops becomes root with su.
+// A FreeBSD is a Fake with rc.d instead of systemd, on which the user ops becomes root with su.
 type FreeBSD struct {
 	*Fake
 

@@ -49,7 +49,8 @@ func Administered(t testing.TB, root string) {
 	)(t, root)
 }
 
-// A Fake is an Administered root with a fake systemd. It only notes other commands.
+// A Fake is a scratch root with an administrator account and a fake systemd. It records other commands instead of
+// running them.
 type Fake struct {
 	T       *testing.T
 	Root    string

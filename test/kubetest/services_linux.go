@@ -86,7 +86,7 @@ func (c *Cluster) coreDNS(t testing.TB, ip, plugin string) *Daemon {
 	}
 }
 
-// Registry is registry.test.
+// Registry is the container registry of a test Cluster, which nodes reach as registry.test.
 type Registry struct {
 	images http.Handler
 	// Status, unless it is 0, is the HTTP status of all responses.

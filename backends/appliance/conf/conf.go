@@ -70,8 +70,8 @@ func FirstWord(text string) string {
 	return ""
 }
 
-// A Directive is a line of a server's configuration file. Only those that Keel reads are
-// kept, so none is a password. Names are in lower case.
+// A Directive is one setting in a server's configuration file, such as "port 6379". Its name is in lower case. The
+// parsers keep only the directives that Keel needs, so none holds a password.
 type Directive struct {
 	Line int
 	Name string

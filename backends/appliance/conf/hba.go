@@ -20,7 +20,7 @@ type HBARule struct {
 	Method  string
 }
 
-// An HBAName is a database or a role. A Quoted name is never a keyword such as all.
+// An HBAName is the name of a database or a role in pg_hba.conf. A Quoted name is never a keyword such as all.
 type HBAName struct {
 	Text   string
 	Quoted bool

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A MonitService is a service entry with its tests.
+// A MonitService is one "check" entry of Monit's configuration, with its tests.
 type MonitService struct {
 	Type   string // filesystem, system or network
 	Name   string

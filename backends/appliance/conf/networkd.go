@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// A Network is a file of systemd.network(5) with its drop-ins, as far as it configures
-// addresses.
+// A Network holds the address settings of one systemd.network(5) file and its drop-ins.
 type Network struct {
 	// Names holds the Name= patterns in [Match]. Conditions is set if [Match] has other
 	// keys, which Keel cannot evaluate.

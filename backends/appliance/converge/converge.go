@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// Options configure the targets of an apply.
+// Options configure the targets that keel spec apply runs.
 type Options struct {
 	Env plugin.Env
 	// Host must not cache queries, and its Spec must be set.
@@ -188,8 +188,8 @@ func keepFields(declared, observed drift.State, selected func(drift.Finding) boo
 	return kept
 }
 
-// ReportOnly is a section that apply does not correct. Drift in it is an error, so that
-// apply never claims that such a host matches its spec.
+// ReportOnly is the target for a section of the spec that keel spec apply can compare but not correct. Drift in it is
+// an error, so that apply never claims that such a host matches its spec.
 type ReportOnly struct {
 	drift.Target
 	reports func(drift.Finding) bool

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// HiddenDrift returns the target of keel diff for what apply would change or refuse although no field
-// drifts, such as the mode of a file or a hook that has not run. It has a field only for such a task.
+// HiddenDrift returns a target through which keel diff reports pending work that no field of the spec shows, such as
+// a wrong file mode or a hook that has not run.
 func HiddenDrift(o Options) drift.Target { return hiddenDrift{newTasks(&o)} }
 
 type hiddenDrift struct{ tasks []*task }

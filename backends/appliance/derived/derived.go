@@ -1,5 +1,5 @@
-// Package derived compares a host with what follows from its manifests: the state of the
-// overlays, the Monit file and the firewall.
+// Package derived compares a host with the settings that Keel derives from the appliance's manifests: the state of
+// the overlays, the Monit checks and the firewall.
 package derived
 
 import (
@@ -40,7 +40,7 @@ func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Ta
 	return all
 }
 
-// Unresolved returns the target that stands in for all others if the manifests are unusable.
+// Unresolved returns the single target that replaces Targets when the manifests cannot be used.
 func Unresolved(h observe.Inspector, cause error) drift.Target {
 	return &target{
 		id:   "overlays",

@@ -105,7 +105,8 @@ func (c Catalog) Top() (string, error) {
 	return tops[0], nil
 }
 
-// A Chain is an appliance resolved with its bases and their overlays.
+// A Chain is the manifest of an appliance together with those of the appliances it is built on, and their overlays.
+// For example, "web" may be built on "core".
 type Chain struct {
 	Appliances []*Manifest           // core first
 	Overlays   []*Manifest           // each after those it requires

@@ -59,7 +59,7 @@ func readRecord(h observe.Inspector, appliance string) (record, error) {
 	return last, nil
 }
 
-// A Selection is a chain with a state for each overlay.
+// A Selection is a Chain together with the choice of which overlays are enabled.
 type Selection struct {
 	*Chain
 	States   map[string]string // Enabled or Disabled, by overlay name

@@ -31,7 +31,8 @@ const (
 // Modes lists the installation modes.
 func Modes() []string { return []string{"simple", "cloud_simple", "cloud_advanced"} }
 
-// A Manifest describes what an appliance or an overlay runs.
+// A Manifest describes the processes, ports and health checks of an appliance or of an overlay, which is an optional
+// component such as a cache.
 type Manifest struct {
 	Version   int       `yaml:"manifest_version"`
 	Kind      string    `yaml:"kind"`
@@ -114,7 +115,7 @@ type Listener struct {
 	Address  string `yaml:"address,omitempty"`
 }
 
-// A Check is a health probe.
+// A Check is a health probe that Monit runs, such as an HTTP request to a port.
 type Check struct {
 	Name        string   `yaml:"name"`
 	Type        string   `yaml:"type"`
@@ -130,7 +131,7 @@ type Check struct {
 	Command     []string `yaml:"command,omitempty"`
 }
 
-// A Secret is a name that a spec may use under secrets.
+// A Secret declares a secret, such as a database password, that an instance spec may set under secrets.
 type Secret struct {
 	Name        string `yaml:"name"`
 	Description string `yaml:"description"`
@@ -138,7 +139,7 @@ type Secret struct {
 	Shared      bool   `yaml:"shared,omitempty"`
 }
 
-// An Option is a name that a spec may use under app.options.
+// An Option declares an application setting that an instance spec may set under app.options.
 type Option struct {
 	Name    string          `yaml:"name"`
 	Type    string          `yaml:"type"`

@@ -15,7 +15,8 @@ import (
 // anyLoopback makes Monit try each address of that name, and so both families.
 const anyLoopback = "localhost"
 
-// Services holds what the host says about the services of the manifests.
+// Services records where the services in the manifests really listen on a host, so that Monit's checks can be
+// adapted.
 type Services struct {
 	listeners []observe.Listener
 	// probed has the address of each check in the current ManifestFile. A service that is down

@@ -17,7 +17,7 @@ var checkName = regexp.MustCompile(`(?m)^check \w+ (keel[_-]\S+)`)
 // UnitCheck returns the name of the check that watches the unit of a process.
 func UnitCheck(p manifest.Process) string { return "keel-unit-" + p.Name }
 
-// Status compares Keel's files with what the running Monit does.
+// Status lists which of Keel's checks the running Monit monitors, has stopped monitoring, or does not have.
 type Status struct {
 	// Monitored checks run.
 	Monitored []string

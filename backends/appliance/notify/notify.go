@@ -41,7 +41,7 @@ type Settings struct {
 	WrittenBy string   `json:"written_by"`
 }
 
-// A Channel is an HTTP destination.
+// A Channel is a destination that receives alerts over HTTP: a webhook, ntfy or Telegram.
 type Channel struct {
 	ChatID    string `json:"chat_id,omitempty"`
 	TokenFile string `json:"token_file,omitempty"`
@@ -110,7 +110,7 @@ type Message struct {
 	Text  string `json:"text"`
 }
 
-// A Sender delivers messages.
+// A Sender delivers alerts to the configured channels.
 type Sender struct {
 	Run        command.Runner
 	Transport  http.RoundTripper

@@ -1,5 +1,6 @@
-// Package observe gives readers read-only access to a host and defines what they return.
-// Its subpackages contain the readers, which diff, inspect and apply share.
+// Package observe defines the Reader, which reads the actual value of spec fields such as the host name, and the
+// Inspector, which gives a Reader read-only access to a host. Its subpackages contain the readers, which diff,
+// inspect and apply share.
 package observe
 
 import (
@@ -44,8 +45,8 @@ type FS interface {
 	Lstat(path string) (host.Info, error)
 }
 
-// TextFS rejects binary or corrupted files: those with a NUL byte, as left by a power
-// failure, and those without any valid UTF-8 line outside comments.
+// TextFS is an FS that refuses to read binary or corrupted files: those with a NUL byte, as left by a power failure,
+// and those without any valid UTF-8 line outside comments.
 type TextFS struct {
 	*host.View
 	// Staged replaces the content of some files, see Host.Staged.
@@ -103,7 +104,7 @@ type Inspector struct {
 	Staged map[string]string
 }
 
-// NewInspector returns the host that env points to. Query results are cached.
+// NewInspector returns an Inspector for the host at env.Root. Query results are cached.
 func NewInspector(env plugin.Env) Inspector {
 	root := path.Clean(env.Root)
 	h := Inspector{Root: root, Live: root == "/", Now: env.Now}

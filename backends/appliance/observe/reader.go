@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A Reader observes all fields under Path. A declared field that it does not return is
-// absent on the host.
+// A Reader reads from a host the actual values of all spec fields below Path, such as network.interfaces. A declared
+// field that it does not return is absent on the host.
 type Reader struct {
 	Path string
 	Read func(ctx context.Context, h Inspector) []Reading
@@ -31,7 +31,7 @@ func (r Reader) Covers(p drift.Path) bool {
 	return false
 }
 
-// A Reading is an observed field with its provenance.
+// A Reading is the value that a Reader found for one field, with the file or command that it came from.
 type Reading struct {
 	// Field holds the value, nil if absent, or a drift.Unknown that covers the whole
 	// subtree. If a value and an Unknown share a path, diff compares the value and inspect

@@ -30,8 +30,8 @@ const (
 
 const agentDownMessage = "its agent has no ready Pod, so nothing checks the node"
 
-// AgentPods tells from the Pods of a DaemonSet which nodes have a living agent. Agents make no
-// requests at rest, so their last result looks the same whether or not anyone still checks it.
+// AgentPods finds out which nodes have a running agent, from the Pods of the agent's DaemonSet. The agents' results
+// cannot show that, because an idle agent writes nothing.
 type AgentPods struct {
 	// Namespace of the Pods. If it is empty, agents do not run in Pods, and all count as alive.
 	Namespace string

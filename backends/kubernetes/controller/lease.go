@@ -11,14 +11,14 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// LeaseStatus is what the controller's Lease shows.
+// LeaseStatus says whether a controller is running, according to its leader election Lease.
 type LeaseStatus struct {
 	Forbidden bool // the user may not read it
 	Running   bool
 	Renewed   time.Time // zero if there is no Lease
 }
 
-// LeaseWatch judges the controller's Lease over successive reads.
+// LeaseWatch detects whether a controller is running, by reading its leader election Lease repeatedly.
 type LeaseWatch struct {
 	renewTime time.Time // as last read, by the controller's clock
 	lastRead  time.Time
@@ -45,7 +45,8 @@ func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, n
 	return state, nil
 }
 
-// Evaluate trusts the controller's clock only until it has seen the Lease change, because ours may differ.
+// Evaluate returns the status that a Lease shows. It trusts the controller's timestamps only until it has seen the
+// Lease change, because the two clocks may differ.
 func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) LeaseStatus {
 	if lease.RenewTime == nil {
 		return LeaseStatus{}

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Orphaned says what a NodeConfig, which may be deleted, has left on the nodes. It returns "" if that is nothing.
+// Orphaned describes the objects that a NodeConfig no longer declares but that are still on the nodes, as in
+// "orphaned on node-1: /etc/motd". It returns "" if there are none. The NodeConfig may be deleted.
 func Orphaned(ctx context.Context, c client.Reader, name string) (string, error) {
 	nodes, err := listNodes(ctx, c)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package observation looks at a node from the controller, for the health checks of its agent. It keeps no
-// state and passes no judgement, so any leader can answer any request.
+// Package observation probes a node and its pods from the controller, on behalf of the health checks of the node's
+// agent. The agent evaluates the results. The package keeps no state, so any leader can answer any request.
 package observation
 
 import (
@@ -38,13 +38,13 @@ type Pods interface {
 	NetworkPolicies(ctx context.Context, namespace string) ([]networkingv1.NetworkPolicy, error)
 }
 
-// Network is a netprobe.Network.
+// Network probes TCP ports and cluster DNS. netprobe.Network implements it.
 type Network interface {
 	Connect(ctx context.Context, address string) error
 	ResolveInCluster(ctx context.Context, ip, domain string) error
 }
 
-// An Observer answers the requests of agents.
+// An Observer answers an agent's ObservationRequest, by reading the Pods of its node and probing them.
 type Observer struct {
 	Pods    Pods
 	Network Network

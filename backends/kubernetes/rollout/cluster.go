@@ -20,7 +20,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// Cluster is the input of Decide, which does not modify it.
+// Cluster is a snapshot of the RolloutPolicy, the NodeConfigs and the nodes. It is the input of Decide, which does
+// not modify it.
 type Cluster struct {
 	Policy  *v1alpha1.RolloutPolicy
 	Configs []v1alpha1.NodeConfig
@@ -39,7 +40,7 @@ type Cluster struct {
 	Now            time.Time
 }
 
-// Node combines a Node with its NodeState.
+// Node holds the fields of a Kubernetes Node that matter to rollouts, together with its NodeState.
 type Node struct {
 	Name    string
 	UID     types.UID

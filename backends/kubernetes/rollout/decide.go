@@ -19,7 +19,8 @@ const acceptTimeout = time.Minute
 // and a slot for the last report of a deleted node.
 const reportTimeout = 10 * time.Second
 
-// Decision is the result of Decide. Its maps and lists refer to nodes by name.
+// Decision lists the actions that Decide asks of the controller, such as assigning slots and draining nodes. Its maps
+// and lists refer to nodes by name.
 type Decision struct {
 	// Status must be stored before anything else is done.
 	Status v1alpha1.RolloutPolicyStatus

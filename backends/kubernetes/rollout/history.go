@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// RevisionSummary is what the nodes remember of one revision.
+// RevisionSummary is one entry of a NodeConfig's rollout history: a revision, and the nodes that have it, wait for it
+// or have rolled it back.
 type RevisionSummary struct {
 	Revision   string `json:"revision"`
 	Generation int64  `json:"generation"`

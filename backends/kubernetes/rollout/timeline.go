@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A Timeline is the course of the latest rollout of a NodeConfig.
+// A Timeline lists the waves of the latest rollout of a NodeConfig, for display.
 type Timeline struct {
 	Revision string // empty if no node has reported one
 	Waves    []Wave
@@ -15,7 +15,7 @@ type Timeline struct {
 	Unchanged int
 }
 
-// A Wave lists its nodes by what has become of them.
+// A Wave is a group of nodes that a rollout updates together. It lists them by outcome, such as updated or failed.
 type Wave struct {
 	Number int // from 1
 	// Start is the end of the wave before it, or the start of the rollout. End is when its last node reached

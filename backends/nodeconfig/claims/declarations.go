@@ -53,7 +53,7 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 	return stated
 }
 
-// Over returns the declarations of d for its claims, and those of older for all others.
+// Over merges two sets of declarations. For the given claims d applies, and for all others older.
 func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
 	maps.Copy(merged, older)

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Identity returns the claim that tells an object from all others. It is zero if there is none.
+// Identity returns the claim that uniquely identifies an object. It is zero if there is none.
 func Identity(o handler.Object) handler.Claim {
 	if o.ID.IsZero() || isKnown(o.ID) {
 		return o.ID
@@ -131,7 +131,7 @@ func (r *Registry) Runner(traits ...string) (name, id string) {
 	return "", ""
 }
 
-// A Part is a claim within a file.
+// A Part is a NodeConfig's claim on a part of a file, such as one line or key.
 type Part struct {
 	Holder string
 	Claim  handler.Claim

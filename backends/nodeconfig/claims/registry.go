@@ -16,9 +16,9 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Registry detects NodeConfigs that claim the same resource; the oldest one owns it, together
-// with those that declare the same.
-// Paths are compared after resolving symlinks and mounts.
+// Registry detects NodeConfigs that claim the same resource, such as /etc/motd. The oldest NodeConfig owns the
+// resource, and shares it with any that declare the same content. Paths are compared after resolving symlinks and
+// mounts.
 //
 // A NodeConfig that loses a conflict owns nothing. Suspended and invalid NodeConfigs keep
 // their resources, and no conflict is reported for an invalid one.
@@ -86,7 +86,7 @@ func (r *Registry) Set(id string, config *Claimant) {
 	r.set(id, config)
 }
 
-// An Entry is a claimant with its ID.
+// An Entry pairs a Claimant with its ID, for Registry.SetAll.
 type Entry struct {
 	ID       string
 	Claimant *Claimant

@@ -38,7 +38,7 @@ func (r *Registry) Complete(missing error, now time.Time) {
 	}
 }
 
-// Settled returns a *drift.Wait during the quiet period.
+// Settled returns a *drift.Wait if NodeConfigs have changed so recently that more claims may follow.
 func (r *Registry) Settled(now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

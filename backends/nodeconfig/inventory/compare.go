@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Condition says what has become of Keel's change.
+// A Condition says whether an object that Keel changed is still as Keel left it, is back in its original state, or
+// was modified by someone else.
 type Condition int
 
 // The conditions. That of an object is the highest among its parts.

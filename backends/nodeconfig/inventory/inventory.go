@@ -39,15 +39,15 @@ func format() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 128 << 20}
 }
 
-// A List holds the objects of one NodeConfig.
+// A List is the inventory of one NodeConfig: the files, packages and other objects that it has declared on the host.
 type List struct {
 	Name    string  `json:"name"`
 	Owner   Owner   `json:"owner,omitzero"`
 	Entries []Entry `json:"entries,omitempty"` // in the order in which they were declared
 }
 
-// Owner is what an agent needs to know once a NodeConfig is deleted. It has only Rollout if only the CLI
-// has applied it.
+// Owner holds the settings of a NodeConfig that an agent needs to prune it after its deletion. If only the CLI has
+// applied the NodeConfig, only Rollout is set.
 type Owner struct {
 	// Source names where the agent reads its NodeConfigs.
 	Source       string            `json:"source,omitempty"`
@@ -57,7 +57,7 @@ type Owner struct {
 	AllowLockout bool              `json:"allowLockout,omitempty"`
 }
 
-// An Entry is an object as one NodeConfig declared it.
+// An Entry is one item of a List: an object, such as "user ops", as the NodeConfig declared it.
 type Entry struct {
 	ID       string `json:"id"`
 	Label    string `json:"label"` // for messages, such as "user ops"

@@ -68,7 +68,8 @@ type edit struct {
 	After  []byte `json:"after,omitempty"`
 }
 
-// An Object is the history of one thing on the host.
+// An Object records how Keel has changed one file, package or other object, and its original state, which pruning
+// restores.
 type Object struct {
 	history
 	store   *Store
@@ -83,7 +84,7 @@ type Object struct {
 	request handler.Request
 }
 
-// ID returns the ID of the object that some texts identify.
+// ID returns an object ID that is derived from the given strings.
 func ID(identity ...string) string { return digest(identity) }
 
 // IDOf returns the ID of the object that a claim identifies.

@@ -23,7 +23,7 @@ type Preview struct {
 	Loss string
 }
 
-// PreviewOf returns what Restore would do with restorations that act, and adds to their Kept.
+// PreviewOf returns what Restore would do with the restorations, and appends to the Kept of each what would stay.
 func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 	for _, r := range all {
 		if err := p.addEdits(r); err != nil {

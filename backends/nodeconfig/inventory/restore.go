@@ -18,10 +18,11 @@ import (
 // commandTimeout bounds a command that reverts a change, such as stopping a unit.
 const commandTimeout = 15 * time.Minute
 
-// Unclaimed filters files down to those that pruning may touch.
+// Unclaimed is a function that returns those of the given files that no NodeConfig claims, and that pruning may
+// therefore change.
 type Unclaimed func(files []string) ([]string, error)
 
-// A Restoration is the pruning of one object.
+// A Restoration is the plan for pruning one object: which of its files are restored, and what has to stay.
 type Restoration struct {
 	*Object
 	// Kept says what stays on the host, and why. Each entry completes the sentence "keeping ...".

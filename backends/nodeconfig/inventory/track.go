@@ -13,7 +13,7 @@ import (
 // maxBackupWithoutPrune limits the files that are copied for a NodeConfig that does not ask for pruning, in bytes.
 const maxBackupWithoutPrune = 1 << 20
 
-// A Change follows one call of a handler on an object.
+// A Change records in an object's history what one call of a handler does to the object.
 type Change struct {
 	*Object
 	Options

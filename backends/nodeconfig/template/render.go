@@ -36,7 +36,7 @@ type Data struct {
 	Host HostQuerier
 }
 
-// A HostQuerier tells what a node has.
+// A HostQuerier answers the template functions that inspect the host, such as hasFile and hasPackage.
 type HostQuerier interface {
 	HasFile(path string) (bool, error)
 	HasPackage(name string) (bool, error)
@@ -53,7 +53,7 @@ type Object struct {
 	Values map[string]string
 }
 
-// A Run renders the values of one NodeConfig, which share the limits. If it has
+// A Run renders all templates of one NodeConfig, under shared limits on time and memory. If the NodeConfig has
 // Secrets, errors contain the position and the function, but no values.
 type Run struct {
 	data     Data

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/accounts"
 )
 
-// A Level is what an account can do from another machine.
+// A Level is the access that an account has over SSH: none, an ordinary login, or administrator.
 type Level int
 
 // The levels.
@@ -23,7 +23,8 @@ const (
 	Admin // root, or all commands through sudo; on FreeBSD also through su or doas
 )
 
-// An Account holds what decides whether a user can log in.
+// An Account holds the properties of a user that decide whether it can log in, such as its shell, groups and SSH
+// keys.
 type Account struct {
 	Name    string
 	UID     int
@@ -39,7 +40,8 @@ type Account struct {
 // AllGroups returns the supplementary groups and the primary one.
 func (a Account) AllGroups() []string { return append(slices.Clone(a.Groups), a.Primary) }
 
-// A LoginPolicy has the accounts of a machine by name, and its policies.
+// A LoginPolicy is a snapshot of who can log in to a host and become root: the accounts, sshd's configuration and the
+// rules of sudo.
 type LoginPolicy struct {
 	Name     string // which rules of sudo can depend on
 	Accounts map[string]Account
@@ -56,7 +58,7 @@ type LoginPolicy struct {
 	onlyRoot bool
 }
 
-// Level returns what an account can do, as far as the host's files show that it works.
+// Level returns the access that an account certainly has, according to the host's files.
 func (h LoginPolicy) Level(a Account) Level {
 	groups := a.AllGroups()
 	sshd := h.sshd.ForGroups(groups)
@@ -141,7 +143,7 @@ func (h LoginPolicy) opensShell(line string) bool {
 	return expiry == nil || expiry[1] > h.now.Format("20060102")
 }
 
-// CheckChange returns an error if replacing an account takes something away that no other account can do.
+// CheckChange returns an error if changing an account would remove a level of access that no other account has.
 func (h LoginPolicy) CheckChange(after Account) error {
 	before, exists := h.Accounts[after.Name]
 	if exists && !slices.Equal(h.keyFiles(before), h.keyFiles(after)) {

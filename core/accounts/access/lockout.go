@@ -63,7 +63,7 @@ func (h LoginPolicy) CheckTransition(after LoginPolicy) error {
 	return nil
 }
 
-// CheckFiles is CheckBecoming for the files of the later state.
+// CheckFiles reads the later state from files, and then acts like CheckTransition.
 func (h LoginPolicy) CheckFiles(files Files) error {
 	after, err := Read(Source{Files: files, OnlyLogins: true, Now: h.now})
 
@@ -77,7 +77,8 @@ func (h LoginPolicy) CheckFiles(files Files) error {
 	}
 }
 
-// CheckDraft is CheckFiles from the present state. If that is unreadable, the draft may be its repair, and passes.
+// CheckDraft returns an error if the changes in a draft would lock the administrators out. If the host's present
+// state is unreadable, the draft passes, because it may be the repair.
 func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
 	if h, err := Read(Source{Files: host.NewDraft(view), OnlyLogins: true, Now: now}); err == nil {
 		return h.CheckFiles(draft)

@@ -21,7 +21,7 @@ type Files interface {
 	Stat(name string) (host.Info, error)
 }
 
-// A Source gives Read the files of a host, as they are or as a change would leave them.
+// A Source is the input of Read: the files of a host, either as they are now or as a planned change would leave them.
 type Source struct {
 	Files Files
 	// KeyFiles reads the content of authorized_keys files. If it is nil, Files does.

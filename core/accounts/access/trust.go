@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// FileTrust holds the rules by which sshd ignores a file with keys.
+// FileTrust holds the rules on owners and modes, such as StrictModes, by which sshd ignores an authorized_keys file.
 type FileTrust struct {
 	files       Files
 	strictModes bool
@@ -31,7 +31,8 @@ func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
 	}
 }
 
-// An UntrustedPath is the file or directory because of which sshd ignores a file with keys.
+// An UntrustedPath is a file or directory whose owner or mode makes sshd ignore an authorized_keys file, such as a
+// world-writable ~/.ssh.
 type UntrustedPath struct {
 	Path string
 	Info host.Info // has the wrong mode or owner

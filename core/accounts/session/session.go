@@ -1,4 +1,5 @@
-// Package session finds out through which login a process was started, from its ancestors in /proc.
+// Package session finds out through which login a process was started, from its ancestors in /proc. keel confirm uses
+// it to accept only a console, or an SSH login that is newer than the change.
 package session
 
 import (
@@ -78,7 +79,7 @@ func (p process) isConsole() bool {
 	return p.name == "login" || slices.Contains(consoles, p.terminal>>8&0xfff)
 }
 
-// A Session is a process followed by its ancestors.
+// A Session is the chain of processes from one process up through its ancestors, such as keel, sudo, bash and sshd.
 type Session []process
 
 // Of returns the session of a process on a live host.

@@ -31,8 +31,8 @@ func FindOwned(ctx context.Context, run command.Runner, test, id string) string 
 	}
 }
 
-// KeepOwner turns the removal of an account that owns files into that of its memberships, because the next
-// account would get its number. It returns the reason, or "".
+// KeepOwner keeps an account that still owns files from being removed, because the next new account would get its ID
+// and so its files. Only its memberships are removed then. It returns the reason, or "".
 func (r *Reversal) KeepOwner(ctx context.Context, run command.Runner) string {
 	reason := FindOwned(ctx, run, "-"+r.Kind, r.Now[r.idKey()])
 

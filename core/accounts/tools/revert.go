@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Reversal takes one change to an account back, from the state that the account has now.
+// A Reversal is the plan for undoing one change to a user or group: the account's current state and the state to
+// restore.
 type Reversal struct {
 	Account
 	Now  State
@@ -155,7 +156,8 @@ func (r *Reversal) KeepLater() {
 	}
 }
 
-// Commands returns what leads from Now to Want, for a Native runner. The hash of a password is never an argument.
+// Commands returns the commands, such as usermod, that change the account from Now to Want. Run them with a Native
+// runner. The hash of a password is never an argument.
 func (r *Reversal) Commands() []command.Cmd {
 	switch {
 	case maps.Equal(r.Now, r.Want):

@@ -47,8 +47,8 @@ func AccountOf(change *host.AccountState) Account {
 
 func (a Account) String() string { return a.Kind + " " + a.Name }
 
-// A State holds the fields of an account that are not empty: those of passwd(5) and shadow(5), or the GID of a
-// group, and its memberships.
+// A State holds the non-empty fields of one account, by name. A user has the fields of passwd(5) and shadow(5), and a
+// group its GID. Memberships are fields too.
 type State map[string]string
 
 // Some keys of a State.
@@ -221,7 +221,7 @@ func (a Account) noteGroup(s State, group []string) {
 	}
 }
 
-// Stage gives the account a state in a draft.
+// Stage writes a state of the account to the account files of a draft, without changing the host.
 func (a Account) Stage(draft *host.Draft, s State) error {
 	for _, file := range a.files(draft) {
 		err := stageTable(draft, file, func(t table) table {

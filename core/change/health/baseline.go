@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Baseline names the checks that failed before a change.
+// A Baseline lists the health checks that were already failing before a change, so that the change is not blamed for
+// them.
 type Baseline struct {
 	// Skipped checks are ignored.
 	Skipped []string `json:"skipped,omitempty"`
@@ -17,8 +18,8 @@ type Baseline struct {
 	Deferred []string `json:"deferred,omitempty"`
 }
 
-// TakeBaseline runs checks before anything is changed. isOwed, which may be nil, selects those that an earlier
-// change has broken. They are not excused.
+// TakeBaseline runs the checks before a change, and records which fail. isOwed, which may be nil, selects the checks
+// that an earlier change has broken: those must pass after this change.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
@@ -47,7 +48,7 @@ func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) 
 	return b
 }
 
-// Select returns the checks that count.
+// Select returns the checks that a change must pass, given which were failing before it.
 func (b Baseline) Select(checks []Check) (selected []Check) {
 	for _, c := range checks {
 		if run := c.Run; slices.Contains(b.Deferred, c.Name) {
@@ -68,7 +69,7 @@ func (b Baseline) Select(checks []Check) (selected []Check) {
 	return selected
 }
 
-// PassedScripts filters the argument of Scripts.
+// PassedScripts returns those of the health check scripts that passed before the change.
 func (b Baseline) PassedScripts(scripts []string) (passed []string) {
 	for i, script := range scripts {
 		if !slices.Contains(slices.Concat(b.Skipped, b.Deferred), scriptName(i)) {

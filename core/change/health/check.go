@@ -1,4 +1,5 @@
-// Package health decides whether a change to a host has proved itself, for agents and commands alike.
+// Package health runs the health checks that decide whether a change to a host is kept or rolled back, such as
+// whether a restarted unit stays up. Both the agents and keel apply use it.
 package health
 
 import (
@@ -43,7 +44,8 @@ type Check struct {
 	QuotesConfig bool
 }
 
-// A DecisiveError is a failure that is not worth waiting out.
+// A DecisiveError is a failure of a health check that causes a rollback at once, without waiting for the check to
+// recover.
 type DecisiveError struct{ Err error }
 
 func (e *DecisiveError) Error() string { return e.Err.Error() }
@@ -114,7 +116,7 @@ func SplitSlow(checks []Check) (quick, slow []Check) {
 	return quick, slow
 }
 
-// FirstFailure runs the checks once. It spares a node the slow ones if it fails another.
+// FirstFailure runs the checks once, and returns the first failure. The slow checks run only if all others pass.
 func FirstFailure(ctx context.Context, checks []Check) error {
 	quick, slow := SplitSlow(checks)
 	if err := cmp.Or(RunAll(ctx, quick, false)...); err != nil {
@@ -126,7 +128,7 @@ func FirstFailure(ctx context.Context, checks []Check) error {
 	return cmp.Or(slices.DeleteFunc(RunAll(ctx, slow, false), isUnusable)...)
 }
 
-// Describe drops the context that would crowd the cause out of a status.
+// Describe returns the text of a failed check, shortened so that its cause fits in a status.
 func Describe(err error) string {
 	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
 		return failure.Unit + ": " + failure.Error()

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Watchdog reverts a change unless it hears in time that the checks pass.
+// A Watchdog receives the results of the health checks, and rolls a change back unless they pass in time.
 type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
@@ -29,7 +29,7 @@ func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confi
 	return errors.Join(errs...) == nil, cmp.Or(failure, heartbeatErr)
 }
 
-// A Watch follows a complete change until it has proved itself.
+// A Watch repeats the health checks after a change, until they have passed without a break for MinReady.
 type Watch struct {
 	Watchdog Watchdog
 	MinReady time.Duration

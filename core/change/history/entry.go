@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// An Entry is what one command, or one pass of an agent, has changed.
+// An Entry is one numbered change in keel history: everything that one command, or one pass of an agent, has changed.
 type Entry struct {
 	Number  int       `json:"number"`
 	Time    time.Time `json:"time"`
@@ -37,7 +37,8 @@ type Entry struct {
 	Documents []*Document `json:"documents,omitempty"`
 }
 
-// A Document is a NodeConfig, or a part of an Instance, and what became of it in one change.
+// A Document is the part of an Entry that concerns one NodeConfig, or one part of an instance spec. It holds the
+// result, and what an undo needs, such as the units to restart.
 type Document struct {
 	Name   string `json:"name"`
 	Source string `json:"source,omitempty"` // such as its file
@@ -72,7 +73,7 @@ type Document struct {
 	RetryOf int `json:"retryOf,omitempty"`
 }
 
-// A HealthChecks says how a change must prove itself.
+// HealthChecks holds the checks and timeouts from a document's spec.rollout. A change that fails them is rolled back.
 type HealthChecks struct {
 	// Checks are shell commands.
 	Checks []string `json:"checks,omitempty"`
@@ -88,7 +89,7 @@ type HealthChecks struct {
 	Drains bool `json:"drains,omitempty"`
 }
 
-// A Result is the state of a change.
+// A Result is the state of a change as keel history shows it, such as "applied" or "rolled back".
 type Result string
 
 // The results.
@@ -138,7 +139,8 @@ func (e *Entry) repairs(r *host.UndoRecord) bool {
 	return d != nil && d.Repair
 }
 
-// Follow classifies d by the latest change of the same document, which has the given number.
+// Follow marks d as a repair or a retry, by comparing it with the previous change of the same document, which has the
+// given number.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// Limits bound a history. The newest entry stays in any case, and so do those that are not decided.
+// Limits bound the number and total size of the entries in a history. The newest entry is always kept, and so are
+// those that are still running or unconfirmed.
 type Limits struct {
 	// Changes counts the entries that are not routine.
 	Changes int

@@ -203,7 +203,8 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 	})
 }
 
-// Settle records what a watchdog has decided about the changes that it had. An empty result keeps theirs.
+// Settle records the outcome of the changes that a watchdog supervised. If result is empty, each keeps its own
+// result.
 func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
 	undone := 0
 
@@ -229,7 +230,7 @@ func (s *Store) Settle(ctx context.Context, watchdog string, result Result, caus
 	return errors.Join(err, s.Reopen(ctx, undone))
 }
 
-// A Part names a document in a change.
+// A Part refers to one document of a history entry, by the entry's number and the document's name.
 type Part struct {
 	Number   int
 	Document string
@@ -281,7 +282,7 @@ func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
 	return errors.Join(err, errs)
 }
 
-// A Version is a document in a change.
+// A Version is a Document together with the number of the history entry that contains it.
 type Version struct {
 	*Document
 	Number int

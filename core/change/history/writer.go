@@ -73,7 +73,7 @@ func (w *Writer) open(ctx context.Context) error {
 	})
 }
 
-// Seal is host.UndoLog.Seal.
+// Seal completes the records of the changes made so far; see host.UndoLog.Seal.
 func (w *Writer) Seal(ctx context.Context) error {
 	if w.log == nil {
 		return nil

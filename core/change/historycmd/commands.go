@@ -18,7 +18,8 @@ import (
 
 const defaultLockTimeout = 5 * time.Minute
 
-// Backends holds what only the backends know.
+// Backends holds the callbacks through which keel history and keel undo use backend-specific logic, such as redacting
+// the secrets in a file.
 type Backends struct {
 	// Redact returns the text of a file without the values that look like secrets.
 	Redact func(path, text string) []byte
@@ -34,7 +35,7 @@ type Backends struct {
 	IsEnforced func(files *host.View, d *history.Document) bool
 }
 
-// Commands returns the commands.
+// Commands returns keel history, keel undo and keel confirm.
 func Commands(b Backends) []plugin.Command {
 	return []plugin.Command{historyCommand(b), undoCommand(b), confirmCommand()}
 }

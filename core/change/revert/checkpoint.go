@@ -19,8 +19,9 @@ import (
 // maxCopy limits a file in a Checkpoint, in bytes.
 const maxCopy = 1 << 20
 
-// A Checkpoint holds what let the administrators log in at one moment, including the hashes of their passwords.
-// A script or a package can change any of that without a record, and the checkpoint then makes up for it.
+// A Checkpoint is a copy of the accounts and files that let the administrators log in, including their password
+// hashes. Scripts and packages can change those without writing undo records, so a rollback restores access from the
+// checkpoint.
 type Checkpoint struct {
 	Accounts []host.AccountState `json:"accounts,omitempty"`
 	Files    []FileCopy          `json:"files,omitempty"`
@@ -32,7 +33,7 @@ type Checkpoint struct {
 	Enabled []string `json:"enabled,omitempty"`
 }
 
-// A FileCopy is one path of a Checkpoint.
+// A FileCopy is the saved metadata and content of one file in a Checkpoint.
 type FileCopy struct {
 	State   host.FileState `json:"state"`
 	Content []byte         `json:"content,omitempty"`

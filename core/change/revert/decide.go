@@ -18,8 +18,8 @@ const maxText = 4 << 20
 
 const changedSince = "it has changed since"
 
-// A FileReversal has the state of a path before and after an action. A text is nil if the content is large,
-// or stays as it is.
+// A FileReversal holds the current state of a file and the state that an Action restores. A text is nil if the
+// content is large, or stays as it is.
 type FileReversal struct {
 	Now      host.Fingerprint
 	NowText  []byte

@@ -1,5 +1,6 @@
-// Package revert plans and makes the way back from recorded changes. It starts from the present state of the
-// host, and changes accounts only with their tools. keel undo, the lockout guard and the watchdog all use it.
+// Package revert undoes the changes that an undo log records, for example by restoring files and removing new users.
+// It starts from the present state of the host, and changes accounts only with their tools. keel undo, the lockout
+// guard and the watchdog all use it.
 package revert
 
 import (
@@ -10,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Mode says what happens to something that someone has changed since.
+// A Mode says whether a Plan keeps or overwrites a file or account that someone else has edited since Keel's change.
 type Mode int
 
 // The modes. All of them keep later edits to other lines of a shared file.
@@ -48,7 +49,7 @@ type Options struct {
 	Superseded map[string]string
 }
 
-// A Verb is what an Action does.
+// A Verb is the kind of an Action, such as "restore", "remove" or "keep".
 type Verb string
 
 // The verbs.
@@ -65,7 +66,7 @@ const (
 	Impossible Verb = "impossible"
 )
 
-// An Action is the way back from one change.
+// An Action is the step of a Plan that undoes one recorded change, such as restoring /etc/motd.
 type Action struct {
 	Verb Verb
 	// Object is a path, an account or a command.
@@ -100,7 +101,8 @@ func (a *Action) Acts() bool { return a.Verb == Restore || a.Verb == Remove || a
 // Stays reports whether something stays that a later attempt could undo.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
 
-// A Plan reverts changes. It can be interrupted at any point, and a new one continues.
+// A Plan is the list of actions that undo recorded changes. It can be interrupted at any point: a new Plan for the
+// same records does the rest.
 type Plan struct {
 	Options
 

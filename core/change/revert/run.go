@@ -17,13 +17,13 @@ import (
 // Timeout bounds one recorded command, and one job of systemd.
 const Timeout = 90 * time.Second
 
-// ApplyEarly makes only the actions on files and accounts, as is possible early in a boot.
+// ApplyEarly restores only files and accounts, which is possible early in a boot.
 func (p *Plan) ApplyEarly(ctx context.Context) {
 	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
 }
 
-// Apply makes the actions, and then lets the units read the result. units is nil if no init system runs.
-// It returns what went wrong with those; the actions have their own errors.
+// Apply performs the actions, and then restarts or reloads the units. units is nil if no init system runs. It returns
+// the errors of the units only; each Action has its own Err.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 

@@ -29,7 +29,8 @@ type finishedRecord struct {
 	At session.Moment `json:"at"` // 0 while it runs, or if it was killed
 }
 
-// CheckIdle returns an error while the change of a command is undecided, or is being reverted.
+// CheckIdle returns an error while an earlier command's change awaits its health checks or a confirmation, or is
+// being rolled back.
 func CheckIdle(env plugin.Env, tree *host.Tree) error {
 	if err := checkDecided(watchdog.Open(tree, env, watchdog.Confirm)); err != nil {
 		return err

@@ -106,7 +106,7 @@ func (t *Transaction) CheckIdle() error {
 	}
 }
 
-// WithRemedy adds to a refusal of the guard how to override it.
+// WithRemedy adds a hint on how to override the lockout guard to an error from that guard.
 func (t *Transaction) WithRemedy(lockout error) error {
 	switch {
 	case t.Agent:

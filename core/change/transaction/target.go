@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A Documented target says which document it stands for.
+// Documented is implemented by a target that can describe its document, such as a NodeConfig, for the history.
 type Documented interface {
 	// Document returns a new value each time. Its Name is set by the caller.
 	Document() *history.Document

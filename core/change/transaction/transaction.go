@@ -1,4 +1,6 @@
-// Package transaction is the one way in which Keel changes a host: plan, guard, change, check, record.
+// Package transaction wraps every change that Keel makes to a host. It refuses changes that would lock the
+// administrators out, records the others in the history, and has them rolled back if health checks fail or a required
+// confirmation does not arrive.
 //
 // A Transaction is the drift.Supervisor of the runs of a command or an agent, and the host.Recorder of their
 // handlers. So it sees each plan before its first step, and each change before it is made.
@@ -47,8 +49,9 @@ type Options struct {
 	SkipRollout bool
 }
 
-// A Transaction makes one entry of the history, and after Finish another. It reads and writes nothing until a
-// target has something to change. Use it on one goroutine.
+// A Transaction guards the changes of one command, or one pass of an agent, and records them as one history entry.
+// After Finish it can be used for the next entry. It reads and writes nothing until a target has something to change.
+// Use it on one goroutine.
 type Transaction struct {
 	Options
 
@@ -239,7 +242,7 @@ func UndoCommand(env plugin.Env, number int) string {
 	return command.Cmd{Argv: argv}.String()
 }
 
-// A Summary is the outcome of a Transaction.
+// A Summary is the outcome of a Transaction: the number of its history entry, and the time left to confirm it.
 type Summary struct {
 	// Number is that of the change in the history, or 0 if nothing was changed.
 	Number int `json:"change,omitempty"`

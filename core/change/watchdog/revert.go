@@ -87,7 +87,8 @@ func (w *Watchdog) cause() string {
 // Revert rolls back an aborted update in this process, for when the watchdog cannot run.
 func (w *Watchdog) Revert(ctx context.Context) error { return w.revert(ctx, false) }
 
-// RevertAndClose is Revert, Result and Close. The watchdog may be doing the first at the same time.
+// RevertAndClose calls Revert, Result and Close in that order. The watchdog process may be reverting at the same
+// time.
 func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
 	if err := w.Revert(ctx); err != nil {
 		return Result{}, err

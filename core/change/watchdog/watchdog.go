@@ -76,7 +76,7 @@ const (
 	rebootUndoing   = "reboot-undoing"
 )
 
-// Update is what the watchdog needs to know about a change.
+// Update describes the change that a Watchdog supervises: its deadlines, and the units to restart after a rollback.
 type Update struct {
 	// UnhealthyTimeout is the longest time between two heartbeats that report health.
 	UnhealthyTimeout time.Duration `json:"unhealthyTimeout"`
@@ -130,7 +130,7 @@ type Result struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-// InHistory returns the result of the change that was rolled back.
+// InHistory converts the result of a rollback to the result that keel history shows.
 func (r Result) InHistory() history.Result {
 	if len(r.Problems) > 0 {
 		return history.PartlyUndone
@@ -147,7 +147,8 @@ func (r Result) String() string {
 	return "rolled back: " + r.Cause
 }
 
-// A Watchdog supervises one update at a time. All its state is on the host.
+// A Watchdog rolls back an update unless the update is committed in time. It supervises one update at a time. All its
+// state is on the host.
 type Watchdog struct {
 	tree *host.Tree
 	run  command.Runner
@@ -160,7 +161,7 @@ func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
 	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name}
 }
 
-// Name returns the name that Open got.
+// Name returns the name that was passed to Open.
 func (w *Watchdog) Name() string { return w.name }
 
 func (w *Watchdog) path(file string) string {

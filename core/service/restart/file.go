@@ -17,7 +17,7 @@ func FileFormat() statefile.Format {
 	return statefile.Format{Version: 1, Strict: true, Indent: true}
 }
 
-// A File is a Journal in a file of a machine. Save is synced before it returns.
+// A File is a Journal that is stored in a file on the managed machine. Save is synced before it returns.
 type File struct {
 	tree *host.Tree
 	path string

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// An Entry is one journal in a directory. If Err is set, the journal is unreadable and
+// An Entry is one restart journal that List has found in a directory. If Err is set, the journal is unreadable and
 // Record is empty.
 type Entry struct {
 	Name   string // file name without the suffix

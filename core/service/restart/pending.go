@@ -25,8 +25,8 @@ const (
 	ReloadUnits = "reload"
 )
 
-// Pending performs the restarts that changes to one object require. It survives SIGKILL
-// between any two steps, because the next run resumes from the journal.
+// Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
+// edited its configuration. It survives SIGKILL between any two steps, because the next run resumes from the journal.
 type Pending struct {
 	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
 	Journal    Journal
@@ -105,8 +105,8 @@ func (p Pending) After(change drift.Planner, units Units, paths []string) drift.
 	return &target{Planner: change, pending: p, units: units, paths: paths}
 }
 
-// Leftover returns a target for a record whose change is no longer managed: its pending
-// restarts still happen.
+// Leftover returns a target that completes the pending restarts of a change that is no longer managed, such as that
+// of a deleted NodeConfig.
 func (p Pending) Leftover(id string) drift.Planner { return leftover{id, p} }
 
 type leftover struct {

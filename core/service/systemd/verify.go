@@ -59,7 +59,7 @@ func (v Verifier) CrashLooping(s State) bool {
 	return s.ActiveState == "activating" || s.Uptime < v.Window || stillRecovering
 }
 
-// Invocation tracks a started unit through its stability window.
+// Invocation tracks one start of a unit, until the unit has stayed up for Verifier.Window.
 type Invocation struct {
 	Unit string
 

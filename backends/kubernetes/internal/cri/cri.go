@@ -1,5 +1,5 @@
-// Package cri asks the container runtime of a node whether it does its job, through the kubelet's
-// Container Runtime Interface.
+// Package cri checks that a node's container runtime works, for example by starting a pod or pulling an image. It
+// uses the Container Runtime Interface, as the kubelet does.
 package cri
 
 import (

@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// List is the list type for a partially decoded object type T.
+// List is a Kubernetes list whose items have the type T, which decodes only some fields of an object.
 type List[T any, P interface {
 	*T
 	runtime.Object

@@ -191,7 +191,7 @@ func (t noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
 	)
 }
 
-// Outcome is the result of a write, for metrics.
+// Outcome classifies the result of a write to the API server, as a label for metrics.
 type Outcome string
 
 // Outcomes of a write. Withheld writes were not attempted.

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A Process runs on the host itself, and not in a container.
+// A Process is a program, such as the kubelet, that runs directly on the host and not in a container.
 type Process struct {
 	Name string
 	Args []string

@@ -1,7 +1,7 @@
 // Package healthcheck has the built-in health checks of a Kubernetes node. They ask what the users of a cluster
 // would: whether pods start, stay Ready, reach a Service, resolve names and get their images.
 //
-// Each compares the node with a Baseline from before the update, and requires only what worked then.
+// Each check compares the node with a Baseline from before the update, and requires only what worked then.
 package healthcheck
 
 import (
@@ -19,12 +19,13 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// An Observer asks the controller how it sees this node. It waits for the answer until ctx is done.
+// An Observer requests the controller's view of this node, such as which of its pods are Ready. It waits for the
+// answer until ctx is done.
 type Observer interface {
 	Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error)
 }
 
-// Checker checks one node.
+// A Checker provides the built-in health checks of one Kubernetes node, such as whether a new pod starts.
 type Checker struct {
 	Client   *kubeclient.Client
 	Observer Observer
@@ -33,7 +34,8 @@ type Checker struct {
 	Now      func() time.Time
 }
 
-// Baseline is a node before an update. It is stored, and may hold data of Secrets.
+// Baseline records what worked on a node before an update, so that the health checks require only that afterwards. It
+// is stored, and may hold data of Secrets.
 type Baseline struct {
 	// Problems are the types of the conditions that reported one.
 	Problems []string `json:"problems,omitempty"`
@@ -51,7 +53,7 @@ type Baseline struct {
 	Observation *v1alpha1.Observation `json:"observation,omitempty"`
 }
 
-// Connectivity is what a node and its pods could connect to.
+// Connectivity records which connections worked before an update: to Services, name servers, registries and pods.
 type Connectivity struct {
 	ClusterDNS ClusterDNS `json:"clusterDNS,omitzero"`
 	Paths      []Path     `json:"paths,omitempty"`
@@ -62,7 +64,7 @@ type Connectivity struct {
 	Inbound map[int]bool `json:"inbound,omitempty"`
 }
 
-// An Answer grades the response of a server. A higher one is better.
+// An Answer is how a name server or a registry responded: Unreachable, Refused or Served. A higher value is better.
 type Answer int
 
 // The answers.

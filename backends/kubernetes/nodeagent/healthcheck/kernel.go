@@ -50,8 +50,8 @@ func declaredArguments(view *host.View) (arguments []string, _ error) {
 	return arguments, nil
 }
 
-// MissingArguments returns the words that a rendered spec keeps on the kernel's command line, and that the files
-// of the boot loader have, but the running kernel does not. If that is unknown, an update's check reports it.
+// MissingArguments returns the kernel arguments that need a reboot: the spec declares them and the boot loader has
+// them, but the running kernel does not. If that is unknown, an update's check reports it.
 func MissingArguments(root string, spec *v1alpha1.NodeConfigSpec) (missing []string) {
 	view, err := host.OpenView(root)
 	if err != nil {

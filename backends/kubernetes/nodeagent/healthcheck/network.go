@@ -42,7 +42,7 @@ const (
 	fromOtherNode  = "other node"
 )
 
-// A Path is a kind of connection that has worked.
+// A Path is a network connection that worked before an update, such as from a pod to cluster DNS.
 type Path struct {
 	// Check is CheckService, CheckClusterDNS or CheckPodPorts.
 	Check string `json:"check"`
@@ -61,7 +61,7 @@ func (p Path) kind() Path {
 	return p
 }
 
-// ClusterDNS is what the kubelet tells new pods.
+// ClusterDNS holds the name servers and the domain that the kubelet configures in new pods.
 type ClusterDNS struct {
 	Servers []string `json:"servers,omitempty"`
 	Domain  string   `json:"domain,omitempty"`

@@ -24,7 +24,7 @@ const (
 	pullTimeout = 3 * surveyTimeout
 )
 
-// A Registry is one from which a node has an image.
+// A Registry is a container registry from which the node has an image, with its response to a test pull.
 type Registry struct {
 	Name  string `json:"name"`
 	Image string `json:"image,omitempty"`

@@ -21,7 +21,7 @@ import (
 // NoHandler is the handler label for unknown types and orphaned restarts.
 const NoHandler = "none"
 
-// Result is the result of a run.
+// Result is the value of the metric label that says how a run of a NodeConfig ended.
 type Result uint8
 
 // Results of a run. Waiting (deferred) and RebootRequired count as neither success nor failure.
@@ -55,7 +55,7 @@ const (
 	Event  Kind = "event"
 )
 
-// Outcome is the result of a write.
+// Outcome is the value of the metric label that says how a write to the API server ended.
 type Outcome string
 
 // Outcomes of a write. Withheld writes were too large or rate-limited.

@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A NodeChecker provides the checks that every update must pass.
+// A NodeChecker provides the built-in health checks that every update must pass. healthcheck.Checker implements it.
 type NodeChecker interface {
 	// PodPorts returns the ports on which pods listen.
 	PodPorts(ctx context.Context) []int

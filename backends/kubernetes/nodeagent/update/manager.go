@@ -28,7 +28,7 @@ type Coordinator interface {
 	RebootConfirmed(request int64) bool
 }
 
-// Catalog provides the desired state.
+// Catalog gives the Manager the latest NodeConfigs, rendered for this node.
 type Catalog interface {
 	// Sync reads the changes of the source.
 	Sync(ctx context.Context)
@@ -42,7 +42,8 @@ type Catalog interface {
 	Invalidate(name string)
 }
 
-// Manager tracks the revisions on one host. Use it only on the goroutine of the agent's loop.
+// Manager applies and rolls back revisions of NodeConfigs on one host, and tracks which revision of each is in
+// effect. Use it only on the goroutine of the agent's loop.
 type Manager struct {
 	Env     plugin.Env
 	Catalog Catalog
@@ -68,7 +69,8 @@ type Applied struct {
 	Restarts int
 }
 
-// Selection tells the agent how to run a NodeConfig.
+// Selection tells the agent which revision of a NodeConfig to enforce. For example, a node that waits for an update
+// slot keeps enforcing the previous revision.
 type Selection struct {
 	// Enforce is the content to run, or nil.
 	Enforce *nodeconfig.Config
@@ -149,8 +151,8 @@ func (m *Manager) manages(c *nodeconfig.Config) bool {
 	return c.Rollout != nil || brokenButKnown
 }
 
-// Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
-// report. It changes only Keel's own files.
+// Select decides which revision of the rendered NodeConfig c to enforce, and publishes the node's rollout report. It
+// changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 	if c != nil && c.Deleted {
 		m.followRename(ctx, c.Name)

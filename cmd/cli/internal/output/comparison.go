@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Comparison collects the results of diff.
+// Comparison collects and prints the results of keel diff.
 type Comparison struct {
 	Spec string
 	Root string

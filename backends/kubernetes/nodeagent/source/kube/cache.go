@@ -145,7 +145,7 @@ func (c *Cache) Wait() {
 // Notify returns a channel that is signalled after each change.
 func (c *Cache) Notify() <-chan struct{} { return c.notify }
 
-// Wake signals that channel.
+// Wake signals the channel that Notify returns.
 func (c *Cache) Wake() {
 	c.notify.Notify()
 }

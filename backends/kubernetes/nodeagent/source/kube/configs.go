@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// NodeConfig is an added or modified object.
+// NodeConfig is a NodeConfig that was added or modified on the API server, as Cache.Drain returns it.
 type NodeConfig struct {
 	Metadata
 	Name     string

@@ -6,7 +6,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// SetOrphaned queues what a NodeConfig has left on the node. An empty list removes its entry.
+// SetOrphaned queues a write of the objects that a NodeConfig no longer declares, but that are still on the node. An
+// empty list removes its entry.
 func (r *Store) SetOrphaned(name string, objects v1alpha1.ObjectList) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -15,7 +16,8 @@ func (r *Store) SetOrphaned(name string, objects v1alpha1.ObjectList) {
 	r.wakeups.Notify()
 }
 
-// SetOrphanedByDeletion queues what all deleted NodeConfigs have left on the node, by their names.
+// SetOrphanedByDeletion queues a write of the objects that deleted NodeConfigs still have on the node, by NodeConfig
+// name.
 func (r *Store) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -24,7 +24,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Mode selects where statuses are written.
+// Mode selects whether a node's results are written to the status of each NodeConfig or to the node's NodeState.
 type Mode string
 
 const (
