@@ -149,7 +149,7 @@ func TestCheckChange_sharedKeys(t *testing.T) {
 	}
 }
 
-func TestCheckBecoming(t *testing.T) {
+func TestCheckTransition(t *testing.T) {
 	hosts := map[Level]LoginPolicy{
 		Admin: newMachine().read(t),
 		Login: newMachine(tree{rootKeys: "", "etc/sudoers": ""}).read(t),

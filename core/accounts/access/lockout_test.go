@@ -98,7 +98,7 @@ func TestAdministrators(t *testing.T) {
 	}
 }
 
-func TestCheckBecoming_rootIsEnough(t *testing.T) {
+func TestCheckTransition_rootIsEnough(t *testing.T) {
 	if err := newMachine().read(t).CheckTransition(newMachine(tree{opsKeys: ""}).read(t)); err != nil {
 		t.Error(err)
 	}

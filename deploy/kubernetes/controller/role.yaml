@@ -86,7 +86,7 @@ rules:
   resources:
   - nodestates
   verbs:
-  - grant
+  - assign
   - list
   - patch
   - watch

@@ -198,7 +198,7 @@ spec:
                 description: |-
                   Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
                   leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
-                  only reported as left behind.
+                  only reported as orphaned.
                 type: boolean
               reload:
                 description: |-
@@ -543,7 +543,7 @@ spec:
               nodes:
                 additionalProperties:
                   description: |-
-                    NodeStatus is the result on one node. The agent updates it only when a run changes the
+                    NodeStatus is the result of reconciling a NodeConfig on one node. The agent updates it only when a run changes the
                     node or has a different outcome.
                   properties:
                     bootID:

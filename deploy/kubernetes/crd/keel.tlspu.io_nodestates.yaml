@@ -23,8 +23,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          NodeState connects one node to the controller during rollouts. Large clusters also use it
-          instead of status.nodes. It is named after its Node and garbage-collected with it.
+          NodeState is the object through which one node's agent and the controller communicate during rollouts. In large
+          clusters it also holds the node's results, instead of status.nodes of each NodeConfig. It is named after its Node
+          and garbage-collected with it.
         properties:
           apiVersion:
             description: |-
@@ -48,8 +49,9 @@ spec:
             properties:
               accepted:
                 additionalProperties:
-                  description: Grant gives a node one turn, in which it applies revisions
-                    or rolls one back.
+                  description: |-
+                    SlotSpec describes an update slot: the controller's permission for one node to apply revisions, or to roll one
+                    back.
                   properties:
                     disruption:
                       description: Disruption is what the controller has prepared
@@ -60,20 +62,20 @@ spec:
                       - Reboot
                       type: string
                     id:
-                      description: ID increases with every grant in the cluster.
+                      description: ID increases with every slot in the cluster.
                       format: int64
                       type: integer
                     nodeConfig:
                       description: NodeConfig is the name of the NodeConfig.
                       type: string
                     purpose:
-                      description: Purpose is Trial, Join or Repair.
+                      description: Purpose is Canary, Join or Repair.
                       type: string
                     revision:
                       description: Revision is the revision to apply or to roll back.
                       type: string
                     revoked:
-                      description: Revoked grants can no longer be accepted.
+                      description: Revoked slots can no longer be accepted.
                       type: boolean
                     rollback:
                       description: Rollback makes the node return to its previous
@@ -88,7 +90,8 @@ spec:
                       description: With lists the revisions that follow it. All share
                         one reboot, one run of the checks and one outcome.
                       items:
-                        description: GrantedRevision is one revision of a Grant.
+                        description: SlotRevision names a NodeConfig and the revision
+                          of it that a node may apply in an update slot.
                         properties:
                           nodeConfig:
                             description: NodeConfig is the name of the NodeConfig.
@@ -108,8 +111,8 @@ spec:
                   - revision
                   type: object
                 description: |-
-                  Accepted keeps, for each NodeConfig, the last grant that the agent accepted before Grant
-                  replaced it. A report affects other nodes only if it answers one of these grants.
+                  Accepted keeps, for each NodeConfig, the last slot that the agent accepted before Slot
+                  replaced it. A report affects other nodes only if it belongs to one of these slots.
                 maxProperties: 1000
                 type: object
               confirmedReboot:
@@ -117,66 +120,6 @@ spec:
                   controller found the node empty.
                 format: int64
                 type: integer
-              grant:
-                description: |-
-                  Grant is the latest grant. It stays after it was used or revoked, so that an outdated
-                  controller cannot deliver it again.
-                properties:
-                  disruption:
-                    description: Disruption is what the controller has prepared the
-                      node for.
-                    enum:
-                    - None
-                    - Drain
-                    - Reboot
-                    type: string
-                  id:
-                    description: ID increases with every grant in the cluster.
-                    format: int64
-                    type: integer
-                  nodeConfig:
-                    description: NodeConfig is the name of the NodeConfig.
-                    type: string
-                  purpose:
-                    description: Purpose is Trial, Join or Repair.
-                    type: string
-                  revision:
-                    description: Revision is the revision to apply or to roll back.
-                    type: string
-                  revoked:
-                    description: Revoked grants can no longer be accepted.
-                    type: boolean
-                  rollback:
-                    description: Rollback makes the node return to its previous revision.
-                    type: boolean
-                  starting:
-                    description: |-
-                      Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-                      success widens no wave.
-                    type: boolean
-                  with:
-                    description: With lists the revisions that follow it. All share
-                      one reboot, one run of the checks and one outcome.
-                    items:
-                      description: GrantedRevision is one revision of a Grant.
-                      properties:
-                        nodeConfig:
-                          description: NodeConfig is the name of the NodeConfig.
-                          type: string
-                        revision:
-                          description: Revision is the revision to apply.
-                          type: string
-                      required:
-                      - nodeConfig
-                      - revision
-                      type: object
-                    type: array
-                    x-kubernetes-list-type: atomic
-                required:
-                - id
-                - nodeConfig
-                - revision
-                type: object
               observation:
                 description: Observation answers status.observationRequest.
                 properties:
@@ -185,8 +128,9 @@ spec:
                       Connections says for each address of the request whether the controller could connect to it. It is empty
                       if the controller runs on this node.
                     items:
-                      description: Outcome is the result of a probe. It is empty if
-                        there was none, or if its result is unknown.
+                      description: |-
+                        Outcome is the result of a probe by the controller: Passed or Failed. It is empty if the probe did not run, or if
+                        its result is unknown.
                       type: string
                     type: array
                     x-kubernetes-list-type: atomic
@@ -216,8 +160,8 @@ spec:
                     description: Pods are those on the node that are meant to keep
                       running.
                     items:
-                      description: ObservedPod is the state of a pod. All agents can
-                        read it, so it has no name.
+                      description: ObservedPod is the state of one pod in an Observation.
+                        It omits the pod's name, because all agents can read it.
                       properties:
                         connection:
                           description: Connection says whether the controller could
@@ -262,19 +206,80 @@ spec:
                 required:
                 - requestID
                 type: object
+              slot:
+                description: |-
+                  Slot is the latest update slot that the controller has assigned to the node. It stays after it was used or
+                  revoked, so that an outdated controller cannot deliver it again.
+                properties:
+                  disruption:
+                    description: Disruption is what the controller has prepared the
+                      node for.
+                    enum:
+                    - None
+                    - Drain
+                    - Reboot
+                    type: string
+                  id:
+                    description: ID increases with every slot in the cluster.
+                    format: int64
+                    type: integer
+                  nodeConfig:
+                    description: NodeConfig is the name of the NodeConfig.
+                    type: string
+                  purpose:
+                    description: Purpose is Canary, Join or Repair.
+                    type: string
+                  revision:
+                    description: Revision is the revision to apply or to roll back.
+                    type: string
+                  revoked:
+                    description: Revoked slots can no longer be accepted.
+                    type: boolean
+                  rollback:
+                    description: Rollback makes the node return to its previous revision.
+                    type: boolean
+                  starting:
+                    description: |-
+                      Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+                      success widens no wave.
+                    type: boolean
+                  with:
+                    description: With lists the revisions that follow it. All share
+                      one reboot, one run of the checks and one outcome.
+                    items:
+                      description: SlotRevision names a NodeConfig and the revision
+                        of it that a node may apply in an update slot.
+                      properties:
+                        nodeConfig:
+                          description: NodeConfig is the name of the NodeConfig.
+                          type: string
+                        revision:
+                          description: Revision is the revision to apply.
+                          type: string
+                      required:
+                      - nodeConfig
+                      - revision
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                required:
+                - id
+                - nodeConfig
+                - revision
+                type: object
             type: object
           status:
             description: Status is written by the agent.
             properties:
-              acceptedGrantID:
-                description: AcceptedGrantID is the latest grant that the agent has
+              acceptedSlotID:
+                description: AcceptedSlotID is the latest slot that the agent has
                   acted on.
                 format: int64
                 type: integer
               configs:
                 additionalProperties:
                   description: |-
-                    NodeStatus is the result on one node. The agent updates it only when a run changes the
+                    NodeStatus is the result of reconciling a NodeConfig on one node. The agent updates it only when a run changes the
                     node or has a different outcome.
                   properties:
                     bootID:
@@ -333,17 +338,6 @@ spec:
                   NodeConfigs.
                 maxProperties: 1000
                 type: object
-              leftBehind:
-                additionalProperties:
-                  description: ObjectList names objects on a host for people, as in
-                    "user ops, /etc/motd".
-                  maxLength: 256
-                  type: string
-                description: |-
-                  LeftBehind says, by the name of a NodeConfig, what is still on the node although that no longer
-                  declares it, or no longer exists.
-                maxProperties: 1000
-                type: object
               observationRequest:
                 description: ObservationRequest asks the controller to look at the
                   node during an update.
@@ -374,6 +368,17 @@ spec:
                 required:
                 - id
                 type: object
+              orphaned:
+                additionalProperties:
+                  description: ObjectList is a human-readable list of objects on a
+                    host, such as "user ops, /etc/motd".
+                  maxLength: 256
+                  type: string
+                description: |-
+                  Orphaned says, by the name of a NodeConfig, what is still on the node although that no longer
+                  declares it, or no longer exists.
+                maxProperties: 1000
+                type: object
               rollouts:
                 additionalProperties:
                   description: NodeRollout is an agent's report on the rollout of
@@ -399,18 +404,12 @@ spec:
                         revision, as it does when a Secret gets a new annotation.
                       maxLength: 64
                       type: string
-                    grantID:
-                      description: |-
-                        GrantID is the grant under which CurrentRevision changed the host. It is 0 if the
-                        host already matched.
-                      format: int64
-                      type: integer
                     history:
                       description: History lists the latest revisions that the node
                         has committed or tried, oldest first.
                       items:
-                        description: RevisionRecord is what became of one revision
-                          on one node.
+                        description: 'RevisionRecord is an entry in a node''s rollout
+                          history: a revision and its outcome, such as RolledBack.'
                         properties:
                           generation:
                             description: Generation is that of the object at the time.
@@ -485,6 +484,12 @@ spec:
                         the same value in spec.confirmedReboot.
                       format: int64
                       type: integer
+                    slotID:
+                      description: |-
+                        SlotID is the slot under which CurrentRevision changed the host. It is 0 if the
+                        host already matched.
+                      format: int64
+                      type: integer
                     uid:
                       description: UID of the NodeConfig.
                       maxLength: 64
@@ -493,9 +498,9 @@ spec:
                       description: Unhealthy is true while health checks still fail
                         after a rollback.
                       type: boolean
-                    unproven:
+                    unverified:
                       description: |-
-                        Unproven is true if the node was unhealthy before it committed CurrentRevision. Its
+                        Unverified is true if the node was unhealthy before it committed CurrentRevision. Its
                         update then says nothing about the revision.
                       type: boolean
                     updateRevision:
@@ -506,10 +511,10 @@ spec:
                   required:
                   - currentRevision
                   - failedBefore
-                  - grantID
                   - message
                   - observedGeneration
                   - phase
+                  - slotID
                   - uid
                   - updateRevision
                   type: object

@@ -169,44 +169,17 @@ spec:
           status:
             description: Status is written by the controller.
             properties:
-              lastGrantID:
-                description: LastGrantID is the highest grant ID issued so far.
+              lastSlotID:
+                description: LastSlotID is the highest slot ID issued so far.
                 format: int64
                 type: integer
-              proven:
-                description: Proven lists the latest revisions of each NodeConfig
-                  whose rollouts have completed, oldest first.
-                items:
-                  description: Proof records that a revision has passed the health
-                    checks. It outlives the nodes on which it did.
-                  properties:
-                    nodeSelector:
-                      description: NodeSelector is the one that the NodeConfig had.
-                        It says nothing about other nodes.
-                      type: string
-                    revision:
-                      description: Revision is its ID.
-                      type: string
-                    time:
-                      description: Time is when its rollout first completed.
-                      format: date-time
-                      type: string
-                    uid:
-                      description: UID of the NodeConfig.
-                      type: string
-                  required:
-                  - revision
-                  - time
-                  - uid
-                  type: object
-                type: array
-                x-kubernetes-list-type: atomic
               prunable:
                 description: Prunable lists the NodeConfigs that are pruned when they
                   are deleted, until that is done.
                 items:
-                  description: Prunable is what the controller needs to know to prune
-                    a NodeConfig after its deletion.
+                  description: |-
+                    Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
+                    NodeConfig is deleted.
                   properties:
                     creationTime:
                       description: CreationTime is when the NodeConfig was created.
@@ -238,7 +211,8 @@ spec:
                 description: Rollouts are the revisions that nodes are waiting for,
                   or that have failed.
                 items:
-                  description: RolloutProgress is the state of one revision of a NodeConfig.
+                  description: RolloutProgress is the state of the rollout of one
+                    revision of a NodeConfig.
                   properties:
                     alreadyNotReady:
                       description: AlreadyNotReady lists the nodes that have been
@@ -280,8 +254,8 @@ spec:
                         type: object
                       type: array
                       x-kubernetes-list-type: atomic
-                    firstGrantID:
-                      description: FirstGrantID separates the updates of this rollout
+                    firstSlotID:
+                      description: FirstSlotID separates the updates of this rollout
                         from earlier ones.
                       format: int64
                       type: integer
@@ -376,7 +350,7 @@ spec:
                           type: string
                       type: object
                   required:
-                  - firstGrantID
+                  - firstSlotID
                   - message
                   - nodeConfig
                   - observedGeneration
@@ -390,71 +364,12 @@ spec:
               slots:
                 description: Slots are the nodes that are being drained or updated.
                 items:
-                  description: Slot is one node's share of the budgets.
+                  description: Slot is the controller's record of an update slot that
+                    is in use, while its node is being drained or updated.
                   properties:
                     draining:
                       description: Draining is true until the node's pods are gone.
                       type: boolean
-                    grant:
-                      description: Grant is delivered to the node once it is drained.
-                      properties:
-                        disruption:
-                          description: Disruption is what the controller has prepared
-                            the node for.
-                          enum:
-                          - None
-                          - Drain
-                          - Reboot
-                          type: string
-                        id:
-                          description: ID increases with every grant in the cluster.
-                          format: int64
-                          type: integer
-                        nodeConfig:
-                          description: NodeConfig is the name of the NodeConfig.
-                          type: string
-                        purpose:
-                          description: Purpose is Trial, Join or Repair.
-                          type: string
-                        revision:
-                          description: Revision is the revision to apply or to roll
-                            back.
-                          type: string
-                        revoked:
-                          description: Revoked grants can no longer be accepted.
-                          type: boolean
-                        rollback:
-                          description: Rollback makes the node return to its previous
-                            revision.
-                          type: boolean
-                        starting:
-                          description: |-
-                            Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-                            success widens no wave.
-                          type: boolean
-                        with:
-                          description: With lists the revisions that follow it. All
-                            share one reboot, one run of the checks and one outcome.
-                          items:
-                            description: GrantedRevision is one revision of a Grant.
-                            properties:
-                              nodeConfig:
-                                description: NodeConfig is the name of the NodeConfig.
-                                type: string
-                              revision:
-                                description: Revision is the revision to apply.
-                                type: string
-                            required:
-                            - nodeConfig
-                            - revision
-                            type: object
-                          type: array
-                          x-kubernetes-list-type: atomic
-                      required:
-                      - id
-                      - nodeConfig
-                      - revision
-                      type: object
                     node:
                       description: Node is the name of the Node.
                       type: string
@@ -473,11 +388,102 @@ spec:
                         began.
                       format: date-time
                       type: string
+                    spec:
+                      description: Spec is copied to spec.slot of the node's NodeState
+                        once the node is drained.
+                      properties:
+                        disruption:
+                          description: Disruption is what the controller has prepared
+                            the node for.
+                          enum:
+                          - None
+                          - Drain
+                          - Reboot
+                          type: string
+                        id:
+                          description: ID increases with every slot in the cluster.
+                          format: int64
+                          type: integer
+                        nodeConfig:
+                          description: NodeConfig is the name of the NodeConfig.
+                          type: string
+                        purpose:
+                          description: Purpose is Canary, Join or Repair.
+                          type: string
+                        revision:
+                          description: Revision is the revision to apply or to roll
+                            back.
+                          type: string
+                        revoked:
+                          description: Revoked slots can no longer be accepted.
+                          type: boolean
+                        rollback:
+                          description: Rollback makes the node return to its previous
+                            revision.
+                          type: boolean
+                        starting:
+                          description: |-
+                            Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
+                            success widens no wave.
+                          type: boolean
+                        with:
+                          description: With lists the revisions that follow it. All
+                            share one reboot, one run of the checks and one outcome.
+                          items:
+                            description: SlotRevision names a NodeConfig and the revision
+                              of it that a node may apply in an update slot.
+                            properties:
+                              nodeConfig:
+                                description: NodeConfig is the name of the NodeConfig.
+                                type: string
+                              revision:
+                                description: Revision is the revision to apply.
+                                type: string
+                            required:
+                            - nodeConfig
+                            - revision
+                            type: object
+                          type: array
+                          x-kubernetes-list-type: atomic
+                      required:
+                      - id
+                      - nodeConfig
+                      - revision
+                      type: object
                   required:
-                  - grant
                   - node
                   - nodeUID
                   - since
+                  - spec
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
+              verified:
+                description: Verified lists the latest revisions of each NodeConfig
+                  whose rollouts have completed, oldest first.
+                items:
+                  description: |-
+                    VerifiedRevision records that a revision has passed the health checks, so that new nodes can apply it without a
+                    canary. The record stays when the nodes that ran the checks are deleted.
+                  properties:
+                    nodeSelector:
+                      description: NodeSelector is the one that the NodeConfig had.
+                        It says nothing about other nodes.
+                      type: string
+                    revision:
+                      description: Revision is its ID.
+                      type: string
+                    time:
+                      description: Time is when its rollout first completed.
+                      format: date-time
+                      type: string
+                    uid:
+                      description: UID of the NodeConfig.
+                      type: string
+                  required:
+                  - revision
+                  - time
+                  - uid
                   type: object
                 type: array
                 x-kubernetes-list-type: atomic

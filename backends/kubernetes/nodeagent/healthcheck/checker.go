@@ -48,7 +48,7 @@ type Baseline struct {
 	// KernelArguments are those that the files of the boot loader declared.
 	KernelArguments []string `json:"kernelArguments,omitempty"`
 
-	Connectivity Connectivity `json:"reach,omitzero"`
+	Connectivity Connectivity `json:"connectivity,omitzero"`
 	// Observation is nil if the controller did not answer.
 	Observation *v1alpha1.Observation `json:"observation,omitempty"`
 }

@@ -25,7 +25,7 @@ const (
 // those that have no probe on a port.
 type inbound struct{ *outside }
 
-// survey returns Reach.Inbound, without the ports that the check of Ready pods covers. seen may be nil.
+// survey returns Connectivity.Inbound, without the ports that the check of Ready pods covers. seen may be nil.
 func (in inbound) survey(ctx context.Context, ports []int, seen *v1alpha1.Observation) map[int]bool {
 	if seen == nil {
 		return nil

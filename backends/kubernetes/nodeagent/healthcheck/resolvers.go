@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The keys of Reach.NameServers.
+// The keys of Connectivity.NameServers.
 const (
 	hostResolver    = "/etc/resolv.conf"
 	kubeletResolver = "the kubelet's resolvConf"
