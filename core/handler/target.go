@@ -17,8 +17,9 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// A Host gives handlers access to one machine and caches what they observe.
-type Host struct {
+// An Executor runs handlers on one machine. It gives them access to files and commands, and caches the results of
+// their queries.
+type Executor struct {
 	root  string
 	tree  *host.Tree
 	run   command.Runner
@@ -28,10 +29,10 @@ type Host struct {
 	hasSELinux func() bool // turning it on takes a boot
 }
 
-// NewHost returns the machine at root, for which tree is open and run executes
-// commands. The caller closes tree.
-func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
-	return &Host{
+// NewExecutor returns an Executor for the machine at root, which uses tree for files and run for commands. The caller
+// closes tree.
+func NewExecutor(root string, tree *host.Tree, run command.Runner) *Executor {
+	return &Executor{
 		root:  root,
 		tree:  tree,
 		run:   run,
@@ -45,19 +46,20 @@ func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
 
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
-func (m *Host) Forget() {
+func (m *Executor) Forget() {
 	m.cache.Forget()
 	m.tree.Forget()
 }
 
 // ForgetQueries drops only cached results of commands. It is enough under the machine's
 // lock: taking the lock drops what the Tree caches if another process had it.
-func (m *Host) ForgetQueries() { m.cache.Forget() }
+func (m *Executor) ForgetQueries() { m.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
-func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
+func (m *Executor) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
-// A Spec is one setting of a machine.
+// A Spec is one resource to reconcile, such as a file: its handler, its parameters and the options of the run.
+// Executor.Target turns it into a drift.Target.
 type Spec struct {
 	ID             string
 	Subject        string // names it in the history; empty: its first claim
@@ -75,11 +77,10 @@ type Spec struct {
 	Tracker        Tracker               // nil: nothing is kept for pruning
 }
 
-// Target returns a setting as a target for the engine. Its plan is one step that calls
-// Ensure.
-func (m *Host) Target(s Spec) drift.Planner { return m.target(s) }
+// Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
+func (m *Executor) Target(s Spec) drift.Planner { return m.target(s) }
 
-func (m *Host) target(s Spec) *target {
+func (m *Executor) target(s Spec) *target {
 	s.Params = maps.Clone(s.Params)
 
 	if s.Unclaimed == nil {
@@ -99,7 +100,7 @@ func (m *Host) target(s Spec) *target {
 }
 
 type target struct {
-	host *Host
+	host *Executor
 	spec Spec
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.

@@ -20,7 +20,7 @@ func Path(kind, name string) string {
 
 // A Catalog is the set of manifests installed on a host. Its errors carry exit code 2 for
 // an unreadable manifest and 3 for an invalid one.
-type Catalog struct{ Host observe.Host }
+type Catalog struct{ Host observe.Inspector }
 
 func unreadable(err error) error {
 	return &report.ExitError{Code: report.ExitUnreadable, Err: err}
@@ -105,7 +105,8 @@ func (c Catalog) Top() (string, error) {
 	return tops[0], nil
 }
 
-// A Chain is an appliance resolved with its bases and their overlays.
+// A Chain is the manifest of an appliance together with those of the appliances it is built on, and their overlays.
+// For example, "web" may be built on "core".
 type Chain struct {
 	Appliances []*Manifest           // core first
 	Overlays   []*Manifest           // each after those it requires

@@ -42,7 +42,7 @@ type history struct {
 	// Superseded is the same for a part of a file.
 	Superseded bool `json:"superseded,omitempty"`
 
-	// Ran is set after a change that has no record. Only a handler.Undoer can take it back.
+	// Ran is set after a change that has no record. Only a handler.Undoer can prune it.
 	Ran bool `json:"ran,omitempty"`
 	// OnlyFailed is set with Ran for a script that has never succeeded.
 	OnlyFailed bool `json:"onlyFailed,omitempty"`
@@ -63,12 +63,13 @@ type sealedFile struct {
 type edit struct {
 	Path    []byte `json:"path"`
 	Created bool   `json:"created,omitempty"`
-	// Both are empty if a handler.Restorer takes the edit back.
+	// Both are empty if a handler.Restorer prunes the edit.
 	Before []byte `json:"before,omitempty"`
 	After  []byte `json:"after,omitempty"`
 }
 
-// An Object is the history of one thing on the host.
+// An Object records how Keel has changed one file, package or other object, and its original state, which pruning
+// restores.
 type Object struct {
 	history
 	store   *Store
@@ -83,7 +84,7 @@ type Object struct {
 	request handler.Request
 }
 
-// ID returns the ID of the object that some texts identify.
+// ID returns an object ID that is derived from the given strings.
 func ID(identity ...string) string { return digest(identity) }
 
 // IDOf returns the ID of the object that a claim identifies.

@@ -73,7 +73,7 @@ func (w *Writer) open(ctx context.Context) error {
 	})
 }
 
-// Seal is host.UndoLog.Seal.
+// Seal completes the records of the changes made so far; see host.UndoLog.Seal.
 func (w *Writer) Seal(ctx context.Context) error {
 	if w.log == nil {
 		return nil
@@ -132,7 +132,7 @@ func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.U
 	for _, d := range documents {
 		if effects[d.Name] == nil && d.Result == Failed {
 			d.Units = restart.Units{}
-			d.Trial = nil
+			d.HealthChecks = nil
 			w.Documents = append(w.Documents, d)
 		}
 	}
