@@ -15,7 +15,7 @@ const (
 	// has applied all its NodeConfigs.
 	StartupTaint = "keel.tlspu.io/not-ready"
 	// CordonAnnotation marks a Node that the controller has cordoned. Its value is the ID of
-	// the grant that required the drain.
+	// the slot that required the drain.
 	CordonAnnotation = "keel.tlspu.io/cordoned-for"
 	// ProtectionAnnotation marks a Node that the controller keeps autoscalers from deleting. Its
 	// value lists the annotations that it has set for that, separated by commas. One that had another
@@ -106,9 +106,9 @@ type MaintenanceWindow struct {
 // RolloutPolicyStatus records all slots and rollouts in one object, so that one optimistic
 // lock protects the budgets.
 type RolloutPolicyStatus struct {
-	// LastGrantID is the highest grant ID issued so far.
+	// LastSlotID is the highest slot ID issued so far.
 	// +optional
-	LastGrantID int64 `json:"lastGrantID,omitempty"`
+	LastSlotID int64 `json:"lastSlotID,omitempty"`
 	// Slots are the nodes that are being drained or updated.
 	// +optional
 	// +listType=atomic
@@ -121,14 +121,15 @@ type RolloutPolicyStatus struct {
 	// +optional
 	// +listType=atomic
 	Prunable []Prunable `json:"prunable,omitempty"`
-	// Proven lists the latest revisions of each NodeConfig whose rollouts have completed, oldest first.
+	// Verified lists the latest revisions of each NodeConfig whose rollouts have completed, oldest first.
 	// +optional
 	// +listType=atomic
-	Proven []Proof `json:"proven,omitempty"`
+	Verified []VerifiedRevision `json:"verified,omitempty"`
 }
 
-// Proof records that a revision has passed the health checks. It outlives the nodes on which it did.
-type Proof struct {
+// VerifiedRevision records that a revision has passed the health checks, so that new nodes can apply it without a
+// canary. The record stays when the nodes that ran the checks are deleted.
+type VerifiedRevision struct {
 	// UID of the NodeConfig.
 	UID types.UID `json:"uid"`
 	// Revision is its ID.
@@ -140,7 +141,8 @@ type Proof struct {
 	Time metav1.Time `json:"time"`
 }
 
-// Prunable is what the controller needs to know to prune a NodeConfig after its deletion.
+// Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
+// NodeConfig is deleted.
 type Prunable struct {
 	// Name of the NodeConfig.
 	Name string `json:"name"`
@@ -159,7 +161,7 @@ type Prunable struct {
 	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
 }
 
-// Tombstone returns the NodeConfig that stands for a deleted one while it is pruned. Agents and the
+// Tombstone returns an empty NodeConfig that replaces a deleted NodeConfig while the nodes are pruned. Agents and the
 // controller each build it from their own records. rollout may be nil.
 func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 	if rollout == nil {
@@ -180,14 +182,14 @@ const tombstoneSuffix = "-deleted"
 // IsTombstone reports whether the NodeConfig is a result of Tombstone.
 func (nc *NodeConfig) IsTombstone() bool { return strings.HasSuffix(string(nc.UID), tombstoneSuffix) }
 
-// Slot is one node's share of the budgets.
+// Slot is the controller's record of an update slot that is in use, while its node is being drained or updated.
 type Slot struct {
 	// Node is the name of the Node.
 	Node string `json:"node"`
 	// NodeUID distinguishes the Node from a later one with the same name.
 	NodeUID types.UID `json:"nodeUID"`
-	// Grant is delivered to the node once it is drained.
-	Grant Grant `json:"grant"`
+	// Spec is copied to spec.slot of the node's NodeState once the node is drained.
+	Spec SlotSpec `json:"spec"`
 	// Draining is true until the node's pods are gone.
 	// +optional
 	Draining bool `json:"draining,omitempty"`
@@ -199,7 +201,7 @@ type Slot struct {
 	NodeDeletedTime *metav1.Time `json:"nodeDeletedTime,omitempty"`
 }
 
-// RolloutState summarizes a rollout.
+// RolloutState summarizes a rollout in one word, such as Progressing or Halted.
 type RolloutState string
 
 const (
@@ -217,7 +219,7 @@ const (
 	RolloutFinished RolloutState = "Finished"
 )
 
-// RolloutProgress is the state of one revision of a NodeConfig.
+// RolloutProgress is the state of the rollout of one revision of a NodeConfig.
 type RolloutProgress struct {
 	// NodeConfig is the name of the NodeConfig.
 	NodeConfig string `json:"nodeConfig"`
@@ -242,8 +244,8 @@ type RolloutProgress struct {
 	// LastProgressTime is when a node last finished an update.
 	// +optional
 	LastProgressTime *metav1.Time `json:"lastProgressTime,omitempty"`
-	// FirstGrantID separates the updates of this rollout from earlier ones.
-	FirstGrantID int64 `json:"firstGrantID"`
+	// FirstSlotID separates the updates of this rollout from earlier ones.
+	FirstSlotID int64 `json:"firstSlotID"`
 	// Failures lists the first maxFailed+1 failed nodes, even after they are deleted.
 	// +optional
 	// +listType=atomic
@@ -265,10 +267,10 @@ type RolloutProgress struct {
 	Leaving bool `json:"leaving,omitempty"`
 }
 
-// Is reports whether a rollout is in a state. p may be nil, which is in none.
+// Is reports whether the rollout is in the given state. It returns false if p is nil.
 func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.State == state }
 
-// Undo halts a rollout, and rolls back all nodes that its revision has changed.
+// Undo is an operator's request to halt a rollout, and to roll back all nodes that its revision has changed.
 type Undo struct {
 	// Revision is the last good revision, if nodes have a record of one. New nodes that have it
 	// lose their startup taint.

@@ -20,13 +20,13 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// Inputs determine the content of a NodeConfig on this node.
+// Inputs are the facts, ConfigMaps and Secrets with which a NodeConfig's templates are rendered for one node.
 type Inputs struct {
 	Facts facts.Facts
 	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
 	Find func(key string) (*v1alpha1.Data, error)
 	// Host answers hasFile and the like. Without one, they are false.
-	Host *Host
+	Host *Applier
 }
 
 // Resolve evaluates the selector, renders the templates and validates the result. Errors
@@ -58,7 +58,7 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 }
 
 // exclude completes a Config that does not select the host, which may be nil.
-func (c *Config) exclude(h *Host) error {
+func (c *Config) exclude(h *Applier) error {
 	c.claims = nil
 	c.partial = false
 
@@ -366,5 +366,5 @@ func (f *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	}
 }
 
-// Depends reports whether other facts or data may change c.
+// Depends reports whether the rendered content of c depends on facts, ConfigMaps or Secrets.
 func (c *Config) Depends() bool { return c.depends }

@@ -15,7 +15,8 @@ import (
 // anyLoopback makes Monit try each address of that name, and so both families.
 const anyLoopback = "localhost"
 
-// Services holds what the host says about the services of the manifests.
+// Services records where the services in the manifests really listen on a host, so that Monit's checks can be
+// adapted.
 type Services struct {
 	listeners []observe.Listener
 	// probed has the address of each check in the current ManifestFile. A service that is down
@@ -33,7 +34,7 @@ var (
 )
 
 // ReadServices reads where services listen. Without that knowledge, checks stay as they are.
-func ReadServices(ctx context.Context, h observe.Host) Services {
+func ReadServices(ctx context.Context, h observe.Inspector) Services {
 	s := Services{probed: map[string]string{}}
 	s.socketUnits, _ = h.List("/etc/systemd/system/sockets.target.wants")
 
@@ -104,7 +105,7 @@ func (s Services) units(service string) string {
 
 // ListensElsewhere reports whether a probe fails only because it connects to the wrong place: nothing
 // listens there, but the unit accepts connections on another address or port.
-func ListensElsewhere(ctx context.Context, h observe.Host, unit, host string, port int) bool {
+func ListensElsewhere(ctx context.Context, h observe.Inspector, unit, host string, port int) bool {
 	s := ReadServices(ctx, h)
 	if s.reaches(host, port) {
 		return false

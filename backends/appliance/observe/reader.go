@@ -7,11 +7,11 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A Reader observes all fields under Path. A declared field that it does not return is
-// absent on the host.
+// A Reader reads from a host the actual values of all spec fields below Path, such as network.interfaces. A declared
+// field that it does not return is absent on the host.
 type Reader struct {
 	Path string
-	Read func(ctx context.Context, h Host) []Reading
+	Read func(ctx context.Context, h Inspector) []Reading
 	// Required makes inspect exit with code 13 if the field cannot be read.
 	Required bool
 }
@@ -31,7 +31,7 @@ func (r Reader) Covers(p drift.Path) bool {
 	return false
 }
 
-// A Reading is an observed field with its provenance.
+// A Reading is the value that a Reader found for one field, with the file or command that it came from.
 type Reading struct {
 	// Field holds the value, nil if absent, or a drift.Unknown that covers the whole
 	// subtree. If a value and an Unknown share a path, diff compares the value and inspect
@@ -76,7 +76,7 @@ func (r Reading) WithRunning(value any, source string) Reading {
 
 // ReadAll runs the readers concurrently. It fails if the root cannot be opened or ctx is
 // cancelled.
-func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
+func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
 	h, release, err := h.Open()
 	if err != nil {
 		return nil, err
@@ -107,7 +107,7 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 }
 
 // checkRoot detects a root without /etc, usually a wrong path or a missing mount.
-func (h Host) checkRoot() *drift.Unknown {
+func (h Inspector) checkRoot() *drift.Unknown {
 	info, err := h.Files.Stat("/etc")
 	switch {
 	case err != nil:

@@ -31,5 +31,5 @@ func (g *Guard) TryNewOperation(ctx context.Context, volumes ...string) error {
 	return err
 }
 
-// ForgetLabel makes this a host that has never had a volume.
-func (m *Manager) ForgetLabel(volume string) { _ = m.Admission.store.metadata.Forget(volume) }
+// ForgetMetadata makes this a host that has never had a volume.
+func (m *Manager) ForgetMetadata(volume string) { _ = m.Admission.store.metadata.Forget(volume) }

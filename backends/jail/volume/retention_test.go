@@ -144,8 +144,8 @@ func TestPlans(t *testing.T) {
 			damaged := *f.repository
 			damaged.during = func() error { return errFault }
 
-			f.store.CacheDir = f.TempDir()
-			f.store.OpenRepository = func(r restic.Repository) volume.Repository {
+			f.options.CacheDir = f.TempDir()
+			f.options.OpenRepository = func(r restic.Repository) volume.Repository {
 				return map[bool]*fakeRepository{true: &damaged, false: f.repository}[r.Cache == ""]
 			}
 
@@ -280,7 +280,7 @@ func TestFullDisk(t *testing.T) {
 		},
 
 		"a volume that arrives without a jail has ballast files": func(f *fixture) {
-			f.store.Driver.QuotaNotEnforced = "as on Linux"
+			f.options.Driver.QuotaNotEnforced = "as on Linux"
 			f.restart()
 			f.lose("data")
 			f.do(f.receive(f.stream("wal")))
@@ -288,7 +288,7 @@ func TestFullDisk(t *testing.T) {
 		},
 
 		"what was read after the end of a pause is no backup": func(f *fixture) {
-			f.store.Driver.Pause = func(ctx context.Context, _ []string, _ time.Duration, read func(context.Context) error) error {
+			f.options.Driver.Pause = func(ctx context.Context, _ []string, _ time.Duration, read func(context.Context) error) error {
 				return errors.Join(read(ctx), driver.ErrPauseExceeded)
 			}
 

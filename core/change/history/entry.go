@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// An Entry is what one command, or one pass of an agent, has changed.
+// An Entry is one numbered change in keel history: everything that one command, or one pass of an agent, has changed.
 type Entry struct {
 	Number  int       `json:"number"`
 	Time    time.Time `json:"time"`
@@ -29,7 +29,7 @@ type Entry struct {
 	Records int `json:"records,omitempty"`
 	// Live is set if the host was running, and not an image.
 	Live bool `json:"live,omitempty"`
-	// Undoes is the number of the change that this one takes back, or 0.
+	// Undoes is the number of the change that this one reverts, or 0.
 	Undoes int `json:"undoes,omitempty"`
 	// Retries counts the later attempts that failed in the same way, and have no entry of their own.
 	Retries int `json:"retries,omitempty"`
@@ -37,7 +37,8 @@ type Entry struct {
 	Documents []*Document `json:"documents,omitempty"`
 }
 
-// A Document is a NodeConfig, or a part of an Instance, and what became of it in one change.
+// A Document is the part of an Entry that concerns one NodeConfig, or one part of an instance spec. It holds the
+// result, and what an undo needs, such as the units to restart.
 type Document struct {
 	Name   string `json:"name"`
 	Source string `json:"source,omitempty"` // such as its file
@@ -50,7 +51,7 @@ type Document struct {
 	// AllowLockout is set if it may end the administrators' access.
 	AllowLockout bool `json:"allowLockout,omitempty"`
 
-	// Units read its files, and are restarted or reloaded on the way back.
+	// Units read its files, and are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
 	// Running are those that ran before, with their full names. It is only set for rc.d, which cannot tell a service
 	// that has failed from one that was stopped.
@@ -59,8 +60,8 @@ type Document struct {
 	QuietUnits bool `json:"quietUnits,omitempty"`
 	// Journals are the files in which it leaves unfinished work.
 	Journals []string `json:"journals,omitempty"`
-	// Trial is set if it has spec.rollout.
-	Trial *Trial `json:"trial,omitempty"`
+	// HealthChecks is set if the document has spec.rollout.
+	HealthChecks *HealthChecks `json:"healthChecks,omitempty"`
 
 	Result Result `json:"result,omitempty"`
 	Error  string `json:"error,omitempty"`
@@ -72,8 +73,8 @@ type Document struct {
 	RetryOf int `json:"retryOf,omitempty"`
 }
 
-// A Trial says how a change must prove itself.
-type Trial struct {
+// HealthChecks holds the checks and timeouts from a document's spec.rollout. A change that fails them is rolled back.
+type HealthChecks struct {
 	// Checks are shell commands.
 	Checks []string `json:"checks,omitempty"`
 	// Required are the units that must stay up, if they are.
@@ -88,7 +89,7 @@ type Trial struct {
 	Drains bool `json:"drains,omitempty"`
 }
 
-// A Result is the state of a change.
+// A Result is the state of a change as keel history shows it, such as "applied" or "rolled back".
 type Result string
 
 // The results.
@@ -112,7 +113,7 @@ func (r Result) Unfinished() bool { return r == Failed || r == Interrupted }
 // HidesOutput reports whether errors must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }
 
-// State returns Result, or Unconfirmed while a watchdog may take the change back.
+// State returns Result, or Unconfirmed while a watchdog may roll the change back.
 func (d *Document) State() Result {
 	if d.Watchdog != "" && d.Result == Applied {
 		return Unconfirmed
@@ -138,7 +139,8 @@ func (e *Entry) repairs(r *host.UndoRecord) bool {
 	return d != nil && d.Repair
 }
 
-// Follow classifies d by the latest change of the same document, which has the given number.
+// Follow marks d as a repair or a retry, by comparing it with the previous change of the same document, which has the
+// given number.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return

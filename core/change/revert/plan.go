@@ -1,5 +1,6 @@
-// Package revert plans and makes the way back from recorded changes. It starts from the present state of the
-// host, and changes accounts only with their tools. keel undo, the lockout guard and the watchdog all use it.
+// Package revert undoes the changes that an undo log records, for example by restoring files and removing new users.
+// It starts from the present state of the host, and changes accounts only with their tools. keel undo, the lockout
+// guard and the watchdog all use it.
 package revert
 
 import (
@@ -10,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Mode says what happens to something that someone has changed since.
+// A Mode says whether a Plan keeps or overwrites a file or account that someone else has edited since Keel's change.
 type Mode int
 
 // The modes. All of them keep later edits to other lines of a shared file.
@@ -38,7 +39,7 @@ type Options struct {
 	Offline bool
 	// Sensitive withholds commands and their output.
 	Sensitive bool
-	// Needed, if set, returns why something must be neither removed nor taken back by a command, or "".
+	// Needed, if set, returns why something must be neither removed nor undone by a command, or "".
 	Needed func(*host.UndoRecord) string
 	// MergeOwn, if set, combines two versions of one of Keel's own files, or returns nil if the present one stays.
 	MergeOwn func(path string, earlier, now []byte) []byte
@@ -48,7 +49,7 @@ type Options struct {
 	Superseded map[string]string
 }
 
-// A Verb is what an Action does.
+// A Verb is the kind of an Action, such as "restore", "remove" or "keep".
 type Verb string
 
 // The verbs.
@@ -61,11 +62,11 @@ const (
 	Leave Verb = "leave"
 	// Keep is for what someone has changed since.
 	Keep Verb = "keep"
-	// Impossible is for what cannot be taken back.
+	// Impossible is for what cannot be undone.
 	Impossible Verb = "impossible"
 )
 
-// An Action is the way back from one change.
+// An Action is the step of a Plan that undoes one recorded change, such as restoring /etc/motd.
 type Action struct {
 	Verb Verb
 	// Object is a path, an account or a command.
@@ -88,8 +89,8 @@ type Action struct {
 	later []*host.UndoRecord
 	// older are the earlier records of a path.
 	older []*host.UndoRecord
-	// held is the reason why it must not be made, because of another action.
-	held           string
+	// blocked is the reason why it must not be made, because of another action.
+	blocked        string
 	mustOwnNothing bool
 	finished       bool
 }
@@ -97,10 +98,11 @@ type Action struct {
 // Acts reports whether the action changes the host.
 func (a *Action) Acts() bool { return a.Verb == Restore || a.Verb == Remove || a.Verb == Run }
 
-// Stays reports whether something stays that a later attempt could take back.
+// Stays reports whether something stays that a later attempt could undo.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
 
-// A Plan takes changes back. It can be interrupted at any point, and a new one continues.
+// A Plan is the list of actions that undo recorded changes. It can be interrupted at any point: a new Plan for the
+// same records does the rest.
 type Plan struct {
 	Options
 
@@ -108,7 +110,7 @@ type Plan struct {
 	draft   *host.Draft
 }
 
-// New plans the way back from records, which are in the order of their changes. It changes nothing. The caller
+// New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
 // must hold the host lock until the plan has run.
 func New(o Options, records []*host.UndoRecord) *Plan {
 	p := &Plan{Options: o, actions: actionsFor(records)}
@@ -190,7 +192,7 @@ func (p *Plan) holdDependents() (found bool) {
 
 		for _, a := range p.actions {
 			if a.Acts() && a.dependsOn(kept) {
-				a.held = kept.Object + " stays"
+				a.blocked = kept.Object + " stays"
 				found = true
 			}
 		}

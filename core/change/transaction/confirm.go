@@ -29,13 +29,14 @@ type finishedRecord struct {
 	At session.Moment `json:"at"` // 0 while it runs, or if it was killed
 }
 
-// CheckIdle returns an error while the change of a command is undecided, or is being reverted.
+// CheckIdle returns an error while an earlier command's change awaits its health checks or a confirmation, or is
+// being rolled back.
 func CheckIdle(env plugin.Env, tree *host.Tree) error {
 	if err := checkDecided(watchdog.Open(tree, env, watchdog.Confirm)); err != nil {
 		return err
 	}
 
-	return checkDecided(watchdog.Open(tree, env, watchdog.Trial))
+	return checkDecided(watchdog.Open(tree, env, watchdog.Apply))
 }
 
 func checkDecided(w *watchdog.Watchdog) error {
@@ -216,7 +217,7 @@ func commit(tree *host.Tree, w *watchdog.Watchdog) error {
 func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (result watchdog.Result, err error) {
 	result.Cause = cause
 
-	for _, name := range []string{watchdog.Trial, watchdog.Confirm} {
+	for _, name := range []string{watchdog.Apply, watchdog.Confirm} {
 		w := watchdog.Open(tree, env, name)
 		if checkDecided(w) == nil {
 			continue

@@ -25,7 +25,7 @@ const (
 // those that have no probe on a port.
 type inbound struct{ *outside }
 
-// survey returns Reach.Inbound, without the ports that the check of Ready pods covers. seen may be nil.
+// survey returns Connectivity.Inbound, without the ports that the check of Ready pods covers. seen may be nil.
 func (in inbound) survey(ctx context.Context, ports []int, seen *v1alpha1.Observation) map[int]bool {
 	if seen == nil {
 		return nil
@@ -120,7 +120,7 @@ func (in inbound) ask(ctx context.Context, fresh cri.Sandbox, ports []int) ([]v1
 
 // checks returns none if there was no port to try.
 func (in inbound) checks() []health.Check {
-	before := in.before.Reach.Inbound
+	before := in.before.Connectivity.Inbound
 	if len(before) == 0 {
 		return nil
 	}
