@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
+	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/netpaths"
 	"github.com/tlspu/keel/test/statetest"
 )
@@ -325,4 +326,31 @@ func TestConfig_isUnknownIfItsFileIsDamaged(t *testing.T) {
 
 func TestState_keepsItsKeys(t *testing.T) {
 	statetest.CheckFiles[record](t, recordFormat(), "testdata/state-*/firewall.json")
+}
+
+func TestPublishedPort_getsTheFirstPacketOfANeighbour(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	web := host.jail("web", app("shop"))
+	blog := host.jail("blog", app("blog"))
+	host.publish(web, "", 8080)
+
+	host.withAndWithoutBridgeNetfilter(func(when string) {
+		host.ip("neighbour flush dev keel0")
+
+		conn, err := open(blog, web).at("192.0.2.1:8080").dial("udp4")
+		must(t, err)
+
+		_, err = conn.Write([]byte(when))
+		must(t, errors.Join(err, conn.Close()))
+
+		err = wait.Poll{Interval: time.Millisecond, Timeout: timeoutFor(true)}.Until(t.Context(), func() (bool, error) {
+			_, hasArrived := web.datagrams.Load(when)
+			return hasArrived, nil
+		})
+		if err != nil {
+			t.Errorf("%s: %v", when, err)
+		}
+	})
 }

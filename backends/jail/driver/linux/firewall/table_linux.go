@@ -109,6 +109,7 @@ func (b builder) addForwarding(uplinks []uplink) {
 	inbound(nft.Drop())
 
 	forward := b.Filter("forward", nftables.ChainHookForward, nftables.ChainPriorityFilter)
+	forward(nft.HasMark(stamp), nft.Mark(0)) // see addStamp
 	forward(nft.To(anyBridge), nft.Jump("inbound"))
 	forward(nft.From(anyBridge), nft.Invalid(), nft.Drop()) // it would not be masqueraded
 	forward(nft.From(driver.TunnelInterface), nft.Drop())
@@ -131,7 +132,15 @@ func (b builder) addStamp() {
 	rule(nft.To(anyBridge), nft.Mark(stamp))
 	rule(nft.Destination.Is(stranger()), nft.Drop()) // another firewall may answer a probe
 
+	// With br_netfilter, a packet whose destination was translated to a neighbour also meets the filter before it is
+	// forwarded, unless the host has a fresh ARP entry for that neighbour. It has passed the policy by then.
+	early := b.Filter("stamp-bridged", nftables.ChainHookPrerouting, nftables.ChainPriorityRef(10000))
+	for _, subnet := range b.gateways() {
+		early(nft.From(anyBridge), nft.Redirected(), nft.Destination.In(subnet), nft.Mark(stamp))
+	}
+
 	b.Delay("stamp")
+	b.Delay("stamp-bridged")
 }
 
 func (b builder) addMasquerading() {
