@@ -180,7 +180,8 @@ type PendingApproval struct {
 	Fenced []netip.Prefix `json:"fenced,omitempty"`
 }
 
-// Assignments lists the cluster jails that a node must have.
+// Assignments lists the jails and Ingresses that a node must run, as of a Position of the store. If Delta is set,
+// Jails has only the changes since the node's last heartbeat.
 type Assignments struct {
 	Delta    *Delta                `json:"delta,omitempty"`
 	Position Position              `json:"position"`
@@ -190,13 +191,13 @@ type Assignments struct {
 
 	// Images are references that the node must pull, because an update will need them.
 	Images []string `json:"images,omitempty"`
-	// Logins are those for the Images, by reference.
+	// Logins are the registry credentials for the Images, by image reference.
 	Logins map[string]jail.Logins `json:"logins,omitempty"`
 
-	// Transfers are the node's parts in moves of volumes, by the ID of the move.
+	// Transfers tell the node which volumes to send or receive, by the ID of the move.
 	Transfers map[string]Transfer `json:"transfers,omitempty"`
 
-	// Volumes has those of the cluster that the node has reported, or that its jails need.
+	// Volumes says where the primary is, for each volume that the node has a copy of or that its jails need.
 	Volumes map[string]VolumeAssignment `json:"volumes,omitempty"`
 	// LostHosts are the host names that only lost nodes have.
 	LostHosts []string `json:"lostHosts,omitempty"`
@@ -250,7 +251,7 @@ type Endpoints struct {
 	Standby []netip.AddrPort `json:"standby,omitempty"`
 	// Kernel is true if the service's dataPath is [jail.Kernel].
 	Kernel bool `json:"kernel,omitempty"`
-	// Addresses are those of all replicas, ready or not, by their index. An unknown one is the zero
+	// Addresses are the IP addresses of all replicas, ready or not, by their index. An unknown one is the zero
 	// value, and the last one never is.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Aliases are further names of the service in the DNS zone, such as db.shop.
@@ -342,7 +343,7 @@ type Node struct {
 	// Lost is true from an operator's declaration until the node has returned and stopped its surplus jails.
 	Lost bool `json:"lost,omitempty"`
 
-	// BrokenPaths are those to other live nodes. Message sums them up.
+	// BrokenPaths are the failed connectivity tests to other live nodes. Message sums them up.
 	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty" yaml:"brokenPaths,omitempty"`
 }
 
@@ -369,7 +370,7 @@ type Service struct {
 	// Failure says why the last update has failed. It stays until the service is applied again.
 	Failure  string `json:"failure,omitempty"`
 	Deleting bool   `json:"deleting,omitempty"`
-	// Volumes and DependsOn are those of the template.
+	// Volumes and DependsOn are copied from the service's template.
 	Volumes   []jail.Volume     `json:"volumes,omitempty"`
 	DependsOn []jail.Dependency `json:"dependsOn,omitempty"`
 }

@@ -11,7 +11,7 @@ import (
 // Everything that a control plane tells an agent is decoded strictly. A control plane withholds what
 // an agent's capability version does not cover, but should that fail, no field is silently dropped.
 
-// UnmarshalJSON fails if the update has an unknown field, unless that is part of an assignment.
+// UnmarshalJSON fails if the update has an unknown field, unless the field is part of an assignment.
 func (u *Update) UnmarshalJSON(data []byte) error {
 	type plain Update
 

@@ -45,7 +45,7 @@ type IngressState struct {
 	Failed    bool `json:"failed,omitempty"`
 	// OrderFailed is true while the last attempt to get a certificate has.
 	OrderFailed bool `json:"orderFailed,omitempty"`
-	// Certificate is that of the node that orders, with its key, until the assignment has it.
+	// Certificate is a newly ordered certificate with its key. The node reports it until its assignment includes it.
 	Certificate []byte `json:"certificate,omitempty"`
 	// Local is true for an Ingress that was applied to the host itself.
 	Local bool `json:"local,omitempty"`

@@ -40,7 +40,7 @@ const MaxHostNetworks = 128
 // work. It is the zero value for a user.
 type NodeInfo struct {
 	Address netip.AddrPort `json:"address"`
-	// Networks are those that it has routes to, besides Keel's.
+	// Networks are the subnets to which the host has routes, besides Keel's.
 	Networks []netip.Prefix `json:"networks,omitempty"`
 	// NoTunnel says why it cannot run WireGuard, if so.
 	NoTunnel string `json:"noTunnel,omitempty"`

@@ -79,7 +79,7 @@ type Transfer struct {
 	Epoch            uint64 `json:"epoch,omitempty"`            // of the new copies
 	DiscardSnapshots bool   `json:"discardSnapshots,omitempty"` // see MoveRequest
 
-	// Jails are those that will follow, for Receive. The node fails the step if it would not permit one.
+	// Jails are the jails that will move with the volumes, for Receive. The node fails the step if it would not permit one.
 	Jails []*jail.Jail `json:"jails,omitempty"`
 }
 
@@ -96,7 +96,7 @@ type TransferState struct {
 	Done  bool         `json:"done,omitempty"` // for Finish: the volumes are fenced
 	Error string       `json:"error,omitempty"`
 
-	// These are only set for Receive.
+	// The progress is only set for the step Receive.
 	Bytes    int64 `json:"bytes,omitempty"`
 	CaughtUp bool  `json:"caughtUp,omitempty"` // stopping the jails later would not shorten their downtime
 }

@@ -12,7 +12,7 @@ import (
 type Access struct {
 	Application string `json:"application,omitempty"`
 
-	// These are the fields of Network, sorted.
+	// The following lists are sorted copies from the spec's Network.
 	Networks         []string `json:"networks,omitempty"`
 	InternalNetworks []string `json:"internalNetworks,omitempty"`
 	AllowFrom        []string `json:"allowFrom,omitempty"`

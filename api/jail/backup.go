@@ -142,7 +142,7 @@ func (b Backup) IsSet() bool { return b != Backup{} }
 // Interval parses Every.
 func (b Backup) Interval() (time.Duration, error) { return parseBackupInterval(b.Every) }
 
-// VerifyInterval parses VerifyEvery. It is 0 if that is empty.
+// VerifyInterval parses VerifyEvery. The interval is 0 if VerifyEvery is empty.
 func (b Backup) VerifyInterval() (time.Duration, error) {
 	if b.VerifyEvery == "" {
 		return 0, nil

@@ -65,7 +65,7 @@ func (c specValidator) dependencies(list document.Path, all []Dependency) {
 }
 
 // FindCycle returns a chain of names through which something with these dependencies would wait for
-// itself, or nil. The chain begins and ends with name. dependenciesOf returns those of the others.
+// itself, or nil. The chain begins and ends with name. dependenciesOf returns the dependencies of any other workload.
 func FindCycle(name string, dependencies []Dependency, dependenciesOf func(name string) []Dependency) []string {
 	visited := map[string]bool{}
 

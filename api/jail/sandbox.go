@@ -47,7 +47,7 @@ func (SecurityContext) fields() []field {
 	}
 }
 
-// Capabilities are those of capabilities(7), named without CAP_.
+// Capabilities adds Linux capabilities to a jail, or drops them. The names are from capabilities(7), without CAP_.
 type Capabilities struct {
 	Add  []string `json:"add,omitempty" yaml:"add,omitempty"`
 	Drop []string `json:"drop,omitempty" yaml:"drop,omitempty"`

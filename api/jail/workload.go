@@ -235,7 +235,7 @@ func (p Port) Conflicts(q Port) bool {
 	return samePort && sameAddress
 }
 
-// Address returns HostIP. It is invalid if that is empty.
+// Address returns HostIP. The address is invalid if HostIP is empty.
 func (p Port) Address() netip.Addr {
 	address, _ := netip.ParseAddr(p.HostIP) // validation reports the error
 

@@ -29,7 +29,7 @@ type Backup struct {
 	// Own is false for a backup of another volume with the same name, such as one that was lost.
 	Own bool `json:"own" yaml:"own"`
 
-	// Application is that of its jail, or else the name of the Service or the jail.
+	// Application is the application of the volume's jail, or else the name of the Service or the jail.
 	Application string `json:"application" yaml:"application"`
 	// Schedule is the same for volumes that are backed up at one instant.
 	Schedule string `json:"schedule" yaml:"schedule"`
@@ -41,7 +41,7 @@ type Backup struct {
 
 // BackupStatus is the state of the backups of a volume.
 type BackupStatus struct {
-	// These are from its plan.
+	// Secret and Every are the volume's backup settings.
 	Secret string `json:"secret" yaml:"secret"`
 	Every  string `json:"every" yaml:"every"`
 
@@ -49,7 +49,7 @@ type BackupStatus struct {
 	Bytes int64      `json:"bytes" yaml:"bytes"`                   // the size of its files
 	// Due is when the next one should begin, or should have begun.
 	Due time.Time `json:"due" yaml:"due"`
-	// Error is that of the last attempt, including its retention.
+	// Error says why the last backup failed, or the retention after it.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
 
 	Verified    time.Time `json:"verified,omitzero" yaml:"verified,omitempty"`        // when a backup last passed

@@ -22,10 +22,10 @@ const AllVolumes = "_all"
 type Recovered struct {
 	Node    string   `json:"node,omitempty" yaml:"node,omitempty"` // only in a cluster
 	Backups []Backup `json:"backups" yaml:"backups"`               // one for each volume
-	// Identities are those of the new copies, by volume.
+	// Identities has the ID and the epoch of each new copy, by volume.
 	Identities map[string]VolumeIdentity `json:"identities" yaml:"identities"`
 	// Kept has the snapshots of earlier copies that the host had, by volume.
 	Kept map[string]string `json:"kept,omitempty" yaml:"kept,omitempty"`
-	// Jails are those that leave the lost node.
+	// Jails names the jails that leave the lost node.
 	Jails []string `json:"jails,omitempty" yaml:"jails,omitempty"`
 }

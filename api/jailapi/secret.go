@@ -30,7 +30,7 @@ type SecretStatus struct {
 	Keys   []string          `json:"keys" yaml:"keys"`
 	// UsedBy lists the objects that refer to it, such as jail/db or service/web.
 	UsedBy []string `json:"usedBy" yaml:"usedBy"`
-	// Outdated lists those of them that have earlier values, as after a rollback.
+	// Outdated lists the workloads in UsedBy that run with earlier values, as after a rollback.
 	Outdated []string `json:"outdated,omitempty" yaml:"outdated,omitempty"`
 	// Error is the reason why the values cannot be read.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`

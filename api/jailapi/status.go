@@ -56,7 +56,7 @@ type JailStatus struct {
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
 	Waiting bool `json:"waiting,omitempty" yaml:"waiting,omitempty"`
-	// Message explains why the jail is not ready, if that is not an error.
+	// Message explains why the jail is not ready, unless the cause is an error.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 	// Warning names something that keeps a jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`

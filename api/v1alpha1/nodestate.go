@@ -188,7 +188,7 @@ type RevisionRecord struct {
 	// Revision is its ID.
 	// +kubebuilder:validation:MaxLength=64
 	Revision string `json:"revision"`
-	// Generation is that of the object at the time.
+	// Generation is the object's metadata.generation at the time.
 	Generation int64 `json:"generation"`
 	// Phase is Updated, RolledBack or Failed.
 	Phase Phase `json:"phase"`

@@ -42,7 +42,7 @@ const (
 type Observation struct {
 	// RequestID is the request that it answers.
 	RequestID int64 `json:"requestID"`
-	// Pods are those on the node that are meant to keep running.
+	// Pods are the pods on the node that are meant to keep running.
 	// +optional
 	// +listType=atomic
 	Pods []ObservedPod `json:"pods,omitempty"`

@@ -117,7 +117,7 @@ type RolloutPolicyStatus struct {
 	// +optional
 	// +listType=atomic
 	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
-	// Prunable lists the NodeConfigs that are pruned when they are deleted, until that is done.
+	// Prunable lists the NodeConfigs that are pruned when they are deleted. Each stays listed until it is pruned.
 	// +optional
 	// +listType=atomic
 	Prunable []Prunable `json:"prunable,omitempty"`
@@ -134,7 +134,7 @@ type VerifiedRevision struct {
 	UID types.UID `json:"uid"`
 	// Revision is its ID.
 	Revision string `json:"revision"`
-	// NodeSelector is the one that the NodeConfig had. It says nothing about other nodes.
+	// NodeSelector is the selector that the NodeConfig had. It says nothing about other nodes.
 	// +optional
 	NodeSelector string `json:"nodeSelector,omitempty"`
 	// Time is when its rollout first completed.

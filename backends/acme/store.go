@@ -26,7 +26,7 @@ type Pair struct {
 	Leaf *x509.Certificate
 }
 
-// ParsePair fails unless data has a certificate and its key.
+// ParsePair parses PEM. It fails unless data has a certificate and its key.
 func ParsePair(data []byte) (*Pair, error) {
 	parsed, err := tls.X509KeyPair(data, data)
 	if err != nil {

@@ -161,7 +161,7 @@ func (h *Applier) Units(c *Config) restart.Units {
 	return units
 }
 
-// RequiredUnits returns those of Units that must still be active after the run, if they were before it.
+// RequiredUnits returns the units that must still be active after the run, if they were before it.
 // Pruning may stop or remove the others.
 func (h *Applier) RequiredUnits(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error

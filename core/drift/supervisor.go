@@ -25,7 +25,7 @@ type Effect struct {
 	Follow bool
 	Absent bool
 	Link   string
-	// These stay as they are if they are nil.
+	// Each of the following fields is nil if the step leaves it unchanged.
 	Content []byte
 	Mode    *fs.FileMode
 	UID     *int

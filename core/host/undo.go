@@ -38,7 +38,7 @@ type UndoRecord struct {
 	// Secret is set if the change wrote the data of a Secret.
 	Secret bool `json:"secret,omitempty"`
 
-	// After is the state in which the change left File. It is nil if that is not known yet; see Seal.
+	// After is the state in which the change left File. It is nil until that state is recorded; see Seal.
 	After *Fingerprint `json:"after,omitempty"`
 	// Backup and Result locate the content of File before and after the change, if the log has it.
 	Backup *Extent `json:"backup,omitempty"`

@@ -175,7 +175,7 @@ type Peer struct {
 }
 
 // PeerOf returns the client of a connection. It is the zero value if the client has no verified
-// certificate, or if that has expired since the handshake.
+// certificate, or if the certificate has expired since the handshake.
 func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
 	if state == nil || len(state.VerifiedChains) == 0 {
 		return Peer{}

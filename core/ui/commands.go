@@ -12,7 +12,7 @@ type Show func(ctx context.Context, env plugin.Env, o Options, site Site) error
 
 // A Backend connects keel ui and keel status to one kind of fleet, such as a Kubernetes cluster or a jail cluster.
 type Backend struct {
-	// Settings and IsInUse are those of a plugin.Command. The settings embed Options.
+	// Settings and IsInUse have the same meaning as in plugin.Command. The settings embed Options.
 	Settings func() any
 	IsInUse  func() bool
 

@@ -111,7 +111,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			nodeconfig.PruneCommand(),
 		),
 		Groups: map[string]string{
-			"node": "inspect this host as NodeConfigs see it",
+			"node": "show this host's facts and restarts, or prune a NodeConfig",
 		},
 	})
 

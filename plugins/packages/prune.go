@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Capture implements handler.Restorer. It has no version, so pruning never upgrades or downgrades.
+// Capture implements handler.Restorer. The captured state does not include a package's version, so pruning never
+// upgrades or downgrades.
 func (h Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
 	identity := map[string]string{"name": req.Params["name"], "manager": req.Params["manager"]}
 	req.Params = handler.Replace(nil, identity)

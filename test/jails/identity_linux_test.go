@@ -100,7 +100,7 @@ func TestVolumeCopies(t *testing.T) {
 	d.Append("node-1", 2)
 
 	d.prints(asOperator+d.commands(lostNodeGuide, "Compare the copies"), `node-1 +\w{8} +1 .*in use +blocked\nnode-3 +\w{8} +1 `)
-	d.prints(asOperator+d.commands(lostNodeGuide, "Promote one"), "counts, at epoch 2")
+	d.prints(asOperator+d.commands(lostNodeGuide, "Promote one"), "is now the primary, at epoch 2")
 	d.Append("node-1", 3)
 	d.BackUp()
 

@@ -155,8 +155,7 @@ func (i Interface) Supported() bool {
 // maxStanzas is the maximum number of stanzas, which bounds the time for a broken file.
 const maxStanzas = 4096
 
-// Interfaces returns what ifup configures, except for lo, in file order. The stanzas are
-// those of all files.
+// Interfaces returns what ifup configures, except for lo, in file order. Pass it the stanzas of all files.
 func Interfaces(stanzas []Stanza) []Interface {
 	if len(stanzas) > maxStanzas {
 		return []Interface{{Problem: fmt.Sprintf("%s has more than %d stanzas", stanzas[0].Source, maxStanzas)}}

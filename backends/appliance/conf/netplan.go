@@ -261,7 +261,7 @@ func (d netplanDevice) profile(id, source string, member bool) Profile {
 	return p
 }
 
-// Matches reports whether the profile applies to an interface with a name and a MAC address.
+// Matches reports whether the profile applies to the interface with the given name and MAC address.
 func (p Profile) Matches(name, mac string) bool {
 	if p.MAC != "" && !strings.EqualFold(p.MAC, mac) {
 		return false

@@ -40,7 +40,7 @@ type Options struct {
 	// RunRootTools allows running the programs of a root that is not the live system.
 	RunRootTools bool
 
-	// stagedAccounts are those that a dry run would have changed so far.
+	// stagedAccounts are the accounts that a dry run would have changed so far.
 	stagedAccounts map[string]access.Account
 }
 

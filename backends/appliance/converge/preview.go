@@ -49,8 +49,8 @@ var (
 	jsonSyntax      = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
 )
 
-// Redact returns the text of a file without what may be secret. The files that apply edits hold
-// no secret of Keel, but their other lines belong to the administrator.
+// Redact returns the text of a file without what may be secret. Keel writes no secret into the files that keel spec
+// apply edits, but the administrator may have put one there.
 func Redact(name, text string) []byte {
 	redactLine := redactSetting
 

@@ -66,7 +66,11 @@ placed on a node that has its labels. Jails that are already there stay.`,
 	}, {
 		Name:    "cluster approve",
 		Args:    "NODE...",
-		Summary: "let nodes that await approval converge to a restored store",
+		Summary: "approve nodes after a restore, which deletes the jails that the backup lacks",
+		Long: `After a control plane is restored from a backup, nodes that have seen later changes
+are AwaitingApproval and keep their jails. Once approved, a node runs only what
+is stored, and deletes the jails under LEAVING in keel get nodes -o wide. So apply
+your documents again first. Volumes stay.`,
 		Example: "  keel cluster approve node-1",
 		Run:     changeEach("node", jailapi.ApproveNode).run,
 	}, {

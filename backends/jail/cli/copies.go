@@ -36,8 +36,8 @@ copy got its epoch.`,
 		Args:    "NAME",
 		Summary: "make one copy of a volume the primary, as after a split brain",
 		Long: `Let the jails of a volume use the copy on this host, or in a cluster the one on
---node, whatever speaks against it. It gets the highest epoch. No other copy and
-no backup is deleted.`,
+--node, even if other copies conflict with it. It gets the highest epoch. No other
+copy and no backup is deleted.`,
 		Example:  "  keel volume promote db-0-data --node node-2 --yes\n  keel volume promote postgres-data --empty --yes",
 		Settings: func() any { return &promoteSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
@@ -99,7 +99,7 @@ func stateOfCopy(volume jailapi.Volume, c jailapi.NodeCopy) string {
 	case volume.Problem != "":
 		return "blocked"
 	case c.Node == volume.Node:
-		return "current"
+		return "primary"
 	case c.ID == volume.ID:
 		return fmt.Sprint("replaced by epoch ", volume.Epoch)
 	default:
@@ -116,7 +116,7 @@ func promoteVolume(ctx context.Context, env plugin.Env, settings any) error {
 	case s.Empty && s.Node != "":
 		return usage("an empty volume begins on the node of its jails: leave out --node")
 	case !s.Yes:
-		return usage(fmt.Sprintf("%s would lack what only its other copies and its backups have: confirm with --yes", env.Args[0]))
+		return usage(fmt.Sprintf("%s would lack any data that is only in its other copies or its backups: confirm with --yes", env.Args[0]))
 	}
 
 	query := url.Values{"empty": {strconv.FormatBool(s.Empty)}}
@@ -128,7 +128,7 @@ func promoteVolume(ctx context.Context, env plugin.Env, settings any) error {
 	case s.Empty:
 		_, err = fmt.Fprintf(env.Out, "%s starts empty; its backups stay\n", env.Args[0])
 	default:
-		_, err = fmt.Fprintf(env.Out, "this copy of %s counts, at epoch %d\n", env.Args[0], chosen.Epoch)
+		_, err = fmt.Fprintf(env.Out, "this copy of %s is now the primary, at epoch %d\n", env.Args[0], chosen.Epoch)
 	}
 
 	return err

@@ -120,8 +120,8 @@ func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix
 
 // Sockets connect the service proxy to a simulated network.
 type Sockets interface {
-	// Listen fails unless the host has the address.
+	// Listen opens a TCP listener. It fails unless the host has the address.
 	Listen(netip.AddrPort) (*net.TCPListener, error)
-	// Dial fails unless the host has a route to the address.
+	// Dial opens a TCP connection. It fails unless the host has a route to the address.
 	Dial(netip.AddrPort) (*net.TCPConn, error)
 }

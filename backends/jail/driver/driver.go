@@ -370,7 +370,8 @@ type Net struct {
 	Host map[string][]netip.Prefix
 	// Ports has the published ports that are in effect, by link.
 	Ports map[string][]apijail.Port
-	// Policy is that of the last Driver.Isolate, and Refusals what it has recently prevented.
+	// Policy is the firewall policy that Driver.Isolate has set last. Refusals are the connections that it has
+	// recently refused.
 	Policy   isolation.Policy
 	Refusals isolation.Refusals
 	// FirewallModified is true if Keel's rules are not as the driver left them.

@@ -177,7 +177,7 @@ func (p *pull) progress(img *Image) (jailapi.Progress, error) {
 	return out, p.err
 }
 
-// Ensure starts pulling an image in the background, unless that is in progress, and returns
+// Ensure starts pulling an image in the background, unless a pull is in progress, and returns
 // at once. The pull outlives ctx. The error is the *PullError of a recent attempt.
 func (s *Store) Ensure(ctx context.Context, ref string, img *Image) (jailapi.Progress, error) {
 	return s.start(ctx, ref, img).progress(img)

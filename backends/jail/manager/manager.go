@@ -47,7 +47,7 @@ type Options struct {
 	// MinReady is how long a command without a readiness probe must run to be ready.
 	MinReady time.Duration
 
-	// KeepSnapshots is that of volume.Options.
+	// KeepSnapshots is how many snapshots from updates each volume keeps. See volume.Options.
 	KeepSnapshots int
 
 	// BackupCache is a directory for the caches of restic, or empty.

@@ -21,7 +21,7 @@ type Record struct {
 	// Reason is the liveness failure that has led to Failed or Restarting.
 	Reason string `json:"reason,omitempty"`
 
-	// ExitCode is that of a Finished command. It is nil if that is unknown.
+	// ExitCode is the exit status of a Finished command, or nil if the status is unknown.
 	ExitCode *int `json:"exitCode,omitempty"`
 
 	Spec *apijail.Jail `json:"spec"`

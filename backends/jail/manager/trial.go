@@ -26,7 +26,7 @@ type Trial struct {
 	// NewRoot is set if the update has replaced the root file system.
 	NewRoot bool `json:"newRoot,omitempty"`
 
-	// Snapshot has the data of the previous version. It is empty until that is safe to change.
+	// Snapshot has the data of the previous version. It is empty until the snapshot is complete.
 	Snapshot string `json:"snapshot,omitempty"`
 
 	// Began is when the snapshot was complete.

@@ -52,7 +52,7 @@ type Jail struct {
 	// Volumes includes those of its next version, and of the one that it may return to.
 	Volumes []string
 
-	// Backups are those of the volumes that it has used.
+	// Backups has the backup settings of the volumes that the jail has used.
 	Backups []DeclaredBackup
 
 	// Unprotected are the volumes that it declares without a backup.

@@ -19,7 +19,7 @@ import (
 type BackupSecret struct {
 	Name string
 
-	// Values are those of a cluster's Secret. If they are nil, the host's own Secret is used.
+	// Values holds the Secret's values, if a control plane has sent them. If they are nil, the host's own Secret is used.
 	Values apijail.SecretData
 }
 

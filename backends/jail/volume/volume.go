@@ -41,7 +41,7 @@ type Options struct {
 	Secrets secret.Lookup // those of this host
 	Allowed permission.Policy
 
-	// OpenRepository does no I/O. It is [Restic], except in tests.
+	// OpenRepository returns the client for a repository, without any I/O. It is [Restic], except in tests.
 	OpenRepository func(restic.Repository) Repository
 
 	// CacheDir is for the caches of restic. Without it, there are none.

@@ -33,7 +33,7 @@ const (
 // Pods reads Pods and their NetworkPolicies from the API server.
 type Pods interface {
 	List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error)
-	// ReadLog fails unless the API server gets the pod's log.
+	// ReadLog reads a pod's log through the API server, and fails if it cannot.
 	ReadLog(ctx context.Context, pod *corev1.Pod) error
 	NetworkPolicies(ctx context.Context, namespace string) ([]networkingv1.NetworkPolicy, error)
 }
@@ -49,7 +49,7 @@ type Observer struct {
 	Pods    Pods
 	Network Network
 	Now     func() time.Time
-	// Node is where it runs, if that is in the cluster.
+	// Node is the node on which the controller runs. It is empty outside the cluster.
 	Node string
 	// IsOwn selects Keel's pods, which are no workloads.
 	IsOwn func(*corev1.Pod) bool

@@ -80,15 +80,15 @@ type Entry struct {
 	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
 	Secret    bool `json:"secret,omitempty"`    // it has held Secret data after a successful run
 
-	// These are as in handler.Object.
+	// The following fields are copied from handler.Object.
 	PruneEarly    bool `json:"pruneEarly,omitempty"`
 	PruneTogether bool `json:"pruneTogether,omitempty"`
 
-	// Left is set once the NodeConfig no longer declares the object, and Pruned once that has
-	// been dealt with. The entry stays until its units have restarted.
+	// Left is set once the NodeConfig no longer declares the object, and Pruned once pruning has dealt with the
+	// object. The entry stays until its units have restarted.
 	Left   bool `json:"left,omitempty"`
 	Pruned bool `json:"pruned,omitempty"`
-	// Restored is set with Pruned if that has changed the host.
+	// Restored is set with Pruned if pruning has changed the host.
 	Restored bool `json:"restored,omitempty"`
 
 	// Kept says what pruning has left on the host, and why. Such an entry stays until someone acknowledges it.
@@ -103,7 +103,7 @@ func (e Entry) IsScript() bool { return len(e.Traits) > 0 }
 // IsArchive reports whether the object is an unpacked archive.
 func (e Entry) IsArchive() bool { return e.Claim.Kind == handler.KindArchive }
 
-// Find returns the entry with an ID, or nil.
+// Find returns the entry with the given ID, or nil.
 func (l *List) Find(id string) *Entry {
 	if i := slices.IndexFunc(l.Entries, func(e Entry) bool { return e.ID == id }); i >= 0 {
 		return &l.Entries[i]

@@ -41,7 +41,7 @@ type HostQuerier interface {
 	HasFile(path string) (bool, error)
 	HasPackage(name string) (bool, error)
 	HasUnit(name string) (bool, error)
-	// HasSetting takes a TOML, YAML or JSON file, and a text such as "version = 3".
+	// HasSetting reports whether a TOML, YAML or JSON file contains a setting, such as "version = 3".
 	HasSetting(path, setting string) (bool, error)
 }
 

@@ -69,7 +69,7 @@ func (b Baseline) Select(checks []Check) (selected []Check) {
 	return selected
 }
 
-// PassedScripts returns those of the health check scripts that passed before the change.
+// PassedScripts returns the health check scripts that passed before the change.
 func (b Baseline) PassedScripts(scripts []string) (passed []string) {
 	for i, script := range scripts {
 		if !slices.Contains(slices.Concat(b.Skipped, b.Deferred), scriptName(i)) {

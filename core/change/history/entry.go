@@ -53,7 +53,7 @@ type Document struct {
 
 	// Units read its files, and are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
-	// Running are those that ran before, with their full names. It is only set for rc.d, which cannot tell a service
+	// Running are the units that ran before, with their full names. It is only set for rc.d, which cannot tell a service
 	// that has failed from one that was stopped.
 	Running []string `json:"running,omitempty"`
 	// QuietUnits is set if their logs may quote the Secrets of another document.
@@ -122,7 +122,7 @@ func (d *Document) State() Result {
 	return d.Result
 }
 
-// Document returns the document with a name, or nil.
+// Document returns the document with the given name, or nil.
 func (e *Entry) Document(name string) *Document {
 	for _, d := range e.Documents {
 		if d.Name == name {

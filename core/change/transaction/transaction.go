@@ -139,7 +139,7 @@ func Booted(files *host.View) bool {
 	return err == nil
 }
 
-// Live reports whether a root is that of a running host, and not an image.
+// Live reports whether a root directory belongs to a running host, and not an image.
 func Live(env plugin.Env, files *host.View) bool { return path.Clean(env.Root) == "/" || Booted(files) }
 
 func (t *Transaction) begin() {
@@ -244,7 +244,7 @@ func UndoCommand(env plugin.Env, number int) string {
 
 // A Summary is the outcome of a Transaction: the number of its history entry, and the time left to confirm it.
 type Summary struct {
-	// Number is that of the change in the history, or 0 if nothing was changed.
+	// Number is the number of the change in the history, or 0 if nothing was changed.
 	Number int `json:"change,omitempty"`
 	// ConfirmWithin is set if the change is reverted without keel confirm, as in "5m0s".
 	ConfirmWithin string `json:"confirm_within,omitempty"`

@@ -24,7 +24,7 @@ const (
 // change and the restart. A restarted unit is removed from Units if its InvocationID
 // cannot show the restart later.
 //
-// ReloadUnits are those in Units to reload and not to restart, each with the time of its
+// ReloadUnits are the Units to reload and not to restart, each with the time of its
 // last change of state, as systemd printed it after the change.
 type Record struct {
 	Phase  string            `json:"phase"`

@@ -37,11 +37,11 @@ type Options struct {
 	Jails        driver.Jails
 	Isolate      isolation.Enforce
 	Certificates *acme.Manager
-	// ShortenKeepAlive is that of the driver. Without it nginx uses the relay, because it would not
+	// ShortenKeepAlive is driver.Driver.ShortenKeepAlive. Without it nginx uses the relay, because it would not
 	// notice that the replica of a connection is gone.
 	ShortenKeepAlive func(pid int) error
 
-	// Subnet is that of the node. It is the zero value on a single host.
+	// Subnet is the range from which this node's jails get their addresses. It is the zero value on a single host.
 	Subnet netip.Prefix
 
 	Dial        driver.DialFunc          // that of the driver

@@ -37,7 +37,7 @@ type Options struct {
 	Ballast   storage.Ballast
 	TunnelKey clusterclient.TunnelKey
 	NoTunnel  string // see clusterapi.Host
-	// RequireTunnel is that of the driver, and may be nil.
+	// RequireTunnel is driver.Driver.RequireTunnel, and may be nil.
 	RequireTunnel func(context.Context, []netip.Prefix) error
 
 	Proxy   Proxy
@@ -97,7 +97,8 @@ type Member struct {
 	proxyErr        error
 }
 
-// New reads the state file. It fails if that is unreadable, or was written by a newer Keel.
+// New returns a Member that continues from its state file. It fails if the file is unreadable, or was written by a
+// newer Keel.
 func New(options Options) (*Member, error) {
 	cluster := pki.Fingerprint(options.Client.Credentials().CA)
 

@@ -166,7 +166,7 @@ func exchange(ctx context.Context, socket string, message request, sockets *inhe
 // agent.
 type Process struct {
 	Socket string
-	// Version is that of this program. A process of another version is replaced.
+	// Version is the version of this program. A process of another version is replaced.
 	Version string
 	// Start starts a detached process that calls [Run].
 	Start func(context.Context) error

@@ -18,7 +18,7 @@ import (
 type Archive struct {
 	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
 
-	// These are only set in a repository, which is encrypted.
+	// The key and the settings are only included in a restic repository, which is encrypted.
 	SecretKey string   `json:"secretKey,omitempty"` // the content of its file
 	Settings  Settings `json:"settings,omitzero"`
 }

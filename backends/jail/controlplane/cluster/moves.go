@@ -29,7 +29,7 @@ type Moves struct {
 func (c *Cluster) Moves() Moves { return Moves{state: c.state, identities: c.identities} }
 
 // Begin starts to move a volume, with everything that has to stay with it. Without a target, it chooses the
-// node. It returns a move that is under way instead, if that has the same target.
+// node. It returns a move that is under way instead, if that move has the same target.
 func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
 	to := request.To
 	source := m.state.Nodes[m.state.Volumes.Recorded[volume]]

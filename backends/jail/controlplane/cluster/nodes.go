@@ -221,7 +221,7 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 
 	if node.Status != clusterapi.Dead {
 		return false, jailapi.Conflict.Errorf(
-			"node %s is %s, and only a Dead one can be lost: to leave a node that works, drain it", name, node.Status)
+			"node %s is %s, and only a Dead one can be lost: to retire a working node, drain it", name, node.Status)
 	}
 
 	n.state.FencedSubnets.Add(node)

@@ -109,7 +109,7 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 	case from.Failed(next):
 		why = "its node cannot pull the image"
 	default:
-		why = "the other node suits its update better"
+		why = "its new version fits better on the other node"
 	}
 
 	destination := cmp.Or(next.Node, "the next free node")

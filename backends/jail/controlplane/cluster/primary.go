@@ -72,7 +72,7 @@ func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64,
 
 	switch {
 	case !slices.ContainsFunc(copies, func(c jailapi.NodeCopy) bool { return c.Node == node }):
-		err = jailapi.Invalid.Errorf("volume %s has %d copies: name a node from keel volume copies %[1]s with --node", name, len(copies))
+		err = jailapi.Invalid.Errorf("--node must name a node that has a copy of volume %s: see keel volume copies %[1]s", name)
 	case move != nil && (move.Transfers() || move.Phase == clusterapi.MoveSwitching):
 		err = errUnderWay(move)
 	case home != nil && !home.Fenced() && !home.Alive() && home.Status != clusterapi.AwaitingApproval:
@@ -102,7 +102,7 @@ func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) err
 	}
 
 	v.state.Relocate(takeover(name, node, identity))
-	v.state.Events.Record("volume/"+name, clusterapi.VolumePromoted, "the copy on %s counts, at epoch %d", node, identity.Epoch)
+	v.state.Events.Record("volume/"+name, clusterapi.VolumePromoted, "the copy on %s is now the primary, at epoch %d", node, identity.Epoch)
 
 	return nil
 }

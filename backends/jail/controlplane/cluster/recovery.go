@@ -53,7 +53,7 @@ type BackupSource struct {
 	Secret string
 	Values apijail.SecretData
 
-	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
+	// Schedule is the same for volumes that are backed up at one instant, and empty if it is unknown.
 	Schedule string
 
 	identity jailapi.VolumeIdentity // see backup.Volume

@@ -51,7 +51,7 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	return volume, nil
 }
 
-// Locate returns the node that a request for a volume goes to. node is the one that it names, or empty.
+// Locate returns the node that a request for a volume goes to. node is the node that the request names, or empty.
 func (v Volumes) Locate(name, node string) (string, error) {
 	nodes := v.state.Volumes.Nodes(name)
 

@@ -68,7 +68,7 @@ func (r *Registry) Tokens() []clusterapi.Token {
 	return all
 }
 
-// Token returns the token with an ID.
+// Token returns the token with the given ID.
 func (r *Registry) Token(id string) (clusterapi.Token, error) {
 	for _, token := range r.Tokens() {
 		if token.ID == id {
@@ -79,7 +79,7 @@ func (r *Registry) Token(id string) (clusterapi.Token, error) {
 	return clusterapi.Token{}, clusterapi.Missing("token", id)
 }
 
-// DeleteToken revokes the token with an ID. It does not affect an identity that has used it.
+// DeleteToken revokes the token with the given ID. It does not affect an identity that has used it.
 func (r *Registry) DeleteToken(id string) (changed bool, err error) {
 	found := r.deleteTokens(func(hash string, _ state.TokenRecord) bool { return tokenID(hash) == id })
 	if !found {

@@ -86,7 +86,7 @@ func (e election) verdict(splitBrain bool, blockReason string) state.VolumeRecor
 
 func (e election) splitBrain(format string, args ...any) state.VolumeRecord {
 	return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s: compare them with keel volume copies %[1]s, and run "+
-		"keel volume promote %[1]s --node NODE, after which it lacks what only the others have", e.volume, fmt.Sprintf(format, args...)))
+		"keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies", e.volume, fmt.Sprintf(format, args...)))
 }
 
 func (e election) missing() state.VolumeRecord {
@@ -110,7 +110,7 @@ func (e election) check() state.VolumeRecord {
 
 	for _, other := range e.copies {
 		if e.conflicts(other) {
-			return e.splitBrain("its copy on %s should have the highest epoch, %d, but %s reports %d",
+			return e.splitBrain("the primary on %s has epoch %d, and the copy on %s has epoch %d",
 				home.Name, e.record.Epoch, other.Node, other.Epoch)
 		}
 	}

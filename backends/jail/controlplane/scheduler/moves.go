@@ -233,7 +233,8 @@ func listedVolume(node *state.Node, volumes []string) string {
 	return ""
 }
 
-// Immovable returns why the result of [state.State.Colocated] cannot leave its node, or "".
+// Immovable returns why some volumes and their jails cannot leave their node, or "". [state.State.Colocated] lists
+// what must move together.
 func Immovable(cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail) string {
 	if !source.Alive() {
 		return fmt.Sprintf("node %s is %s: try again when it is back", source.Name, source.Status)
@@ -299,7 +300,7 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 	}
 }
 
-// PickTarget returns the best node for the result of [state.State.Colocated], or the reason why none fits. If
+// PickTarget returns the best node for volumes and jails that must move together, or the reason why none fits. If
 // requested is set, only that node is considered.
 func PickTarget(
 	cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail, requested string,

@@ -7,8 +7,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Awaited returns the first dependency of a spec that is not met, as a message, or "". A name is that of a
-// service, or else of a jail. Only its latest version counts, so that an update waits for a migration.
+// Awaited returns the first dependency of a spec that is not met, as a message, or "". A dependency names a service,
+// or else a jail. Only its latest version counts, so that an update waits for a migration.
 func (s *State) Awaited(spec *apijail.Spec) string {
 	for _, dependency := range spec.DependsOn {
 		service := s.Services[dependency.Name]

@@ -68,7 +68,7 @@ func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
 // HasInventory reports whether the node has listed its volumes in this term.
 func (n *Node) HasInventory() bool { return n.Report.Capacity.Memory > 0 }
 
-// Lists reports whether the node has last reported a volume with a name.
+// Lists reports whether the node's last report includes the named volume.
 func (n *Node) Lists(volume string) bool {
 	return slices.ContainsFunc(n.Report.Volumes, func(v jailapi.Volume) bool { return v.Name == volume })
 }

@@ -82,7 +82,7 @@ func DescribeExit(status *jailapi.JailStatus) string {
 }
 
 // MinReadyTime returns how long a replica, which may be nil, must be reported as ready. It is longer than
-// minReadySeconds, unless that is 0, because probes and reports take time to show a failure.
+// minReadySeconds, unless minReadySeconds is 0, because probes and reports take time to show a failure.
 func (s *Service) MinReadyTime(replica *Jail) time.Duration {
 	minReady := s.Document.Spec.MinReady()
 	if minReady == 0 {

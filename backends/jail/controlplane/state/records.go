@@ -137,7 +137,7 @@ type JailRecord struct {
 	// Secrets are the [apijail.SecretValues] that this generation runs with.
 	Secrets secret.Sealed `json:"secrets,omitzero"`
 
-	// These are only set for a replica.
+	// The following fields are only set for a replica of a service.
 	Service  string `json:"service,omitzero"`
 	Index    int    `json:"index,omitzero"`
 	Template uint64 `json:"template,omitzero"` // see ServiceRecord

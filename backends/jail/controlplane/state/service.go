@@ -62,7 +62,8 @@ func (s *Service) Replica(index int) *Jail {
 	}
 }
 
-// GoodReplica is like [Service.Replica] for the last good revision. It returns nil unless that is an earlier one.
+// GoodReplica is like [Service.Replica] for the last good revision. It returns nil unless that revision is older than
+// the current one.
 func (s *State) GoodReplica(service *Service, index int) *Jail {
 	good, exists := service.Earlier(service.LastGood())
 	if !exists || good.ID == service.Template {

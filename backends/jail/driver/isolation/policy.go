@@ -18,20 +18,21 @@ import (
 // A Policy lists the jails and virtual IPs that one host knows, each with its application and networks. The host's
 // firewall rules are derived from it. Copies share its maps and lists, so those are replaced and never modified.
 type Policy struct {
-	// Jails are those of this host, by name. One that is missing reaches no other, and no other reaches it.
+	// Jails holds this host's jails, by name. One that is missing reaches no other, and no other reaches it.
 	Jails map[string]Jail `json:"jails,omitempty"`
 
-	// These name what the Ingresses of this host lead to.
+	// BackendJails and BackendServices name the backends of this host's Ingresses.
 	BackendJails    []string `json:"backendJails,omitempty"`
 	BackendServices []string `json:"backendServices,omitempty"`
 
 	// Subnet is this node's part of its cluster. It is zero on a single host, and so are the remaining fields.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 
-	// Groups are those of the whole cluster. A jail of another node that is in none has the zero Access.
+	// Groups holds the addresses of the whole cluster's jails, grouped by application and networks. A jail of another
+	// node that is in none has the zero Access.
 	Groups map[string]clusterapi.Group `json:"groups,omitempty"`
 
-	// Services are those with a virtual IP, by name.
+	// Services holds the services with a virtual IP, by name.
 	Services map[string]Service `json:"services,omitempty"`
 }
 

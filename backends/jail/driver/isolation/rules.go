@@ -61,7 +61,7 @@ func Allows(client, server apijail.Access) bool {
 // Rules are a [Policy] compiled to zones and lists of addresses, which a driver turns into nftables or pf rules. They
 // apply before a virtual IP is translated, and never to the hosts themselves. Lists of addresses are unordered.
 type Rules struct {
-	// Jails are those of this host.
+	// Jails holds the permissions of this host's jails, by address.
 	Jails map[netip.Addr]Permissions
 
 	// Servers has jails of all nodes, and virtual IPs. RemoteClients has jails of other nodes.

@@ -19,7 +19,7 @@ type Object struct {
 	Kind string
 	apijail.Metadata
 
-	// Spec is that of a Jail, or the template of a Service. It is nil for other kinds, and if it is unreadable.
+	// Spec is the spec of a Jail, or the template of a Service. It is nil for other kinds, and if it is unreadable.
 	Spec *apijail.Spec
 	// Document is only set for a declared object. It is a pointer, such as *apijail.Jail.
 	Document any

@@ -76,7 +76,7 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// CheckBackup returns the repository of a backup, unless that is a directory that is not allowed.
+// CheckBackup returns the repository of a backup, and fails if the repository is a local directory that is not allowed.
 func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Config, error) {
 	config, err := restic.ParseConfig(values)
 	if err != nil {

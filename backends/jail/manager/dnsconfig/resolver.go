@@ -111,7 +111,7 @@ type DNS struct {
 // DNS is ResolvConf for a host that can give a jail a resolver. An application gets one, for the programs that do
 // not read /etc/hosts, and so does a jail that could reach none of the host's servers.
 //
-// hostsDir is that of WriteHosts. It is empty in a cluster, whose name server the spec has.
+// hostsDir is the directory in which WriteHosts keeps its files. It is empty in a cluster, whose name server the spec has.
 func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	declared := cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{})
 	inApplication := j.Spec.Network.Domain != ""

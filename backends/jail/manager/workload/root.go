@@ -53,7 +53,7 @@ func (w Workload) CheckAccounts(root string) error {
 	return nil
 }
 
-// InRoot returns those of the directories that no mount of the jail covers.
+// InRoot returns the given directories that no mount of the jail covers.
 func (w Workload) InRoot(dirs []string) []string {
 	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, w.Spec.MountPaths()) })
 }

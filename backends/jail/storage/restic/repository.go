@@ -194,7 +194,7 @@ func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error 
 	return err
 }
 
-// List returns the backups of all volumes with a name, or of [jailapi.AllVolumes], the oldest first. If some are
+// List returns the backups of all volumes with the given name, or of [jailapi.AllVolumes], the oldest first. If some are
 // unreadable, it returns the others with an error.
 func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)

@@ -25,13 +25,13 @@ type Backup struct {
 	Created time.Time
 	Root    RootDir
 
-	// These say which copy of which volume it is from. See package series.
+	// The following fields say from which copy of which volume the backup was made. See package series.
 	Series  string
 	Epoch   uint64
 	Writer  string
 	Trusted string // short IDs, separated by spaces
 
-	// These describe the plan.
+	// The following fields record the volume's backup settings.
 	Application string
 	Schedule    string // JAIL/EVERY
 	Keep        string

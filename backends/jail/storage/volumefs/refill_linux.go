@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PathOf returns a path that leads to an open directory, even if that is renamed or replaced by a symlink.
+// PathOf returns a path that leads to an open directory, even if the directory is renamed or replaced by a symlink.
 func PathOf(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()) }
 
 // CheckRefill returns storage.ErrNoSpace if Refill would not fit.

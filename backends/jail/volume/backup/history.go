@@ -29,7 +29,7 @@ type History struct {
 	Since  time.Time `json:"since,omitzero"` // when the volume first needed a backup
 	Pruned time.Time `json:"pruned,omitzero"`
 
-	// These describe the last backup.
+	// The following fields describe the last backup.
 	Repository string    `json:"repository,omitempty"` // see restic.Config.Fingerprint
 	Last       time.Time `json:"last,omitzero"`
 	Epoch      uint64    `json:"epoch,omitempty"`

@@ -12,10 +12,10 @@ import (
 type Volume struct {
 	Name string
 
-	// Identity is that of the copy that was in use last, if that is known for certain.
+	// Identity identifies the copy that was in use last. It is only set if that copy is known for certain.
 	Identity jailapi.VolumeIdentity
 
-	// Schedule is the same for volumes that are backed up at one instant, and empty if that is unknown.
+	// Schedule is the same for volumes that are backed up at one instant, and empty if it is unknown.
 	Schedule string
 }
 
@@ -58,7 +58,7 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 }
 
 // Select returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
-// ids are those that the operator has named.
+// ids are the backups that the operator has named.
 //
 // A volume gets the backup that is named, or else its latest. Volumes that are backed up together get backups
 // of one instant, even if the node was lost before it had stored the last one of all.

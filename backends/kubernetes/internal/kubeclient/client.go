@@ -93,7 +93,7 @@ func Connect(kubeconfig string, o Options) (*Client, error) {
 }
 
 // LoadConfig loads a kubeconfig file, or the in-cluster configuration if the path is empty.
-// namespace is that of the current context or of the pod.
+// The namespace comes from the current context, or from the pod.
 func LoadConfig(kubeconfig string) (config *rest.Config, namespace string, err error) {
 	if kubeconfig == "" {
 		return inClusterConfig()

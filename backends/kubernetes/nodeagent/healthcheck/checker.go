@@ -45,7 +45,7 @@ type Baseline struct {
 	Boot string `json:"boot,omitempty"`
 
 	Programs []Program `json:"programs,omitempty"`
-	// KernelArguments are those that the files of the boot loader declared.
+	// KernelArguments are the arguments that the files of the boot loader declared.
 	KernelArguments []string `json:"kernelArguments,omitempty"`
 
 	Connectivity Connectivity `json:"connectivity,omitzero"`

@@ -16,7 +16,7 @@ type Stream struct {
 	err     error
 }
 
-// NewStream wraps w.
+// NewStream returns a Stream that writes to w, and remembers whether a write has failed.
 func NewStream(w io.Writer) *Stream { return &Stream{w: w} }
 
 // Unwrap lets report.PainterFor detect a terminal.

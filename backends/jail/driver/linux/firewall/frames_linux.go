@@ -38,8 +38,8 @@ func BridgeFilter() Filter {
 	)
 }
 
-// LinkFilter is for the host's end of a link. The jail can then send only IPv4, only under its own addresses, and
-// only to the host, even with CAP_NET_ADMIN.
+// LinkFilter returns the anti-spoofing filter for the host's end of a link. The jail can then send only IPv4, only
+// under its own addresses, and only to the host, even with CAP_NET_ADMIN.
 //
 // Isolated bridge ports would not do: br_netfilter bridges a packet whose destination was translated to a neighbour.
 func LinkFilter(address netip.Prefix, jail, bridge driver.MAC) Filter {

@@ -72,7 +72,7 @@ func (t *Table) Include(part *Table) {
 	maps.Copy(t.sets, part.sets)
 }
 
-// Has reports whether there is a chain or a set with a name.
+// Has reports whether there is a chain or a set with the given name.
 func (t *Table) Has(name string) bool { return t.chains[name] != nil || t.sets[name] != nil }
 
 // A Set is a set or a map. Each field of a concatenation is padded to four bytes.

@@ -32,7 +32,7 @@ var errStuck = errors.New("it does not respond: kill the process " + program + "
 // A Device configures the private key and the peers of the host's WireGuard interface. The zero value is ready for use.
 type Device struct {
 	busy sync.Mutex
-	// addresses are those that the peers were last given.
+	// addresses has the endpoint that each peer was last given.
 	addresses map[wgtypes.Key]netip.Addr
 }
 

@@ -81,7 +81,8 @@ type Store struct {
 	state    state
 	err      error // the error that blocks all queued writes
 
-	// These are by the names of the NodeConfigs that exist, and of those that are deleted.
+	// Both maps list the objects on this node that are no longer declared, by NodeConfig: the first for existing
+	// NodeConfigs, the second for deleted ones.
 	orphaned           map[string]v1alpha1.ObjectList
 	orphanedByDeletion map[string]v1alpha1.ObjectList // nil until it is known
 }
