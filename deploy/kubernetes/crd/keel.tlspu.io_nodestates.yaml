@@ -157,7 +157,7 @@ spec:
                       of the versions of those that select it.
                     type: object
                   pods:
-                    description: Pods are those on the node that are meant to keep
+                    description: Pods are the pods on the node that are meant to keep
                       running.
                     items:
                       description: ObservedPod is the state of one pod in an Observation.
@@ -412,7 +412,8 @@ spec:
                           history: a revision and its outcome, such as RolledBack.'
                         properties:
                           generation:
-                            description: Generation is that of the object at the time.
+                            description: Generation is the object's metadata.generation
+                              at the time.
                             format: int64
                             type: integer
                           phase:

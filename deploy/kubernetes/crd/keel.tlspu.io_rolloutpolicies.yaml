@@ -175,7 +175,7 @@ spec:
                 type: integer
               prunable:
                 description: Prunable lists the NodeConfigs that are pruned when they
-                  are deleted, until that is done.
+                  are deleted. Each stays listed until it is pruned.
                 items:
                   description: |-
                     Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
@@ -467,8 +467,8 @@ spec:
                     canary. The record stays when the nodes that ran the checks are deleted.
                   properties:
                     nodeSelector:
-                      description: NodeSelector is the one that the NodeConfig had.
-                        It says nothing about other nodes.
+                      description: NodeSelector is the selector that the NodeConfig
+                        had. It says nothing about other nodes.
                       type: string
                     revision:
                       description: Revision is its ID.

@@ -31,7 +31,7 @@ func TestDispute_changesNothingUntilAChoice(t *testing.T) {
 	contains(t, second(d.Volumes().PromoteEmpty(dbVolume)), "split brain")
 	contains(t, second(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume})), "split brain")
 	contains(t, second(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-3"})), "split brain")
-	contains(t, d.promote(""), "has 2 copies")
+	contains(t, d.promote(""), "--node must name")
 	contains(t, d.Volumes().Promote(dbVolume, "node-2", d.labels["node-2"].VolumeIdentity), "has changed meanwhile")
 
 	d.Cut("node-1", false)
