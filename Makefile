@@ -74,8 +74,10 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 	@umask 022 && KEEL_SOAK=1 $< --format=testname --format-hide-empty-pkg -- -run '^TestSoak' -p 1 -timeout 0 ./...
 
 parts: ## as root on Debian: install and build what tests need
-	@test/parts/debian.sh '$(CACHE)'
-	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps $(if $(KEEL_SOAK),more-apps) | \
+	@test/parts/debian.sh
+	@echo debian-root trixie debian12-root bookworm | xargs -n 2 -P 2 test/parts/bootstrap.sh '$(CACHE)'
+	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps server server12 \
+		$(if $(KEEL_SOAK),more-apps) | \
 		xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
 	@test/parts/unpack.sh '$(CACHE)' etcd-server
 	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
