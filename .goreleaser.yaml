@@ -66,8 +66,15 @@ nfpms:
     license: Apache-2.0
     section: admin
     umask: 0o022
-    # Only jails need them, and runc conflicts with some packages of containerd.
-    suggests: [runc, catatonit]
+    # What jails need. Docker's containerd.io contains runc, and conflicts with the package of that name.
+    overrides:
+      deb:
+        dependencies: [runc | crun | containerd.io, catatonit]
+        recommends: [apparmor]
+      rpm:
+        # Not every distribution has these. RHEL has catatonit only within podman.
+        recommends: [(runc or crun or containerd.io), (catatonit or podman)]
+    suggests: [restic]
     contents:
       - {src: dist/files/systemd/*, dst: /usr/lib/systemd/system/}
       - {src: deploy/packages/keel.preset, dst: /usr/lib/systemd/system-preset/90-keel.preset}

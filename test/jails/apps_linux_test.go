@@ -180,7 +180,7 @@ func deploy(t *testing.T, app application) deployment {
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
 
-	peer := startRegistry(node, network, nil)
+	peer := startRegistry(node, network)
 	for _, image := range app.images {
 		pushAppImage(peer, network, image)
 	}

@@ -51,7 +51,7 @@ func TestBackups(t *testing.T) {
 	network.Attach(t, node.Host, "192.0.2.1/24")
 	network.Attach(t, spare.Host, "192.0.2.3/24")
 
-	peer := startRegistry(node, network, nil, "postgres:15.7")
+	peer := startRegistry(node, network, "postgres:15.7")
 	peer.install(parts.Path("weed"))
 	peer.install(restic)
 	startS3(peer)

@@ -48,15 +48,13 @@ func bootCluster(t testing.TB, tags ...string) cluster {
 }
 
 func bootClusterOn(t testing.TB, network *machine.Switch, tags ...string) cluster {
-	keel := parts.Keel(t) + "/keel"
-
 	c := cluster{network: network}
 	for i := range 3 {
-		c.nodes = append(c.nodes, bootWith(t, map[string]string{installed: keel}))
+		c.nodes = append(c.nodes, boot(t))
 		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))
 	}
-	c.host = startRegistry(c.nodes[0], c.network, map[string]string{installed: keel}, tags...)
-	c.addPackageFiles()
+	c.host = startRegistry(c.nodes[0], c.network, tags...)
+	c.installPackage()
 	for _, h := range append(c.nodes, c.host) {
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
 			h.write(path, c.nodes[0].sh("cat "+path))

@@ -31,7 +31,7 @@ func TestCompose_oneHost(t *testing.T) {
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
 
-	peer := startRegistry(node, network, nil, "postgres:15.8")
+	peer := startRegistry(node, network, "postgres:15.8")
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 1s}")
 	node.addComposeExample()
 	node.tutorial("Start the agent")

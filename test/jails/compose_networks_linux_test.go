@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
 )
 
 // TestSoakNetworks gives two generated projects to Docker and to Keel, and compares who reaches whom. It tries two
@@ -112,9 +111,8 @@ func (p networkedProjects) paths(h host) []string {
 func TestDockerAfterKeel_protectsItsContainers(t *testing.T) {
 	t.Parallel()
 
-	links := map[string]string{installed: parts.Keel(t) + "/keel"}
-	node := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true, Links: links})}
-	node.addPackageFiles()
+	node := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true})}
+	node.installPackage()
 	node.sh("sysctl net.ipv4.ip_forward=0")
 
 	peer := startWithBusyBox(node)

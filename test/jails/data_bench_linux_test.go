@@ -26,15 +26,12 @@ func (h host) seconds(script string) float64 {
 
 // onFileSystem measures on a host with XFS, or with the file system of the temporary directory. Its repository is 20 ms away.
 func onFileSystem(b *testing.B, name string, measure func(*testing.B, host, *restServer)) {
-	keel := parts.Keel(b) + "/keel"
-
 	if name == "xfs" {
 		b.Setenv("TMPDIR", parts.MountXFS(b, 20<<30)) // only a new benchmark puts its directories there
 	}
 
 	b.Run(name, func(b *testing.B) {
-		node := bootWith(b, nil)
-		node.install(keel)
+		node := boot(b)
 
 		repository := bootForDumps(b, node, 20*time.Millisecond)
 		if name == "xfs" {

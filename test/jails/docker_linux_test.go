@@ -20,10 +20,8 @@ import (
 func bootWithDocker(t testing.TB) host {
 	parts.Need(t, "docker-compose")
 
-	links := map[string]string{installed: parts.Keel(t) + "/keel"}
-
-	h := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true, Links: links})}
-	h.addPackageFiles()
+	h := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true})}
+	h.installPackage()
 
 	plugin, err := os.ReadFile(parts.Path("docker-compose"))
 	h.must(err)

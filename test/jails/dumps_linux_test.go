@@ -19,7 +19,7 @@ func bootForDumps(t testing.TB, node host, delay time.Duration) *restServer {
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
 
-	peer := startRegistry(node, network, nil)
+	peer := startRegistry(node, network)
 
 	layer := func(part, name string) v1.Layer {
 		loaded, err := loadLayer(part, name)()

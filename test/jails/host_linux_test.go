@@ -172,18 +172,13 @@ func (h host) declare(name, script string, fields ...string) string {
 	return "keel apply -f " + name + ".yaml"
 }
 
-// boot returns a host with Keel installed.
-func boot(t testing.TB) host {
-	return bootWith(t, map[string]string{installed: parts.Keel(t) + "/keel"})
-}
+const installed = "/usr/bin/keel"
 
-const installed = "/usr/local/bin/keel"
+// installPackage installs Keel's Debian package, and points its examples to the test's registry.
+func (h host) installPackage() {
+	parts.WriteDeb(h, h.Root()+"/tmp")
+	h.sh("apt-get install -y -o Dpkg::Options::=--force-unsafe-io /tmp/" + parts.DebName + "; rm /tmp/" + parts.DebName)
 
-// addPackageFiles adds the units and the examples. test/release installs the real package.
-func (h host) addPackageFiles() {
-	for _, unit := range []string{"keel-controlplane.service", "keel-jail-agent.service"} {
-		h.write("/etc/systemd/system/"+unit, h.read("deploy/systemd/"+unit))
-	}
 	for _, path := range []string{"cluster/ingress.yaml", "cluster/web.yaml", "jails/nginx.yaml", "jails/postgres.yaml"} {
 		// TestDefaultTimings waits as long as users do.
 		example := strings.Replace(h.read("docs/examples/"+path), "minReadySeconds: 10", "minReadySeconds: 0", 1)
@@ -191,9 +186,10 @@ func (h host) addPackageFiles() {
 	}
 }
 
-func bootWith(t testing.TB, links map[string]string) host {
-	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true, Links: links})}
-	h.addPackageFiles()
+// boot returns a host with Keel installed.
+func boot(t testing.TB) host {
+	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true})}
+	h.installPackage()
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := h.try("journalctl -o cat -n 40 -u keel-jail-agent; keel get -o wide; tail /var/db/keel/run/*/output")
@@ -205,8 +201,8 @@ func bootWith(t testing.TB, links map[string]string) host {
 
 // startRegistry boots a second host with Debian's docker-registry, behind a private CA and a
 // password, and gives node access to it. It has nginx, BusyBox and the given tags.
-func startRegistry(node host, network *machine.Switch, links map[string]string, tags ...string) host {
-	h := host{node.TB, machine.Boot(node.TB, machine.Options{Root: "jails-root", Links: links})}
+func startRegistry(node host, network *machine.Switch, tags ...string) host {
+	h := host{node.TB, machine.Boot(node.TB, machine.Options{Root: "jails-root"})}
 	network.Attach(h.TB, h.Host, "192.0.2.2/24")
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	h.must(err)

@@ -167,7 +167,7 @@ func (m mesh) withoutControlPlane() {
 
 // clone starts a copy of node-2 while the control plane is away.
 func (m mesh) clone() {
-	clone := bootWith(m.TB, map[string]string{installed: parts.Keel(m.TB) + "/keel"})
+	clone := boot(m.TB)
 	defer clone.Off()
 
 	m.network.Attach(m.TB, clone.Host, "192.0.2.14/24")

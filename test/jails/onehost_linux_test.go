@@ -1,7 +1,6 @@
 package jails
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -10,27 +9,6 @@ import (
 )
 
 const oneHostTutorial = "docs/tutorials/one-host.md"
-
-// addPackage puts a Debian package of Keel into /root/notes: the file KEEL_TEST_PACKAGE, or else one with the
-// binary, the unit and the script of the real one, which takes minutes to build.
-func (h host) addPackage() {
-	const file = "/root/notes/keel-VERSION-linux-amd64.deb"
-
-	if path := os.Getenv("KEEL_TEST_PACKAGE"); path != "" {
-		content, err := os.ReadFile(path)
-		h.must(err)
-		h.write(file, string(content))
-
-		return
-	}
-
-	h.install(parts.Keel(h) + "/keel")
-	h.write("/root/deb/usr/lib/systemd/system/keel-jail-agent.service", h.read("deploy/systemd/keel-jail-agent.service"))
-	h.write("/root/deb/DEBIAN/postinst", h.read("deploy/packages/postinstall.sh"))
-	h.write("/root/deb/DEBIAN/control", "Package: keel\nVersion: 0\nArchitecture: all\nMaintainer: none\nDescription: Keel\n")
-	h.sh("mkdir -p deb/usr/local/bin; mv " + installed + " deb/usr/local/bin; chmod +x deb/DEBIAN/postinst")
-	h.sh("dpkg-deb -Znone -b deb " + file)
-}
 
 // TestOneHost follows the tutorial. The agent's only settings lead to the stand-ins for the internet.
 func TestOneHost(t *testing.T) {
@@ -41,7 +19,7 @@ func TestOneHost(t *testing.T) {
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.11/24")
 
-	internet := startRegistry(node, network, nil, "postgres:15.8")
+	internet := startRegistry(node, network, "postgres:15.8")
 	internet.install(parts.Path("weed"))
 	startS3(internet)
 	internet.startCA()
@@ -51,10 +29,10 @@ func TestOneHost(t *testing.T) {
 
 	node.write("/root/notes/compose.yaml", node.read("docs/examples/compose/notes/compose.yaml"))
 	node.write("/root/notes/.env", "DB_PASSWORD=hunter2\n")
-	node.addPackage()
+	parts.WriteDeb(t, node.Root()+"/root/notes")
 	node.installRestic()
 
-	offline := strings.NewReplacer("catatonit restic", "catatonit", "https://s3.example.org", s3Server)
+	offline := strings.NewReplacer(".deb restic", ".deb", "https://s3.example.org", s3Server)
 	follow := func(heading string) { node.sh("cd notes; " + offline.Replace(node.commands(oneHostTutorial, heading))) }
 
 	const readNote = visit + "https://example.com | grep '^note'"

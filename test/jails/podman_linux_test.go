@@ -183,10 +183,8 @@ const churn = `class Churn {
 
 // bootWithPodman returns a host with Podman and a running agent.
 func bootWithPodman(t testing.TB) host {
-	links := map[string]string{installed: parts.Keel(t) + "/keel"}
-
-	h := host{t, machine.Boot(t, machine.Options{Root: "podman-root", Containers: true, Links: links})}
-	h.addPackageFiles()
+	h := host{t, machine.Boot(t, machine.Options{Root: "podman-root", Containers: true})}
+	h.installPackage()
 
 	// overlayfs cannot store layers on the host's root, which is an overlay itself.
 	h.write("/etc/containers/storage.conf", "[storage]\ndriver = 'overlay'\ngraphroot = '/var/db/keel/podman'\nrunroot = '/run/containers'\n")

@@ -21,7 +21,6 @@ const rentedGuide = "docs/guides/rented-servers.md"
 type rented struct {
 	cluster
 
-	keel   string
 	leader int // the server with the control plane
 	notes  []string
 }
@@ -30,12 +29,12 @@ func serverAddress(i int) string { return fmt.Sprint("192.0.2.1", i+1) }
 
 // rent boots a server that has only programs, and the settings for the test's world.
 func (r *rented) rent(i int) {
-	options := machine.Options{Name: fmt.Sprint("node-", i+1), Root: "jails-root", Containers: true, Links: map[string]string{installed: r.keel}}
+	options := machine.Options{Name: fmt.Sprint("node-", i+1), Root: "jails-root", Containers: true}
 	h := host{r.TB, machine.Boot(r.TB, options)}
 	r.network.Attach(r.TB, h.Host, serverAddress(i)+"/32")
 	r.nodes[i] = h
 
-	h.addPackageFiles()
+	h.installPackage()
 	h.installWireGuard()
 	h.installRestic()
 	h.write("/etc/resolv.conf", "nameserver 192.0.2.2\n")
@@ -99,11 +98,11 @@ func TestRentedServers(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "pebble", "weed", "apps-root")
 
-	r := &rented{keel: parts.Keel(t) + "/keel"}
+	r := &rented{}
 	r.cluster = cluster{host: host{TB: t}, network: rentedNetwork(t), nodes: make([]host, 3)}
 
 	r.rent(0)
-	r.host = startRegistry(r.nodes[0], r.network, nil, "cache:1")
+	r.host = startRegistry(r.nodes[0], r.network, "cache:1")
 	r.install(parts.Path("weed"))
 	startS3(r.host)
 	r.startCA()

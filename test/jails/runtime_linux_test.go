@@ -145,9 +145,8 @@ func testShutdownOrder(node, _ host) {
 func TestBesideOtherFirewalls(t *testing.T) {
 	t.Parallel()
 
-	links := map[string]string{installed: parts.Keel(t) + "/keel"}
-	node := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true, Links: links})}
-	node.addPackageFiles()
+	node := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true})}
+	node.installPackage()
 	node.sh("sysctl net.ipv4.ip_forward=0; systemctl enable --now docker; iptables -S FORWARD | grep 'FORWARD DROP'")
 
 	peer := startWithBusyBox(node)

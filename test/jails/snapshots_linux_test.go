@@ -16,7 +16,7 @@ func bootWithDatabase(t *testing.T, tags ...string) (node, peer host) {
 
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
-	peer = startRegistry(node, network, nil, append(tags, "postgres:15.7")...)
+	peer = startRegistry(node, network, append(tags, "postgres:15.7")...)
 
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 0s}")
 	node.tutorial("Start the agent")
@@ -136,9 +136,9 @@ func testPause(node host) {
 	node.eventually("grep 'longer pause' result")
 
 	node.Log("an agent that is killed, and does not return")
-	during("2m", "mv /usr/local/bin/keel /root/keel; "+sigkillAgent)
+	during("2m", "mv /usr/bin/keel /root/keel; "+sigkillAgent)
 	resumes()
-	node.sh("mv /root/keel /usr/local/bin/keel; systemctl reset-failed; systemctl restart keel-jail-agent")
+	node.sh("mv /root/keel /usr/bin/keel; systemctl reset-failed; systemctl restart keel-jail-agent")
 
 	node.Log("an agent that is killed with its watchdog")
 	during("2m", "pkill -KILL -f '^sh -c second[s]='; "+sigkillAgent)

@@ -13,7 +13,7 @@ func TestWorkloads(t *testing.T) {
 	t.Parallel()
 	node, network := boot(t), machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
-	peer := startRegistry(node, network, nil, "postgres:15.7", "postgres:15.8")
+	peer := startRegistry(node, network, "postgres:15.7", "postgres:15.8")
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, allow-host-path: [/srv]}")
 	node.fails("mv /usr/sbin/runc .; keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin")
@@ -36,7 +36,7 @@ func TestWorkloads(t *testing.T) {
 			tt.test(node, host{t, peer.Host})
 		})
 	}
-	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; mv /usr/local/bin/keel old; install old /usr/local/bin/keel; rm old; systemctl restart keel-jail-agent")
+	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; mv /usr/bin/keel old; install old /usr/bin/keel; rm old; systemctl restart keel-jail-agent")
 	node.eventually("keel get jail/postgres | grep true")
 	node.prints(pids, "^"+before+"$")
 

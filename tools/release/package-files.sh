@@ -6,6 +6,6 @@ set -eu
 go run ./tools/gendocs "$1"
 gzip -9n "$1"/man/*.1
 mkdir "$1/systemd"
-for unit in deploy/systemd/*.service; do
+for unit in deploy/systemd/*; do
 	sed 's|/usr/local/bin/keel|/usr/bin/keel|g' "$unit" >"$1/systemd/${unit##*/}"
 done
