@@ -25,9 +25,11 @@ if [ -n "$V1_CGROUPS" ]; then
 fi
 mount -t cgroup2 -o nosuid,nodev,noexec cgroup2 $unified
 mount -t tmpfs -o nosuid,nodev,mode=755 tmpfs run
-# The kernel's modules belong to the whole machine too.
+# The kernel's modules and debugging belong to the whole machine too.
 mkdir -p run/systemd/system
-ln -s /dev/null run/systemd/system/systemd-modules-load.service
+for unit in systemd-modules-load.service sys-kernel-config.mount sys-kernel-debug.mount sys-kernel-tracing.mount; do
+	ln -s /dev/null run/systemd/system/$unit
+done
 mount -t tmpfs -o nosuid,nodev,mode=1777 tmpfs tmp
 mount -t tmpfs -o nosuid,mode=755 tmpfs dev
 for d in null zero full random urandom tty; do

@@ -32,6 +32,9 @@ type Options struct {
 	Root string // root file system, see parts.Dir; defaults to debian-root
 	// Containers lets the host run a container runtime and a kubelet.
 	Containers bool
+	// UserNamespace puts the host into a user namespace of 65,536 IDs with delegated cgroups, as in LXC. Its root has no
+	// capabilities outside that namespace. Unlike in LXC, the IDs are not shifted, so hosts can share a root file system.
+	UserNamespace bool
 	// Links maps paths on the host to files in a temporary directory of the test. They become hard
 	// links, so hosts share a large program without copying it. They must not be modified in place.
 	Links map[string]string
@@ -47,6 +50,7 @@ type Host struct {
 	PID int // of its systemd, in the PID namespace of the test
 
 	containers bool
+	userns     bool
 	port       *port // nil unless attached to a Switch
 	name       string
 	nsenter    string // path of the program on this machine
@@ -79,7 +83,7 @@ func Boot(t testing.TB, o Options) *Host {
 func newHost(o Options, disk string) (*Host, error) {
 	parts.DefaultSignals() // for the commands on the host
 
-	h := &Host{name: o.Name, containers: o.Containers, base: parts.Dir(o.root()), disk: disk}
+	h := &Host{name: o.Name, containers: o.Containers, userns: o.UserNamespace, base: parts.Dir(o.root()), disk: disk}
 	if h.name == "" {
 		h.name = "debian"
 	}
@@ -200,7 +204,12 @@ func (h *Host) overlay() string {
 	upper := filepath.Join(h.disk, "upper")
 	work := filepath.Join(h.disk, "work")
 
-	return "lowerdir=" + h.base + ",upperdir=" + upper + ",workdir=" + work
+	options := "lowerdir=" + h.base + ",upperdir=" + upper + ",workdir=" + work
+	if h.userns {
+		options += ",userxattr"
+	}
+
+	return options
 }
 
 // powerOn boots the host.
@@ -241,6 +250,15 @@ func (h *Host) powerOn(ctx context.Context) error {
 		Setsid:      true,
 		UseCgroupFD: true,
 		CgroupFD:    int(group.Fd()),
+	}
+
+	if h.userns {
+		ids := []syscall.SysProcIDMap{{Size: 65536}}
+
+		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
+		cmd.SysProcAttr.UidMappings = ids
+		cmd.SysProcAttr.GidMappings = ids
+		cmd.SysProcAttr.GidMappingsEnableSetgroups = true
 	}
 
 	systemd, err := Start(cmd)

@@ -52,7 +52,7 @@ const JailLeaks = `{
 	ip -o -4 address | grep ' keel'
 	nft list ruleset | grep -E 'dnat to|[0-9] : '
 	find /sys/fs/cgroup -path '*/keel-jails/*' -type d
-	find /run/keel-jails/jails /run/keel-jails/mounts /run/keel-jails/handover -mindepth 1
+	find /run/keel-jails/jails /run/keel-jails/mounts /run/keel-jails/staging -mindepth 1
 	find /run -maxdepth 2 -path '/run/keel-jails-users/*'
-	pgrep -af '^(runc|/dev/init) '
+	pgrep -af '^(runc|crun|/dev/init) '
 } || true`

@@ -217,7 +217,9 @@ func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
 		}
 
 		maps.DeleteFunc(h.PAXRecords, func(key, _ string) bool {
-			return key != "SCHILY.xattr.security.capability" && !strings.HasPrefix(key, "SCHILY.xattr.user.")
+			isOrdinary := strings.HasPrefix(key, "SCHILY.xattr.user.") && !strings.HasPrefix(key, "SCHILY.xattr.user.overlay.")
+
+			return key != "SCHILY.xattr.security.capability" && !isOrdinary
 		})
 
 		err = out.WriteHeader(&tar.Header{

@@ -13,7 +13,7 @@ func TestFilter_dropsDevicesAndTheAttributesOfAHost(t *testing.T) {
 	const prefix = "SCHILY.xattr."
 
 	records := map[string]string{}
-	for name := range strings.FieldsSeq("user.a security.capability security.selinux trusted.overlay.redirect") {
+	for name := range strings.FieldsSeq("user.a security.capability security.selinux trusted.overlay.redirect user.overlay.opaque") {
 		records[prefix+name] = "x"
 	}
 

@@ -203,8 +203,8 @@ func (s *service) convertImage() {
 		s.fail(s.key("platform"), "only images for the host's own system can run")
 	}
 
-	if !slices.Contains([]string{"", "runc", "ocijail"}, config.Runtime) {
-		s.fail(s.key("runtime"), "is not supported: jails run with runc")
+	if !slices.Contains([]string{"", "runc", "crun", "ocijail"}, config.Runtime) {
+		s.fail(s.key("runtime"), "is not supported: jails run with runc or crun")
 	}
 }
 

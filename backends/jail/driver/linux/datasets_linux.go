@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -205,6 +206,10 @@ func (s *system) mountRoot(root string) error {
 	}
 
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", datasets{s}.Path(set.Origin), dir)
+	if userns.IsNested() {
+		options += ",userxattr" // or the jail could not remove a directory of its image
+	}
+
 	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
 		return fmt.Errorf("mount the overlay of %s: %w: see dmesg, and put --state-dir on a file system such as ext4 or XFS", set.Origin, err)
 	}

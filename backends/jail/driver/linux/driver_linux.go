@@ -36,6 +36,7 @@ type system struct {
 	tunnel       wireguard.Device
 	local        *localServer
 	sessions     *sessions
+	runtimes     runtimeFinder
 	cgroupParent parentGuard
 	restoring    task.Locks // by the names in restoringDir
 	leftovers    []string   // what earlier agents have left in tmpDir; Recover removes it
@@ -99,7 +100,7 @@ func New(o Options) (driver.Driver, error) {
 		Narrow:             s.narrow,
 		ConfigureCluster:   network{s}.configureCluster,
 		ShortenKeepAlive:   shortenKeepAlive,
-		CheckSandbox:       s.checkSandbox,
+		CheckSandbox:       s.admit,
 		DescribeHost:       DescribeHost,
 		RequireTunnel:      network{s}.requireTunnel,
 		NewImage: func(image, _ string) string {

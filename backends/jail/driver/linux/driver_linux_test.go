@@ -176,28 +176,43 @@ func traffic() *contract.Traffic {
 	}
 }
 
+const busybox = "local/keel/base/busybox"
+
+// sleep runs until the file /exit appears.
+var sleep = []string{"/bin/sh", "-c", "until rm /exit 2>/dev/null; do sleep 0.05; done; exit 3"}
+
+func importBusybox(t *testing.T) {
+	must(t, open(t).Datasets.Create(t.Context(), busybox, 0, func(dir string) error {
+		return exec.Command("tar", "-xf", "/images/busybox.tar.gz", "-C", dir).Run()
+	}))
+}
+
+func start(t *testing.T, d driver.Driver, name string) {
+	root := "local/keel/test/" + name
+
+	must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
+	must(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path(root)}))
+	must(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
+}
+
+func testContract(t *testing.T) {
+	contract.JailDriver(t, contract.JailHost{
+		Driver: openClean, Image: busybox, Pool: "local/keel/test", Sleep: sleep,
+		Talk:    []string{"/bin/sh", "-c", "cat; id -un >&2; exit 3"},
+		Restart: func(t *testing.T, _ driver.Driver) driver.Driver { return open(t) },
+		Exit: func(t *testing.T, d driver.Driver, name string) {
+			must(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
+		},
+		Foreign: func(t *testing.T, _ driver.Driver, name string) { shell(t, "ip link add "+name+"a type bridge") },
+		Traffic: traffic(),
+	})
+}
+
 func TestDriver(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
-		const image = "local/keel/base/busybox"
-		sleep := []string{"/bin/sh", "-c", "until rm /exit 2>/dev/null; do sleep 0.05; done; exit 3"}
-		must(t, open(t).Datasets.Create(t.Context(), image, 0, func(dir string) error {
-			return exec.Command("tar", "-xf", "/images/busybox.tar.gz", "-C", dir).Run()
-		}))
-		contract.JailDriver(t, contract.JailHost{
-			Driver: openClean, Image: image, Pool: "local/keel/test", Sleep: sleep,
-			Talk:    []string{"/bin/sh", "-c", "cat; id -un >&2; exit 3"},
-			Restart: func(t *testing.T, _ driver.Driver) driver.Driver { return open(t) },
-			Exit: func(t *testing.T, d driver.Driver, name string) {
-				must(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
-			},
-			Foreign: func(t *testing.T, _ driver.Driver, name string) { shell(t, "ip link add "+name+"a type bridge") },
-			Traffic: traffic(),
-		})
-		start := func(t *testing.T, d driver.Driver, name string) {
-			must(t, d.Datasets.Clone(t.Context(), image, "local/keel/test/"+name, 0))
-			must(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path("local/keel/test/" + name)}))
-			must(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
-		}
+		importBusybox(t)
+		testContract(t)
+
 		t.Run("a killed monitor does not lead to two commands", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
@@ -334,7 +349,7 @@ func TestDriver(t *testing.T) {
 				t.Errorf("got %+v, %v", list, err)
 			}
 			must(t, os.Remove("/var/db/keel/run/ka/last/exit"))
-			if err := d.Datasets.Destroy(t.Context(), image); !errors.Is(err, driver.ErrBusy) {
+			if err := d.Datasets.Destroy(t.Context(), busybox); !errors.Is(err, driver.ErrBusy) {
 				t.Errorf("destroying the image of a jail: %v", err)
 			}
 		})
@@ -408,7 +423,7 @@ func TestDriver(t *testing.T) {
 				d.Jails.Destroy(t.Context(), "ka"),
 				d.Datasets.SetQuota(t.Context(), "local/keel/test/ka", 1),
 				d.Datasets.Destroy(t.Context(), "local/keel/test/ka"),
-				d.Datasets.Destroy(t.Context(), image),
+				d.Datasets.Destroy(t.Context(), busybox),
 			} {
 				if err == nil || !strings.Contains(err.Error(), "was written by a newer Keel") {
 					t.Errorf("call %d: got %v", i, err)
@@ -420,6 +435,6 @@ func TestDriver(t *testing.T) {
 				t.Errorf("the files have changed to %s", after)
 			}
 		})
-		t.Run("volumes", func(t *testing.T) { testVolumes(t, image) })
+		t.Run("volumes", func(t *testing.T) { testVolumes(t, busybox) })
 	})
 }

@@ -39,12 +39,9 @@ func (j jails) file(name string, i int) string {
 
 func (j jails) load(name string) (b bundle, err error) {
 	err = loadState(j.dir(name)+bundleFile, &b)
-	return b, err
-}
+	b.Runtime = cmp.Or(b.Runtime, runc)
 
-// runc returns a runc command line. Each jail has its own state directory.
-func (j jails) runc(name string, args ...string) []string {
-	return append([]string{"runc", "--root", j.dir(name) + "/runc"}, args...)
+	return b, err
 }
 
 func (j jails) List(context.Context) (map[string]driver.Running, error) {
@@ -150,6 +147,11 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
+	runtime, err := j.prepareHost(ctx)
+	if err != nil {
+		return err
+	}
+
 	if err := j.mountRoot(c.Root); err != nil {
 		return err
 	}
@@ -167,6 +169,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	}
 
 	b := newBundle(c)
+	b.Runtime = runtime
 
 	b.IDs, err = users(j).prepare(ctx, c)
 	if err != nil {
@@ -272,7 +275,7 @@ func (j jails) unmountRunc(name, prefix string) {
 
 // kill removes the containers of a jail whose names have a prefix, and waits until their processes are gone.
 // It repeats that, because a slow runc may create its container in the meantime.
-func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
+func (j jails) kill(ctx context.Context, name, prefix string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
 
 	// The container of an interrupted start could appear once the jail was found empty.
@@ -281,7 +284,7 @@ func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 	}
 
 	return startStopPoll().Until(ctx, func() (bool, error) {
-		containers, err := os.ReadDir(j.dir(name) + "/runc")
+		containers, err := os.ReadDir(j.runtimeDir(name, b))
 		if err != nil && !host.IsMissing(err) {
 			return false, err
 		}
@@ -290,12 +293,12 @@ func (j jails) kill(ctx context.Context, name, prefix string) (err error) {
 		j.unmountRunc(name, prefix)
 
 		for _, c := range containers {
-			if !strings.HasPrefix(c.Name(), prefix) {
+			isCrunCache := strings.HasPrefix(c.Name(), ".")
+			if isCrunCache || !strings.HasPrefix(c.Name(), prefix) {
 				continue
 			}
 
-			_, err := j.run.Run(ctx, command.Cmd{Argv: j.runc(name, "delete", "--force", c.Name())})
-			if err != nil {
+			if err := j.deleteContainer(ctx, name, c.Name(), b); err != nil {
 				return false, err
 			}
 		}
@@ -348,11 +351,12 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	if _, err := findProgram("runc", "runc"); err != nil {
+	runtime, err := j.prepareHost(ctx, b.Runtime)
+	if err != nil {
 		return err
 	}
 
-	if err := j.kill(ctx, name, mainContainer); err != nil {
+	if err := j.kill(ctx, name, mainContainer, b); err != nil {
 		return err
 	}
 
@@ -365,7 +369,9 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
+	b.Runtime = runtime
 	b.StopSignal = stopSignal(c.StopSignal)
+
 	if err := saveState(ctx, dir+bundleFile, b); err != nil {
 		return err
 	}
@@ -378,7 +384,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	defer release()
 
 	// --keep preserves the cgroup, and with it the count of OOM kills.
-	argv := j.runc(name, "run", "--keep", "--pid-file", dir+"/pid", "--bundle", dir, mainContainer)
+	argv := j.runtimeArgv(name, b, "run", "--keep", "--pid-file", dir+"/pid", "--bundle", dir, mainContainer)
 
 	switch {
 	case b.Sandbox.TTY:
@@ -484,7 +490,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	})
 	defer unregister()
 
-	argv := j.runc(name, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
+	argv := j.runtimeArgv(name, b, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
 	status, err = j.run.Attach(running, command.Cmd{Argv: argv}, s)
 	if ctx.Err() != nil {
 		return status, ctx.Err()
@@ -528,6 +534,10 @@ func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
 		return b, "", err
 	}
 
+	if !isInstalled(b.Runtime) {
+		return b, "", fmt.Errorf("it was started by %s, which is no longer installed: restart the jail", b.Runtime)
+	}
+
 	dir, err = os.MkdirTemp(j.dir(name), "exec")
 
 	return b, dir, err
@@ -556,12 +566,11 @@ func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s co
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
 
-	argv := j.runc(name, "run", "--bundle", dir, "--pid-file", dir+"/pid", container)
+	argv := j.runtimeArgv(name, b, "run", "--bundle", dir, "--pid-file", dir+"/pid", container)
 
 	status, err := j.run.Attach(ctx, command.Cmd{Argv: argv}, s)
 	if err != nil {
-		remove := command.Cmd{Argv: j.runc(name, "delete", "--force", container)}
-		_, _ = j.run.Run(context.WithoutCancel(ctx), remove) // Destroy tries again
+		_ = j.deleteContainer(context.WithoutCancel(ctx), name, container, b) // Destroy tries again
 
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
@@ -584,7 +593,7 @@ func (j jails) Destroy(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	if err := j.kill(ctx, name, ""); err != nil {
+	if err := j.kill(ctx, name, "", b); err != nil {
 		return err
 	}
 

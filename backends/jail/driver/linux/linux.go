@@ -1,8 +1,8 @@
-// Package linux runs jails on Linux, with runc for isolation, overlay roots, veth pairs on
+// Package linux runs jails on Linux, with runc or crun for isolation, overlay roots, veth pairs on
 // bridges, and an nftables table of its own.
 //
 // A jail without a process is a runtime directory, a pinned network namespace and a parent
-// cgroup. Each start is one runc container in them, whose PID 1 is catatonit.
+// cgroup. Each start is one container in them, whose PID 1 is catatonit.
 package linux
 
 import (

@@ -2,7 +2,6 @@ package linux_test
 
 import (
 	"errors"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -24,7 +23,8 @@ func testVolumes(t *testing.T, image string) {
 	must(t, d.Datasets.Mount(ctx, dataset))
 
 	shell(t, `mount --make-rshared /; cd /srv; mkdir -p media/disk data; mount -t tmpfs none media/disk; touch media/disk/film
-		mknod data/zero c 1 5; mkfifo fifo; ln -s /etc link; echo boss:x:0:0::/:/bin/sh >passwd
+		mknod data/zero c 1 5 || grep -qw 65536 /proc/self/uid_map
+		mkfifo fifo; ln -s /etc link; echo boss:x:0:0::/:/bin/sh >passwd
 		cd `+root+`; ln -s ../../../../../../../mnt out; ln -s /proc kernel; ln -s /dev devices`)
 
 	must(t, d.Mounts.Mount(ctx, "/srv/media", root, "/out", true))
@@ -45,14 +45,14 @@ func testVolumes(t *testing.T, image string) {
 	must(t, d.Jails.Start(ctx, "ka", sleep))
 
 	for _, isApart := range []bool{true, false} {
-		var out strings.Builder
+		var out, stderr strings.Builder
 
 		session := apart("ls /mnt/disk; touch /mnt/x || touch /mnt/disk/x || head -c1 /a/data/zero || echo refused")
 		session.Apart = isApart
 
-		_, err := d.Jails.Exec(ctx, "ka", session, command.Streams{Out: &out, Err: io.Discard})
+		_, err := d.Jails.Exec(ctx, "ka", session, command.Streams{Out: &out, Err: &stderr})
 		if err != nil || out.String() != "film\nrefused\n" {
-			t.Errorf("got %q, %v", &out, err)
+			t.Errorf("got %q, %v: %s", &out, err, &stderr)
 		}
 	}
 

@@ -54,8 +54,8 @@ func (m mountStaging) begin(root string) (list []specs.Mount, err error) {
 			return nil, errors.Join(fmt.Errorf("mount %s at %s: %w", v.Source, v.Path, err), m.end())
 		}
 
-		// The copy inherits the flags. It must be private, or the end of the staging would reach it.
-		options := []string{"rbind", "rprivate"}
+		// The copy must be private, or the end of the staging would reach it. crun clears the flags that are not named.
+		options := append([]string{"rbind", "rprivate"}, lockedOptions(point)...)
 		list = append(list, specs.Mount{Destination: v.Path, Type: "bind", Source: point, Options: options})
 	}
 

@@ -20,7 +20,7 @@ import (
 func findProgram(name, pkg string) (string, error) {
 	dirs := []string{
 		"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin",
-		"/usr/libexec/catatonit",
+		"/usr/libexec/catatonit", "/usr/libexec/podman",
 	}
 	for _, dir := range dirs {
 		if _, err := os.Stat(dir + "/" + name); err == nil {
@@ -34,20 +34,22 @@ func findProgram(name, pkg string) (string, error) {
 // Prerequisites returns the checks for a host whose agent keeps its state in stateDir, an absolute path, and
 // gives jails addresses in subnet. testCommand passes its last argument to [RunTestJail], and prints the error.
 func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
-	program := func(name, pkg string) driver.Prerequisite {
-		return driver.Prerequisite{
-			Name: name,
-			Check: func(context.Context) (string, error) {
-				_, err := findProgram(name, pkg)
+	return []driver.Prerequisite{
+		{
+			Name: "runtime",
+			Check: func(ctx context.Context) (string, error) {
+				_, err := new(runtimeFinder).find(ctx)
 				return report.OneLine(err), nil
 			},
-		}
-	}
-
-	return []driver.Prerequisite{
-		program("runc", "runc"),
+		},
 		{Name: "catatonit", Check: checkInit},
-		program("setsid", "util-linux"),
+		{
+			Name: "setsid",
+			Check: func(context.Context) (string, error) {
+				_, err := findProgram("setsid", "util-linux")
+				return report.OneLine(err), nil
+			},
+		},
 		{
 			Name: "cgroups",
 			Check: func(context.Context) (string, error) {

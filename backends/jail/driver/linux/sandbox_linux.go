@@ -19,6 +19,24 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
+// admit returns why a jail with this sandbox would not start.
+func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
+	if _, err := s.prepareHost(ctx); err != nil {
+		return err
+	}
+
+	return s.checkSandbox(ctx, sandbox)
+}
+
+// prepareHost checks what every jail needs, and returns the runtime to use. It changes no jail.
+func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (runtime string, err error) {
+	if _, err := findProgram("catatonit", "catatonit"); err != nil {
+		return "", err
+	}
+
+	return s.runtimes.find(ctx, preferredRuntime...)
+}
+
 // checkSandbox rejects a tmpfs that the jail's own mounts would conflict with, a missing device, and a user
 // namespace that would not work.
 func (s *system) checkSandbox(ctx context.Context, sandbox driver.Sandbox) error {
@@ -58,7 +76,7 @@ func capabilities(declared apijail.Capabilities) *specs.LinuxCapabilities {
 func sysctls(s driver.Sandbox) map[string]string {
 	all := map[string]string{
 		"net.ipv4.ip_unprivileged_port_start": "0",
-		"net.ipv4.ping_group_range":           "0 2147483647",
+		"net.ipv4.ping_group_range":           fmt.Sprint(0, userns.LastGID()),
 	}
 
 	if s.UserNamespace {

@@ -2,8 +2,10 @@ package linux
 
 import (
 	"path"
+	"slices"
 	"strings"
 
+	securejoin "github.com/cyphar/filepath-securejoin"
 	"github.com/moby/profiles/seccomp"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -19,8 +21,9 @@ const initPath = "/dev/init"
 type bundle struct {
 	Hostname   string      `json:"hostname"`
 	Root       string      `json:"root"`
-	Files      []string    `json:"files"`      // paths in the jail
-	StopSignal unix.Signal `json:"stopSignal"` // of the last start
+	Files      []string    `json:"files"`             // paths in the jail
+	StopSignal unix.Signal `json:"stopSignal"`        // of the last start
+	Runtime    string      `json:"runtime,omitempty"` // runc or crun; only that one knows the jail's containers
 
 	Sandbox  driver.Sandbox   `json:"sandbox,omitzero"`
 	IDs      userns.Range     `json:"ids,omitempty"`
@@ -154,12 +157,33 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		spec.Mounts = append(spec.Mounts, mount(file, "bind", j.file(name, i), "bind,ro,nosuid,nodev"))
 	}
 
+	if b.Runtime == crun {
+		resolveMountPoints(b.Root, spec.Mounts)
+	}
+
 	if b.IDs != 0 {
 		users(j).enter(spec, name, b.IDs)
 	}
 
 	spec.Linux.Seccomp, err = seccomp.GetDefaultProfile(spec)
 	return spec, err
+}
+
+// resolveMountPoints follows the symlinks of a root, because crun cannot create a mount point behind a dangling one.
+// The runtime still keeps each mount inside the root.
+func resolveMountPoints(root string, mounts []specs.Mount) {
+	declared := slices.Clone(mounts)
+
+	for i, mount := range declared {
+		contains := func(earlier specs.Mount) bool { return strings.HasPrefix(mount.Destination, earlier.Destination+"/") }
+		if mount.Type != "bind" || slices.ContainsFunc(declared[:i], contains) {
+			continue
+		}
+
+		if target, err := securejoin.SecureJoin(root, mount.Destination); err == nil && target != root {
+			mounts[i].Destination = strings.TrimPrefix(target, root)
+		}
+	}
 }
 
 // containerResources repeats the limits of a jail for one of its containers. A process sees only its

@@ -52,7 +52,7 @@ func TestTestJail(t *testing.T) {
 		expect("/var/db/keel/new/state", "")
 		expect("/srv/on-overlayfs", "put --state-dir on")
 
-		beforeRunc(t, "run", "echo unknown flag --keep >&2; exit 1")
+		beforeRunc(t, "run --keep", "echo unknown flag --keep >&2; exit 1")
 		expect("/var/db/keel", "unknown flag --keep")
 
 		if diff := cmp.Diff(before, shell(t, state)); diff != "" {

@@ -170,7 +170,9 @@ func lockedOptions(path string) (options []string) {
 	var st unix.Statfs_t
 	_ = unix.Statfs(path, &st) // runc reports a missing file
 
-	for flag, option := range map[int64]string{unix.ST_NOSUID: "nosuid", unix.ST_NODEV: "nodev", unix.ST_NOEXEC: "noexec"} {
+	names := map[int64]string{unix.ST_RDONLY: "ro", unix.ST_NOSUID: "nosuid", unix.ST_NODEV: "nodev", unix.ST_NOEXEC: "noexec"}
+
+	for flag, option := range names {
 		if st.Flags&flag != 0 {
 			options = append(options, option)
 		}

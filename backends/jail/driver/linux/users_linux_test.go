@@ -13,8 +13,14 @@ import (
 	"github.com/tlspu/keel/test/machine"
 )
 
-func TestUserNamespace(t *testing.T) {
+func TestUserNamespace(t *testing.T) { testUserNamespace(t, "crun") }
+
+func TestUserNamespace_withCrun(t *testing.T) { testUserNamespace(t, "runc") }
+
+func testUserNamespace(t *testing.T, uninstalled string) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		shell(t, "rm -f /usr/*bin/"+uninstalled)
+
 		const (
 			image  = "local/keel/base/busybox"
 			clone  = "local/keel/test/ka"

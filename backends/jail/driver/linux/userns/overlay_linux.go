@@ -118,6 +118,10 @@ func inOwnMountNamespace(f func() error) error {
 // Probe returns why jails whose roots are on the file system of a directory cannot have user namespaces. It
 // changes nothing.
 func Probe(ctx context.Context, dir string) error {
+	if IsNested() {
+		return errors.New("this host is a container with a user namespace, which its jails have to share: set hostUsers: true")
+	}
+
 	var kernel unix.Utsname
 	if err := unix.Uname(&kernel); err != nil {
 		return err
