@@ -49,6 +49,8 @@ type Driver struct {
 	OS string
 	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
 	QuotaNotEnforced string
+	// UnenforcedLimits are ignored by Jails.SetLimits, and listed as 0.
+	UnenforcedLimits UnenforcedLimits
 	// CopiesForSnapshots is true if a snapshot takes as much time and space as a copy.
 	CopiesForSnapshots bool
 	// NoIngress explains why the host cannot serve an Ingress, if so.
@@ -260,6 +262,20 @@ type Limits struct {
 	PIDs   int64 `json:"pids"`
 	// HardMemory kills a process at the memory limit. See Driver.SoftMemoryLimits.
 	HardMemory bool `json:"-"` // the simulation, which stores limits, has no soft ones
+}
+
+// UnenforcedLimits explains each of the [Limits] that a host cannot enforce. The other fields are empty.
+type UnenforcedLimits struct {
+	CPU    string
+	Memory string
+	PIDs   string
+}
+
+// String joins the explanations.
+func (u UnenforcedLimits) String() string {
+	reasons := slices.DeleteFunc([]string{u.CPU, u.Memory, u.PIDs}, func(reason string) bool { return reason == "" })
+
+	return strings.Join(reasons, "; ")
 }
 
 // Datasets manages root file systems and volumes.

@@ -66,7 +66,17 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 			return driver.ErrBusy.Withf("jail %s is being deleted or recreated: try again afterwards", name)
 		}
 
-		changed, err = w.update(ctx, next(record))
+		wanted := next(record)
+
+		// A jail that could not start again keeps running.
+		isRestart := wanted.Phase == Restarting && w.target.history.Alive
+		if isRestart && m.options.Driver.CheckSandbox != nil {
+			if err := m.options.Driver.CheckSandbox(ctx, m.options.sandboxOf(wanted)); err != nil {
+				return jailapi.Invalid.Errorf("jail %s would not start again: %v", name, err)
+			}
+		}
+
+		changed, err = w.update(ctx, wanted)
 
 		return err
 	})

@@ -70,7 +70,7 @@ type limitsObservation struct {
 	pids       *property[int64]
 	hardMemory *property[bool]
 
-	notEnforced string // why the host has no limits
+	notEnforced string // why the host does not enforce some or all of the jail's limits
 }
 
 func (l limitsObservation) drifts() bool {

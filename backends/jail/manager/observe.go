@@ -332,11 +332,27 @@ func (o observer) limits() limitsObservation {
 		want = limitsOf(&t.rec.Spec.Spec)
 	}
 
-	seen := limitsObservation{
-		cpu:    limitProperty(want.CPU, have.CPU, err),
-		memory: limitProperty(want.Memory, have.Memory, err),
-		pids:   limitProperty(want.PIDs, have.PIDs, err),
+	// An unenforced limit is no drift, and is only reported for a jail that declares it.
+	compare := func(want, have int64, isDeclared bool, unenforced string) *property[int64] {
+		switch {
+		case unenforced == "":
+			return limitProperty(want, have, err)
+		case isDeclared:
+			return &property[int64]{want: nilIfZero(want), skip: unenforced}
+		default:
+			return &property[int64]{}
+		}
 	}
+
+	unenforced := t.Driver.UnenforcedLimits
+
+	seen := limitsObservation{
+		cpu:    compare(want.CPU, have.CPU, want.CPU != 0, unenforced.CPU),
+		memory: compare(want.Memory, have.Memory, want.Memory != 0, unenforced.Memory),
+		pids:   compare(want.PIDs, have.PIDs, want.PIDs != 0 && t.rec.Spec.Spec.Resources.PIDs != 0, unenforced.PIDs),
+	}
+
+	seen.notEnforced = driver.UnenforcedLimits{CPU: seen.cpu.skip, Memory: seen.memory.skip, PIDs: seen.pids.skip}.String()
 
 	if t.Driver.SoftMemoryLimits && (want.HardMemory || have.HardMemory) {
 		seen.hardMemory = limitProperty(want.HardMemory, have.HardMemory, err)

@@ -30,30 +30,58 @@ const (
 
 // cgroups accesses the cpu, memory and pids controllers of cgroup v1 or v2.
 type cgroups struct {
-	v2      bool
-	missing string // the remedy if a controller is unavailable
+	v2          bool
+	controllers []string // those of the three that the host has
 }
-
-func controllers() []string { return []string{"cpu", "memory", "pids"} }
 
 func detectCgroups() cgroups {
 	c := cgroups{v2: hasType(cgroupMount, unix.CGROUP2_SUPER_MAGIC)}
 	available, _ := os.ReadFile(cgroupMount + "/cgroup.controllers")
-	for _, name := range controllers() {
+
+	for _, name := range []string{"cpu", "memory", "pids"} {
 		inV2 := slices.Contains(strings.Fields(string(available)), name)
 		inV1 := hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC)
-		if !inV2 && !inV1 {
-			c.missing = "enable the " + name + " cgroup controller"
+
+		if inV2 || inV1 {
+			c.controllers = append(c.controllers, name)
 		}
 	}
 
 	return c
 }
 
-func (c cgroups) check() error {
-	if c.missing != "" {
-		return fmt.Errorf("limits are %w: %s", driver.ErrUnsupported, c.missing)
+func (c cgroups) has(controller string) bool { return slices.Contains(c.controllers, controller) }
+
+// unenforced explains which limits have no controller.
+func (c cgroups) unenforced() driver.UnenforcedLimits {
+	explain := func(controller, hint string) string {
+		if c.has(controller) {
+			return ""
+		}
+
+		return fmt.Sprintf("the %s limit is not enforced: enable the %[1]s cgroup controller%s, and reboot", controller, hint)
 	}
+
+	return driver.UnenforcedLimits{
+		CPU:    explain("cpu", ""),
+		Memory: explain("memory", " (on a Raspberry Pi, with cgroup_enable=memory in cmdline.txt)"),
+		PIDs:   explain("pids", ""),
+	}
+}
+
+// check fails unless jails can get the cgroups by which the driver finds their processes.
+func (c cgroups) check() error {
+	if !c.v2 && !c.has("pids") {
+		return errors.New(cgroupMount + " has neither cgroup v2 nor the pids controller: mount cgroup2 there, and restart the agent")
+	}
+
+	top := filepath.Dir(c.dir("pids", ""))
+
+	if err := unix.Access(top, unix.W_OK); err != nil {
+		return fmt.Errorf("cannot create cgroups in %s: %w: run mount -o remount,bind,rw %[1]s, or in a container, enable nesting",
+			top, err)
+	}
+
 	return nil
 }
 
@@ -137,11 +165,18 @@ type limitFile struct {
 }
 
 func (c cgroups) limitFiles(group string, l *driver.Limits) []limitFile {
-	return []limitFile{
-		{c.file(group, "cpu.cfs_quota_us", "cpu.max"), &l.CPU, cpuPeriod / 100},
-		{c.file(group, "memory.limit_in_bytes", "memory.max"), &l.Memory, 1},
-		{c.file(group, "pids.max", "pids.max"), &l.PIDs, 1},
+	all := map[string]limitFile{
+		"cpu":    {c.file(group, "cpu.cfs_quota_us", "cpu.max"), &l.CPU, cpuPeriod / 100},
+		"memory": {c.file(group, "memory.limit_in_bytes", "memory.max"), &l.Memory, 1},
+		"pids":   {c.file(group, "pids.max", "pids.max"), &l.PIDs, 1},
 	}
+
+	var available []limitFile
+	for _, controller := range c.controllers {
+		available = append(available, all[controller])
+	}
+
+	return available
 }
 
 // limits returns the limits of a cgroup, or none if it does not exist.
@@ -212,10 +247,6 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 
 // listLimits returns the limits of those of the named jails that have any.
 func (c cgroups) listLimits(names []string) (map[string]driver.Limits, error) {
-	if err := c.check(); err != nil {
-		return nil, err
-	}
-
 	list := map[string]driver.Limits{}
 	for _, name := range names {
 		l, err := c.limits(name)
@@ -240,14 +271,14 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 		return err
 	}
 
-	if err := c.check(); err != nil {
-		return err
+	if len(c.controllers) == 0 {
+		return nil
 	}
 
 	release := j.cgroupParent.use()
 	defer release()
 
-	for _, controller := range controllers() {
+	for _, controller := range c.controllers {
 		if err := os.MkdirAll(c.dir(controller, name), 0o755); err != nil {
 			return err
 		}
@@ -255,7 +286,7 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 
 	if c.v2 {
 		for _, dir := range []string{cgroupMount, cgroupMount + cgroupParent} {
-			err := os.WriteFile(dir+"/cgroup.subtree_control", []byte("+cpu +memory +pids"), 0)
+			err := os.WriteFile(dir+"/cgroup.subtree_control", []byte("+"+strings.Join(c.controllers, " +")), 0)
 			if err != nil {
 				return err
 			}
@@ -283,7 +314,7 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 
 // RemoveLimits removes the jail's cgroups, including those that runc made in other v1 hierarchies.
 func (j jails) RemoveLimits(ctx context.Context, name string) error {
-	if _, err := j.load(name); err == nil && j.cgroups.missing == "" {
+	if _, err := j.load(name); err == nil {
 		if err := j.SetLimits(ctx, name, driver.Limits{}); err != nil || j.state(name).Alive {
 			return err
 		}

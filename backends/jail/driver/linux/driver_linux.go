@@ -80,6 +80,7 @@ func New(o Options) (driver.Driver, error) {
 	return driver.Driver{
 		OS:                 "linux",
 		QuotaNotEnforced:   "the linux driver does not enforce disk quotas",
+		UnenforcedLimits:   s.cgroups.unenforced(),
 		Jails:              jails{s},
 		Datasets:           datasets{s},
 		Mounts:             mounts{s},

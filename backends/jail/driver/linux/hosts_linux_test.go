@@ -120,3 +120,39 @@ func TestDriver_insideAUserNamespace(t *testing.T) {
 		}
 	})
 }
+
+func TestDriver_withLimitedCgroups(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		tree := shell(t, `cd /sys/fs/cgroup
+			if [ -d memory ]; then
+				umount memory; cd pids
+			else
+				echo cpu pids >/run/controllers; mount --bind /run/controllers cgroup.controllers
+			fi
+			pwd`)
+
+		expectPreflight(t, "cgroups", "the memory limit is not enforced")
+		importBusybox(t)
+
+		d := openClean(t)
+		start(t, d, "ka")
+		must(t, d.Jails.SetLimits(t.Context(), "ka", driver.Limits{CPU: 50, Memory: 1 << 26, PIDs: 9}))
+
+		if got, err := d.Jails.Limits(t.Context()); err != nil || got["ka"] != (driver.Limits{CPU: 50, PIDs: 9}) {
+			t.Errorf("got %+v, %v", got, err)
+		}
+
+		if got := d.UnenforcedLimits; got.Memory == "" || got.String() != got.Memory {
+			t.Errorf("not enforced: %q", got)
+		}
+
+		remedy := "mount -o remount,bind,rw " + tree
+
+		shell(t, "mount -o remount,bind,ro "+tree)
+		expectRefusal(t, d, remedy)
+		expectPreflight(t, "test jail", remedy)
+
+		shell(t, remedy)
+		expectPreflight(t, "test jail", "")
+	})
+}

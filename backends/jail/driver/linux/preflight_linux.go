@@ -51,9 +51,10 @@ func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) [
 			},
 		},
 		{
-			Name: "cgroups",
+			Name:     "cgroups",
+			Optional: true, // the test jail finds out whether jails start
 			Check: func(context.Context) (string, error) {
-				return detectCgroups().missing, nil
+				return detectCgroups().unenforced().String(), nil
 			},
 		},
 		{

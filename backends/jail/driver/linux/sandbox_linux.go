@@ -34,6 +34,10 @@ func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (r
 		return "", err
 	}
 
+	if err := s.cgroups.check(); err != nil {
+		return "", err
+	}
+
 	return s.runtimes.find(ctx, preferredRuntime...)
 }
 

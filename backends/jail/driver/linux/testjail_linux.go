@@ -164,12 +164,7 @@ func createTestJail(ctx context.Context, d driver.Driver) error {
 		return err
 	}
 
-	err := d.Jails.SetLimits(ctx, testJail, driver.Limits{PIDs: apijail.DefaultPIDs})
-	if errors.Is(err, driver.ErrUnsupported) {
-		return nil // the check of the cgroups reports that
-	}
-
-	return err
+	return d.Jails.SetLimits(ctx, testJail, driver.Limits{PIDs: apijail.DefaultPIDs})
 }
 
 const testPort = 80

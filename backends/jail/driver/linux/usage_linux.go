@@ -19,8 +19,8 @@ import (
 type meter struct{ *system }
 
 func (m meter) Processes(_ context.Context, names []string) (map[string]driver.Usage, error) {
-	if err := m.cgroups.check(); err != nil {
-		return nil, err
+	if !m.cgroups.has("memory") {
+		return nil, fmt.Errorf("measuring jails is %w: enable the memory cgroup controller", driver.ErrUnsupported)
 	}
 
 	all := make(map[string]driver.Usage, len(names))
