@@ -11,6 +11,7 @@ mount --bind proc/sys/net proc/sys/net
 mount -o remount,bind,ro,nosuid,nodev,noexec proc/sys
 [ ! -e proc/sysrq-trigger ] || mount --bind /dev/null proc/sysrq-trigger
 mount -t sysfs -o ro,nosuid,nodev,noexec sysfs sys
+[ ! -d sys/module/apparmor ] || mount -t tmpfs -o ro tmpfs sys/module/apparmor
 unified=sys/fs/cgroup
 if [ -n "$V1_CGROUPS" ]; then
 	mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
@@ -51,8 +52,9 @@ if [ "$CONTAINERS" = true ]; then
 		mount --bind "$DISK/${key##*/}" proc/sys/$key
 	done
 	ln -s null dev/kmsg
-	# A user namespace may only mount proc if there is one that nothing covers.
-	mkdir -m 700 run/uncovered run/uncovered/proc
+	# A user namespace may only mount proc or sysfs if there is one that nothing covers.
+	mkdir -m 700 run/uncovered run/uncovered/proc run/uncovered/sys
+	mount -t sysfs -o ro,nosuid,nodev,noexec sysfs run/uncovered/sys
 	mount -t proc -o nosuid,nodev,noexec proc run/uncovered/proc
 	# An overlay cannot hold another overlay's upper directory.
 	for dir in lib/containerd lib/kubelet db/keel; do

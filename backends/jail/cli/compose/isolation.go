@@ -136,9 +136,9 @@ func (s *service) convertSecurityOption(option string) {
 	switch strings.Replace(option, "=", ":", 1) {
 	case "no-new-privileges", "no-new-privileges:true":
 		s.spec.SecurityContext.AllowPrivilegeEscalation = new(false)
-	case "no-new-privileges:false", "apparmor:unconfined", "label:disable":
+	case "no-new-privileges:false", "label:disable":
 		// A jail is like that anyway.
-	case "seccomp:unconfined":
+	case "seccomp:unconfined", "apparmor:unconfined":
 		s.warn(s.key("security_opt"), "%s is left out: the default profile applies", option)
 	default:
 		s.fail(s.key("security_opt"), "%s is not supported: remove it if the application is safe without it", option)

@@ -2,6 +2,7 @@ package linux_test
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -154,5 +155,31 @@ func TestDriver_withLimitedCgroups(t *testing.T) {
 
 		shell(t, remedy)
 		expectPreflight(t, "test jail", "")
+	})
+}
+
+// Plain files stand in for AppArmor, and the runtime only checks what it is asked for.
+func TestDriver_withAppArmor(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		importBusybox(t)
+
+		d := openClean(t)
+		start(t, d, "ka")
+
+		shell(t, `rm -f /usr/sbin/apparmor_parser; cd /sys; mount -t tmpfs none module; mount -t tmpfs none kernel
+			mkdir -p module/apparmor/parameters kernel/security/apparmor
+			echo Y >module/apparmor/parameters/enabled; touch kernel/security/apparmor/profiles`)
+
+		expectRefusal(t, d, "install the package apparmor")
+		expectError(t, runScript(t, d, "true"), "install the package apparmor")
+
+		shell(t, "echo 'keel-default (enforce)' >/sys/kernel/security/apparmor/profiles")
+		beforeRunc(t, "--pid-file", `exec grep -q '"apparmorProfile":"keel-default"' "$2"/../exec*/*.json`)
+		must(t, runScript(t, d, "true"))
+
+		status, err := d.Jails.Exec(t.Context(), "ka", apart("true"), command.Streams{Out: io.Discard, Err: io.Discard})
+		if status != 0 || err != nil {
+			t.Errorf("a new container has no profile: %d, %v", status, err)
+		}
 	})
 }

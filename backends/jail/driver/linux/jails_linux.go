@@ -332,7 +332,7 @@ func (j jails) writeConfig(
 	c driver.Command,
 	terminal bool,
 ) error {
-	p, err := process(users(j), b, c, terminal)
+	p, err := j.confinedProcess(b, c, terminal)
 	if err != nil {
 		return err
 	}
@@ -465,7 +465,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
 
-	p, err := process(users(j), b, c, s.Terminal != nil)
+	p, err := j.confinedProcess(b, c, s.Terminal != nil)
 	if err == nil {
 		err = writeForRunc(ctx, dir+"/process.json", p)
 	}

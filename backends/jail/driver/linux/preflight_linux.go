@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -34,7 +35,7 @@ func findProgram(name, pkg string) (string, error) {
 // Prerequisites returns the checks for a host whose agent keeps its state in stateDir, an absolute path, and
 // gives jails addresses in subnet. testCommand passes its last argument to [RunTestJail], and prints the error.
 func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
-	return []driver.Prerequisite{
+	all := []driver.Prerequisite{
 		{
 			Name: "runtime",
 			Check: func(ctx context.Context) (string, error) {
@@ -88,6 +89,16 @@ func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) [
 			},
 		},
 	}
+
+	if _, explanation, _ := apparmor.Applies(); explanation != "" { // the test jail reports an error
+		all = append(all, driver.Prerequisite{
+			Name:     "AppArmor",
+			Optional: true,
+			Check:    func(context.Context) (string, error) { return explanation, nil },
+		})
+	}
+
+	return all
 }
 
 func checkInit(context.Context) (string, error) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 
+	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -76,6 +77,14 @@ func (j jails) runtimeArgv(name string, b bundle, args ...string) []string {
 	// the jail's output. Errors still go there.
 	if b.Runtime == runc && b.IDs != 0 {
 		argv = append(argv, "--log", os.DevNull)
+	}
+
+	// AppArmor 4 gives crun a profile. With no_new_privs, crun would stack the jail's profile on that, and the jail's
+	// processes could not signal each other.
+	if b.Runtime == crun && b.Sandbox.NoNewPrivileges && isInstalled("aa-exec") {
+		if applies, _, _ := apparmor.Applies(); applies { // after an error, no process is started
+			argv = append([]string{"aa-exec", "--profile", "unconfined", "--"}, argv...)
+		}
 	}
 
 	return append(argv, args...)

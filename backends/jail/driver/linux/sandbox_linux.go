@@ -16,6 +16,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
@@ -28,13 +29,17 @@ func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
 	return s.checkSandbox(ctx, sandbox)
 }
 
-// prepareHost checks what every jail needs, and returns the runtime to use. It changes no jail.
+// prepareHost checks what every jail needs, loads the AppArmor profile, and returns the runtime. It changes no jail.
 func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (runtime string, err error) {
 	if _, err := findProgram("catatonit", "catatonit"); err != nil {
 		return "", err
 	}
 
 	if err := s.cgroups.check(); err != nil {
+		return "", err
+	}
+
+	if _, err := apparmor.EnsureProfile(); err != nil {
 		return "", err
 	}
 

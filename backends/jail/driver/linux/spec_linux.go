@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
@@ -39,7 +40,19 @@ func newBundle(c driver.Config) bundle {
 	return b
 }
 
-// process returns the OCI process of a command.
+// confinedProcess returns the OCI process of a command, with the host's AppArmor profile for jails.
+func (j jails) confinedProcess(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
+	p, err := process(users(j), b, c, terminal)
+	if err != nil {
+		return nil, err
+	}
+
+	p.ApparmorProfile, err = apparmor.EnsureProfile()
+
+	return p, err
+}
+
+// process returns what the jail and the command determine of an OCI process.
 func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
 	u, err := accounts.lookup(b, c.User)
 	if err != nil {

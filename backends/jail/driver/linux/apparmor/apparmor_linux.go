@@ -1,0 +1,83 @@
+package apparmor
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+
+	moby "github.com/moby/profiles/apparmor"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+const (
+	profile = "keel-default"
+
+	enabledFile = "/sys/module/apparmor/parameters/enabled"
+	kernelDir   = "/sys/kernel/security/apparmor"
+	// disableFile follows AppArmor's own way to disable a profile.
+	disableFile = "/etc/apparmor.d/disable/" + profile
+
+	optOut = "to run jails without a profile, run install -D -m 644 /dev/null " + disableFile
+)
+
+// Applies reports whether jails get the profile. If they do not, although the kernel has AppArmor, it explains why.
+func Applies() (applies bool, explanation string, err error) {
+	enabled, err := os.ReadFile(enabledFile)
+	if err != nil && !host.IsMissing(err) {
+		return false, "", err
+	}
+
+	if !bytes.HasPrefix(enabled, []byte("Y")) {
+		return false, "", nil
+	}
+
+	if _, err := os.Lstat(disableFile); err == nil {
+		return false, "jails get no profile, because " + disableFile + " exists", nil
+	}
+
+	// The runtimes would refuse a profile.
+	if _, err := os.Stat(kernelDir); host.IsMissing(err) {
+		return false, "jails get no profile, because securityfs is not mounted at /sys/kernel/security", nil
+	}
+
+	return true, "", nil
+}
+
+// EnsureProfile returns the name of the profile for a new process of a jail, or "" if none applies. It loads the
+// profile whenever the kernel lacks it, as after a boot or aa-teardown.
+func EnsureProfile() (string, error) {
+	applies, _, err := Applies()
+	if err == nil && !applies {
+		return "", nil
+	}
+
+	if err == nil {
+		err = load()
+	}
+
+	if err != nil {
+		return "", fmt.Errorf("cannot load the AppArmor profile %s: %w; %s", profile, err, optOut)
+	}
+
+	return profile, nil
+}
+
+func load() error {
+	if isLoaded, err := moby.IsLoaded(profile); isLoaded || err != nil {
+		return err
+	}
+
+	if _, err := exec.LookPath("apparmor_parser"); err != nil {
+		return errors.New("apparmor_parser is not in PATH: install the package apparmor")
+	}
+
+	if err := moby.InstallDefault(profile); err != nil {
+		return errors.New(report.OneLine(err))
+	}
+
+	return nil
+}

@@ -1,0 +1,58 @@
+package apparmor
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+)
+
+// Plain files stand in for the kernel's. TestGuest_stockServer in test/jails has the real ones.
+func TestEnsureProfile(t *testing.T) {
+	machine.OnHost(t, machine.Options{}, func(t *testing.T) {
+		const (
+			list = kernelDir + "/profiles"
+			parser = "/usr/sbin/apparmor_parser"
+		)
+
+		parserThat := func(script string) string {
+			return fmt.Sprintf(`printf '#!/bin/sh\n%s' >%s; chmod +x %[2]s`, script, parser)
+		}
+
+		_, remedy, _ := strings.Cut(optOut, ", run ")
+
+		for _, step := range []struct {
+			name string
+			script string
+			want string
+			wantErr string
+			wantExplanation bool
+		}{
+			{name: "no AppArmor", script: "mount -t tmpfs none /sys/module; mount -t tmpfs none /sys/kernel"},
+			{name: "unknown", script: "mkdir -p " + enabledFile, wantErr: "is a directory"},
+			{name: "switched off", script: "rmdir " + enabledFile + "; echo N >" + enabledFile},
+			{name: "no securityfs", script: "echo Y >" + enabledFile, wantExplanation: true},
+			{name: "no parser", script: "install -D /dev/null " + list, wantErr: "install the package apparmor"},
+			{name: "a refusal", script: parserThat("echo Permission denied; exit 243"), wantErr: "Permission denied"},
+			{name: "its remedy", script: remedy, wantExplanation: true},
+			{name: "loading", script: "rm " + disableFile + "; " + parserThat("echo keel-default on >"+list), want: profile},
+			{name: "loaded already", script: "rm " + parser, want: profile},
+			{name: "unloaded", script: ": >" + list, wantErr: remedy},
+		} {
+			if out, err := exec.Command("sh", "-ec", step.script).CombinedOutput(); err != nil {
+				t.Fatalf("%s: %v: %s", step.name, err, out)
+			}
+
+			got, err := EnsureProfile()
+			if got != step.want || (err == nil) != (step.wantErr == "") || !strings.Contains(fmt.Sprint(err), step.wantErr) {
+				t.Errorf("%s: got %q, %v", step.name, got, err)
+			}
+
+			if _, explanation, _ := Applies(); (explanation != "") != step.wantExplanation {
+				t.Errorf("%s: the explanation is %q", step.name, explanation)
+			}
+		}
+	})
+}
