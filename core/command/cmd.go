@@ -23,11 +23,16 @@ type Cmd struct {
 	Daemons bool          // may start processes that outlive Keel with its output open; all output counts as standard error
 	Live    bool          // only for the running system: refused in a chroot, where it would start a second daemon
 	Unit    string        // with Finish and systemd as PID 1: run as this transient unit; a *RunningError if it is already running
+
+	// MaxOutput limits standard output, in bytes; 0: 1 MiB. More is an error, unless the output is only a log.
+	MaxOutput int
+	// Verbose means that standard output is only a log, which is cut at MaxOutput. Finish implies it.
+	Verbose bool
 }
 
 // A Runner runs one command and returns its standard output. A non-zero exit code gives
 // an *ExitError together with the output. Any other error means that there is no response:
-// the command did not run, was killed, or was cancelled. That error is
+// the command did not run, was killed, was cancelled, or printed too much. That error is
 // fs.ErrNotExist if the machine does not have the command, and context.DeadlineExceeded
 // after a timeout.
 type Runner interface {

@@ -38,8 +38,8 @@ const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 // A command gets LC_ALL=C, empty standard input, a small environment, / as working
 // directory and its own process group. PATH is searched where the command runs. When
 // ctx is done or the time is up, the whole group is killed; a Finish command only when the
-// time is up. Exec keeps 1 MiB of standard output: more is an error for a Query, and is
-// dropped for other commands. A background process that holds standard output open does
+// time is up. A Query that exceeds MaxOutput is killed; another command first runs to
+// its end. A background process that holds standard output open does
 // not block Run. If Exec cannot enter the root or namespaces, the error is an
 // *EntryError.
 type Exec struct {
@@ -114,7 +114,7 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	running, stop := context.WithCancel(deadline)
 	defer stop()
 
-	stdout := &head{max: maxStdout}
+	stdout := &head{max: cmp.Or(c.MaxOutput, maxStdout)}
 	if c.Query {
 		stdout.full = stop
 	}
@@ -145,9 +145,11 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	}
 
 	interrupted := <-killed
+	isLog := !c.Query && (c.Verbose || c.Finish)
+
 	switch {
-	case c.Query && stdout.over:
-		return nil, fmt.Errorf("run %s: output exceeds %d bytes", c, maxStdout)
+	case stdout.over && !isLog:
+		return nil, fmt.Errorf("run %s: output exceeds %d bytes", c, stdout.max)
 	case interrupted && ctx.Err() != nil:
 		return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
 	case interrupted:

@@ -100,8 +100,17 @@ func TestExec_outputIsCapped(t *testing.T) {
 	t.Parallel()
 	long := sh(`head -c 1048577 /dev/zero`)
 	out, err := Exec{}.Run(t.Context(), long)
-	if len(out) != maxStdout || err != nil {
-		t.Errorf("command: got %d bytes, %v, want the first %d", len(out), err, maxStdout)
+	if out != nil || err == nil {
+		t.Errorf("command: got %d bytes, %v, want an error", len(out), err)
+	}
+	for _, log := range []Cmd{{Argv: long.Argv, Verbose: true}, {Argv: long.Argv, Finish: true}} {
+		if out, err = (Exec{}).Run(t.Context(), log); len(out) != maxStdout || err != nil {
+			t.Errorf("log: got %d bytes, %v, want the first %d", len(out), err, maxStdout)
+		}
+	}
+	long.MaxOutput = 2 * maxStdout
+	if out, err = (Exec{}).Run(t.Context(), long); len(out) != maxStdout+1 || err != nil {
+		t.Errorf("higher limit: got %d bytes, %v", len(out), err)
 	}
 	endless := Cmd{Argv: []string{"cat", "/dev/zero"}, Query: true}
 	started := time.Now()

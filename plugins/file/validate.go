@@ -54,7 +54,7 @@ func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 		argv[i] = strings.ReplaceAll(word, pathPlaceholder, path)
 	}
 
-	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
+	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Verbose: true})
 	exit, exited := errors.AsType[*command.ExitError](err)
 
 	switch {

@@ -243,6 +243,7 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) er
 		Argv:    argv,
 		Env:     []string{handler.PruneVariable + "=1"},
 		Timeout: commandTimeout,
+		Verbose: true,
 		Live:    r.Live,
 	})
 

@@ -171,7 +171,7 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 		return err
 	}
 
-	err := rcd.Replay(ctx, p.Run, command.Cmd{Argv: r.Command, Timeout: Timeout})
+	err := rcd.Replay(ctx, p.Run, command.Cmd{Argv: r.Command, Timeout: Timeout, Verbose: true})
 	if err == nil || (!p.Sensitive && !r.Secret) {
 		return err
 	}

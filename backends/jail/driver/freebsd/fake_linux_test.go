@@ -174,6 +174,9 @@ func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	a := h.response(c.Argv)
+	if len(a.out) > max(c.MaxOutput, 1<<20) {
+		return nil, fmt.Errorf("run %s: too much output", c)
+	}
 	if c.Argv[0] == pfctlPath && slices.Contains(c.Argv, "-f") && h.pf != nil {
 		h.pf["-a keel-ingress -s nat"] = string(c.Stdin)
 

@@ -81,7 +81,7 @@ func TestIsolate_endsFlowsWithTheirPermission(t *testing.T) {
 	}{
 		{admit("c", "10.0.0.4", ""), between + outside, 0},
 		{admit("b", "10.0.0.3", "shop"), strings.Repeat(between, maxEndedFlows+1), maxEndedFlows},
-		{admit("b", "10.0.0.3", "shop"), between + outside, 1},
+		{admit("b", "10.0.0.3", "shop"), strings.Repeat(outside, 9000) + between, 1},
 		{admit("b", "10.0.0.3", "blog"), outside, 2},
 		{admit("successor", "10.0.0.3", ""), outside, 2},
 	} {

@@ -10,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/core/command"
 )
 
 // A flow is a state of pf for incoming packets. It keeps its translation when the rules change, for
@@ -50,6 +51,9 @@ func parseFlows(out string) (flows []flow) {
 	return flows
 }
 
+// maxStateListing is in bytes. It holds over two million states, and pf allows 100,000 by default.
+const maxStateListing = 256 << 20
+
 // maxEndedFlows limits the commands of one change, because clients decide how many flows there are.
 const maxEndedFlows = 256
 
@@ -57,7 +61,9 @@ const maxEndedFlows = 256
 // whether no forbidden one is left. It names each flow, because pfctl -k HOST -k HOST cannot select a port, and kills
 // nothing in FreeBSD 15.1.
 func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) (done bool, err error) {
-	out, err := f.do(ctx, pfctlPath, "-s", "states") // a query would fail if the list is long
+	argv := []string{pfctlPath, "-s", "states"}
+
+	out, err := f.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout, MaxOutput: maxStateListing})
 	if err != nil {
 		return false, unlessNoPF(err)
 	}
@@ -73,7 +79,7 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 
 	var forbidden, outdated []flow
 
-	for _, it := range parseFlows(out) {
+	for _, it := range parseFlows(string(out)) {
 		toReplica := driver.Flow{VIP: it.asked.Addr(), Replica: it.target.Addr(), UDP: it.protocol == "udp"}
 		isInherited := slices.Contains(vacated, it.client.Addr()) || slices.Contains(vacated, it.target.Addr())
 

@@ -39,12 +39,7 @@ func (r Repository) ListFiles(ctx context.Context, tag string) (all []FileBackup
 
 // ReadFile returns what StoreFile has stored. It fails from 32 MiB.
 func (r Repository) ReadFile(ctx context.Context, id, name string) ([]byte, error) {
-	data, err := r.run(ctx, workDir{}, "dump", "--no-lock", id, "/"+name)
-	if len(data) >= maxOutput {
-		return nil, &failure{message: "the file is too large"}
-	}
-
-	return data, err
+	return r.run(ctx, workDir{}, "dump", "--no-lock", id, "/"+name)
 }
 
 // ForgetFiles removes the backups with a tag that no rule keeps, and their data. A rule is a flag such as --keep-last=3.

@@ -276,3 +276,11 @@ func TestAwaitsMount(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_returnsNoCutOutput(t *testing.T) {
+	r, _ := scripted(t, fmt.Sprint("yes | head -c ", maxOutput+1))
+
+	if out, err := r.run(t.Context(), workDir{}, "snapshots"); out != nil || !strings.Contains(fmt.Sprint(err), "too large") {
+		t.Errorf("got %d bytes, %v", len(out), err)
+	}
+}

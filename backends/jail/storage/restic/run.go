@@ -255,6 +255,10 @@ func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byt
 		err = r.stream(ctx, dir, &out, args...)
 	}
 
+	if len(out.data) >= maxOutput {
+		return nil, &failure{message: "its output is too large"}
+	}
+
 	return out.data, err
 }
 
