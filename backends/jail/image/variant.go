@@ -2,7 +2,9 @@ package image
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -24,11 +26,16 @@ func (s *Store) imageOf(found *remote.Descriptor) (v1.Image, error) {
 		return nil, err
 	}
 
-	candidates := slices.DeleteFunc(manifest.Manifests, func(d v1.Descriptor) bool {
+	candidates := slices.DeleteFunc(slices.Clone(manifest.Manifests), func(d v1.Descriptor) bool {
 		return d.Platform == nil || !d.Platform.Satisfies(s.platform())
 	})
 
 	if len(candidates) == 0 {
+		if others := platformsOf(manifest.Manifests); others != "" {
+			return nil, fmt.Errorf("the image is for %s, but this host runs %s: use an image for that platform",
+				others, s.platform())
+		}
+
 		return found.Image()
 	}
 
@@ -38,6 +45,25 @@ func (s *Store) imageOf(found *remote.Descriptor) (v1.Image, error) {
 	}
 
 	return index.Image(lowestVariant(candidates)[0].Digest)
+}
+
+// platformsOf lists the platforms of an index, or returns "" if one of its images names none.
+func platformsOf(images []v1.Descriptor) string {
+	var names []string
+
+	for _, image := range images {
+		if image.Platform == nil {
+			return ""
+		}
+
+		if isAttestation := image.Platform.OS == "unknown"; !isAttestation {
+			names = append(names, image.Platform.OS+"/"+image.Platform.Architecture)
+		}
+	}
+
+	slices.Sort(names)
+
+	return strings.Join(slices.Compact(names), ", ")
 }
 
 // lowestVariant returns the images that ask the least of a CPU. The best for this host would not do, because a
