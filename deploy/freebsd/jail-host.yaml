@@ -8,6 +8,12 @@ metadata:
   name: jail-host
 spec:
   resources:
+    - name: base-programs
+      type: command
+      params:
+        unless: test -x /sbin/pfctl && test -x /usr/sbin/sysrc
+        command: echo 'pfctl or sysrc is missing. Run pkg install FreeBSD-set-base.'; exit 1
+
     - name: other-rules-file
       type: command
       params:
@@ -62,6 +68,22 @@ spec:
       params:
         unless: devfs rule -s 4 show | grep -q include
         command: service devfs restart
+
+    # With ifconfig_DEFAULT="DHCP", as in the official images, devd would ask the jails for an address.
+    - name: no-dhcp
+      type: command
+      params:
+        creates: /usr/local/etc/devd/keel.conf
+        command: |
+          mkdir -p /usr/local/etc/devd
+          cat >/usr/local/etc/devd/keel.conf <<'END'
+          notify 100 {
+            match "system" "IFNET";
+            match "subsystem" "(keel.*|kl[0-9a-f]+|wg-keel)";
+            action "true";
+          };
+          END
+          if service devd status; then service devd restart >/dev/null 2>&1; fi
 
     - {name: mount-at-boot, type: service, params: {unit: zfs, enabled: "true"}}
     - name: dataset

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -43,21 +44,21 @@ func (t transcript) Attach(context.Context, command.Cmd, command.Streams) (int, 
 // ready is a host that has everything.
 func ready() transcript {
 	return transcript{
-		"/sbin/sysctl -n kern.osreldate":                          "1501000\n",
-		"/sbin/sysctl -n kern.features.vimage":                    "1\n",
-		"/sbin/sysctl -n kern.features.rctl":                      "1\n",
-		"/sbin/sysctl -n kern.racct.enable":                       "1\n",
-		"/sbin/sysctl -n net.inet.ip.forwarding":                  "1\n",
-		"/usr/sbin/sysrc -n gateway_enable":                       "YES\n",
-		"/sbin/kldstat -m if_bridge":                              "Id  Refs Name\n483    1 if_bridge\n",
-		"/sbin/kldstat -m if_epair":                               "Id  Refs Name\n484    1 if_epair\n",
-		"/sbin/devfs rule -s 4 show":                              "100 include 1\n200 include 2\n300 include 3\n400 path fuse unhide\n500 path zfs unhide\n",
-		"/sbin/zfs get -Hp -o value type tank":                    "filesystem\n",
-		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nyes\n",
-		"/sbin/pfctl -s info":                                     "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
-		"/sbin/pfctl -v -s Interfaces":                            "all\nlo0 (skip)\n",
-		"/sbin/pfctl -s nat":                                      "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nnat-anchor \"keel-ingress\" all\nrdr-anchor \"keel-ingress\" all\n",
-		"/sbin/pfctl -s rules":                                    "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
+		"/sbin/sysctl -n kern.osreldate":                               "1501000\n",
+		"/sbin/sysctl -n kern.features.vimage":                         "1\n",
+		"/sbin/sysctl -n kern.features.rctl":                           "1\n",
+		"/sbin/sysctl -n kern.racct.enable":                            "1\n",
+		"/sbin/sysctl -n net.inet.ip.forwarding":                       "1\n",
+		"/usr/sbin/sysrc -n gateway_enable":                            "YES\n",
+		"/sbin/kldstat -m if_bridge":                                   "Id  Refs Name\n483    1 if_bridge\n",
+		"/sbin/kldstat -m if_epair":                                    "Id  Refs Name\n484    1 if_epair\n",
+		"/sbin/devfs rule -s 4 show":                                   "100 include 1\n200 include 2\n300 include 3\n400 path fuse unhide\n500 path zfs unhide\n",
+		"/sbin/zfs get -Hp -o value type tank":                         "filesystem\n",
+		"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/tank/keel\nyes\non\n",
+		"/sbin/pfctl -s info":                                          "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
+		"/sbin/pfctl -v -s Interfaces":                                 "all\nlo0\n",
+		"/sbin/pfctl -s nat":                                           "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nnat-anchor \"keel-ingress\" all\nrdr-anchor \"keel-ingress\" all\n",
+		"/sbin/pfctl -s rules":                                         "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
 	}
 }
 
@@ -68,6 +69,7 @@ func hostWith(t *testing.T, without ...string) string {
 	for _, path := range []string{
 		"/bin/kill", "/bin/pkill", "/bin/ps", "/sbin/ifconfig", "/sbin/mount", "/sbin/route", "/sbin/umount", "/sbin/zfs",
 		"/usr/bin/rctl", "/usr/sbin/arp", "/usr/sbin/daemon", "/usr/sbin/jail", "/usr/sbin/jexec", "/usr/sbin/jls",
+		"/sbin/pfctl", "/usr/sbin/sysrc",
 	} {
 		err := os.MkdirAll(filepath.Join(root, filepath.Dir(path)), 0o755)
 		if err == nil && !slices.Contains(without, path) {
@@ -85,6 +87,7 @@ func TestPreflight(t *testing.T) {
 		notPermitted = "!devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"
 		noPF         = "run keel apply -f " + recipe
 	)
+	noOwnPorts := checkResult{"published ports from the host", driver.CheckAbsent, "they need the firewall"}
 	tests := []struct {
 		name      string
 		responses transcript    // in place of those of a host that is ready
@@ -93,11 +96,25 @@ func TestPreflight(t *testing.T) {
 		code      int
 	}{
 		{name: "ready"},
-		{name: "FreeBSD 14", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1403000"}},
+		{name: "FreeBSD 14", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1403000"}, code: 14,
+			want: []checkResult{{"FreeBSD release", missing, "install FreeBSD 15: this is FreeBSD 14, and Keel may misread its commands"}}},
+		{name: "a minimal pkgbase", without: []string{"/sbin/pfctl", "/usr/sbin/sysrc"}, code: 14,
+			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /sbin/pfctl, /usr/sbin/sysrc"}}},
+		{name: "pf without rules", code: 14, responses: transcript{"/sbin/pfctl -s nat": "", "/sbin/pfctl -s rules": ""},
+			want: []checkResult{{"firewall", missing,
+				"pf has no rules: run service pf reload, which shows errors in /etc/pf.conf; on a new host, apply " + recipe}}},
+		{name: "set skip on lo", responses: transcript{"/sbin/pfctl -v -s Interfaces": "all\nlo (skip)\nlo0 (skip)\n"},
+			want: []checkResult{{noOwnPorts.Name, driver.CheckAbsent,
+				"pf skips lo0: in /etc/pf.conf, replace that set skip by the filter rule pass on lo0, and run service pf reload"}}},
+		{name: "an altroot", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/mnt/tank/keel\nyes\non\n"},
+			want: []checkResult{{"dataset", missing,
+				"if the pool was imported with -R /mnt, export it and import it without -R; otherwise run zfs set mountpoint=/tank/keel tank/keel"}}},
+		{name: "exec=off", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/tank/keel\nyes\noff\n"},
+			want: []checkResult{{"dataset", missing, "with exec=off, jails can run no program: run zfs set exec=on tank/keel"}}},
 		{name: "FreeBSD 15 without pf.ko", code: 14, responses: transcript{"/sbin/pfctl -s info": "!pfctl: Failed to open netlink: Bad file descriptor"},
-			want: []checkResult{{"firewall", missing, noPF}}},
+			want: []checkResult{{"firewall", missing, noPF}, noOwnPorts}},
 		{name: "an older release", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1305000\n"}, code: 14,
-			want: []checkResult{{"FreeBSD release", missing, "install FreeBSD 14 or 15: this is FreeBSD 13, and Keel may misread its commands"}}},
+			want: []checkResult{{"FreeBSD release", missing, "install FreeBSD 15: this is FreeBSD 13, and Keel may misread its commands"}}},
 		{name: "no program for limits", without: []string{"/usr/bin/rctl", "/usr/sbin/jls"}, code: 14,
 			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
 		{name: "a small kernel", code: 14, responses: transcript{
@@ -107,36 +124,36 @@ func TestPreflight(t *testing.T) {
 		}, want: []checkResult{
 			{"network stacks for jails", missing, "boot the kernel GENERIC, or build one with options VIMAGE"},
 			{"resource limits in the kernel", missing, "boot the kernel GENERIC, or build one with options RACCT and RCTL"},
-			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+			{"resource limits enabled", missing, enableLimits},
 		}},
 		{name: "a new host", code: 14, responses: transcript{
-			"/sbin/sysctl -n kern.racct.enable":                       "0\n",
-			"/sbin/kldstat -m if_bridge":                              "!kldstat: can't find module if_bridge: No such file or directory",
-			"/sbin/kldstat -m if_epair":                               "!kldstat: can't find module if_epair: No such file or directory",
-			"/sbin/devfs rule -s 4 show":                              "",
-			"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "!cannot open 'tank/keel': dataset does not exist",
-			"/sbin/sysctl -n net.inet.ip.forwarding":                  "0\n",
-			"/usr/sbin/sysrc -n gateway_enable":                       "NO\n",
-			"/sbin/pfctl -s info":                                     "!pfctl: /dev/pf: No such file or directory",
+			"/sbin/sysctl -n kern.racct.enable":                            "0\n",
+			"/sbin/kldstat -m if_bridge":                                   "!kldstat: can't find module if_bridge: No such file or directory",
+			"/sbin/kldstat -m if_epair":                                    "!kldstat: can't find module if_epair: No such file or directory",
+			"/sbin/devfs rule -s 4 show":                                   "",
+			"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "!cannot open 'tank/keel': dataset does not exist",
+			"/sbin/sysctl -n net.inet.ip.forwarding":                       "0\n",
+			"/usr/sbin/sysrc -n gateway_enable":                            "NO\n",
+			"/sbin/pfctl -s info":                                          "!pfctl: /dev/pf: No such file or directory",
 		}, want: []checkResult{
 			{"module if_bridge", missing, `add if_bridge_load="YES" to /boot/loader.conf, and run kldload if_bridge`},
 			{"module if_epair", missing, `add if_epair_load="YES" to /boot/loader.conf, and run kldload if_epair`},
-			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+			{"resource limits enabled", missing, enableLimits},
 			{"device rules for jails", missing, "run sysrc devfs_load_rulesets=YES && service devfs restart"},
 			{"dataset", missing, "run zfs create -o mountpoint=/tank/keel tank/keel"},
 			{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"},
-			{"firewall", missing, noPF},
+			{"firewall", missing, noPF}, noOwnPorts,
 		}},
 		{name: "another pool", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': dataset does not exist"},
 			want: []checkResult{{"pool", missing, "run zpool import tank, or name another pool with --pool"}}},
-		{name: "a dataset without a path", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "none\nno\n"},
+		{name: "a dataset without a path", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "none\nno\n"},
 			want: []checkResult{{"dataset", missing, "run zfs set mountpoint=/tank/keel tank/keel"}}},
-		{name: "a dataset that is not mounted", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nno\n"},
+		{name: "a dataset that is not mounted", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/tank/keel\nno\n"},
 			want: []checkResult{{"dataset", missing, "run zfs mount tank/keel"}}},
 		{name: "forwarding until the next boot", code: 14, responses: transcript{"/usr/sbin/sysrc -n gateway_enable": "NO\n"},
 			want: []checkResult{{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"}}},
 		{name: "pf is loaded and off", code: 14, responses: transcript{"/sbin/pfctl -s info": "Status: Disabled for 0 days 00:00:00          Debug: Urgent\n"},
-			want: []checkResult{{"firewall", missing, noPF}}},
+			want: []checkResult{{"firewall", missing, noPF}, noOwnPorts}},
 		{name: "pf with other rules", code: 14, responses: transcript{
 			"/sbin/pfctl -s nat":   "",
 			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
@@ -146,12 +163,13 @@ func TestPreflight(t *testing.T) {
 			want: []checkResult{
 				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
 				{"firewall", unknown, "run keel as root: run /sbin/pfctl -s info: exit status 1: pfctl: /dev/pf: Permission denied"},
+				noOwnPorts,
 			}},
 		{name: "an unresponsive pool", code: 14, responses: transcript{
 			"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': pool I/O is currently suspended",
 			"/sbin/sysctl -n kern.racct.enable":    "0\n",
 		}, want: []checkResult{
-			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+			{"resource limits enabled", missing, enableLimits},
 			{"pool", unknown, "run /sbin/zfs get -Hp -o value type tank: exit status 1: cannot open 'tank': pool I/O is currently suspended"},
 		}},
 	}
@@ -166,7 +184,7 @@ func TestPreflight(t *testing.T) {
 				t.Errorf("got %v, want the exit code %d", err, tt.code)
 			}
 			var all struct{ Prerequisites []checkResult }
-			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 12 {
+			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 13 {
 				t.Fatalf("%v, %d prerequisites in\n%s", err, len(all.Prerequisites), &out)
 			}
 			got := slices.DeleteFunc(all.Prerequisites, func(c checkResult) bool { return c.Result == present && c.Do == "" })
@@ -183,7 +201,7 @@ func TestPreflight_asText(t *testing.T) {
 	var out strings.Builder
 	err := driver.Preflight(t.Context(), &out, false, Prerequisites(Options{Run: responses, Root: hostWith(t), Pool: "tank"}))
 	want := `ok      resource limits in the kernel
-missing resource limits enabled: add kern.racct.enable=1 to /boot/loader.conf, and restart the host
+missing resource limits enabled: ` + enableLimits + `
 ok      device rules for jails
 `
 	if err == nil || !strings.Contains(out.String(), want) {
@@ -205,6 +223,24 @@ func TestPreflight_recipeHasTheRules(t *testing.T) {
 	for line := range strings.SplitSeq(lines, "; ") {
 		if line == "" || !strings.Contains(string(text), "  "+line+"\n") {
 			t.Errorf("%v: the recipe lacks %q", err, line)
+		}
+	}
+}
+
+func TestRecipe_hidesOnlyKeelsInterfacesFromDevd(t *testing.T) {
+	text, err := os.ReadFile("../../../../deploy/freebsd/jail-host.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, rest, _ := strings.Cut(string(text), `match "subsystem" "`)
+	pattern, _, _ := strings.Cut(rest, `"`)
+
+	for name, want := range map[string]bool{
+		"keel0": true, "kl4b5e57f6eb2fa": true, driver.TunnelInterface: true, "vtnet0": false, "bridge0": false,
+	} {
+		if got := regexp.MustCompile("^" + pattern + "$").MatchString(name); got != want {
+			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }

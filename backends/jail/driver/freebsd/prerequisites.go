@@ -18,11 +18,8 @@ const (
 	sysrcPath   = "/usr/sbin/sysrc"
 )
 
-// The supported releases. ifconfig and route have -j since 14.0.
-const (
-	oldestRelease = 14
-	newestRelease = 15
-)
+// supportedRelease is the only release on which the driver has run. The pfctl of 14 seems to lack -k key.
+const supportedRelease = 15
 
 // Prerequisites returns the checks for a host, in the order in which an operator sets it up.
 func Prerequisites(o Options) []driver.Prerequisite {
@@ -42,13 +39,14 @@ func Prerequisites(o Options) []driver.Prerequisite {
 		},
 		{
 			Name:  "resource limits enabled",
-			Check: m.isSet("kern.racct.enable", "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"),
+			Check: m.isSet("kern.racct.enable", enableLimits),
 		},
 		{Name: "device rules for jails", Check: m.deviceRules},
 		{Name: "pool", Check: m.pool},
 		{Name: "dataset", Check: m.dataset},
 		{Name: "forwarding", Check: m.forwarding},
 		{Name: "firewall", Check: firewall{m}.remedy},
+		{Name: "published ports from the host", Check: m.loopback, Optional: true},
 	}
 }
 
@@ -80,9 +78,9 @@ func (m *system) release(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("kern.osreldate: %w", err)
 	}
 
-	if is := date / 100_000; is < oldestRelease || is > newestRelease {
-		return fmt.Sprintf("install FreeBSD %d or %d: this is FreeBSD %d, and Keel may misread its commands",
-			oldestRelease, newestRelease, is), nil
+	if is := date / 100_000; is != supportedRelease {
+		return fmt.Sprintf("install FreeBSD %d: this is FreeBSD %d, and Keel may misread its commands",
+			supportedRelease, is), nil
 	}
 
 	return "", nil
@@ -100,8 +98,8 @@ func (m *system) programs(context.Context) (string, error) {
 	var absent []string
 
 	paths := []string{
-		arpPath, daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath,
-		rctlPath, routePath, umountPath, zfsPath,
+		arpPath, daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pfctlPath, pkillPath, psPath,
+		rctlPath, routePath, sysrcPath, umountPath, zfsPath,
 	}
 	for _, path := range paths {
 		_, err := view.Stat(path)
@@ -154,7 +152,7 @@ func (m *system) pool(ctx context.Context) (string, error) {
 // Pools often have none, and their datasets inherit that.
 func (m *system) dataset(ctx context.Context) (string, error) {
 	name := m.Pool + "/keel"
-	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted", name)
+	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted,exec", name)
 	if failed(err, noDataset) {
 		return "run " + createTop(name), nil
 	}
@@ -162,12 +160,42 @@ func (m *system) dataset(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	mountpoint, mounted, _ := strings.Cut(strings.TrimSpace(out), "\n")
+	mountpoint, rest, _ := strings.Cut(strings.TrimSpace(out), "\n")
+	mounted, exec, _ := strings.Cut(rest, "\n")
+
 	switch {
 	case mountpoint != "/"+name:
-		return fmt.Sprintf("run zfs set mountpoint=/%s %[1]s", name), nil
+		return mountpointRemedy(name, mountpoint), nil
 	case mounted != "yes":
 		return "run zfs mount " + name, nil
+	case exec == "off":
+		return "with exec=off, jails can run no program: run zfs set exec=on " + name, nil
+	}
+
+	return "", nil
+}
+
+// mountpointRemedy is for a dataset that is not at the path of its name. ZFS shows each mountpoint below the pool's
+// altroot, which setting the mountpoint does not change.
+func mountpointRemedy(dataset, mountpoint string) string {
+	remedy := fmt.Sprintf("run zfs set mountpoint=/%s %[1]s", dataset)
+
+	if altroot, found := strings.CutSuffix(mountpoint, "/"+dataset); found {
+		return fmt.Sprintf("if the pool was imported with -R %s, export it and import it without -R; otherwise %s", altroot, remedy)
+	}
+
+	return remedy
+}
+
+// loopback checks that pf sees the host's own connections. Jails and other machines do not need that.
+func (m *system) loopback(ctx context.Context) (string, error) {
+	rules, _ := firewall{m}.ruleset(ctx) // the check of the firewall reports the error
+	if rules == nil {
+		return "they need the firewall", nil
+	}
+
+	if regexp.MustCompile(`(?m)^lo0? \(skip\)`).MatchString(rules.Interfaces) {
+		return "pf skips lo0: in /etc/pf.conf, replace that set skip by the filter rule pass on lo0, and run service pf reload", nil
 	}
 
 	return "", nil
@@ -204,3 +232,6 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 
 // recipe prepares a host. The package installs it.
 const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
+
+// enableLimits is also right between the recipe's first run and the reboot.
+const enableLimits = "only the boot loader can set kern.racct.enable=1: apply " + recipe + " unless you have, and reboot"

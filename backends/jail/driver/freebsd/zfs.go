@@ -159,8 +159,8 @@ func (p pool) checkPlace(dataset string, has properties) error {
 		return driver.ErrBusy.Withf("dataset %s is locked: run zfs load-key %s", dataset, has["encryptionroot"])
 
 	case has["mountpoint"] != "/"+dataset:
-		return driver.ErrBusy.Withf("dataset %s has the mountpoint %s: run zfs set mountpoint=/%[1]s %[1]s",
-			dataset, has["mountpoint"])
+		return driver.ErrBusy.Withf("dataset %s has the mountpoint %s: %s",
+			dataset, has["mountpoint"], mountpointRemedy(dataset, has["mountpoint"]))
 
 	case has["mounted"] == "yes" && !p.isInPlace(dataset):
 		return driver.ErrBusy.Withf("/%s leads to %s instead of its dataset: "+

@@ -19,6 +19,7 @@ func TestRemedy(t *testing.T) {
 		{anchor + `block drop in log (all) inet all label "on error"`, "", "below the default"},
 		{anchor + "block drop out all", "", "below the default"},
 		{anchor + "block drop inet6 all\nblock drop in proto udp all\nblock drop in on em1 all", "", ""},
+		{"pass quick on lo all\n" + anchor, "", ""},
 		{"", "", "add to"},
 		{`anchor "keel-ingress" on em0 all`, "", "add to"},
 		{"pass in quick proto tcp from any to any port = http\n" + anchor, "", "comes first"},

@@ -118,8 +118,9 @@ func overridesPasses(rules []string) (overrides bool) {
 
 func mayPassForGood(rule string) bool {
 	isQuickPass := strings.HasPrefix(rule, "pass ") && strings.Contains(rule, " quick ")
+	isLoopback := strings.Contains(rule, " on lo0 ") || strings.Contains(rule, " on lo ")
 
-	return (isQuickPass || strings.HasPrefix(rule, "anchor ")) && !strings.Contains(rule, " on lo0 ")
+	return (isQuickPass || strings.HasPrefix(rule, "anchor ")) && !isLoopback
 }
 
 // carriesJails takes the name of an interface or a group.
