@@ -43,11 +43,18 @@ func Main(ctx context.Context, set plugin.Set) int {
 	context.AfterFunc(ctx, stop)
 
 	// With a handler for SIGPIPE, a closed pipe is a write error and does not kill the
-	// process. Ignoring the signal instead would be inherited by all child processes.
-	pipe := make(chan os.Signal, 1)
+	// process. Ignoring a signal instead would be inherited by all child processes, such as
+	// jails. So those that the parent process ignores get this handler too.
+	dropped := make(chan os.Signal, 1)
 
-	signal.Notify(pipe, syscall.SIGPIPE)
-	defer signal.Stop(pipe)
+	signal.Notify(dropped, syscall.SIGPIPE)
+	defer signal.Stop(dropped)
+
+	for _, s := range []os.Signal{os.Interrupt, syscall.SIGHUP} {
+		if signal.Ignored(s) {
+			signal.Notify(dropped, s)
+		}
+	}
 
 	a := &app{
 		set:   set,

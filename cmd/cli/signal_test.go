@@ -41,6 +41,14 @@ func slowFixture(kind string) *fixture {
 			<-time.After(300 * time.Millisecond) // Main handles the signal during this step, not before it
 			_, _ = os.Stdout.WriteString("finished\n")
 		}
+	case "signalled child":
+		b.onValidate = func() {
+			for _, name := range []string{"HUP", "INT"} {
+				child := exec.Command("sh", "-c", "kill -s $0 $PPID $$", name)
+				_ = child.Run() // the error is in the state
+				_, _ = os.Stdout.WriteString(child.ProcessState.String() + "\n")
+			}
+		}
 	case "stuck step":
 		b.during = func() { begun(never) }
 	case "stuck reading":
@@ -188,6 +196,17 @@ func TestMain_signalsThatAreIgnoredStayIgnored(t *testing.T) {
 	}
 	if got := shutdownSignals(); slices.Contains(got, os.Signal(syscall.SIGHUP)) || len(got) == 0 {
 		t.Errorf("signals that end a command: %v", got)
+	}
+}
+
+func TestMain_childrenInheritNoIgnoredSignals(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap '' HUP INT; exec "$0" validate -f -`, os.Args[0])
+	cmd.Env = append(os.Environ(), "KEEL_TEST_MACHINE=signalled child", "KEEL_CONFIG=/dev/null")
+	cmd.Stdin = strings.NewReader("kind: Note\nname: a\nwant: one\n")
+
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "signal: hangup\nsignal: interrupt\n") {
+		t.Errorf("got %v:\n%s", err, out)
 	}
 }
 
