@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
+	"strings"
 
 	moby "github.com/moby/profiles/apparmor"
 
@@ -71,13 +71,12 @@ func load() error {
 		return err
 	}
 
-	if _, err := exec.LookPath("apparmor_parser"); err != nil {
+	switch err := moby.InstallDefault(profile); {
+	case err == nil:
+		return nil
+	case strings.Contains(err.Error(), "executable file not found"): // the library does not wrap its errors
 		return errors.New("apparmor_parser is not in PATH: install the package apparmor")
-	}
-
-	if err := moby.InstallDefault(profile); err != nil {
+	default:
 		return errors.New(report.OneLine(err))
 	}
-
-	return nil
 }
