@@ -2,6 +2,7 @@ package linux_test
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -117,6 +118,68 @@ func TestDriver_insideAUserNamespace(t *testing.T) {
 
 		if !t.Failed() {
 			t.Run("volumes", func(t *testing.T) { testVolumes(t, busybox) })
+		}
+	})
+}
+
+func TestDriver_withLimitedCgroups(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		tree := shell(t, `cd /sys/fs/cgroup
+			if [ -d memory ]; then
+				umount memory; cd pids
+			else
+				echo cpu pids >/run/controllers; mount --bind /run/controllers cgroup.controllers
+			fi
+			pwd`)
+
+		expectPreflight(t, "cgroups", "the memory limit is not enforced")
+		importBusybox(t)
+
+		d := openClean(t)
+		start(t, d, "ka")
+		must(t, d.Jails.SetLimits(t.Context(), "ka", driver.Limits{CPU: 50, Memory: 1 << 26, PIDs: 9}))
+
+		if got, err := d.Jails.Limits(t.Context()); err != nil || got["ka"] != (driver.Limits{CPU: 50, PIDs: 9}) {
+			t.Errorf("got %+v, %v", got, err)
+		}
+
+		if got := d.UnenforcedLimits; got.Memory == "" || got.String() != got.Memory {
+			t.Errorf("not enforced: %q", got)
+		}
+
+		remedy := "mount -o remount,bind,rw " + tree
+
+		shell(t, "mount -o remount,bind,ro "+tree)
+		expectRefusal(t, d, remedy)
+		expectPreflight(t, "test jail", remedy)
+
+		shell(t, remedy)
+		expectPreflight(t, "test jail", "")
+	})
+}
+
+// Plain files stand in for AppArmor, and the runtime only checks what it is asked for.
+func TestDriver_withAppArmor(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		importBusybox(t)
+
+		d := openClean(t)
+		start(t, d, "ka")
+
+		shell(t, `rm -f /usr/sbin/apparmor_parser; cd /sys; mount -t tmpfs none module; mount -t tmpfs none kernel
+			mkdir -p module/apparmor/parameters kernel/security/apparmor
+			echo Y >module/apparmor/parameters/enabled; touch kernel/security/apparmor/profiles`)
+
+		expectRefusal(t, d, "install the package apparmor")
+		expectError(t, runScript(t, d, "true"), "install the package apparmor")
+
+		shell(t, "echo 'keel-default (enforce)' >/sys/kernel/security/apparmor/profiles")
+		beforeRunc(t, "--pid-file", `exec grep -q '"apparmorProfile":"keel-default"' "$2"/../exec*/*.json`)
+		must(t, runScript(t, d, "true"))
+
+		status, err := d.Jails.Exec(t.Context(), "ka", apart("true"), command.Streams{Out: io.Discard, Err: io.Discard})
+		if status != 0 || err != nil {
+			t.Errorf("a new container has no profile: %d, %v", status, err)
 		}
 	})
 }
