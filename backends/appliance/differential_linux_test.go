@@ -117,7 +117,7 @@ func TestSoakDifferential(t *testing.T) {
 		mutations = 250
 	}
 	vm := machine.Boot(t, machine.Options{Root: "services-root"})
-	vm.Exec(t, "sh", "-ec", `useradd -m -u 1000 -p '*' ops; mkdir /home/ops/.ssh /run/sshd
+	vm.Exec(t, "sh", "-ec", `useradd -m -u 1000 -p '*' ops; mkdir -p /home/ops/.ssh /run/sshd
 		ssh-keygen -q -N '' -C own -t ed25519 -f /own; ssh-keygen -q -N '' -C foreign -t rsa -b 1024 -f /foreign
 		echo "no-pty $(cat /own.pub)" >/home/ops/.ssh/authorized_keys
 		touch /etc/hba /etc/monit/conf.d/keel.conf; touch -d yesterday /etc/postfix/main.cf

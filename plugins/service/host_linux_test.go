@@ -103,9 +103,9 @@ func settings(t *testing.T, h *machine.Host) {
 		{unit: "failing.service", settings: "active=true", changed: true, wantErr: "unit failed (exit status 1)", is: "disabled failed"},
 		{unit: "failing.service", settings: "active=false", is: "disabled failed"},
 		{unit: "once.service", settings: "active=true", wantErr: "a oneshot unit does not stay active: omit active", is: "disabled inactive"},
-		{unit: "nope.service", settings: "enabled=false active=false", wantErr: "systemd has no such unit", is: " inactive"},
+		{unit: "nope.service", settings: "enabled=false active=false", wantErr: "systemd has no such unit", is: "not-found inactive"},
 		{unit: "nope.socket", settings: "active=false masked=true", changed: true, is: "masked inactive"},
-		{unit: "tmp.mount", settings: "active=true", is: " active"},
+		{unit: "tmp.mount", settings: "active=true", is: "static active"},
 	} {
 		t.Run(c.unit+" "+c.settings, func(t *testing.T) {
 			if c.before != "" {

@@ -163,7 +163,7 @@ func (o *Observer) WriteRow(ctx context.Context) error {
 
 	query := fmt.Sprintf("INSERT INTO events VALUES (%d); SELECT MAX(n) FROM events", o.count)
 	argv := o.Switch.Argv("chroot", parts.Dir("services-root"), "mariadb", "--no-defaults", "--connect-timeout=10",
-		"--host", HostAddress, "--user", "app", "--batch", "--skip-column-names", "--execute", query, "app")
+		"--skip-ssl", "--host", HostAddress, "--user", "app", "--batch", "--skip-column-names", "--execute", query, "app")
 
 	out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput()
 	if err != nil || strings.TrimSpace(string(out)) != fmt.Sprint(o.count) {
