@@ -112,8 +112,16 @@ func (c config) write(
 	return tree.Put(ctx, c.path, strings.NewReader(c.content()), attr)
 }
 
-// lastSysctl is read after all others.
+// lastSysctl is read after all others, if at all.
 const lastSysctl = "/etc/sysctl.conf"
+
+// readsLastSysctl reports whether a host may read lastSysctl at boot. systemd only does through a link in sysctl.d,
+// which counts as any other file there. Debian 13 has no such link.
+func readsLastSysctl(files *host.View) bool {
+	_, err := files.Stat("/usr/lib/systemd/systemd-sysctl")
+
+	return err != nil
+}
 
 // eachConfigFile calls f with each file of directories such as /etc/sysctl.d, in the order in
 // which programs read them: by name. A name in an earlier directory hides that in a later one.
@@ -140,7 +148,7 @@ func eachConfigFile(files *host.View, program string, include func(name string) 
 		order = append(order, paths[name])
 	}
 
-	if program == "sysctl" {
+	if program == "sysctl" && readsLastSysctl(files) {
 		order = append(order, lastSysctl)
 	}
 

@@ -71,6 +71,7 @@ func TestSysctl_refuses(t *testing.T) {
 		{"a later file", "1", []string{"etc/sysctl.d/99-sysctl.conf", "net.ipv4.ip_forward=0\n"}, "/etc/sysctl.d/99-sysctl.conf is read later and sets another value"},
 		{"a later file with slashes", "1", []string{"usr/lib/sysctl.d/zz.conf", " -net/ipv4/ip_forward = 0 \n"}, "/usr/lib/sysctl.d/zz.conf is read later"},
 		{"the old file", "1", []string{"etc/sysctl.conf", "net.ipv4.ip_forward=0"}, "/etc/sysctl.conf is read later"},
+		{"the old file, which systemd ignores", "1", []string{"etc/sysctl.conf", "net.ipv4.ip_forward=0", "usr/lib/systemd/systemd-sysctl", ""}, ""},
 		{"a later file that agrees", "1", []string{"etc/sysctl.conf", "net.ipv4.ip_forward=1"}, ""},
 		{"a later comment", "1", []string{"etc/sysctl.conf", "#net.ipv4.ip_forward=0\n; net.ipv4.ip_forward=0"}, ""},
 		{"a later file that is hidden", "1", []string{"usr/lib/sysctl.d/zz.conf", "net.ipv4.ip_forward = 0", "etc/sysctl.d/zz.conf", ""}, ""},

@@ -185,8 +185,25 @@ func aptProviders(ctx context.Context, req handler.Request, name string) (names 
 	return names, err
 }
 
-// aptFailed matches a mirror that failed. The exit code can be 0 if there are old lists.
-var aptFailed = regexp.MustCompile(`(?m)^Err:\d+ (.*)`)
+// aptFetch matches the result of an attempt to fetch an item, the item's number, and its name.
+var aptFetch = regexp.MustCompile(`(?m)^(Err|Ign|Get|Hit):(\d+) (.*)`)
+
+// failedFetch returns an item that apt-get update could not fetch, or "". The exit code can be 0 if there are old
+// lists. Only an item's last attempt counts, because apt 3 prints an error for each compression that it tries.
+func failedFetch(out string) string {
+	seen := map[string]bool{}
+
+	for _, attempt := range slices.Backward(aptFetch.FindAllStringSubmatch(out, -1)) {
+		number := attempt[2]
+		if attempt[1] == "Err" && !seen[number] {
+			return attempt[3]
+		}
+
+		seen[number] = true
+	}
+
+	return ""
+}
 
 // Do never prompts and never removes other packages.
 func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
@@ -196,10 +213,9 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 			Env:  []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"},
 		})
 
-		found := aptFailed.FindSubmatch(out)
-		if found != nil && err == nil && change.Action == Refresh {
-			return fmt.Errorf("run apt-get update: cannot fetch %s",
-				credentials.ReplaceAllString(string(found[1]), "://"))
+		failed := failedFetch(string(out))
+		if failed != "" && err == nil && change.Action == Refresh {
+			return fmt.Errorf("run apt-get update: cannot fetch %s", credentials.ReplaceAllString(failed, "://"))
 		}
 
 		return conflict(change, string(out), diagnoseScript(string(out), err))

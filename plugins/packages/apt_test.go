@@ -68,6 +68,18 @@ func TestApt_refreshFailsWithOneMirror(t *testing.T) {
 	}
 }
 
+func TestFailedFetch(t *testing.T) {
+	for out, want := range map[string]string{
+		"Err:4 file:/debs ./ Translation-en\n  File not found\nIgn:4 file:/debs ./ Translation-en\n": "",
+		"Err:3 file:/debs ./ Packages\n  File not found\nGet:3 file:/debs ./ Packages [9 B]\n":       "",
+		"Ign:1 http://a ./ InRelease\nErr:1 http://a ./ InRelease\nHit:2 http://b ./ InRelease\n":    "http://a ./ InRelease",
+	} {
+		if got := failedFetch(out); got != want {
+			t.Errorf("got %q, want %q, for:\n%s", got, want, out)
+		}
+	}
+}
+
 // apt records for each architecture whether someone requested a package.
 func TestApt_dependencyOfItsArchitecture(t *testing.T) {
 	root := t.TempDir()
