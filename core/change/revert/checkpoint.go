@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // maxCopy limits a file in a Checkpoint, in bytes.
@@ -161,9 +162,14 @@ func (c *Checkpoint) ServerCommands(files *host.View) (changes []host.Change) {
 		return changes
 	}
 
+	refresh := "try-reload-or-restart"
+	if slices.Contains(c.Active, systemd.SSHSocket) {
+		refresh = "try-restart" // see systemd.DiesOnReload
+	}
+
 	for _, unit := range c.Active {
 		if strings.HasSuffix(unit, ".service") {
-			record := host.UndoRecord{Command: []string{"systemctl", "try-reload-or-restart", "--", unit}, Deferred: true}
+			record := host.UndoRecord{Command: []string{"systemctl", refresh, "--", unit}, Deferred: true}
 			changes = append(changes, host.Change{UndoRecord: record})
 		}
 	}

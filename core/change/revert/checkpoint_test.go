@@ -79,7 +79,7 @@ func TestCheckpoint_bringsTheServersBack(t *testing.T) {
 		verbs = append(verbs, change.Command[1])
 	}
 
-	if got := fmt.Sprint(verbs); got != "[try-reload-or-restart enable unmask]" {
+	if got := fmt.Sprint(verbs); got != "[try-restart enable unmask]" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -89,7 +89,7 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 		}
 
 		u.note(client.ResetFailed(ctx, unit))
-		err = u.refresh(ctx, unit, reload)
+		err = u.refresh(ctx, unit, s, reload)
 
 		touched = append(touched, systemd.FullName(unit))
 		if u.Strict && s.Type != "oneshot" && !slices.Contains(u.Active, systemd.FullName(unit)) {
@@ -144,9 +144,13 @@ func (u *Units) noteStopped(unit string, s systemd.State) {
 	}
 }
 
-func (u *Units) refresh(ctx context.Context, unit string, reload bool) error {
+func (u *Units) refresh(ctx context.Context, unit string, s systemd.State, reload bool) error {
+	needsRestart, err := systemd.DiesOnReload(ctx, u.manager(), s)
+
 	switch {
-	case !reload:
+	case err != nil:
+		return err
+	case !reload || needsRestart:
 		return u.restart(ctx, unit)
 	case u.usesRC:
 		return u.manager().Do(ctx, "reload", unit)

@@ -71,6 +71,14 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 		return nil
 	}
 
+	needsRestart, err := systemd.DiesOnReload(ctx, p.manager(), s)
+	if err != nil {
+		return err
+	}
+	if needsRestart {
+		return p.restart(ctx, name)
+	}
+
 	if _, err := p.reload(ctx); err != nil {
 		return err
 	}

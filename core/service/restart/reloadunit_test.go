@@ -26,6 +26,7 @@ func since(at, result string) recorded.Exchange {
 // The outputs of systemctl are those of systemd 252 on a booted host.
 func TestVerify_reloadsAUnit(t *testing.T) {
 	reload := do("reload", "--", "a.service")
+	triggered := show("a.service", running("a1")+"TriggeredBy=ssh.socket\n")
 	for _, tt := range []struct {
 		name, phase, mark string
 		script            []recorded.Exchange
@@ -41,6 +42,11 @@ func TestVerify_reloadsAUnit(t *testing.T) {
 		{name: "it is still reading its configuration", phase: restart.Ensuring, script: []recorded.Exchange{
 			show("a.service", unit("simple", "reloading", "success", "a1")+"StateChangeTimestampMonotonic=5\n"), since("7", "success"), reload,
 		}},
+		{name: "sshd behind its socket", script: []recorded.Exchange{
+			triggered, show("ssh.socket", running("s1")),
+			do("reset-failed", "--", "a.service"), do("restart", "--", "a.service"), show("a.service", running("a2")),
+		}},
+		{name: "sshd whose socket is off", script: []recorded.Exchange{triggered, show("ssh.socket", stopped), reload}},
 		{name: "it does not run", phase: restart.Ensuring, script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},
 		{name: "it failed", phase: restart.Ensuring, script: []recorded.Exchange{show("a.service", "LoadState=loaded\n"+unit("simple", "failed", "signal", "a1"))}, note: "a.service is not running, so it is not reloaded"},
 		{name: "it stopped since", mark: "5", script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},

@@ -24,12 +24,13 @@ type State struct {
 	CannotReload    bool
 	HasJob          bool // a start, stop or restart is queued or running
 
-	SubState   string
-	Restarts   int           // automatic restarts since the counter was last reset
-	StartedAt  time.Duration // monotonic start time of the main process; 0 without one
-	Uptime     time.Duration // since the main process was started
-	Exit       string        // how the main process exited, such as "exit status 1", if that explains Result
-	Dependents []string      // units that systemd stops along with this one
+	SubState    string
+	Restarts    int           // automatic restarts since the counter was last reset
+	StartedAt   time.Duration // monotonic start time of the main process; 0 without one
+	Uptime      time.Duration // since the main process was started
+	Exit        string        // how the main process exited, such as "exit status 1", if that explains Result
+	Dependents  []string      // units that systemd stops along with this one
+	TriggeredBy string        // the sockets and timers that can start the unit, separated by spaces
 }
 
 // Active reports whether the unit is up, which includes reloading.
@@ -82,9 +83,25 @@ func (s State) Down() bool {
 	return s.LoadState != "not-found" && slices.Contains([]string{"inactive", "failed", "deactivating"}, s.ActiveState)
 }
 
+// SSHSocket is the unit that listens for sshd on Ubuntu, and optionally on Debian.
+const SSHSocket = "ssh.socket"
+
+// DiesOnReload reports whether a unit in state s needs a restart in place of a reload. After SIGHUP, Debian's sshd
+// tries to bind the port that SSHSocket holds, and exits. A restart keeps both the port and the sessions open.
+func DiesOnReload(ctx context.Context, m Manager, s State) (bool, error) {
+	if !slices.Contains(strings.Fields(s.TriggeredBy), SSHSocket) {
+		return false, nil
+	}
+
+	socket, err := m.State(ctx, SSHSocket)
+
+	return socket.Active(), err
+}
+
 // StateProperties lists the properties that ParseState reads.
 const StateProperties = "LoadState,ActiveState,SubState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID," +
-	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf,CanReload"
+	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf,CanReload," +
+	"TriggeredBy"
 
 // State returns the state of a unit.
 func (c Client) State(ctx context.Context, unit string) (State, error) {
@@ -106,6 +123,7 @@ func (c Client) ParseState(p map[string]string) State {
 		CannotReload:    p["CanReload"] == "no",
 		HasJob:          set("Job"),
 		SubState:        p["SubState"],
+		TriggeredBy:     p["TriggeredBy"],
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
 	}
 
