@@ -62,3 +62,41 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 
 	h.expect("sed -i '1i PasswordAuthentication yes' /etc/ssh/sshd_config; ! keel diff -f /root/recipe.yaml", 0, "a line above the block")
 }
+
+func TestRecipe_sshHardeningBehindASocket(t *testing.T) {
+	t.Parallel()
+
+	h := boot(t, usedhost.Admin, usedhost.SSHSocket)
+	h.installRecipe("ssh-hardening", "authorizedKeys", h.observer.Key())
+
+	// OpenSSH 10.6 prints its keywords in mixed case.
+	const mixedCase = "#!/bin/bash\nset -o pipefail\n/usr/sbin/sshd \"$@\" | sed 's/^./\\U&/'\n"
+
+	h.must(os.WriteFile(h.Root()+"/usr/local/sbin/sshd", []byte(mixedCase), 0o755))
+
+	h.expect("useradd -m ops; systemctl stop ssh.service; test ! -e /run/sshd; "+applyRecipe, 0)
+	h.must(h.administer("ops"))
+
+	// Now sshd runs.
+	h.expect("sed -i 's/MaxAuthTries 4/MaxAuthTries 5/' /root/recipe.yaml; "+applyRecipe, 0)
+	h.must(h.administer("ops"))
+
+	h.expect("keel undo", 0)
+	h.must(h.administer("ops"))
+	h.expect("journalctl -u ssh | grep fatal", 1)
+}
+
+// The rest of this recipe needs a kernel: see TestSoakGuestRecipes.
+func TestRecipe_osHardeningSetsTheUmask(t *testing.T) {
+	t.Parallel()
+
+	h := boot(t, usedhost.Admin)
+	h.installRecipe("os-hardening", "unused", "")
+	h.expect("sed -i '/- name: kernel$/,/fstype: tmpfs/d' /root/recipe.yaml; "+applyRecipe, 0)
+
+	for command, want := range map[string]string{"bash -lc umask": "0027\n", "umask": "0007\n", "ulimit -Hc": "0\n"} {
+		if got, err := h.observer.Run(t.Context(), "admin", command); got != want {
+			t.Errorf("%s prints %q, %v, want %q", command, got, err, want)
+		}
+	}
+}

@@ -10,6 +10,7 @@ check_kernel() {
 	grep overlay /proc/filesystems
 	conntrack --count
 	fails setpriv --reuid 65534 dmesg
+	test "$(su - -c 'umask; ulimit -Hc' | xargs)" = '0027 0'
 	fails modprobe tipc
 	cp /bin/true /dev/shm
 	fails /dev/shm/true

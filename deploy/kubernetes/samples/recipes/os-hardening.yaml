@@ -40,8 +40,15 @@ spec:
       type: line
       params:
         path: /etc/login.defs
-        match: ^(UMASK\s+)\d+
-        replace: ${1}027
+        match: ^UMASK\s
+        line: UMASK 027
+    - name: umask-of-shells # Debian 12 does not use pam_umask, and Debian 13's lets a user's own group write
+      type: file
+      params:
+        path: /etc/profile.d/umask.sh
+        mode: "0644"
+        content: |
+          umask 027
     - name: no-core-dumps
       type: line
       params:

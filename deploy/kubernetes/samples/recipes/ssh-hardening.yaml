@@ -16,8 +16,9 @@ spec:
     - name: ops-may-log-in
       type: assert
       params:
-        command: sshd -T -C user=ops,host=localhost,addr=127.0.0.1
-        match: ^(deny(?:users|groups) (?:ops\b.*|ssh-users|.*[*?].*)|authenticationmethods (?:.*,.*|password|keyboard.*))$
+        # Every check of sshd needs this directory. With ssh.socket, only the first connection creates it.
+        command: mkdir -p -m 755 /run/sshd; sshd -T -C user=ops,host=localhost,addr=127.0.0.1
+        match: (?i)^(deny(?:users|groups) (?:ops\b.*|ssh-users|.*[*?].*)|authenticationmethods (?:.*,.*|password|keyboard.*))$
         equals: ""
         message: with this setting of sshd, a key may not be enough for ops
     - name: no-match-block
@@ -39,7 +40,7 @@ spec:
     - name: not-locked
       type: assert
       params:
-        command: case $(getent shadow ops) in 'ops:!'*) sshd -T | grep -qx 'usepam yes' ;; esac
+        command: case $(getent shadow ops) in 'ops:!'*) sshd -T | grep -qix 'usepam yes' ;; esac
         message: with UsePAM no, sshd refuses even the keys of a locked account, so run usermod -p '*' ops
     - name: sudo
       type: file
@@ -79,14 +80,14 @@ spec:
       type: assert
       params:
         command: sshd -T -C user=ops,host=localhost,addr=127.0.0.1
-        match: ^allow(?:users|groups) (ops|ssh-users)$
+        match: (?i)^allow(?:users|groups) (ops|ssh-users)$
         equals: ops ssh-users
         message: a Match block keeps ops out, so sshd is not reloaded
     - name: keys-only
       type: assert
       params:
         command: sshd -T
-        match: ^(?:permitrootlogin|passwordauthentication|kbdinteractiveauthentication) (.*)$
+        match: (?i)^(?:permitrootlogin|passwordauthentication|kbdinteractiveauthentication) (.*)$
         equals: "no"
         message: a line above the block in sshd_config overrides it, so remove that line
     - name: private-config
@@ -101,4 +102,4 @@ spec:
   reload: ['{{ if eq .OS.ID "debian" "ubuntu" }}ssh{{ else }}sshd{{ end }}.service']
   rollout:
     healthChecks:
-      - sshd -t
+      - mkdir -p -m 755 /run/sshd; sshd -t
