@@ -9,9 +9,11 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/notify"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
@@ -76,6 +78,7 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 		Run:        env.Run,
 		Transport:  http.DefaultTransport,
 		ReadSecret: func(file string) (string, error) { return readSecret(files, env.UID, file) },
+		Sandboxed:  transaction.Booted(files) && cannotGainPrivileges(),
 	}
 
 	results := sender.Send(ctx, to, s.message(to))
@@ -96,6 +99,13 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	return nil
+}
+
+// cannotGainPrivileges reports whether setuid and setgid programs have no effect for this process.
+func cannotGainPrivileges() bool {
+	status, _ := os.ReadFile("/proc/self/status") // without it, sendmail reports what fails
+
+	return strings.Contains(string(status), "\nNoNewPrivs:\t1\n")
 }
 
 func (s *notifySettings) message(to notify.Settings) notify.Message {

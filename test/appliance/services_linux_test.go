@@ -2,6 +2,7 @@ package appliance
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/test/usedhost"
@@ -125,6 +126,44 @@ func TestMonit_leavesHealthyServicesAlone(t *testing.T) {
 	h.run("kill -KILL " + hung)
 }
 
+func TestMonit_sendsMail(t *testing.T) {
+	t.Parallel()
+	h := boot(t, usedhost.Admin, usedhost.Hosts, usedhost.Mail)
+
+	h.expect("echo 'set daemon 1' >/etc/monit/conf.d/fast", 0)
+	h.declare(coreAppliance + strings.Replace(monitored, "notify: {", "notify: {email: true, ", 1) +
+		"overlays: {cache: enabled}\nsecurity: {alerts: ops@example.org}")
+	h.converge()
+
+	h.expect("systemctl mask --now redis-server", 0)
+	h.must(h.observer.AwaitRelayed(t.Context(), "ops@example.org", "is failing"))
+}
+
+func TestFirewall_reportsPortsThatUFWCloses(t *testing.T) {
+	t.Parallel()
+	h := bootRoot(t, "server-root", "")
+
+	h.declare(coreAppliance + "firewall: {enabled: true}")
+	h.expect("apt-get install -y ufw", 0)
+	h.converge()
+
+	h.expect("ufw logging off; ufw allow 25; ufw allow 2000:4000/tcp; ufw --force enable", 0)
+
+	if _, err := h.observer.Dial(t.Context(), 22); err == nil {
+		t.Fatal("port 22 is open")
+	}
+
+	const remedy = "ufw allow 22/tcp"
+
+	h.expect("keel diff", 14, "closed by ufw", remedy)
+	h.expect(apply, 16, remedy)
+	h.expect(remedy+"; keel diff", 0)
+
+	conn, err := h.observer.Dial(t.Context(), 22)
+	h.must(err)
+	h.must(conn.Close())
+}
+
 func TestFirewall_survivesOtherPrograms(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.Admin, usedhost.OtherFirewall)
@@ -201,6 +240,7 @@ func TestUndo_protectsLaterChanges(t *testing.T) {
 	t.Parallel()
 	h := boot(t, usedhost.Admin, usedhost.Hosts)
 
+	h.expect("echo Etc/UTC >/etc/timezone", 0) // as after an upgrade from Debian 12
 	h.declare("instance: {hostname: web1}\nlocale: {timezone: Asia/Tokyo}\nusers: {ops: {shell: /bin/bash}}")
 	h.converge()
 	h.converge("0 change(s)")

@@ -64,7 +64,7 @@ func Targets(o Options) (all []drift.Planner) {
 
 		var reports func(drift.Finding) bool
 		switch t.ID() {
-		case "network", "tls", "hub", "database", "appliance":
+		case "network", "tls", "hub", "database", "appliance", "firewall":
 			reports = func(f drift.Finding) bool { return !covers(covered, f.Path) }
 		case "users", "monitor":
 			reports = func(f drift.Finding) bool {

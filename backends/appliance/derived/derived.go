@@ -35,6 +35,7 @@ func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Ta
 
 	if h.Spec.Bool("firewall", "enabled") {
 		add("derived.firewall.persistent", firewallPersistent)
+		all = append(all, publicPorts{h, selection})
 	}
 
 	return all

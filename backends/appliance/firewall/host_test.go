@@ -171,3 +171,44 @@ func TestCheckSSH_findsEachSocketUnit(t *testing.T) {
 		expectError(t, unit, CheckSSH(t.Context(), appliancetest.HostAt(t, root, run), []int{22}), "close SSH port 2222")
 	}
 }
+
+func TestClosedByUFW(t *testing.T) {
+	const (
+		active = "-P INPUT DROP\n-N ufw-user-input\n-A ufw-before-input -i lo -j ACCEPT\n"
+		rule   = active + "-A ufw-user-input "
+	)
+
+	tests := []struct {
+		name   string
+		rules  string
+		closed bool
+	}{
+		{"disabled", "-P INPUT ACCEPT", false},
+		{"it allows by default", "-P INPUT ACCEPT\n-N ufw-user-input", false},
+		{"no rule", active, true},
+		{"the port", rule + "-p tcp -m tcp --dport 80 -j ACCEPT", false},
+		{"another port", rule + "-p tcp -m tcp --dport 8080 -j ACCEPT", true},
+		{"another protocol", rule + "-p udp -m udp --dport 80 -j ACCEPT", true},
+		{"a range in a list", rule + "-p tcp -m multiport --dports 22,70:90 -j ACCEPT", false},
+		{"a rate limit", rule + "-p tcp -m tcp --dport 80 -j ufw-user-limit-accept", false},
+		{"some clients", rule + "-s 192.0.2.0/24 -j ACCEPT", false},
+		{"denied", rule + "-p tcp -m tcp --dport 80 -j DROP", true},
+		{"only outgoing", active + "-A ufw-user-output -p tcp -m tcp --dport 80 -j ACCEPT", true},
+	}
+
+	root := tree{"usr/sbin/ufw": ""}.Write(t)
+	ruleset := Ruleset{"udp dport 68 accept", "tcp dport 80 accept"}
+
+	for _, tt := range tests {
+		const dhcp = "\n-A ufw-before-input -p udp -m udp --sport 67 --dport 68 -j ACCEPT\n"
+
+		closed, problem := ruleset.ClosedByUFW(t.Context(), appliancetest.HostAt(t, root, outputs{"iptables": tt.rules + dhcp}))
+		if problem != nil || (len(closed) > 0) != tt.closed {
+			t.Errorf("%s: got %v, %v", tt.name, closed, problem)
+		}
+	}
+
+	if _, problem := ruleset.ClosedByUFW(t.Context(), appliancetest.HostAt(t, root, outputs{})); problem == nil {
+		t.Error("a failure of iptables is not reported")
+	}
+}

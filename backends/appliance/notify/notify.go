@@ -115,6 +115,9 @@ type Sender struct {
 	Run        command.Runner
 	Transport  http.RoundTripper
 	ReadSecret func(file string) (string, error)
+	// Sandboxed is set within a hardened systemd unit, such as Monit's on Debian 13. sendmail can neither gain its
+	// group nor write its queue there, so it gets a unit of its own.
+	Sandboxed bool
 }
 
 // Send delivers m to all channels concurrently and returns the result by channel name.
@@ -154,7 +157,15 @@ func (s Sender) mail(ctx context.Context, m Message) error {
 		"To: root\nSubject: %s\nAuto-Submitted: auto-generated\nContent-Type: text/plain; charset=utf-8\n\n%s\n",
 		mime.QEncoding.Encode("utf-8", m.Title), m.Text)
 
-	_, err := s.Run.Run(ctx, command.Cmd{Argv: []string{"/usr/sbin/sendmail", "-i", "root"}, Stdin: []byte(text)})
+	var argv []string
+	if s.Sandboxed {
+		// Exim delivers in a child, which must outlive sendmail.
+		argv = []string{"systemd-run", "--quiet", "--pipe", "--collect", "--property=KillMode=process", "--"}
+	}
+
+	argv = append(argv, "/usr/sbin/sendmail", "-i", "root")
+
+	_, err := s.Run.Run(ctx, command.Cmd{Argv: argv, Stdin: []byte(text)})
 	return err
 }
 

@@ -1,0 +1,43 @@
+package derived
+
+import (
+	"context"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// publicPorts is the target that reports the public ports which ufw closes. It has no field if there are none.
+type publicPorts struct {
+	host      observe.Inspector
+	selection *manifest.Selection
+}
+
+func (publicPorts) ID() string { return "firewall" }
+
+func (t publicPorts) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	h, release, err := t.host.Open()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
+
+	ruleset, _ := firewall.Render(h.Spec, t.selection, nil)
+	closed, problem := ruleset.ClosedByUFW(ctx, h)
+	field := drift.Field{Path: drift.Path{"firewall", "public_ports"}}
+
+	switch {
+	case problem != nil:
+		field.Value = *problem
+	case len(closed) > 0:
+		field.Value = "closed by ufw"
+		field.Note = "run ufw allow " + strings.Join(closed, "; ufw allow ")
+	default:
+		return nil, nil, ctx.Err()
+	}
+
+	return drift.State{{Path: field.Path, Value: "open"}}, drift.State{field}, ctx.Err()
+}
