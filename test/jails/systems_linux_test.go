@@ -1,0 +1,236 @@
+package jails
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/doctest"
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const (
+	serverTutorial  = "docs/tutorials/server.md"
+	oneHostTutorial = "docs/tutorials/one-host.md"
+
+	readNote = visit + "-m 3 https://example.com | grep '^note'"
+)
+
+// A system is a kind of server that users have. docs/guides/install.md lists the systems.
+type system struct {
+	name     string
+	options  machine.Options
+	setup    string // a script in testdata/systems
+	traits   string // a script that succeeds while the system is what its name says
+	firewall foreignFirewall
+}
+
+// A foreignFirewall takes the site down when an administrator enables it.
+type foreignFirewall struct {
+	enable string
+	remedy string // a regular expression for Keel's advice
+	paste  string // the commands that follow the advice, as a template for the expression
+}
+
+var (
+	ufw = foreignFirewall{
+		enable: "apt-get install -y ufw; ufw logging off; ufw allow 22,80,443/tcp; ufw --force enable",
+		remedy: `ufw route .*keel\+`,
+		paste:  "$0",
+	}
+	firewalld = foreignFirewall{
+		enable: "systemctl enable --now firewalld; firewall-cmd --state",
+		remedy: `firewall-cmd .*--reload`,
+		paste:  "$0",
+	}
+	nftablesConf = foreignFirewall{
+		enable: "sed -i '/hook forward/s/$/ policy drop;/' /etc/nftables.conf; systemctl enable --now nftables",
+		remedy: `insert (.*) and (.*) at the top of the nftables chain inet filter forward`,
+		paste:  "sed -i '/hook forward/a $1; $2' /etc/nftables.conf; systemctl reload nftables",
+	}
+
+	debian13 = machine.Options{Root: "server-root", Containers: true}
+)
+
+// TestSystem_ubuntuLike is the sample of TestSystems that make test runs.
+func TestSystem_ubuntuLike(t *testing.T) {
+	system{
+		options:  debian13,
+		setup:    "ubuntu-like.sh",
+		traits:   "sudo -V 2>&1 | grep sudo-rs; realpath $(which install) | grep coreutils; grep 127.0.0.53 /etc/resolv.conf",
+		firewall: ufw,
+	}.test(t)
+}
+
+func TestSystems(t *testing.T) {
+	t.Parallel()
+
+	for _, s := range []system{
+		{
+			name:     "Debian 13",
+			options:  debian13,
+			traits:   "grep trixie /etc/os-release",
+			firewall: nftablesConf,
+		},
+		{
+			name:     "Debian 12",
+			options:  machine.Options{Root: "server12-root", Containers: true},
+			traits:   "grep bookworm /etc/os-release",
+			firewall: nftablesConf,
+		},
+		{
+			name:     "RHEL-like",
+			options:  debian13,
+			setup:    "rhel-like.sh",
+			traits:   `test -z "$(which runc catatonit)"`,
+			firewall: firewalld,
+		},
+		{
+			name:     "beside Docker",
+			options:  debian13,
+			setup:    "docker.sh",
+			traits:   "docker ps; dpkg -S /usr/sbin/runc | grep containerd.io; iptables -S FORWARD | grep 'FORWARD DROP'",
+			firewall: ufw,
+		},
+	} {
+		t.Run(s.name, s.test)
+	}
+}
+
+// test follows the Compose tutorial and the server tutorial, and then enables a firewall.
+func (s system) test(t *testing.T) {
+	t.Parallel()
+
+	server := s.boot(t)
+
+	server.sudo(server.step("Install Keel"))
+	server.sudo(s.traits)
+	server.sudo("keel jail-agent preflight; systemctl enable --now keel-spec-check.timer; systemctl disable --now keel-spec-check.timer")
+
+	page := doctest.Page(t, serverTutorial)
+	page.Check(t, server.sudo(page.Script()))
+
+	server.deploy()
+	server.breakAndRepair(s.firewall)
+
+	server.must(server.Reboot(t.Context()))
+	server.expectHealthy()
+	server.internet.prints(countOrders, "^1$")
+
+	server.sudo("keel compose down")
+	server.internet.eventually("! " + visit + "-m 3 https://example.com")
+}
+
+// A stockServer is a booted system. Its user admin has the package and the application in the directory notes.
+type stockServer struct {
+	host
+
+	internet host // a client, a registry, a CA and S3
+}
+
+func (s system) boot(t *testing.T) stockServer {
+	parts.Need(t, "pebble", "weed")
+
+	node := host{t, machine.Boot(t, s.options)}
+	network := machine.NewSwitch(t, "192.0.2.254/24")
+	network.Attach(t, node.Host, "192.0.2.11/24")
+
+	node.sh(`echo 127.0.0.1 localhost debian >/etc/hosts; echo nameserver 192.0.2.2 >/etc/resolv.conf
+		echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test
+		useradd -m -s /bin/bash -G sudo -p '*' admin; echo '%sudo ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admins
+		ssh-keygen -q -N '' -t ed25519 -f key; install -D -m 644 key.pub ~admin/.ssh/authorized_keys
+		mkdir /etc/keel .docker; install -d -o admin ~admin/notes`)
+
+	if s.setup != "" {
+		script, err := os.ReadFile("testdata/systems/" + s.setup)
+		node.must(err)
+		node.sh(string(script))
+	}
+
+	internet := startRegistry(node, network, "postgres:15.8")
+	internet.install(parts.Path("weed"))
+	startS3(internet)
+	internet.eventually(request + "-X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u example-key:example-secret " + s3Server + "/backups")
+	internet.startCA()
+
+	// The agent's only settings lead to the stand-ins for the internet.
+	node.write("/etc/keel/keel.yaml", `jail-agent: {registry-ca: /etc/keel/ca.pem, acme-ca: /etc/keel/ca.pem,
+  acme-directory: "https://192.0.2.2:14000/dir", ingress-image: "`+registry+`/library/nginx:1.27"}`)
+
+	node.write("/home/admin/notes/compose.yaml", node.read("docs/examples/compose/notes/compose.yaml"))
+	node.write("/home/admin/notes/.env", "DB_PASSWORD=hunter2\n")
+	parts.WriteDeb(t, node.Root()+"/home/admin/notes")
+	node.sh("chown -R admin: ~admin")
+
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(node.try("journalctl -o cat -n 20 -u keel-jail-agent; keel status"))
+		}
+	})
+
+	return stockServer{host: node, internet: internet}
+}
+
+// asAdmin returns a command that logs in over SSH, and runs a script with sudo.
+func (s stockServer) asAdmin(script string) string {
+	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
+
+	return "ssh -q -i key -o StrictHostKeyChecking=no admin@localhost " + quote("cd notes; sudo bash -ec "+quote(script)+" 2>&1")
+}
+
+func (s stockServer) sudo(script string) string {
+	s.Helper()
+
+	return s.sh(s.asAdmin(script))
+}
+
+// step returns the commands of a section of the Compose tutorial.
+func (s stockServer) step(heading string) string {
+	return strings.ReplaceAll(s.commands(oneHostTutorial, heading), "https://s3.example.org", s3Server)
+}
+
+func (s stockServer) deploy() {
+	s.sudo(s.step("Deploy"))
+	s.internet.sh(readNote)
+	s.internet.fails(request+"192.0.2.11:8080", "connect")
+
+	s.eventually("keel volume backups notes-data | grep '^[0-9a-f]'")
+	s.sudo(s.step("Prove the backup"))
+
+	s.fails(s.asAdmin(s.step("Make a mistake")), "nginx:1.72")
+	s.internet.sh(readNote)
+	s.prints(s.asAdmin(s.step("Undo it")), "(?s)unchanged ingress.*no problems")
+
+	s.fails(s.asAdmin("sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10"), "ingress/")
+	s.eventually("keel status | grep 'refuses connections on port 8080'")
+	s.prints(s.asAdmin("mv compose.override.yaml.good compose.override.yaml; keel compose up --wait; keel status"), "no problems")
+}
+
+// breakAndRepair enables a firewall, and follows the advice that Keel then gives.
+func (s stockServer) breakAndRepair(firewall foreignFirewall) {
+	s.sudo(firewall.enable)
+	s.internet.eventually("! " + readNote)
+
+	s.eventually("keel status | grep 'firewall blocks' >advice")
+	s.fails(s.asAdmin("keel jail-agent preflight"), "missing firewall: .*"+firewall.remedy)
+
+	advice := s.sh("cat advice")
+	remedy := regexp.MustCompile(firewall.remedy)
+
+	if !remedy.MatchString(advice) {
+		s.Fatalf("keel status lacks the remedy %s:\n%s", remedy, advice)
+	}
+
+	s.sudo(remedy.ReplaceAllString(remedy.FindString(advice), firewall.paste))
+	s.expectHealthy()
+}
+
+func (s stockServer) expectHealthy() {
+	s.Helper()
+
+	s.internet.eventually(readNote)
+	s.eventually("keel status | grep 'no problems'")
+	s.sudo("keel jail-agent preflight")
+}
