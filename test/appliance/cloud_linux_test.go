@@ -78,7 +78,7 @@ func TestCloudImage(t *testing.T) {
 		{"/etc/hosts", "s/acme.corp/acme.shop/", "instance.fqdn"},
 		{netplan, `s,192.0.2.1/24,192.0.2.2/24,`, "network.interfaces.eth0.ipv4.address"},
 		{netplan, `s,192.0.2.254,192.0.2.253,`, "network.interfaces.eth0.ipv4.gateway"},
-		{netplan, `s,- 192.0.2.1/24,- 2001:db8::1/64,; s,^\( *\)accept-ra: false,&\n\1dhcp4: true,`, "network.interfaces.eth0.ipv4.method"},
+		{netplan, `s,192.0.2.1/24,2001:db8::1/64,; s,^\( *\)accept-ra: false,&\n\1dhcp4: true,`, "network.interfaces.eth0.ipv4.method"},
 		{netplan, `s,2001:db8::1/,2001:db8::2/,`, "network.interfaces.eth0.ipv6.address"},
 		{netplan, `s,accept-ra: false,accept-ra: true,`, "network.interfaces.eth0.ipv6.slaac"},
 		{"/etc/resolv.conf", "s/254/253/", "network.nameservers"},

@@ -141,7 +141,7 @@ func TestMonit_sendsMail(t *testing.T) {
 
 func TestFirewall_reportsPortsThatUFWCloses(t *testing.T) {
 	t.Parallel()
-	h := bootRoot(t, "server-root", "")
+	h := bootRoot(t, "server-root", "touch usr/lib/systemd/system/redis-server.service") // for the overlay cache
 
 	h.declare(coreAppliance + "firewall: {enabled: true}")
 	h.expect("apt-get install -y ufw", 0)
