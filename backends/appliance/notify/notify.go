@@ -159,8 +159,11 @@ func (s Sender) mail(ctx context.Context, m Message) error {
 
 	var argv []string
 	if s.Sandboxed {
-		// Exim delivers in a child, which must outlive sendmail.
-		argv = []string{"systemd-run", "--quiet", "--pipe", "--collect", "--property=KillMode=process", "--"}
+		argv = []string{
+			"systemd-run", "--quiet", "--pipe", "--collect",
+			"--property=ExitType=cgroup",                   // Exim delivers in a child, which outlives sendmail
+			"--property=RuntimeMaxSec=" + timeout.String(), // Postfix waits forever for a broken queue
+		}
 	}
 
 	argv = append(argv, "/usr/sbin/sendmail", "-i", "root")
