@@ -92,7 +92,13 @@ func TestSystems(t *testing.T) {
 			options:  debian13,
 			setup:    "docker.sh",
 			traits:   "docker ps; dpkg -S /usr/sbin/runc | grep containerd.io; iptables -S FORWARD | grep 'FORWARD DROP'",
-			firewall: ufw,
+			firewall: nftablesConf,
+		},
+		{
+			name:     "user namespace",
+			options:  machine.Options{Root: "server-root", Containers: true, UserNamespace: true},
+			traits:   "grep ' 65536$' /proc/self/uid_map",
+			firewall: nftablesConf,
 		},
 	} {
 		t.Run(s.name, s.test)

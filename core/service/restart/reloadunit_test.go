@@ -44,7 +44,7 @@ func TestVerify_reloadsAUnit(t *testing.T) {
 		}},
 		{name: "sshd behind its socket", script: []recorded.Exchange{
 			triggered, show("ssh.socket", running("s1")),
-			do("reset-failed", "--", "a.service"), do("restart", "--", "a.service"), show("a.service", running("a2")),
+			do("restart", "--", "a.service"), show("a.service", running("a2")),
 		}},
 		{name: "sshd whose socket is off", script: []recorded.Exchange{triggered, show("ssh.socket", stopped), reload}},
 		{name: "it does not run", phase: restart.Ensuring, script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # What sets RHEL apart, from Debian's packages, except SELinux and rpm.
-dpkg-divert --divert /usr/libexec/podman/catatonit --no-rename /usr/bin/catatonit
-mkdir -p /usr/libexec/podman
-apt-get install -y crun firewalld
+apt-get install -y crun catatonit firewalld
+rm /usr/libexec/podman/catatonit # a link
+mv /usr/bin/catatonit /usr/libexec/podman
 systemctl disable --now firewalld
