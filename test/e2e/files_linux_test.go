@@ -13,10 +13,10 @@ func TestDirAgent_directoriesAndParts(t *testing.T) {
 	t.Parallel()
 	k := newDirAgent(t)
 	packaged := k.host.Exec(t, "ls", "/etc/apt/apt.conf.d")
-	k.host.Exec(t, "sh", "-ec", `cd /etc/cron.d
+	k.host.Exec(t, "sh", "-ec", `cd /etc/cron.daily
 touch by-hand mounted; mkdir -p sub; ln -s /nowhere link; mount --bind /etc/hostname mounted
 mkdir /srv/bound; mount --bind /etc/apt/apt.conf.d /srv/bound; touch /srv/bound/by-hand
-ln -s /etc/cron.d /srv/jobs; printf '127.0.0.1 localhost' >/etc/hosts`)
+ln -s /etc/cron.daily /srv/jobs; printf '127.0.0.1 localhost' >/etc/hosts`)
 	k.write("jobs", "  type: directory\n  params: {path: /srv/jobs, mode: \"0700\", purge: \"true\"}\n")
 	k.write("bound", "  type: directory\n  params: {path: /srv/bound, purge: \"true\"}\n")
 	k.write("job", "  type: file\n  params: {path: /srv/jobs/job, content: x}\n")
@@ -34,9 +34,9 @@ ln -s /etc/cron.d /srv/jobs; printf '127.0.0.1 localhost' >/etc/hosts`)
 			}
 		}
 	}
-	names := func() string { return k.host.Exec(t, "sh", "-c", "cd /etc/cron.d; echo *") }
+	names := func() string { return k.host.Exec(t, "sh", "-c", "cd /etc/cron.daily; echo *") }
 	before := names()
-	run("purge /etc/cron.d of by-hand, link: the resources of NodeConfig broken are unknown", "changed   db", "changed   web", "changed   zone", "changed   job")
+	run("purge /etc/cron.daily of by-hand, link: the resources of NodeConfig broken are unknown", "changed   db", "changed   web", "changed   zone", "changed   job")
 	if got := names(); got != strings.Replace(before, "link", "job link", 1) {
 		t.Errorf("of %s there is %s", before, got)
 	}
@@ -44,7 +44,7 @@ ln -s /etc/cron.d /srv/jobs; printf '127.0.0.1 localhost' >/etc/hosts`)
 		t.Fatal(err)
 	}
 	run("changed   jobs", "unchanged job", "unchanged db", "unchanged web", "unchanged zone")
-	if got, want := names(), "e2scrub_all job mounted sub"; got != want {
+	if got, want := names(), "apt-compat dpkg job mounted sub"; got != want {
 		t.Errorf("there is %s, want %s", got, want)
 	}
 	if got := k.host.Exec(t, "ls", "/etc/apt/apt.conf.d"); got != packaged {

@@ -40,18 +40,18 @@ func TestSystemd_agentWithoutACluster(t *testing.T) {
 	before='[ ! -p /run/go ] || { echo >/run/inside; read go </run/go; }' publish keel-$name 1
 done
 mkfifo /run/inside /run/go; apt-get -q update`)
-	write("jobs", "  type: directory\n  params: {path: /etc/cron.d, purge: \"true\"}\n")
+	write("jobs", "  type: directory\n  params: {path: /etc/cron.daily, purge: \"true\"}\n")
 	write("db", "  type: line\n  params: {path: /etc/hosts, line: 10.0.0.1 db}\n")
 	write("timer", "  type: service\n  params: {unit: apt-daily.timer, enabled: \"false\", masked: \"true\"}\n")
 	write("ttl", "  type: sysctl\n  params: {key: net.ipv4.ip_default_ttl, value: \"61\"}\n")
 	write("deploy", "  type: user\n  params: {name: deploy, groups: sudo}\n")
 	const once = "/run/systemd/system/" + unit + ".d/once.conf"
-	h.Exec(t, "sh", "-euc", `touch /etc/hosts /etc/cron.d/by-hand; mkdir -p "${1%/*}"
+	h.Exec(t, "sh", "-euc", `touch /etc/hosts /etc/cron.daily/by-hand; mkdir -p "${1%/*}"
 printf '[Service]\nType=oneshot\nRestart=no\nEnvironment=KEEL_NODE_AGENT_ONCE=true\n' >"$1"
 systemctl daemon-reload; systemctl start "$2" || { journalctl -u "$2"; exit 1; }
 rm "$1"; systemctl daemon-reload`, "sh", once, unit)
-	const is = "ls /etc/cron.d; tail -n 1 /etc/hosts; systemctl is-enabled apt-daily.timer; sysctl -n net.ipv4.ip_default_ttl; id -nG deploy"
-	if got, want := h.Exec(t, "sh", "-c", is), "e2scrub_all\n10.0.0.1 db\nmasked\n61\ndeploy sudo"; got != want {
+	const is = "ls /etc/cron.daily; tail -n 1 /etc/hosts; systemctl is-enabled apt-daily.timer; sysctl -n net.ipv4.ip_default_ttl; id -nG deploy"
+	if got, want := h.Exec(t, "sh", "-c", is), "apt-compat\ndpkg\n10.0.0.1 db\nmasked\n61\ndeploy sudo"; got != want {
 		t.Errorf("after one pass the host has\n%s\nwant\n%s", got, want)
 	}
 

@@ -56,6 +56,9 @@ func bootHost(t testing.TB, overlays ...usedhost.Overlay) *host {
 
 	h := &host{t: t, booted: machine.Boot(t, machine.Options{Name: "acme", Root: "services-root", Links: links})}
 	h.observer = usedhost.Watch(t, h.booted)
+
+	// sshd would ban the observer, which tries keys that must fail.
+	h.write("/etc/ssh/sshd_config.d/00-observer.conf", "PerSourcePenalties no\n")
 	h.observer.Prepare(t, h.booted, append([]usedhost.Overlay{usedhost.Admin}, overlays...)...)
 
 	h.must("mkdir -p " + documents + "; echo 'nameserver 127.0.0.1' >/etc/resolv.conf")
