@@ -58,7 +58,7 @@ func measureDefaults(h host, exec string, rows map[string]string) {
 		done
 		ip -n lan address add 169.254.169.254 dev eth0; ip route add default via 192.0.2.2
 		mkdir image; tar -xf /images/busybox.tar.gz -C image
-		for name in lan private; do systemd-run nsenter --net=/run/netns/$name chroot /root/image httpd -f -h /etc; done`)
+		for name in lan private; do systemd-run nsenter --net=/run/netns/$name chroot /root/image /bin/httpd -f -h /etc; done`)
 
 	in := func(name string) string { return strings.ReplaceAll(exec, "$0", name) + " " }
 	fetch := func(address string) string { return "timeout 5 wget -qO- " + address + "/passwd" }
@@ -66,7 +66,8 @@ func measureDefaults(h host, exec string, rows map[string]string) {
 	const fromLAN = "nsenter --net=/run/netns/lan chroot image "
 
 	h.eventually(in("blog") + fetch("198.51.100.2"))
-	other := h.sh(in("shop") + "ip -o -4 address | awk -F'[ /]+' '/eth/ {print $4}'")
+	other := h.sh(in("shop") + "ip -o -4 address 2>/dev/null | awk -F'[ /]+' '/eth/ {print $4}'")
+	h.sh("chroot image " + fetch(other)) // or else each "No" would prove nothing
 
 	for _, row := range []struct{ question, script string }{
 		{"Its root is the host's root", in("blog") + "grep 4294967295 /proc/self/uid_map"},
