@@ -57,6 +57,7 @@ func (h host) try(script string) (string, error) {
 	defer cancel()
 	argv := h.Argv("sh", "-ec", "cd /root; "+script)
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Env = append(os.Environ(), "PODMAN_IGNORE_CGROUPSV1_WARNING=1")
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err

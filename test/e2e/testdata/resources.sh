@@ -147,7 +147,7 @@ mounts() {
 
 	cp /etc/fstab before
 	config a "{$tmpfs, options: sise=2m}}"
-	rejected 'bad option'
+	rejected 'Unknown parameter'
 	config a '{type: mount, params: {path: /srv/c, source: /dev/missing, fstype: ext4, options: nofail}}'
 	rejected 'is not mounted'
 	config a '{type: mount, params: {path: /srv/b, source: /usr, fstype: none, options: bind}}'
