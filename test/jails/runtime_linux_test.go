@@ -171,6 +171,7 @@ func TestBesideOtherFirewalls(t *testing.T) {
 
 	t.Log("ufw is left to its operator")
 	node.sh("systemctl enable ufw; ufw logging off; ufw --force enable")
+	peer.eventually("! curl -fsS -m 1 192.0.2.1:8080")
 	node.must(node.Reboot(t.Context()))
 	node.eventually("ip route replace default via 192.0.2.254; keel get jail/shop-web -o yaml | grep 'blocked: true'")
 	node.fails("keel jail-agent preflight", "missing firewall: .*ufw route allow")

@@ -453,7 +453,7 @@ func action(text string, do func(context.Context) error) drift.Step {
 
 // command returns a step that runs a program on the live host.
 func (p *plan) command(summary string, timeout time.Duration, argv ...string) drift.Step {
-	c := command.Cmd{Argv: argv, Live: true, Timeout: timeout}
+	c := command.Cmd{Argv: argv, Live: true, Verbose: true, Timeout: timeout}
 	return action(fmt.Sprintf("%s (%s)", summary, c), func(ctx context.Context) error {
 		return withTree(p.Env.Root, func(tree *host.Tree) error {
 			_, err := tools.Recording(p.Env.Run, tree, p).Run(ctx, c)

@@ -33,6 +33,7 @@ type system struct {
 	run     command.Exec
 
 	firewall     *firewall.Firewall
+	others       otherFirewallsCache
 	tunnel       wireguard.Device
 	local        *localServer
 	sessions     *sessions

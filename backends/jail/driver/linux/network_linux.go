@@ -148,22 +148,20 @@ func (n network) List(ctx context.Context) (out driver.Net, err error) {
 // withFirewall completes a listing of interfaces.
 func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
 	own, err := n.firewall.Status(ctx)
+	others := n.others.get(ctx, n.run, own.Probed)
 
 	out.Policy = own.Config.Policy
 	out.Refusals = own.Refusals
 	out.PortsBlocked = own.Blocked[firewall.Inbound] && own.Blocked[firewall.BetweenJails] // otherwise it may be selective
 	out.Ports = map[string][]apijail.Port{}
-	out.FirewallModified = !own.Intact && len(out.Links) > 0
+	out.FirewallModified = (!own.Intact || others.dockerChange() != "") && len(out.Links) > 0
 
 	if own.ProbeErr != nil {
 		out.Blocked = "it is unknown whether the host's firewall blocks jails: " + own.ProbeErr.Error()
 	}
 
 	if effect := effectOf(own.Blocked, len(own.Config.Policy.Jails)); effect != "" {
-		others := readOtherFirewalls(ctx, n.run)
-
 		out.Blocked = effect + ": " + others.remedy(own.Blocked, own.Config)
-		out.FirewallModified = others.needsDockerExemption() && len(out.Links) > 0
 	}
 
 	for link, attached := range out.Links {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/google/nftables"
 
@@ -59,6 +61,26 @@ func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewal
 	return o
 }
 
+// An otherFirewallsCache keeps each listing from running iptables. It is safe for concurrent use.
+type otherFirewallsCache struct {
+	mu     sync.Mutex
+	probed time.Time
+	last   *otherFirewalls
+}
+
+// get reads the firewalls once for each round of probes.
+func (c *otherFirewallsCache) get(ctx context.Context, run command.Runner, probed time.Time) otherFirewalls {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.last == nil || probed.IsZero() || !probed.Equal(c.probed) || c.last.dockerChange() != "" {
+		c.last = new(readOtherFirewalls(ctx, run))
+		c.probed = probed
+	}
+
+	return *c.last
+}
+
 func isOfIptables(chain *nftables.Chain) bool {
 	return chain.Table.Family == nftables.TableFamilyIPv4 && chain.Table.Name == "filter"
 }
@@ -79,7 +101,7 @@ func effectOf(blocked firewall.Blocked, jails int) string {
 	var effects []string
 
 	if blocked[firewall.Inbound] {
-		effects = append(effects, "from other machines to published ports")
+		effects = append(effects, "from other machines to published ports (if it admits some clients, connect from one to end this warning)")
 	}
 
 	if blocked[firewall.BetweenJails] && !needsNoNeighbour {
@@ -121,9 +143,20 @@ func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) st
 
 	if blocksForwarding {
 		hook = *nftables.ChainHookForward
-		ufw = append(ufw, "ufw route allow in on keel+", "ufw route allow out on keel+")
-		nftRules = []string{`iifname "keel*" accept`, `oifname "keel*" accept`}
-		iptables = append(iptables, o.iptables+" -I FORWARD -i keel+ -j ACCEPT", o.iptables+" -I FORWARD -o keel+ -j ACCEPT")
+		ufw = append(ufw, "ufw route allow in on keel+")
+		nftRules = []string{`iifname "keel*" accept`}
+		iptables = append(iptables, o.iptables+" -I FORWARD -i keel+ -j ACCEPT")
+	}
+
+	// If clients get in already, the operator's restrictions on them must stay.
+	isInboundBlocked, wasProbed := blocked[firewall.Inbound]
+	purpose := ""
+
+	if blocksForwarding && (isInboundBlocked || !wasProbed || own.Cluster.IsValid()) {
+		purpose = "to allow them, which opens all published ports to everyone, "
+		ufw = append(ufw, "ufw route allow out on keel+")
+		nftRules = append(nftRules, `oifname "keel*" accept`)
+		iptables = append(iptables, o.iptables+" -I FORWARD -o keel+ -j ACCEPT")
 	}
 
 	// Any of several firewalls may be the one that blocks.
@@ -140,7 +173,7 @@ func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) st
 	case o.hasUFW():
 		remedies = append(remedies, "run "+strings.Join(ufw, "; "))
 	case o.iptables != "" && !isDockers:
-		remedies = append(remedies, "run "+strings.Join(iptables, "; ")+", and add the same to the rules that the host loads at boot")
+		remedies = append(remedies, "run "+strings.Join(iptables, "; ")+" # and add the same to the rules that the host loads at boot")
 	}
 
 	if len(chains) > 0 {
@@ -152,7 +185,7 @@ func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) st
 		return "let it accept the packets from and to the interfaces keel*"
 	}
 
-	return strings.Join(remedies, ". If that does not help, ")
+	return purpose + strings.Join(remedies, " # if that does not help, ")
 }
 
 // firewalldRemedy trusts the bridges, as Docker's zone does, and the jails of other nodes.
@@ -199,6 +232,28 @@ const dockerExemption = `*filter
 COMMIT
 `
 
+// noDockerExemption undoes the dockerExemption.
+const noDockerExemption = `*filter
+-D FORWARD -i keel+ -j KEEL-FORWARD
+-D FORWARD -o keel+ -j ACCEPT
+COMMIT
+`
+
+// dockerChange returns the input for iptables-restore that adds or removes the dockerExemption, or "". Once ufw is
+// enabled, the policy is the operator's own, and the exemption would admit the clients that ufw is meant to refuse.
+func (o otherFirewalls) dockerChange() string {
+	isExempt := strings.Contains(o.rules, "-A FORWARD -i keel+ -j KEEL-FORWARD\n-A FORWARD -o keel+ -j ACCEPT\n")
+
+	switch {
+	case isExempt && o.hasUFW():
+		return noDockerExemption
+	case o.needsDockerExemption():
+		return dockerExemption
+	default:
+		return ""
+	}
+}
+
 // needsDockerExemption reports whether Docker has set the policy to drop, and nobody has written rules for jails.
 func (o otherFirewalls) needsDockerExemption() bool {
 	for rule := range strings.Lines(o.rules) {
@@ -213,18 +268,18 @@ func (o otherFirewalls) needsDockerExemption() bool {
 	return strings.Contains(o.rules, "-P FORWARD DROP") && strings.Contains(o.rules, "-N DOCKER-USER") && !o.hasUFW()
 }
 
-// passDocker adds the dockerExemption if it is needed. Any other firewall is left to its operator.
+// passDocker adds or removes the dockerExemption. Any other firewall is left to its operator.
 func (n network) passDocker(ctx context.Context) (err error) {
 	defer wrap(&err, "exempt the jails from", "Docker's firewall")
 
 	others := readOtherFirewalls(ctx, n.run)
-	if !others.needsDockerExemption() {
+	if others.dockerChange() == "" {
 		return nil
 	}
 
 	_, err = n.run.Run(ctx, command.Cmd{
 		Argv:  []string{others.iptables + "-restore", "-w", "--noflush"},
-		Stdin: []byte(dockerExemption),
+		Stdin: []byte(others.dockerChange()),
 	})
 
 	return err

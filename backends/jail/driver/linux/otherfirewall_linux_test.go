@@ -53,9 +53,22 @@ func TestOtherFirewalls_remedy(t *testing.T) {
 		blocked := firewall.Blocked{firewall.BetweenJails: true, firewall.ToRelay: true}
 		got := tt.others.remedy(blocked, firewall.Config{Cluster: netip.MustParsePrefix("10.78.0.0/16")})
 
-		if !strings.Contains(got, tt.want) || strings.Contains(got, "If that does not help") {
+		if !strings.Contains(got, tt.want) || strings.Contains(got, "if that does not help") {
 			t.Errorf("%s: got %q, want only %q", tt.name, got, tt.want)
 		}
+	}
+}
+
+func TestOtherFirewalls_keepTheRestrictionsOfUFW(t *testing.T) {
+	others := otherFirewalls{iptables: "iptables", rules: dockerRules + "-N ufw-user-forward\n" + dockerExemption}
+
+	if got := others.dockerChange(); got != noDockerExemption {
+		t.Errorf("the exemption from Docker's policy stays: got %q", got)
+	}
+
+	blocked := firewall.Blocked{firewall.BetweenJails: true, firewall.Inbound: false}
+	if got := others.remedy(blocked, firewall.Config{}); got != "run ufw route allow in on keel+" {
+		t.Errorf("the remedy for a host whose clients get in is %q", got)
 	}
 }
 

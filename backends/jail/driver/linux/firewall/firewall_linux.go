@@ -62,7 +62,7 @@ type record struct {
 
 	Uplinks []uplink    `json:"uplinks,omitempty"`
 	Digests nft.Digests `json:"digests,omitempty"`
-	Closure closure     `json:"closure,omitzero"`
+	Visitor visitor     `json:"visitor,omitzero"`
 }
 
 func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
@@ -132,6 +132,7 @@ type Status struct {
 	// Blocked has what the other firewalls of the host do to probes, unless ProbeErr says why that is unknown.
 	Blocked  Blocked
 	ProbeErr error
+	Probed   time.Time // when the probes were sent
 }
 
 // Status compares the rules in the kernel with the Config, and probes the paths of the jails.
@@ -152,6 +153,7 @@ func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 
 		if status.Intact {
 			status.Blocked, status.ProbeErr = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
+			status.Probed = f.probes.probed
 		}
 
 		return nil

@@ -23,7 +23,8 @@ const (
 // A probe is a TCP SYN that the host receives on one of its interfaces, as if a client had sent it.
 type probe struct {
 	path    Path
-	from    netip.AddrPort // the port identifies the probe
+	id      uint16 // its source port
+	from    netip.Addr
 	to      netip.AddrPort
 	ingress int // the index of the interface
 }
@@ -66,7 +67,7 @@ func (p probe) frame() []byte {
 		syn        = 0x02
 	)
 
-	addresses := slices.Concat(p.from.Addr().AsSlice(), p.to.Addr().AsSlice())
+	addresses := slices.Concat(p.from.AsSlice(), p.to.Addr().AsSlice())
 
 	ip := make([]byte, headerSize)
 	ip[0] = 4<<4 | headerSize/4
@@ -77,9 +78,9 @@ func (p probe) frame() []byte {
 	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
 
 	tcp := make([]byte, headerSize)
-	binary.BigEndian.PutUint16(tcp[0:], p.from.Port())
+	binary.BigEndian.PutUint16(tcp[0:], p.id)
 	binary.BigEndian.PutUint16(tcp[2:], p.to.Port())
-	copy(tcp[4:], probeSequence)
+	copy(tcp[tcpSequence:], probeSequence)
 	tcp[12] = headerSize / 4 << 4
 	tcp[13] = syn
 	tcp[14] = 0xff // the window

@@ -41,9 +41,8 @@ const (
 	enteredSet = "probes-entered"
 	passedSet  = "probes-passed"
 
-	// visitedSet has the jails to which another machine has connected within visitTimeout.
-	visitedSet   = "visited"
-	visitTimeout = 20 * time.Second
+	// visitorSet has some of the recent visitors.
+	visitorSet = "visitors"
 
 	// probeInterval is for changes that nftables does not count, such as those of iptables-legacy.
 	probeInterval = 10 * time.Second
@@ -52,7 +51,22 @@ const (
 // stranger stands for a machine on the internet. It is the dummy address of RFC 7600, which no machine has.
 func stranger() netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 0, 8}) }
 
-func isProbe() nft.Part { return nft.TCPSequence([]byte(probeSequence)) }
+// tcpSequence is the offset of the sequence number in a TCP header. The acknowledgment number follows it.
+const tcpSequence = 4
+
+func isProbe() nft.Part { return nft.HasBytes("tcp", tcpSequence, []byte(probeSequence)) }
+
+// dropAnswers keeps the rejections of other firewalls from leaving the host.
+func dropAnswers(rule nft.AddRule) {
+	const quotedTCP = 8 + 20 // in an ICMP error
+
+	// A reset has the sequence number 0, and acknowledges the SYN.
+	reset := binary.BigEndian.AppendUint32(make([]byte, 4), binary.BigEndian.Uint32([]byte(probeSequence))+1)
+
+	rule(nft.Destination.Is(stranger()), nft.Drop())
+	rule(nft.HasBytes("icmp", quotedTCP+tcpSequence, []byte(probeSequence)), nft.Drop())
+	rule(nft.HasBytes("tcp", tcpSequence, reset), nft.Drop())
+}
 
 // addProbes records each probe before and after all other firewalls, and then drops it. So no jail and no other
 // machine ever receives one.
@@ -64,7 +78,7 @@ func (b builder) addProbes() {
 
 	b.DynamicSet(enteredSet, nftables.TypeInetService, 1<<16, 2*time.Second)
 	b.DynamicSet(passedSet, nftables.TypeInetService, 1<<16, 2*time.Second)
-	b.DynamicSet(visitedSet, nftables.TypeIPAddr, 1<<16, visitTimeout)
+	b.DynamicSet(visitorSet, addressAndPort(), 256, 30*time.Second)
 
 	// Only a process of the host can give a packet a mark. Forged probes would bypass the isolation policy.
 	entry := b.Filter("probe-entry", nftables.ChainHookPrerouting, nftables.ChainPriorityRef(first))
@@ -81,7 +95,7 @@ func (b builder) addProbes() {
 	forward := b.Filter("probe-forward", nftables.ChainHookForward, nftables.ChainPriorityRef(last))
 	forward(isProbe(), nft.Jump("probe-exit"))
 	forward(nft.From(anyBridge), nft.Accept())
-	forward(nft.New(), nft.To(anyBridge), nft.Redirected(), nft.Record(visitedSet, nft.Destination))
+	forward(nft.New(), nft.To(anyBridge), nft.Redirected(), nft.Protocol("tcp"), nft.Record(visitorSet, nft.Source, nft.Port))
 }
 
 // A probeCache has the last result, so that an unchanged host is not probed at every listing.
@@ -113,59 +127,86 @@ func (f *Firewall) blockedPaths(ctx context.Context, now time.Time) (Blocked, er
 		}
 	}
 
-	if isClosed, wasProbed := blocked[Inbound]; wasProbed {
-		if err := f.trackClosure(ctx, isClosed, now); err != nil {
-			return nil, err
-		}
-
-		blocked[Inbound] = isClosed && !f.saved.Closure.IsSelective
-	}
-
 	f.probes = probeCache{blocked: blocked, generation: f.verified, probed: now}
 
 	return blocked, nil
 }
 
-// A closure is a period in which no probe has reached a published port. A firewall may admit only some clients on
-// purpose, such as an office or a CDN. So the ports count as open once a real client has got through.
-type closure struct {
-	Since       time.Time `json:"since"`
-	IsSelective bool      `json:"isSelective"`
-}
-
-func (f *Firewall) trackClosure(ctx context.Context, isClosed bool, now time.Time) error {
-	visited, err := f.table.Elements(f.conn.Conn, visitedSet)
-	if err != nil {
-		return err
-	}
-
-	next := f.saved
-
-	switch {
-	case !isClosed:
-		next.Closure = closure{}
-	case next.Closure.Since.IsZero():
-		next.Closure.Since = now
-	case len(visited) > 0 && now.Sub(next.Closure.Since).Abs() > visitTimeout: // earlier visits have expired
-		next.Closure.IsSelective = true
-	}
-
-	if next.Closure == f.saved.Closure {
-		return nil
-	}
-
-	return f.save(ctx, next)
-}
-
 // probeSubnet probes the paths of the jails behind a gateway. It returns nil if no bridge has that subnet yet.
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix) (Blocked, error) {
-	bridge, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
-	if err != nil || !strings.HasPrefix(bridge.Attrs().Name, BridgePrefix) {
+	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
+	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) {
 		return nil, nil //nolint:nilerr // there is no route
 	}
 
-	probes := f.saved.Config.probes(gateway, bridge.Attrs().Index, routeTo(stranger()))
-	if err := injectAll(probes, bridge.Attrs().Index); err != nil {
+	config := f.saved.Config
+	bridge := link.Attrs().Index
+	probes := slices.Concat(config.probesFromJails(gateway, bridge), config.probesFrom(visitor{Address: stranger()}, gateway))
+
+	blocked, err := f.send(ctx, table, bridge, probes)
+	if err != nil || !blocked[Inbound] {
+		return blocked, err
+	}
+
+	isAdmitted, err := f.admitsAVisitor(ctx, table, bridge, gateway)
+	blocked[Inbound] = !isAdmitted
+
+	return blocked, err
+}
+
+// A visitor is another machine that has connected to a published port.
+type visitor struct {
+	Address netip.Addr `json:"address"`
+	Port    int        `json:"port"` // in the jail; 0 stands for all published ports
+}
+
+// admitsAVisitor repeats a few recent connections as probes, because a firewall may admit only some clients on purpose,
+// such as an office or a CDN. It remembers the visitor that gets through, who may not come again for days.
+func (f *Firewall) admitsAVisitor(ctx context.Context, table *nft.Table, bridge int, gateway netip.Prefix) (bool, error) {
+	const maxVisitors = 4
+
+	recent, err := table.Elements(f.conn.Conn, visitorSet)
+	if err != nil {
+		return false, err
+	}
+
+	visitors := []visitor{f.saved.Visitor}
+	for _, e := range recent[:min(len(recent), maxVisitors)] {
+		visitors = append(visitors, visitor{netip.AddrFrom4([4]byte(e.Key)), int(binary.BigEndian.Uint16(e.Key[4:]))})
+	}
+
+	for _, v := range visitors {
+		blocked, err := f.send(ctx, table, bridge, f.saved.Config.probesFrom(v, gateway))
+		if err != nil {
+			return false, err
+		}
+
+		if isBlocked, wasProbed := blocked[Inbound]; !wasProbed || isBlocked {
+			continue
+		}
+
+		if v == f.saved.Visitor {
+			return true, nil
+		}
+
+		next := f.saved
+		next.Visitor = v
+
+		return true, f.save(ctx, next)
+	}
+
+	return false, nil
+}
+
+// send injects probes through a bridge, and reads from the table what has become of them.
+func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probes []probe) (Blocked, error) {
+	first := 1024 + rand.N[uint16](60000)
+	for i := range probes {
+		probes[i].id = first + uint16(i)
+	}
+
+	err := injectAll(probes, bridge)
+	if err != nil {
 		return nil, err
 	}
 
@@ -196,11 +237,15 @@ func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway ne
 }
 
 func (p probe) isIn(set []nftables.SetElement) bool {
-	return slices.ContainsFunc(set, func(e nftables.SetElement) bool { return binary.BigEndian.Uint16(e.Key) == p.from.Port() })
+	return slices.ContainsFunc(set, func(e nftables.SetElement) bool { return binary.BigEndian.Uint16(e.Key) == p.id })
 }
 
 // routeTo returns the zero value if an address is unreachable.
 func routeTo(address netip.Addr) netlink.Route {
+	if !address.IsValid() {
+		return netlink.Route{}
+	}
+
 	routes, err := netlink.RouteGet(address.AsSlice())
 	if err != nil || len(routes) == 0 {
 		return netlink.Route{}
@@ -209,39 +254,52 @@ func routeTo(address netip.Addr) netlink.Route {
 	return routes[0]
 }
 
-// probes uses the real interfaces, addresses and ports, because the rules of other firewalls name them.
-func (c Config) probes(gateway netip.Prefix, bridge int, uplink netlink.Route) (all []probe) {
-	const maxProbes = 16
+// probesFromJails uses the real interfaces and subnets, because the rules of other firewalls name them.
+func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) {
+	// The jails of an application need all ports, and a firewall may allow just the well-known ones.
+	const anyPort = 49151
 
 	jail := gateway.Addr().Next()
-	firstPort := 1024 + rand.N[uint16](60000)
 
-	add := func(path Path, ingress int, from, to netip.Addr, port uint16) {
-		source := netip.AddrPortFrom(from, firstPort+uint16(len(all)))
-		all = append(all, probe{path: path, ingress: ingress, from: source, to: netip.AddrPortFrom(to, port)})
+	add := func(path Path, to netip.Addr, port uint16) {
+		all = append(all, probe{path: path, ingress: bridge, from: jail, to: netip.AddrPortFrom(to, port)})
 	}
 
-	add(BetweenJails, bridge, jail, jail, 80)
+	add(BetweenJails, jail, anyPort)
 
 	servesDNS := c.Services.IsValid() && routeTo(clusterapi.DNSAddress(c.Services)).Type == unix.RTN_LOCAL
 	if servesDNS && c.Subnet.Contains(jail) {
-		add(ToRelay, bridge, jail, clusterapi.DNSAddress(c.Services), dnsPort)
+		add(ToRelay, clusterapi.DNSAddress(c.Services), dnsPort)
 	}
 
-	public, hasUplink := netip.AddrFromSlice(uplink.Src.To4())
-	if !hasUplink {
-		return all
+	if routeTo(stranger()).Src != nil {
+		add(Outbound, stranger(), 443)
 	}
 
-	add(Outbound, bridge, jail, stranger(), 443)
+	return all
+}
+
+// probesFrom returns the probes from a visitor to the published TCP ports of a subnet. It returns none if the host has no
+// route to the visitor.
+func (c Config) probesFrom(v visitor, gateway netip.Prefix) (all []probe) {
+	const maxProbes = 16
+
+	uplink := routeTo(v.Address)
+
+	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())
+	if !hasRoute {
+		return nil
+	}
 
 	for _, link := range slices.Sorted(maps.Keys(c.Targets)) {
 		for _, port := range c.Targets[link].Ports {
 			isPublic := port.HostIP == "" || port.Address() == public || port.Address() == netip.IPv4Unspecified()
 			isInSubnet := gateway.Contains(c.Targets[link].Address.Addr())
+			isVisited := port.Network() == "tcp" && (v.Port == 0 || v.Port == port.ContainerPort)
 
-			if isPublic && isInSubnet && port.Network() == "tcp" && len(all) < maxProbes {
-				add(Inbound, uplink.LinkIndex, stranger(), public, uint16(port.HostPort))
+			if isPublic && isInSubnet && isVisited && len(all) < maxProbes {
+				to := netip.AddrPortFrom(public, uint16(port.HostPort))
+				all = append(all, probe{path: Inbound, ingress: uplink.LinkIndex, from: v.Address, to: to})
 			}
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
@@ -70,8 +69,6 @@ func TestProbes_agreeWithClients(t *testing.T) {
 			path{from: web, to: lan, open: !want[Outbound]},
 			path{from: lan, to: web, open: !want[Inbound]}.at("192.0.2.1:8080"),
 		)
-
-		host.nft("flush set ip keel-jails " + visitedSet)
 	}
 }
 
@@ -84,35 +81,47 @@ func TestProbes_acceptAFirewallThatAdmitsSomeClients(t *testing.T) {
 	host.publish(web, "", 8080)
 	host.setOtherFirewall(`iifname "eth0" ip saddr != 192.0.2.254 drop`)
 
-	expectBlocked := func(after time.Duration, want bool) {
+	expectBlocked := func(when string, want bool) {
 		t.Helper()
 
-		host.do(func() error {
-			host.firewall.probes = probeCache{}
+		host.firewall.probes = probeCache{}
 
-			blocked, err := host.firewall.blockedPaths(t.Context(), host.firewall.saved.Closure.Since.Add(after))
-			if blocked[Inbound] != want {
-				t.Errorf("after %s: got %v, want %t", after, blocked, want)
-			}
-
-			return err
-		})
+		if status := host.status(); status.Blocked[Inbound] != want || status.ProbeErr != nil {
+			t.Errorf("%s: got %v, %v", when, status.Blocked, status.ProbeErr)
+		}
 	}
 
-	host.status()
 	expect(t, "a jail is no visitor", open(web, web).at("192.0.2.1:8080"))
-	expectBlocked(time.Hour, true)
+	expectBlocked("before a visit", true)
 
 	expect(t, "the office", open(lan, web).at("192.0.2.1:8080"))
-	expectBlocked(visitTimeout/2, true) // that visit could have been before the change
-	expectBlocked(time.Hour, false)
+	expectBlocked("after it", false)
 
-	host.setOtherFirewall("accept")
-	host.status()
-	host.setOtherFirewall(`iifname "eth0" drop`)
+	host.nft("flush set ip keel-jails " + visitorSet)
+	expectBlocked("much later", false)
 
-	if !host.status().Blocked[Inbound] {
-		t.Error("a later firewall counts as selective too")
+	lan.nft(`table ip watch { chain arrivals { type filter hook prerouting priority -500
+		icmp type destination-unreachable counter; tcp ackseq 0x6b65656d counter; }; }`)
+
+	for _, verdict := range []string{"drop", "reject", "meta l4proto tcp reject with tcp reset"} {
+		host.setOtherFirewall(`iifname "eth0" ` + verdict)
+		expectBlocked(verdict, true)
+	}
+
+	if counters := lan.nft("list table ip watch"); strings.Count(counters, "packets 0 ") != 2 {
+		t.Errorf("the office has got the answer to a probe:\n%s", counters)
+	}
+}
+
+func TestProbes_noticeAFirewallThatOnlyAllowsTheWeb(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	host.jail("db", app("shop"))
+	host.setOtherFirewall("tcp dport { 80, 443 } accept; drop")
+
+	if blocked := host.status().Blocked; !blocked[BetweenJails] {
+		t.Errorf("got %v", blocked)
 	}
 }
 
@@ -130,7 +139,7 @@ func TestProbes_cannotBeForgedByAJail(t *testing.T) {
 		must(t, err)
 		must(t, unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MARK, stamp))
 
-		forged := probe{from: netip.AddrPortFrom(blog.address, 1), to: netip.AddrPortFrom(db.address, 80)}
+		forged := probe{id: 1, from: blog.address, to: netip.AddrPortFrom(db.address, 80)}
 		must(t, unix.Sendto(socket, forged.frame()[ipHeader:], 0, &unix.SockaddrInet4{Addr: db.address.As4()}))
 
 		return unix.Close(socket)

@@ -130,7 +130,7 @@ func (b builder) addStamp() {
 	rule := b.Filter("stamp", nftables.ChainHookPostrouting, nftables.ChainPriorityRef(10000))
 	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // there is no shorter way to a neighbour
 	rule(nft.To(anyBridge), nft.Mark(stamp))
-	rule(nft.Destination.Is(stranger()), nft.Drop()) // another firewall may answer a probe
+	dropAnswers(rule)
 
 	// With br_netfilter, a packet whose destination was translated to a neighbour also meets the filter before it is
 	// forwarded, unless the host has a fresh ARP entry for that neighbour. It has passed the policy by then.

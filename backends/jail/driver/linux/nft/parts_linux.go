@@ -131,11 +131,11 @@ func ToPort(protocol string, port uint16) Part {
 	return slices.Concat(Protocol(protocol), load(Port), Part{equals(PortBytes(port))})
 }
 
-// TCPSequence matches the eight bytes of a TCP segment's sequence and acknowledgment numbers.
-func TCPSequence(numbers []byte) Part {
-	field := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 4, Len: 8}
+// HasBytes matches the packets of a protocol that have some bytes at an offset from the start of its header.
+func HasBytes(protocol string, offset uint32, data []byte) Part {
+	field := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: uint32(len(data))}
 
-	return append(Protocol("tcp"), field, equals(numbers))
+	return append(Protocol(protocol), field, equals(data))
 }
 
 // HasMark matches the packets with a mark.
