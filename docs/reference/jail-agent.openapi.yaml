@@ -32,7 +32,7 @@ components:
                 limits:
                     $ref: '#/components/schemas/Limits'
                 message:
-                    description: Message explains why the jail is not ready, if that is not an error.
+                    description: Message explains why the jail is not ready, unless the cause is an error.
                     type: string
                 name:
                     type: string
@@ -433,7 +433,7 @@ components:
                 limits:
                     $ref: '#/components/schemas/Limits'
                 message:
-                    description: Message explains why the jail is not ready, if that is not an error.
+                    description: Message explains why the jail is not ready, unless the cause is an error.
                     type: string
                 name:
                     type: string
@@ -683,10 +683,10 @@ components:
                 identities:
                     additionalProperties:
                         $ref: '#/components/schemas/VolumeIdentity'
-                    description: Identities are those of the new copies, by volume.
+                    description: Identities has the ID and the epoch of each new copy, by volume.
                     type: object
                 jails:
-                    description: Jails are those that leave the lost node.
+                    description: Jails names the jails that leave the lost node.
                     items:
                         type: string
                     type: array
@@ -805,7 +805,7 @@ components:
                 name:
                     type: string
                 outdated:
-                    description: Outdated lists those of them that have earlier values, as after a rollback.
+                    description: Outdated lists the workloads in UsedBy that run with earlier values, as after a rollback.
                     items:
                         type: string
                     type: array
