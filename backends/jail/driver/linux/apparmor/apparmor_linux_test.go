@@ -13,7 +13,7 @@ import (
 func TestEnsureProfile(t *testing.T) {
 	machine.OnHost(t, machine.Options{}, func(t *testing.T) {
 		const (
-			list = kernelDir + "/profiles"
+			list   = kernelDir + "/profiles"
 			parser = "/usr/sbin/apparmor_parser"
 		)
 
@@ -24,10 +24,10 @@ func TestEnsureProfile(t *testing.T) {
 		_, remedy, _ := strings.Cut(optOut, ", run ")
 
 		for _, step := range []struct {
-			name string
-			script string
-			want string
-			wantErr string
+			name            string
+			script          string
+			want            string
+			wantErr         string
 			wantExplanation bool
 		}{
 			{name: "no AppArmor", script: "mount -t tmpfs none /sys/module; mount -t tmpfs none /sys/kernel"},
