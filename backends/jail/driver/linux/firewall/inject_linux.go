@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -56,7 +57,12 @@ func (p probe) inject(socket, bridge int) error {
 		return fmt.Errorf("add a tc filter, which needs the kernel modules cls_u32 and act_mirred: %w", err)
 	}
 
-	return unix.Sendto(socket, p.frame(), 0, &unix.SockaddrLinklayer{Ifindex: bridge, Protocol: nl.Swap16(unix.ETH_P_IP)})
+	err = unix.Sendto(socket, p.frame(), 0, &unix.SockaddrLinklayer{Ifindex: bridge, Protocol: nl.Swap16(unix.ETH_P_IP)})
+	if errors.Is(err, unix.ENOBUFS) {
+		return nil // the interface has lost its carrier, so the probe does not enter and proves nothing
+	}
+
+	return err
 }
 
 // frame returns an Ethernet frame with the headers of RFC 791 and RFC 9293.

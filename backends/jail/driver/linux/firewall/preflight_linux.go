@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // temporaryGroup is the interface group of a bridge that only Preflight needs.
@@ -21,6 +22,8 @@ const temporaryGroup = 0x6b656570
 // jails in the subnet would have, and removes that again. After a kill, the next call removes it.
 func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (blocked Blocked, err error) {
 	err = f.locked(ctx, func(loaded bool) (err error) {
+		removeTemporaryPort()
+
 		if loaded {
 			blocked, err = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
 		}
@@ -73,12 +76,18 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 		}
 	}
 
-	jail := net.IP(gateway.Addr().Next().AsSlice())
+	defer removeTemporaryPort()
 
-	// A route would take that address from a network of the host.
-	if existing := routeTo(gateway.Addr().Next()); existing.LinkIndex != bridge.Attrs().Index && !isDefault(existing) {
-		return nil, fmt.Errorf("the host already has a route to %s: choose another --subnet", jail)
+	if err := addTemporaryPort(ctx, bridge); err != nil {
+		return nil, fmt.Errorf("attach a veth pair to %s: %w", apijail.DefaultBridge, err)
 	}
+
+	// The route below must take no address from a network of the host, such as a VPN's 10.0.0.0/8.
+	if existing := routeTo(gateway.Addr().Next()); existing.LinkIndex != bridge.Attrs().Index && !isDefault(existing) {
+		gateway = netip.MustParsePrefix("203.0.113.1/24") // reserved by RFC 5737
+	}
+
+	jail := net.IP(gateway.Addr().Next().AsSlice())
 
 	route := &netlink.Route{LinkIndex: bridge.Attrs().Index, Dst: netlink.NewIPNet(jail), Scope: netlink.SCOPE_LINK}
 	if err := netlink.RouteReplace(route); err != nil {
@@ -121,4 +130,38 @@ func prepareBridge(bridge netlink.Link) error {
 	}
 
 	return netlink.LinkSetUp(bridge)
+}
+
+const temporaryPort = "kl-preflight"
+
+// addTemporaryPort gives a bridge a carrier, without which it receives no probe.
+func addTemporaryPort(ctx context.Context, bridge netlink.Link) error {
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name = temporaryPort
+	attrs.MTU = bridge.Attrs().MTU
+	attrs.Flags = net.FlagUp
+	attrs.MasterIndex = bridge.Attrs().Index
+
+	port := netlink.NewVeth(attrs)
+	port.PeerName = temporaryPort + "-b"
+
+	if err := netlink.LinkAdd(port); err != nil {
+		return err
+	}
+
+	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: port.PeerName}}); err != nil {
+		return err
+	}
+
+	return wait.Poll{Interval: 5 * time.Millisecond, Timeout: 10 * time.Second}.Until(ctx, func() (bool, error) {
+		current, err := netlink.LinkByIndex(bridge.Attrs().Index)
+
+		return err == nil && hasCarrier(current), err
+	})
+}
+
+func removeTemporaryPort() {
+	if port, err := netlink.LinkByName(temporaryPort); err == nil {
+		_ = netlink.LinkDel(port) // the next addTemporaryPort reports it
+	}
 }

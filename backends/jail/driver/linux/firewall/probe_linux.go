@@ -132,10 +132,10 @@ func (f *Firewall) blockedPaths(ctx context.Context, now time.Time) (Blocked, er
 	return blocked, nil
 }
 
-// probeSubnet probes the paths of the jails behind a gateway. It returns nil if no bridge has that subnet yet.
+// probeSubnet probes the paths of the jails behind a gateway. It returns nil if no jail is attached there.
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix) (Blocked, error) {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
-	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) {
+	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
 		return nil, nil //nolint:nilerr // there is no route
 	}
 
@@ -153,6 +153,8 @@ func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway ne
 
 	return blocked, err
 }
+
+func hasCarrier(link netlink.Link) bool { return link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }
 
 // A visitor is another machine that has connected to a published port.
 type visitor struct {

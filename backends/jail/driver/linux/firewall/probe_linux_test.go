@@ -195,8 +195,10 @@ func TestPreflight_leavesAHostWithoutJailsAsItWas(t *testing.T) {
 		}
 	}
 
-	if _, err := preflight("192.0.2.0/24"); err == nil {
-		t.Error("an address of the LAN was routed to the bridge")
+	host.setOtherFirewall("ip daddr 192.0.2.0/24 drop")
+
+	if blocked, err := preflight("192.0.2.0/24"); err != nil || blocked[BetweenJails] {
+		t.Errorf("an address of the LAN was routed to the bridge: got %v, %v", blocked, err)
 	}
 
 	host.ip("link add keel0 type bridge")
@@ -206,4 +208,29 @@ func TestPreflight_leavesAHostWithoutJailsAsItWas(t *testing.T) {
 		_, err := netlink.LinkByName("keel0") // it is someone else's
 		return err
 	})
+}
+
+func TestPreflight_worksOnABridgeWhoseJailsAreGone(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	host.ip("link delete j%d", host.jail("web", app("shop")).link)
+	host.setOtherFirewall("drop")
+
+	if status := host.status(); status.ProbeErr != nil {
+		t.Error(status.ProbeErr)
+	}
+
+	host.do(func() error {
+		blocked, err := host.firewall.Preflight(t.Context(), host.gateway.Masked())
+		if !blocked[BetweenJails] {
+			t.Errorf("got %v", blocked)
+		}
+
+		return err
+	})
+
+	if ports := host.run("", "ip", "link", "show", "master", "keel0"); ports != "" {
+		t.Errorf("the bridge has kept a port:\n%s", ports)
+	}
 }
