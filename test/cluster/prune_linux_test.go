@@ -28,7 +28,7 @@ func (f *fixture) tuning(t *testing.T, n *kubetest.Node) string {
 	t.Helper()
 
 	kubelet, _ := f.shell(t.Context(), "kubectl get --raw /api/v1/nodes/"+n.Name+`/proxy/configz | grep -o '"maxPods":[0-9]*'`)
-	containerd := n.Exec(t, "sh", "-c", "containerd config dump | grep -o 'max_concurrent_downloads.*'")
+	containerd := n.Exec(t, "sh", "-c", "containerd config dump | grep -m 1 -o 'max_concurrent_downloads.*'")
 
 	return strings.TrimSpace(kubelet) + " " + containerd
 }
