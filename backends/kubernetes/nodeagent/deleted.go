@@ -147,7 +147,7 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	if len(labels) > 0 {
 		message := nodeconfig.Truncate(orphanedPrefix+handler.Listed(labels), v1alpha1.MaxMessage)
 
-		a.env.Log.Warn("a deleted NodeConfig has left changes behind", "target", list.Name, "objects", labels)
+		a.env.Log.Warn("a deleted NodeConfig has orphaned objects", "target", list.Name, "objects", labels)
 		a.backend.event(list.Name, list.Owner.UID, corev1.EventTypeWarning, eventOrphaned, message)
 	}
 }

@@ -46,7 +46,7 @@ func TestAgent_prunesADeletedNodeConfig(t *testing.T) {
 	w.later(t, time.Minute)
 	w.expectFiles(t, map[string]bool{"a": false, "b": true, "c": true})
 
-	if log := w.log.String(); !strings.Contains(log, `left changes behind" target=c objects=[/etc/c]`) {
+	if log := w.log.String(); !strings.Contains(log, `has orphaned objects" target=c objects=[/etc/c]`) {
 		t.Errorf("got\n%s", log)
 	}
 
@@ -87,7 +87,7 @@ func TestAgent_leavesADeletionToTheNextAgentWhenItStops(t *testing.T) {
 	w.later(t, time.Minute)
 
 	log := w.log.String()
-	if strings.Contains(log, "level=ERROR") || strings.Count(log, "left changes behind") != 1 {
+	if strings.Contains(log, "level=ERROR") || strings.Count(log, "has orphaned objects") != 1 {
 		t.Errorf("want one report and no error, got\n%s", log)
 	}
 }
