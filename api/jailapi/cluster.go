@@ -75,3 +75,6 @@ const (
 	// ReleaseLease has no effect on the lease of another node.
 	ReleaseLease = "DELETE /nodes/{name}/lease"
 )
+
+// GetNeededImages returns a []string: the digests of the images that a node must keep for a failover or a rollback.
+const GetNeededImages = "GET /nodes/{name}/needed-images"

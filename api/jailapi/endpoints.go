@@ -95,6 +95,7 @@ func Endpoints() []Endpoint {
 		{Pattern: DeclareLost, Callers: Operator},
 		{Pattern: DeleteNode, Callers: Operator},
 		{Pattern: PostHeartbeat, Callers: NamedNode},
+		{Pattern: GetNeededImages, Callers: NamedNode},
 		{Pattern: AcquireLease, Callers: NamedNode},
 		{Pattern: ReleaseLease, Callers: NamedNode},
 

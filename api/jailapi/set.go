@@ -129,3 +129,7 @@ func readEach[T any](list *document.Value, read func(*document.Value) (T, error)
 
 	return all, nil
 }
+
+// LoginHeader is a header of any request to an agent's socket. It has a config.json of Docker in base64, whose logins
+// are used for that request, and are not stored.
+const LoginHeader = "Keel-Registry-Login"

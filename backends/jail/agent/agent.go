@@ -251,6 +251,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		options.Subnet = membership.Subnet
 		membership.Ballast = options.Store.Ballast()
 		options.WithLease = membership.Client.WithLease
+		options.ClusterImages = membership.Client.NeededImages
 		options.Driver.Isolate = a.isolateNode
 	}
 
@@ -390,6 +391,7 @@ func (a *agent) openImages(s settings, dir string) error {
 		Insecure: s.InsecureRegistries,
 		MaxSize:  size,
 		Timeout:  s.RegistryTimeout,
+		Now:      a.env.Now,
 	})
 	if err == nil {
 		a.close = append(a.close, func() { _ = a.images.Close() })

@@ -45,7 +45,7 @@ func (f *fixture) runMember() *manager.Manager {
 
 	machine := memory.New(f.TempDir(), time.Now)
 	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
-	images := must(image.Open(image.Options{Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
+	images := must(image.Open(image.Options{Now: time.Now, Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
 	f.Cleanup(func() { _ = images.Close() })
 
 	manager := must(manager.NewManager(ctx, manager.Options{

@@ -51,6 +51,9 @@ var bodies = map[string][2]any{
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
 	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
 
+	jailapi.GetNeededImages: {nil, []string{}},
+	jailapi.SignalJail:      {},
+
 	jailapi.AcquireLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
 	jailapi.ReleaseLease: {clusterapi.LeaseRequest{}, clusterapi.Lease{}},
 

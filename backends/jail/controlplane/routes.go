@@ -71,6 +71,8 @@ func (s *server) handlers() map[string]handler {
 		jailapi.AcquireLease:  s.acquireLease,
 		jailapi.ReleaseLease:  releaseLease,
 
+		jailapi.GetNeededImages: get(nodes, cluster.Nodes.NeededImages),
+
 		jailapi.GetNodes:     list(nodes, cluster.Nodes.List),
 		jailapi.GetNode:      get(nodes, cluster.Nodes.Get),
 		jailapi.CordonNode:   change(nodes, cluster.Nodes.Cordon),

@@ -70,6 +70,8 @@ type Driver struct {
 	Quarantine Quarantine
 	Isolate    isolation.Enforce
 
+	// Layers is nil if the system cannot stack them. Each image is then unpacked into its dataset.
+	Layers Layers
 	// Directories is nil if the system cannot make snapshots of them.
 	Directories Directories
 	// Beside returns a directory that comes and goes with a dataset, but is no part of its content or its snapshots.

@@ -99,7 +99,7 @@ func newFixture(t *testing.T) *fixture {
 	ca := t.TempDir() + "/ca.pem"
 	f.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.server.Certificate().Raw}), 0o600))
 	var err error
-	f.store, err = image.Open(image.Options{Driver: driver.Driver{OS: "linux", Datasets: f.datasets}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
+	f.store, err = image.Open(image.Options{Now: time.Now, Driver: driver.Driver{OS: "linux", Datasets: f.datasets}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
 	f.must(err)
 	t.Cleanup(func() { f.must(f.store.Close()) })
 	return f

@@ -40,16 +40,22 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 		return fmt.Errorf("%w: choose another name, or remove it with keel image rm", driver.ErrExists)
 	}
 
-	return s.create(ctx, ref, func(u *unpacker) error {
+	space, err := s.newBudget(ctx, 0)
+	if err != nil {
+		return err
+	}
+
+	return s.o.Driver.Datasets.Create(ctx, s.dataset(ref), 0, func(dir string) error {
+		u := unpacker{dir: dir, budget: space}
 		if err := u.archive(r); err != nil {
 			return err
 		}
 
-		if _, err := readDockerManifest(u.dir); err == nil || isLayout(u.dir) {
+		if _, err := readDockerManifest(dir); err == nil || isLayout(dir) {
 			return errors.New("the archive is a saved image: import it under a reference such as localhost/app:1")
 		}
 
-		entries, err := os.ReadDir(u.dir)
+		entries, err := os.ReadDir(dir)
 		if err != nil {
 			return err
 		}
@@ -78,12 +84,12 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // Open removes what is left
 
-	spool, err := s.newUnpacker(ctx, dir)
+	space, err := s.newBudget(ctx, 0)
 	if err != nil {
 		return err
 	}
 
-	spool.plainOnly = true
+	spool := unpacker{dir: dir, budget: space, plainOnly: true}
 	if err := spool.archive(r); err != nil {
 		return err
 	}
@@ -116,14 +122,9 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 		return err
 	}
 
-	err = s.create(ctx, img.ID(), func(u *unpacker) error {
-		return u.image(ctx, content, func(int, int64) {})
-	})
-	if err != nil {
-		return err
-	}
+	e := extraction{store: s, image: img, content: content, progress: func(int, int64) {}}
 
-	return s.tag(ctx, ref, img)
+	return s.add(ctx, ref, img, e.run)
 }
 
 // selectImage returns the only image for this platform, through at most depth nested indexes.

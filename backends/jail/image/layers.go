@@ -1,211 +1,220 @@
 package image
 
 import (
-	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
-	"maps"
-	"os"
 	"slices"
-	"strings"
-	"sync"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"golang.org/x/sync/errgroup"
 
-	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A layerCache keeps the compressed layers of pulled images, so that no byte is downloaded twice. Its
-// directory has these files:
-//
-//	LAYER        the layer with this digest, or as much of it as has arrived
-//	LAYER+IMAGE  an empty file for each image that has the layer
-//
-// Nothing is synced, because the digest of a layer is checked whenever it is used.
-type layerCache struct {
-	dir string
+// parallelLayers is how many layers of an image are downloaded and unpacked at a time, as in Docker.
+const parallelLayers = 3
 
-	mu      sync.Mutex
-	reading map[string]bool // by layer
+// An extraction turns the layers of one image into its dataset, and verifies their digests.
+type extraction struct {
+	store   *Store
+	image   *Image
+	content v1.Image
+	blobs   *blobCache // nil for an image that is not downloaded
+
+	// progress receives the size of each compressed chunk, and the size of all layers that the host lacks.
+	progress func(n int, total int64)
+
+	budget *budget
+	total  int64
 }
 
-func openLayerCache(dir string) (*layerCache, error) {
-	return &layerCache{dir: dir, reading: map[string]bool{}}, os.MkdirAll(dir, 0o700)
+// A layer is one archive of an image.
+type layer struct {
+	blob v1.Descriptor // as it is transferred, usually compressed
+	id   string        // see driver.Layers
 }
 
-func (c *layerCache) path(layer v1.Hash) string { return c.dir + "/" + layer.Hex }
-
-// size returns how many bytes of a layer are here.
-func (c *layerCache) size(layer v1.Hash) int64 {
-	info, err := os.Stat(c.path(layer))
+func (e *extraction) run(ctx context.Context) error {
+	all, err := layersOf(e.content)
 	if err != nil {
-		return 0
+		return err
 	}
 
-	return info.Size()
-}
+	stored := e.store.o.Driver.Layers
+	missing := slices.DeleteFunc(slices.Clone(all), func(l layer) bool { return stored != nil && stored.Has(l.id) })
 
-// missing returns how many bytes of the layers must still be downloaded.
-func (c *layerCache) missing(layers []v1.Descriptor) (bytes int64) {
-	const largest = 1 << 50 // so that the sizes of a hostile manifest cannot overflow
-
-	for _, layer := range layers {
-		bytes = min(largest, bytes+min(largest, max(0, layer.Size-c.size(layer.Digest))))
+	if err := e.reserve(ctx, missing); err != nil {
+		return err
 	}
 
-	return bytes
+	if stored == nil {
+		return e.flatten(ctx, all)
+	}
+
+	return e.stack(ctx, all, missing)
 }
 
-// claim records that an image has these layers, which keeps them from being removed.
-func (c *layerCache) claim(img *Image, layers []v1.Descriptor) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func layersOf(content v1.Image) (all []layer, err error) {
+	manifest, err := content.Manifest()
+	if err != nil {
+		return nil, err
+	}
 
-	for _, layer := range layers {
-		if err := os.WriteFile(c.path(layer.Digest)+"+"+img.hex(), nil, 0o600); err != nil {
+	config, err := content.ConfigFile()
+	if err != nil {
+		return nil, err
+	}
+
+	switch count := len(manifest.Layers); {
+	case count != len(config.RootFS.DiffIDs):
+		return nil, errors.New("the manifest and the configuration of the image list different layers")
+	case count > driver.MaxLayers:
+		return nil, fmt.Errorf("the image has %d layers: build it with at most %d", count, driver.MaxLayers)
+	}
+
+	for i, blob := range manifest.Layers {
+		id := config.RootFS.DiffIDs[i]
+		if id.Algorithm != "sha256" {
+			return nil, fmt.Errorf("the configuration of the image has no SHA-256 for layer %s", blob.Digest)
+		}
+
+		all = append(all, layer{blob: blob, id: id.Hex})
+	}
+
+	return all, nil
+}
+
+// reserve sets the budget, with room for the downloads.
+func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
+	var blobs []v1.Descriptor
+
+	for _, l := range missing {
+		blobs = append(blobs, l.blob)
+		e.total += l.blob.Size
+	}
+
+	if e.blobs == nil {
+		e.budget, err = e.store.newBudget(ctx, 0)
+		return err
+	}
+
+	e.budget, err = e.store.newBudget(ctx, e.blobs.missing(blobs))
+
+	return errors.Join(err, e.blobs.claim(e.image, blobs))
+}
+
+// flatten applies the layers to one directory. Their blobs stay, for the next version of the image.
+func (e *extraction) flatten(ctx context.Context, all []layer) error {
+	return e.store.o.Driver.Datasets.Create(ctx, e.store.dataset(e.image.ID()), 0, func(dir string) error {
+		for _, l := range all {
+			err := e.whileLocked(ctx, l, func() error { return e.unpack(ctx, l, unpacker{dir: dir, budget: e.budget}) })
+			if err != nil {
+				return err
+			}
+		}
+
+		return nil
+	})
+}
+
+// stack stores each missing layer by itself.
+func (e *extraction) stack(ctx context.Context, all, missing []layer) error {
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(parallelLayers)
+
+	for _, l := range missing {
+		group.Go(func() error {
+			return e.whileLocked(running, l, func() error { return e.storeLayer(running, l) })
+		})
+	}
+
+	if err := group.Wait(); err != nil {
+		return err
+	}
+
+	var ids []string
+	for _, l := range all {
+		ids = append(ids, l.id)
+	}
+
+	return e.store.o.Driver.Layers.Stack(ctx, e.store.dataset(e.image.ID()), ids)
+}
+
+func (e *extraction) storeLayer(ctx context.Context, l layer) error {
+	return e.store.o.Driver.Layers.Create(ctx, l.id, func(dir string) error {
+		err := e.unpack(ctx, l, unpacker{dir: dir, budget: e.budget, layer: l.id})
+		if err != nil || e.blobs == nil {
 			return err
 		}
+
+		return e.blobs.remove(l.blob.Digest)
+	})
+}
+
+// whileLocked calls work while no other pull reads the blob of a layer.
+func (e *extraction) whileLocked(ctx context.Context, l layer, work func() error) error {
+	// Waiting for another pull is no stall: that pull has its own timeout.
+	unlock, err := e.store.blobs.lock(ctx, l.blob.Digest, func() { e.progress(0, e.total) })
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	if err := work(); err != nil {
+		return fmt.Errorf("%w (layer %s)", err, l.blob.Digest)
 	}
 
 	return nil
 }
 
-// relatives returns the IDs of the other images that have some of these layers, first those with most bytes in
-// common.
-func (c *layerCache) relatives(img *Image, layers []v1.Descriptor) []string {
-	entries, _ := os.ReadDir(c.dir) // then there are none
-	common := map[string]int64{}
-
-	for _, entry := range entries {
-		layer, image, isClaim := strings.Cut(entry.Name(), "+")
-
-		i := slices.IndexFunc(layers, func(d v1.Descriptor) bool { return d.Digest.Hex == layer })
-		if isClaim && i >= 0 && image != img.hex() {
-			common[idPrefix+image] += layers[i].Size
-		}
+func (e *extraction) unpack(ctx context.Context, l layer, to unpacker) error {
+	if l.blob.Size > e.budget.left.Load() {
+		return e.budget.exceeded
 	}
 
-	return slices.SortedFunc(maps.Keys(common), func(a, b string) int {
-		return cmp.Compare(common[b], common[a])
-	})
-}
-
-// release withdraws the claims of the images that gone selects by their ID, and removes the layers that have no
-// other. It returns their size.
-func (c *layerCache) release(gone func(id string) bool) (freed int64, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	entries, err := os.ReadDir(c.dir)
-	if err != nil {
-		return 0, err
-	}
-
-	claimed := map[string]bool{}
-	for _, entry := range entries {
-		layer, image, isClaim := strings.Cut(entry.Name(), "+")
-
-		switch {
-		case !isClaim:
-		case gone(idPrefix + image):
-			err = errors.Join(err, os.Remove(c.dir+"/"+entry.Name()))
-		default:
-			claimed[layer] = true
-		}
-	}
-
-	unclaimed := slices.DeleteFunc(entries, func(entry os.DirEntry) bool {
-		return strings.Contains(entry.Name(), "+") || claimed[entry.Name()] || c.reading[entry.Name()]
-	})
-
-	for _, entry := range unclaimed {
-		freed += c.size(v1.Hash{Hex: entry.Name()})
-		err = errors.Join(err, os.RemoveAll(c.dir+"/"+entry.Name()))
-	}
-
-	return freed, err
-}
-
-// lock waits until no other pull reads a layer, and calls waiting meanwhile.
-func (c *layerCache) lock(ctx context.Context, layer v1.Hash, waiting func()) (unlock func(), err error) {
-	err = wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		waiting()
-
-		c.mu.Lock()
-		defer c.mu.Unlock()
-
-		free := !c.reading[layer.Hex]
-		c.reading[layer.Hex] = true
-
-		return free, nil
-	})
-
-	unlock = func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-
-		delete(c.reading, layer.Hex)
-	}
-
-	return unlock, err
-}
-
-// use passes a layer to consume, which must check its digest. It calls download unless the layer is complete.
-// What has arrived is kept if the download is interrupted, and removed after any other error. The caller holds
-// the layer's lock.
-func (c *layerCache) use(
-	ctx context.Context,
-	layer v1.Descriptor,
-	download func() (io.ReadCloser, error),
-	consume func(io.Reader) error,
-) error {
-	file, err := os.OpenFile(c.path(layer.Digest), os.O_RDWR|os.O_CREATE, 0o600)
+	source, err := e.content.LayerByDigest(l.blob.Digest)
 	if err != nil {
 		return err
 	}
-	defer file.Close() //nolint:errcheck // see layerCache
 
-	var content io.Reader = file
-	remote := &watchedReader{}
+	extract := func(blob io.Reader) error {
+		sum := sha256.New()
 
-	if c.size(layer.Digest) < layer.Size {
-		body, err := download()
-		if err != nil {
+		observe := writerFunc(func(p []byte) (int, error) {
+			sum.Write(p)
+			e.progress(len(p), e.total)
+
+			return len(p), ctx.Err()
+		})
+
+		if err := to.archive(io.TeeReader(io.LimitReader(blob, l.blob.Size), observe)); err != nil {
 			return err
 		}
-		defer body.Close() //nolint:errcheck // read-only
 
-		// A resumed download begins with the bytes that are here, and writes them again.
-		remote.from = body
-		content = io.TeeReader(remote, file)
-	}
-
-	err = consume(content)
-
-	cutShort := remote.failed && remote.count < layer.Size
-	if err != nil && !cutShort && ctx.Err() == nil {
-		if removeErr := os.Remove(file.Name()); !host.IsMissing(removeErr) {
-			return errors.Join(err, removeErr)
+		if hex.EncodeToString(sum.Sum(nil)) != l.blob.Digest.Hex {
+			return errWrongDigest
 		}
+
+		return nil
 	}
 
-	return err
+	if e.blobs != nil {
+		return e.blobs.use(ctx, l.blob, source.Compressed, extract)
+	}
+
+	blob, err := source.Compressed()
+	if err != nil {
+		return err
+	}
+	defer blob.Close() //nolint:errcheck // read-only
+
+	return extract(blob)
 }
 
-// A watchedReader remembers how far it came.
-type watchedReader struct {
-	from   io.Reader
-	count  int64
-	failed bool
-}
+type writerFunc func([]byte) (int, error)
 
-func (r *watchedReader) Read(p []byte) (int, error) {
-	n, err := r.from.Read(p)
-	r.count += int64(n)
-	r.failed = r.failed || err != nil
-
-	return n, err
-}
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

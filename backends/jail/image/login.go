@@ -5,26 +5,79 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"net/http"
+	"os"
+	"os/user"
 	"slices"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
 type loginsKey struct{}
 
-// WithLogins returns a context in which Resolve, Ensure and Pull prefer these logins to those of the host.
+// WithLogins returns a context in which Resolve, Ensure and Pull prefer these logins to those of the host,
+// and to those that ctx has already.
 func WithLogins(ctx context.Context, logins apijail.Logins) context.Context {
-	return context.WithValue(ctx, loginsKey{}, logins)
+	return context.WithValue(ctx, loginsKey{}, slices.Concat(logins, loginsOf(ctx)))
+}
+
+func loginsOf(ctx context.Context) apijail.Logins {
+	logins, _ := ctx.Value(loginsKey{}).(apijail.Logins)
+
+	return logins
 }
 
 func keychainOf(ctx context.Context) authn.Keychain {
-	logins, _ := ctx.Value(loginsKey{}).(apijail.Logins)
+	return authn.NewMultiKeychain(loginKeychain(loginsOf(ctx)), authn.DefaultKeychain)
+}
 
-	return authn.NewMultiKeychain(loginKeychain(logins), authn.DefaultKeychain)
+func isDenied(err error) bool {
+	refusal, ok := errors.AsType[*transport.Error](err)
+
+	return ok && (refusal.StatusCode == http.StatusUnauthorized || refusal.StatusCode == http.StatusForbidden)
+}
+
+// UserLogin returns what the user of this process has for the registries of some images, in the format of Docker's
+// config.json, or nil. It looks where docker login writes, and then in the home of the user who has run sudo. A login
+// that cannot be read is left out, because the image may need none.
+func UserLogin(refs ...string) []byte {
+	keychains := []authn.Keychain{authn.DefaultKeychain}
+
+	if caller, err := user.Lookup(os.Getenv("SUDO_USER")); err == nil {
+		config, _ := os.ReadFile(caller.HomeDir + "/.docker/config.json") // Resolve fails then
+		keychains = append(keychains, loginKeychain{config})
+	}
+
+	auths := map[string]*authn.AuthConfig{}
+
+	for _, text := range refs {
+		ref, err := name.ParseReference(text)
+		if err != nil || apijail.IsBaseImage(text) {
+			continue
+		}
+
+		found, err := authn.NewMultiKeychain(keychains...).Resolve(ref.Context())
+		if err != nil || found == authn.Anonymous {
+			continue
+		}
+
+		if auth, err := found.Authorization(); err == nil {
+			auths[ref.Context().RegistryStr()] = auth
+		}
+	}
+
+	if len(auths) == 0 {
+		return nil
+	}
+
+	config, _ := json.Marshal(map[string]any{"auths": auths}) // plain data
+
+	return config
 }
 
 // A loginKeychain only reads the key auths. Credential helpers would let a Secret run programs of the host.

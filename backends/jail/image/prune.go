@@ -4,14 +4,45 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Prunable returns the images that could be pulled again, and those that have lost their name. An image with
-// several names is listed once.
-func (s *Store) Prunable(ctx context.Context) ([]Entry, error) {
+// resumeTime is how long the layers of an interrupted pull stay for another attempt.
+const resumeTime = time.Hour
+
+// MarkRun records that a workload, such as a service of an application, begins to run an image. The next Collect
+// stores that.
+func (s *Store) MarkRun(workload string, img *Image) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.history.run(workload, img.ID(), s.o.Now())
+}
+
+// Collect calls remove with the digest of each image that is no longer needed, and then removes the unused layers.
+// It does nothing during a pull or an import, and those wait for it.
+func (s *Store) Collect(ctx context.Context, needs Needs, remove func(digest string) error) error {
+	if !s.adding.TryLock() {
+		return nil
+	}
+	defer s.adding.Unlock()
+
+	garbage, err := s.findGarbage(ctx, needs)
+	for _, e := range garbage {
+		err = errors.Join(err, remove(e.Digest))
+	}
+
+	if due := s.pruneAt.Load(); due != nil && !due.After(s.o.Now()) {
+		_, pruneErr := s.pruneLayers(ctx)
+		err = errors.Join(err, pruneErr)
+	}
+
+	return err
+}
+
+func (s *Store) findGarbage(ctx context.Context, needs Needs) ([]Entry, error) {
 	list, err := s.List(ctx)
 	if err != nil {
 		return nil, err
@@ -20,42 +51,81 @@ func (s *Store) Prunable(ctx context.Context) ([]Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	now := s.o.Now()
+	s.history.observe(list, needs, now)
+
+	if s.history.unsaved {
+		err = s.saveIndex(ctx, s.names) // on a full disk, the garbage must still go
+	}
+
+	return except(list, func(e Entry) bool { return !s.history.isGarbage(e, needs, now) }), err
+}
+
+// except returns each OCI image once, unless stays is true for one of its names.
+func except(list []Entry, stays func(Entry) bool) []Entry {
 	skip := map[string]bool{}
-	for _, img := range s.names {
-		skip[img.ID()] = skip[img.ID()] || img.Repository == ""
+	for _, e := range list {
+		skip[e.ID] = skip[e.ID] || e.Digest == "" || stays(e)
 	}
 
 	return slices.DeleteFunc(list, func(e Entry) bool {
-		skipped := skip[e.ID] || !strings.HasPrefix(e.ID, idPrefix) || s.isPulling(e.ID)
+		skipped := skip[e.ID]
 		skip[e.ID] = true
 
 		return skipped
-	}), nil
+	})
 }
 
-// isPulling is called with s.mu held.
-func (s *Store) isPulling(id string) bool {
-	p := s.pulls["sha256:"+strings.TrimPrefix(id, idPrefix)]
+// Prunable returns the images that could be pulled again, and those that have lost their name. An image with
+// several names is listed once.
+func (s *Store) Prunable(ctx context.Context) ([]Entry, error) {
+	list, err := s.List(ctx)
 
-	return p != nil && !p.finished()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return except(list, func(e Entry) bool {
+		p := s.pulls[e.Digest]
+
+		return e.Imported || (p != nil && !p.finished())
+	}), err
 }
 
-// PruneLayers removes the cached layers of images that are neither here nor being pulled, as after an
-// interrupted pull. It returns their size in bytes.
+// PruneLayers removes the layers and downloads that no image has, and returns the size of those downloads in bytes.
+// During a pull or an import, which may rely on any layer, it leaves that to the next Collect.
 func (s *Store) PruneLayers(ctx context.Context) (int64, error) {
+	s.pruneIn(0)
+
+	if !s.adding.TryLock() {
+		return 0, nil
+	}
+	defer s.adding.Unlock()
+
+	return s.pruneLayers(ctx)
+}
+
+// pruneIn makes a Collect remove the unused layers after a delay.
+func (s *Store) pruneIn(delay time.Duration) { s.pruneAt.Store(new(s.o.Now().Add(delay))) }
+
+func (s *Store) pruneLayers(ctx context.Context) (int64, error) {
+	s.pruneAt.Store(nil)
+
 	all, err := s.o.Driver.Datasets.List(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return s.layers.release(func(id string) bool {
+	freed, err := s.blobs.release(func(id string) bool {
 		_, exists := all[s.dataset(id)]
 
-		return !exists && !s.isPulling(id)
+		return !exists
 	})
+
+	if layers := s.o.Driver.Layers; layers != nil {
+		err = errors.Join(err, layers.Prune(ctx))
+	}
+
+	return freed, err
 }
 
 // destroy removes the dataset of an image, and the layers that only it has.
@@ -65,7 +135,7 @@ func (s *Store) destroy(ctx context.Context, id string) error {
 		return err
 	}
 
-	_, err = s.layers.release(func(other string) bool { return other == id })
+	_, err = s.PruneLayers(ctx)
 
 	return err
 }

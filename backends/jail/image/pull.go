@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -14,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -80,18 +82,43 @@ func newTransport(o Options) (http.RoundTripper, error) {
 	return secureTransport{t, o.Insecure}, nil
 }
 
-// fetch gets the manifest and configuration. Layers are downloaded when they are read.
-func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error) {
+func (s *Store) parse(text string) (name.Reference, error) {
 	ref, err := name.ParseReference(text)
 	if err == nil && slices.Contains(s.o.Insecure, ref.Context().RegistryStr()) {
-		ref, err = name.ParseReference(text, name.Insecure)
+		return name.ParseReference(text, name.Insecure)
 	}
+
+	return ref, err
+}
+
+func (s *Store) remoteOptions(ctx context.Context, logins authn.Keychain) []remote.Option {
+	return []remote.Option{
+		remote.WithContext(ctx),
+		remote.WithPlatform(s.platform()),
+		remote.WithTransport(s.transport),
+		remote.WithAuthFromKeychain(logins),
+	}
+}
+
+// fetch gets the manifest and configuration. Layers are downloaded when they are read.
+func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error) {
+	ref, err := s.parse(text)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	found, err := remote.Get(ref, remote.WithContext(ctx), remote.WithPlatform(s.platform()),
-		remote.WithTransport(s.transport), remote.WithAuthFromKeychain(keychainOf(ctx)))
+	found, err := remote.Get(ref, s.remoteOptions(ctx, keychainOf(ctx))...)
+
+	// A login that has expired must not keep a public image away.
+	if isDenied(err) && len(loginsOf(ctx)) > 0 {
+		found, err = remote.Get(ref, s.remoteOptions(ctx, authn.DefaultKeychain)...)
+	}
+
+	if isDenied(err) {
+		err = fmt.Errorf("%w: if the name is right, run docker login %s, or put a login into ~/.docker/config.json",
+			err, ref.Context().RegistryStr())
+	}
+
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,12 +134,63 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 	}
 
 	img.Repository = ref.Context().Name()
+
+	if found.MediaType.IsIndex() {
+		s.rememberIndex(img, found.Digest.String())
+	}
+
 	return content, img, nil
 }
 
+func (s *Store) rememberIndex(img *Image, digest string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.history.touch(img.ID(), s.o.Now(), true)
+	s.history.update(img.ID(), func(entry *imageHistory) { entry.Index = digest })
+}
+
+// findUnchanged returns the image of a reference if the host has it already, and otherwise nil. It only sends a HEAD
+// request, which registries such as Docker Hub do not count as a pull.
+func (s *Store) findUnchanged(ctx context.Context, text string) *Image {
+	ref, err := s.parse(text)
+	if err != nil {
+		return nil
+	}
+
+	known := s.pulledFrom(ref.Context().Name())
+	if len(known) == 0 {
+		return nil
+	}
+
+	head, err := remote.Head(ref, s.remoteOptions(ctx, keychainOf(ctx))...)
+	if err != nil {
+		return nil // only the response to GET says why
+	}
+
+	return known[head.Digest.String()]
+}
+
+// pulledFrom returns the images of a repository by the digests that its registry may report.
+func (s *Store) pulledFrom(repository string) map[string]*Image {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	known := map[string]*Image{}
+
+	for _, img := range s.names {
+		if img.Repository == repository {
+			known[img.Digest] = img
+			known[s.history.Images[img.ID()].Index] = img
+		}
+	}
+
+	return known
+}
+
 // Resolve returns the image that a reference names, and changes nothing. It prefers an image
-// on this host, unless refresh is set and that image came from a registry. TAG@DIGEST finds an
-// imported image for as long as the tag points to it.
+// on this host, unless refresh is set and that image came from a registry. TAG@DIGEST also finds an
+// imported image.
 func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, error) {
 	s.mu.Lock()
 	local := s.names[canonical(ref)]
@@ -134,6 +212,10 @@ func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, 
 
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, stalled(timeout))
 	defer cancel()
+
+	if img := s.findUnchanged(ctx, ref); img != nil {
+		return img, nil
+	}
 
 	_, img, err := s.fetch(ctx, ref)
 	if err != nil {
@@ -247,8 +329,10 @@ func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 		s.slots <- struct{}{}
 		defer func() { <-s.slots }()
 
+		download := func(ctx context.Context) error { return s.download(ctx, img, p) }
+
 		keep := time.Duration(0)
-		if err := s.download(ctx, ref, img, p); err != nil {
+		if err := s.add(ctx, ref, img, download); err != nil {
 			p.err = newPullError(ctx, ref, err)
 			keep = retryInterval
 		}
@@ -260,59 +344,33 @@ func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 	return p
 }
 
-func (s *Store) download(ctx context.Context, ref string, img *Image, p *pull) error {
-	err := s.create(ctx, img.ID(), func(u *unpacker) error {
-		if img.Repository == "" {
-			return errors.New("the imported image is gone: import it again")
-		}
+func (s *Store) download(ctx context.Context, img *Image, p *pull) error {
+	if img.Repository == "" {
+		return errors.New("the imported image is gone: import it again")
+	}
 
-		watchdog := time.AfterFunc(s.o.Timeout, func() { p.cancel(stalled(s.o.Timeout)) })
-		defer watchdog.Stop()
+	// Only the registry has this deadline. The disk may take longer for what has arrived.
+	receiving, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 
-		content, _, err := s.fetch(ctx, img.Repository+"@"+img.Digest)
-		if err != nil {
-			return err
-		}
+	watchdog := time.AfterFunc(s.o.Timeout, func() { cancel(stalled(s.o.Timeout)) })
+	defer watchdog.Stop()
 
-		manifest, err := content.Manifest()
-		if err != nil {
-			return err
-		}
+	progress := func(n int, total int64) {
+		watchdog.Reset(s.o.Timeout)
+		p.complete.Add(int64(n))
+		p.total.Store(total)
+	}
 
-		if err := s.layers.claim(img, manifest.Layers); err != nil {
-			return err
-		}
+	content, _, err := s.fetch(receiving, img.Repository+"@"+img.Digest)
+	if err == nil {
+		e := extraction{store: s, image: img, content: content, blobs: s.blobs, progress: progress}
+		err = e.run(ctx)
+	}
 
-		u.cache = s.layers
-		u.leaveFree(s.layers.missing(manifest.Layers))
-
-		err = u.image(ctx, content, func(n int, total int64) {
-			watchdog.Reset(s.o.Timeout)
-			p.complete.Add(int64(n))
-			p.total.Store(total)
-		})
-		if err != nil {
-			return err
-		}
-
-		watchdog.Stop()
-		s.shareWithRelative(ctx, u.dir, s.layers.relatives(img, manifest.Layers))
-
-		return nil
-	})
 	if err != nil {
-		return err
+		return cmp.Or(context.Cause(receiving), err)
 	}
 
-	return s.tag(ctx, ref, img)
-}
-
-// shareWithRelative shares the files of a new image with the first of its relatives that is complete.
-func (s *Store) shareWithRelative(ctx context.Context, dir string, relatives []string) {
-	for _, id := range relatives {
-		if exists, _ := s.exists(ctx, id); exists { // sharing only saves space
-			shareFiles(ctx, dir, s.o.Driver.Datasets.Path(s.dataset(id)))
-			return
-		}
-	}
+	return nil
 }

@@ -33,6 +33,7 @@ func TestResolve_choosesAReleaseThatTheKernelRuns(t *testing.T) {
 	f.must(err)
 
 	store, err := image.Open(image.Options{
+		Now:     time.Now,
 		Driver:  driver.Driver{OS: "freebsd", Datasets: f.datasets},
 		Dir:     t.TempDir(),
 		Timeout: time.Minute,

@@ -15,7 +15,7 @@ import (
 // resume, so it gets the response for the whole layer.
 type resumingTransport struct {
 	next  http.RoundTripper
-	cache *layerCache
+	cache *blobCache
 }
 
 func (t resumingTransport) RoundTrip(r *http.Request) (*http.Response, error) {

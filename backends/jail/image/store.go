@@ -1,13 +1,14 @@
 // Package image pulls, imports and removes the images of a jail host.
 //
-// Each image is unpacked into one dataset, which the driver creates atomically, so an image
-// is either complete or absent after a crash.
+// Each image is one dataset, which the driver creates atomically, so an image is either complete or absent after a
+// crash. On Linux, the dataset only lists layers that images share. On FreeBSD, it has all files.
 package image
 
 import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -16,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -61,6 +64,8 @@ type Options struct {
 	MaxSize  int64         // of an unpacked image, in bytes
 	Timeout  time.Duration // for a registry that sends nothing
 	Release  string        // of the kernel, such as "15.1-RELEASE"; empty: that of this host
+
+	Now func() time.Time
 }
 
 // A Store manages the images of one host. It is safe for concurrent use.
@@ -68,20 +73,26 @@ type Store struct {
 	o         Options
 	files     *host.Tree
 	transport http.RoundTripper
-	layers    *layerCache
+	blobs     *blobCache
 	slots     chan struct{} // limits concurrent pulls
 	running   sync.WaitGroup
 
-	mu    sync.Mutex
-	names map[string]*Image // by canonical reference
-	pulls map[string]*pull  // by digest; active or recently failed
+	// adding is read-locked by each pull and import, and write-locked while unused images or layers are removed.
+	adding  sync.RWMutex
+	pruneAt atomic.Pointer[time.Time] // see pruneIn; nil if no layer is unused
+
+	mu      sync.Mutex
+	history history
+	names   map[string]*Image // by canonical reference
+	pulls   map[string]*pull  // by digest; active or recently failed
 }
 
 const indexFile = "/index.json"
 
 // index is the content of indexFile.
 type index struct {
-	Names map[string]*Image `json:"names"` // by canonical reference
+	Names   map[string]*Image `json:"names"` // by canonical reference
+	History history           `json:"history,omitzero"`
 }
 
 func indexFormat() statefile.Format {
@@ -95,7 +106,8 @@ func Open(o Options) (*Store, error) {
 		return nil, err
 	}
 
-	var stored index
+	stored := index{History: history{Images: map[string]imageHistory{}, Releases: map[string][]string{}}}
+
 	err = indexFormat().LoadFile(o.Dir+indexFile, &stored)
 	if statefile.IsCorrupt(err) {
 		return nil, fmt.Errorf("%w: remove the file to forget the image names; jails are not affected", err)
@@ -112,7 +124,7 @@ func Open(o Options) (*Store, error) {
 		return nil, err
 	}
 
-	layers, err := openLayerCache(o.Dir + "/layers")
+	blobs, err := openBlobCache(o.Dir + "/blobs")
 	if err != nil {
 		return nil, err
 	}
@@ -122,15 +134,20 @@ func Open(o Options) (*Store, error) {
 		return nil, err
 	}
 
-	return &Store{
+	s := &Store{
 		o:         o,
 		files:     files,
-		transport: resumingTransport{next: transport, cache: layers},
-		layers:    layers,
+		transport: resumingTransport{next: transport, cache: blobs},
+		blobs:     blobs,
+		history:   stored.History,
 		slots:     make(chan struct{}, 2),
 		names:     stored.Names,
 		pulls:     map[string]*pull{},
-	}, nil
+	}
+
+	s.pruneIn(resumeTime) // the last agent may have been killed during a pull
+
+	return s, nil
 }
 
 // Close cancels all pulls and waits for them.
@@ -173,11 +190,17 @@ func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image))
 	maps.Copy(next, s.names)
 	change(next)
 
-	if err := indexFormat().Save(ctx, s.files, indexFile, index{Names: next}, host.Attr{}); err != nil {
+	return s.saveIndex(ctx, next)
+}
+
+// saveIndex is called with s.mu held.
+func (s *Store) saveIndex(ctx context.Context, names map[string]*Image) error {
+	if err := indexFormat().Save(ctx, s.files, indexFile, index{Names: names, History: s.history}, host.Attr{}); err != nil {
 		return err
 	}
 
-	s.names = next
+	s.names = names
+	s.history.unsaved = false
 
 	return nil
 }
@@ -191,7 +214,38 @@ func (s *Store) Tagged(ref string) *Image {
 }
 
 func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
-	return s.updateIndex(ctx, func(names map[string]*Image) { names[canonical(ref)] = img })
+	return s.updateIndex(ctx, func(names map[string]*Image) {
+		// A control plane asks for an earlier import by its digest.
+		if old := names[canonical(ref)]; old != nil && old.Repository == "" {
+			names[canonical(ref+"@"+old.Digest)] = old
+			delete(names, canonical(ref+"@"+img.Digest))
+		}
+
+		names[canonical(ref)] = img
+		s.history.touch(img.ID(), s.o.Now(), true)
+	})
+}
+
+// add calls create unless the host has an image already, and then names it.
+func (s *Store) add(ctx context.Context, ref string, img *Image, create func(context.Context) error) error {
+	s.adding.RLock()
+	defer s.adding.RUnlock()
+
+	exists, err := s.exists(ctx, img.ID())
+	if err == nil && !exists {
+		err = create(ctx)
+	}
+
+	switch {
+	case err == nil:
+		return s.tag(ctx, ref, img)
+	case errors.Is(err, driver.ErrNoSpace), errors.Is(err, syscall.ENOSPC):
+		s.pruneIn(0)
+	default:
+		s.pruneIn(resumeTime)
+	}
+
+	return err
 }
 
 func (s *Store) platform() v1.Platform {
@@ -255,9 +309,10 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 // An Entry is one line of keel image list: an unpacked image under one of its names. Name is empty if no tag points to
 // it.
 type Entry struct {
-	ID     string
-	Name   string
-	Digest string
+	ID       string
+	Name     string
+	Digest   string
+	Imported bool // under this tag
 }
 
 // List returns the unpacked images, sorted by name.
@@ -283,7 +338,8 @@ func (s *Store) List(ctx context.Context) ([]Entry, error) {
 
 		for ref, img := range s.names {
 			if img.ID() == id {
-				list = append(list, Entry{id, ref, img.Digest})
+				isImported := img.Repository == "" && !strings.Contains(ref, "@")
+				list = append(list, Entry{ID: id, Name: ref, Digest: img.Digest, Imported: isImported})
 			}
 		}
 

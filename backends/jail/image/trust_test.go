@@ -26,7 +26,7 @@ func TestPull_keepsLayersPrivate(t *testing.T) {
 	f.push("linux", runtime.GOARCH, sharedLayer())
 	f.mustPull()
 
-	for _, path := range []string{f.dir + "/tmp", f.dir + "/layers", f.cached(sharedLayer())} {
+	for _, path := range []string{f.dir + "/tmp", f.dir + "/blobs", f.cached(sharedLayer())} {
 		if info, err := os.Stat(path); err != nil || info.Mode()&0o077 != 0 {
 			t.Errorf("%s is not private: %v", path, err)
 		}

@@ -2,6 +2,8 @@ package image
 
 import (
 	"archive/tar"
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -11,8 +13,9 @@ import (
 	"maps"
 	"os"
 	"strings"
+	"sync/atomic"
 
-	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/klauspost/compress/gzip"
 	"github.com/moby/go-archive"
 	"github.com/moby/go-archive/compression"
 
@@ -23,131 +26,59 @@ import (
 // entryCost is charged for each archive entry, so that the size limit also bounds inodes.
 const entryCost = 4096
 
+// bufferSize lets the download, the decompression and the extraction each do much at a time.
+const bufferSize = 256 << 10
+
+var errWrongDigest = errors.New("the content does not match its digest")
+
+// A budget is the disk space that one image may take. It is safe for concurrent use.
+type budget struct {
+	left     atomic.Int64 // bytes
+	exceeded error
+}
+
+// newBudget leaves MinFreeSpace, and the given bytes for what is written elsewhere.
+func (s *Store) newBudget(ctx context.Context, elsewhere int64) (*budget, error) {
+	free, err := s.o.Driver.Datasets.Free(ctx)
+	available := free - storage.MinFreeSpace - elsewhere
+
+	b := &budget{}
+	b.left.Store(min(available, s.o.MaxSize))
+
+	if available < s.o.MaxSize {
+		b.exceeded = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: run keel image prune, or remove volumes",
+			driver.ErrNoSpace, free>>20, storage.MinFreeSpace>>20)
+	} else {
+		b.exceeded = fmt.Errorf("the image unpacks to more than %d MiB: raise the agent's --max-image-size if that is expected",
+			s.o.MaxSize>>20)
+	}
+
+	return b, err
+}
+
+// spend charges one archive entry.
+func (b *budget) spend(size int64) error {
+	if size < 0 || size > b.left.Load() || b.left.Add(-size-entryCost) < 0 {
+		return b.exceeded
+	}
+
+	return nil
+}
+
 // An unpacker extracts untrusted archives into one directory.
 type unpacker struct {
-	dir      string
-	budget   int64 // remaining bytes
-	tooLarge error
-	free     int64       // on the disk, at the beginning
-	cache    *layerCache // nil for an image that is not downloaded
+	dir    string
+	budget *budget
+
+	// layer, if set, is the name of a layer that is stored by itself. Its whiteouts are then converted, not applied.
+	layer string
 	// plainOnly drops everything but regular files and directories.
 	plainOnly bool
 }
 
-func (s *Store) newUnpacker(ctx context.Context, dir string) (*unpacker, error) {
-	u := &unpacker{dir: dir, budget: s.o.MaxSize}
-	u.tooLarge = fmt.Errorf(
-		"the image unpacks to more than %d MiB: raise the agent's --max-image-size if that is expected",
-		s.o.MaxSize>>20)
-
-	var err error
-	u.free, err = s.o.Driver.Datasets.Free(ctx)
-	u.leaveFree(0)
-
-	return u, err
-}
-
-// leaveFree lowers the budget, so that MinFreeSpace is left after these bytes were written elsewhere.
-func (u *unpacker) leaveFree(bytes int64) {
-	if available := u.free - storage.MinFreeSpace - bytes; available < u.budget {
-		u.budget = available
-		u.tooLarge = fmt.Errorf("%w: %d MiB are free, and %d MiB must stay free: run keel image prune, or remove volumes",
-			driver.ErrNoSpace, u.free>>20, storage.MinFreeSpace>>20)
-	}
-}
-
-// create creates the dataset of an image, unless it exists.
-func (s *Store) create(ctx context.Context, id string, fill func(*unpacker) error) error {
-	return s.o.Driver.Datasets.Create(ctx, s.dataset(id), 0, func(dir string) error {
-		u, err := s.newUnpacker(ctx, dir)
-		if err != nil {
-			return err
-		}
-
-		return fill(u)
-	})
-}
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
-
-// image applies all layers and verifies their digests. progress receives the size of each
-// compressed chunk, and the total.
-func (u *unpacker) image(ctx context.Context, img v1.Image, progress func(n int, total int64)) error {
-	manifest, err := img.Manifest()
-	if err != nil {
-		return err
-	}
-
-	var total int64
-	for _, l := range manifest.Layers {
-		total += l.Size
-	}
-
-	count := writerFunc(func(p []byte) (int, error) {
-		progress(len(p), total)
-		return len(p), ctx.Err()
-	})
-	for _, l := range manifest.Layers {
-		if err := u.layer(ctx, img, l, count); err != nil {
-			return fmt.Errorf("%w (layer %s)", err, l.Digest)
-		}
-	}
-
-	return nil
-}
-
-func (u *unpacker) layer(ctx context.Context, img v1.Image, desc v1.Descriptor, count io.Writer) error {
-	if desc.Size > u.budget {
-		return u.tooLarge
-	}
-
-	layer, err := img.LayerByDigest(desc.Digest)
-	if err != nil {
-		return err
-	}
-
-	unpack := func(blob io.Reader) error { return u.blob(blob, desc, count) }
-
-	if u.cache == nil {
-		blob, err := layer.Compressed()
-		if err != nil {
-			return err
-		}
-		defer blob.Close() //nolint:errcheck // read-only
-
-		return unpack(blob)
-	}
-
-	// Waiting for another pull of this layer is no stall: that pull has its own timeout.
-	unlock, err := u.cache.lock(ctx, desc.Digest, func() { _, _ = count.Write(nil) })
-	if err != nil {
-		return err
-	}
-	defer unlock()
-
-	return u.cache.use(ctx, desc, layer.Compressed, unpack)
-}
-
-// blob extracts the content of a layer, and verifies its digest.
-func (u *unpacker) blob(content io.Reader, desc v1.Descriptor, count io.Writer) error {
-	sum := sha256.New()
-	err := u.archive(io.TeeReader(io.LimitReader(content, desc.Size), io.MultiWriter(sum, count)))
-	if err != nil {
-		return err
-	}
-
-	if hex.EncodeToString(sum.Sum(nil)) != desc.Digest.Hex {
-		return errors.New("the content does not match its digest")
-	}
-
-	return nil
-}
-
 // archive extracts a possibly compressed tar archive and reads it to its end.
-func (u *unpacker) archive(r io.Reader) error {
-	plain, err := compression.DecompressStream(r)
+func (u unpacker) archive(r io.Reader) error {
+	plain, err := decompress(r)
 	if err != nil {
 		return err
 	}
@@ -157,38 +88,79 @@ func (u *unpacker) archive(r io.Reader) error {
 	unpacked := make(chan error, 1)
 
 	go func() {
-		_, err := archive.UnpackLayer(u.dir, pr, &archive.TarOptions{
-			NoLchown:         os.Geteuid() != 0,
-			BestEffortXattrs: true,
-		})
+		err := u.extract(bufio.NewReaderSize(pr, bufferSize))
 
 		_ = pr.CloseWithError(err)
 		unpacked <- err
 	}()
 
-	// Reading past the end marker makes the decompressor verify its checksum.
-	limited := &io.LimitedReader{R: plain, N: u.budget}
-	err = u.filter(tar.NewReader(limited), tar.NewWriter(pw))
-	if err == nil {
-		_, err = io.Copy(io.Discard, limited)
-	}
-	if limited.N <= 0 {
-		err = u.tooLarge
-	}
-
+	err = u.copyVerified(pw, plain)
 	_ = pw.CloseWithError(err)
-	unpackErr := <-unpacked
 
-	if err != nil {
+	return cmp.Or(err, <-unpacked)
+}
+
+// decompress has a faster gzip than that of the library.
+func decompress(r io.Reader) (io.ReadCloser, error) {
+	buffered := bufio.NewReaderSize(r, bufferSize)
+
+	head, err := buffered.Peek(len("\x1f\x8b\x08"))
+
+	switch {
+	case err != nil && !errors.Is(err, io.EOF):
+		return nil, err
+	case compression.Detect(head) == compression.Gzip:
+		return gzip.NewReader(buffered)
+	default:
+		return compression.DecompressStream(buffered)
+	}
+}
+
+func (u unpacker) extract(filtered io.Reader) error {
+	options := &archive.TarOptions{NoLchown: os.Geteuid() != 0, BestEffortXattrs: true}
+
+	if u.layer == "" {
+		_, err := archive.UnpackLayer(u.dir, filtered, options)
 		return err
 	}
 
-	return unpackErr
+	options.WhiteoutFormat = archive.OverlayWhiteoutFormat
+
+	return archive.Unpack(filtered, u.dir, options)
+}
+
+// copyVerified filters an archive. It checks the name of a layer, or one image could replace the files of another.
+func (u unpacker) copyVerified(to io.Writer, plain io.Reader) error {
+	sum := sha256.New()
+	if u.layer != "" {
+		plain = io.TeeReader(plain, sum)
+	}
+
+	limited := &io.LimitedReader{R: plain, N: u.budget.left.Load()}
+	buffered := bufio.NewWriterSize(to, bufferSize)
+
+	err := u.filter(tar.NewReader(limited), tar.NewWriter(buffered))
+	if err == nil {
+		_, err = io.Copy(io.Discard, limited) // past the end marker, the decompressor verifies its checksum
+	}
+
+	switch {
+	case limited.N <= 0:
+		return u.budget.exceeded
+	case err != nil:
+		return err
+	case u.layer != "" && hex.EncodeToString(sum.Sum(nil)) != u.layer:
+		return errWrongDigest
+	default:
+		return buffered.Flush()
+	}
 }
 
 // filter copies an archive within the size budget. It drops device nodes, and extended
 // attributes that could control overlayfs or a security module.
-func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
+func (u unpacker) filter(in *tar.Reader, out *tar.Writer) error {
+	buffer := make([]byte, 32<<10)
+
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -198,11 +170,9 @@ func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
 			return err
 		}
 
-		if h.Size < 0 || h.Size > u.budget-entryCost {
-			return u.tooLarge
+		if err := u.budget.spend(h.Size); err != nil {
+			return err
 		}
-
-		u.budget -= h.Size + entryCost
 
 		switch h.Typeflag {
 		case tar.TypeGNUSparse:
@@ -237,7 +207,7 @@ func (u *unpacker) filter(in *tar.Reader, out *tar.Writer) error {
 			return err
 		}
 
-		if _, err := io.Copy(out, in); err != nil {
+		if _, err := io.CopyBuffer(out, in, buffer); err != nil {
 			return err
 		}
 	}

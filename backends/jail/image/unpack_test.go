@@ -20,7 +20,8 @@ func TestFilter_dropsDevicesAndTheAttributesOfAHost(t *testing.T) {
 	var in, out bytes.Buffer
 
 	w := tar.NewWriter(&in)
-	u := unpacker{budget: 1 << 20}
+	u := unpacker{budget: &budget{}}
+	u.budget.left.Store(1 << 20)
 
 	err := errors.Join(
 		w.WriteHeader(&tar.Header{Name: "mem", Typeflag: tar.TypeChar}),

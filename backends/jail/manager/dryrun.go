@@ -120,6 +120,9 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 	}
 
 	admitted, _ := planned.get(name)
+	if v.Unchanged && actual.status.Running {
+		return v, nil
+	}
 
 	return v, r.checkFirstStart(ctx, admitted.record)
 }
@@ -129,7 +132,7 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	options := r.admission.options
 	latest := cmp.Or(record.Next, &record)
 
-	unfit := latest.workload().CheckImage(options.imagePath(*latest))
+	unfit := options.checkImage(*latest)
 	if unfit == nil || isOneOff(record.Spec) { // whose exit status tells
 		return nil
 	}

@@ -58,6 +58,7 @@ func openState(t *testing.T, dir string) *fixture {
 	b.do(err)
 
 	b.images, err = jailimage.Open(jailimage.Options{
+		Now:     time.Now,
 		Driver:  b.machine.Driver(),
 		Parent:  pool + "/keel",
 		Dir:     dir + "/images",

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -12,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Images lists the host's images and the jails that use them.
@@ -76,6 +78,11 @@ func (m *Manager) pruneImages(ctx context.Context) (pruned jailapi.Pruned, err e
 		return pruned, err
 	}
 
+	pruned.PartialBytes, err = m.options.Images.PruneLayers(ctx)
+	if err != nil {
+		return pruned, err
+	}
+
 	for _, e := range entries {
 		err := m.deleteImage(ctx, e.Digest)
 
@@ -87,9 +94,71 @@ func (m *Manager) pruneImages(ctx context.Context) (pruned jailapi.Pruned, err e
 		}
 	}
 
-	pruned.PartialBytes, err = m.options.Images.PruneLayers(ctx)
+	return pruned, nil
+}
 
-	return pruned, err
+// imageInterval is the time between two looks for unused images, unless a jail has changed.
+const imageInterval = time.Minute
+
+func (m *Manager) collectImagesRegularly(ctx context.Context) {
+	var seen uint64
+	var last time.Time
+
+	for m.options.Images != nil && wait.Sleep(ctx, interval) == nil {
+		version := m.registry.specVersion()
+		if version == seen && m.options.Now().Sub(last).Abs() < imageInterval {
+			continue
+		}
+
+		seen = version
+		last = m.options.Now()
+
+		if result := m.collectImages(ctx); result.Changed || result.Err != nil {
+			m.options.Done(result)
+		}
+	}
+}
+
+// collectImages removes the images that neither a jail nor a rollback needs. See image.Store.Collect.
+func (m *Manager) collectImages(ctx context.Context) drift.Result {
+	result := drift.Result{Target: "images"}
+
+	needs, isKnown := m.neededImages(ctx)
+	if !isKnown {
+		return result
+	}
+
+	result.Err = m.options.Images.Collect(ctx, needs, func(digest string) error {
+		if err := m.deleteImage(ctx, digest); err != nil {
+			return ignore(err, driver.ErrBusy)
+		}
+
+		result.Changed = true
+		result.Steps = append(result.Steps, drift.Outcome{Step: drift.Step{Text: "remove image " + digest}, Changed: true})
+
+		return nil
+	})
+
+	return result
+}
+
+// neededImages knows nothing while a record is unreadable or the control plane is away. Others report both.
+func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown bool) {
+	var err error
+	if m.options.ClusterImages != nil {
+		needs.Digests, err = m.options.ClusterImages(ctx)
+	}
+
+	for _, record := range m.registry.records() {
+		if record.Image != nil {
+			needs.Digests = append(needs.Digests, record.Image.Digest)
+			needs.Workloads = append(needs.Workloads, record.workloadName())
+		}
+	}
+
+	isUnreadable := func(e *entry) bool { return e.readErr != nil }
+
+	return needs, err == nil && !slices.ContainsFunc(m.registry.all(), isUnreadable)
 }
 
 // pullPollInterval is how often a jail checks on the pull of its image.

@@ -59,6 +59,9 @@ type Options struct {
 	// WithLease, if set, calls create while no other node of the cluster creates the same backup repository.
 	WithLease func(ctx context.Context, repository string, create func(context.Context) error) error
 
+	// ClusterImages, if set, returns the digests of the images that a control plane may assign to this node.
+	ClusterImages func(context.Context) ([]string, error)
+
 	// LastLines, if set, returns the end of a jail's output, by its name on the host.
 	LastLines func(name string) string
 
@@ -184,7 +187,7 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.Run(ctx, m.workers.dispatch, m.collector.run, m.presence.run, m.Volumes.Run)
+	m.tasks.Run(ctx, m.workers.dispatch, m.collector.run, m.collectImagesRegularly, m.presence.run, m.Volumes.Run)
 
 	return ctx.Err()
 }

@@ -61,6 +61,10 @@ func (p *provisionPlan) cloneRoot() {
 			return err
 		}
 
+		if p.t.rec.Image != nil {
+			p.t.Images.MarkRun(p.t.rec.workloadName(), p.t.rec.Image)
+		}
+
 		return datasets.Clone(ctx, image, root, quota)
 	}
 
@@ -282,7 +286,9 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 }
 
 func (t *target) fillFromImage(ctx context.Context, v apijail.Volume, dir string) error {
-	return t.Driver.CopyDirectory(ctx, t.imagePath(t.rec), v.MountPath, dir, t.rec.workload().Command().User)
+	return t.readImage(t.rec, func(image string) error {
+		return t.Driver.CopyDirectory(ctx, image, v.MountPath, dir, t.rec.workload().Command().User)
+	})
 }
 
 func (p *provisionPlan) setQuota(field, dataset string, quota apijail.Memory, at ...string) {

@@ -217,6 +217,16 @@ func (r Record) withNext() []Record {
 
 func (r Record) name() string { return r.Spec.Metadata.Name }
 
+// workloadName is the same for all replicas and jobs of a service.
+func (r Record) workloadName() string {
+	metadata := r.Spec.Metadata
+	if component := metadata.Labels[apijail.ComponentLabel]; component != "" {
+		return metadata.Application() + "/" + component
+	}
+
+	return cmp.Or(metadata.Labels[clusterapi.ServiceLabel], metadata.Name)
+}
+
 func (r Record) rootName() string { return rootName(r.name(), r.Instance) }
 
 func (r Record) address() string { return cmp.Or(r.Spec.Spec.Network.Address, r.Address) }

@@ -21,7 +21,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 		return nil
 	}
 
-	if err := next.workload().CheckImage(o.imagePath(next)); err != nil {
+	if err := o.checkImage(next); err != nil {
 		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
 			old.name(), next.Spec.Spec.Image, err)
 	}
@@ -44,8 +44,13 @@ func newVolumes(r Record, existing []string) []apijail.Volume {
 	})
 }
 
-func (o *Options) imagePath(r Record) string {
-	return o.Driver.Datasets.Path(imageDataset(o.Pool, r.imageID()))
+func (o *Options) readImage(r Record, read func(dir string) error) error {
+	return o.Driver.ReadImage(imageDataset(o.Pool, r.imageID()), read)
+}
+
+// checkImage returns what its image lacks for a jail. It accepts an image that is not here yet.
+func (o *Options) checkImage(r Record) error {
+	return ignore(o.readImage(r, r.workload().CheckImage), driver.ErrNotFound)
 }
 
 // checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
@@ -97,7 +102,12 @@ func (o *Options) findWritten(ctx context.Context, r Record, dir string, except 
 		return "", err
 	}
 
-	file, err := o.Driver.FindChanged(ctx, o.Driver.Datasets.Path(dataset), o.imagePath(r), dir, skip)
+	var file string
+
+	err := o.readImage(r, func(image string) (err error) {
+		file, err = o.Driver.FindChanged(ctx, o.Driver.Datasets.Path(dataset), image, dir, skip)
+		return err
+	})
 	if err != nil {
 		return "", fmt.Errorf("look for data in %s of jail %s: %w", dir, r.name(), err)
 	}

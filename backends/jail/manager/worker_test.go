@@ -52,7 +52,7 @@ func runLiveAfter(t *testing.T, prepare func(*fixture), test func(*live)) {
 		options.Subnet = netip.MustParsePrefix("10.77.0.0/24")
 
 		var err error
-		options.Images, err = jailimage.Open(jailimage.Options{Driver: options.Driver, Parent: pool + "/keel", Dir: t.TempDir()})
+		options.Images, err = jailimage.Open(jailimage.Options{Now: time.Now, Driver: options.Driver, Parent: pool + "/keel", Dir: t.TempDir()})
 		b.do(err)
 		defer func() { b.do(options.Images.Close()) }()
 

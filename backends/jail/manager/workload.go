@@ -51,9 +51,9 @@ func (t *target) config() (driver.Config, error) {
 	}
 
 	if needsDefault(hostsPath) {
-		imageRoot := t.imagePath(t.rec)
+		baseImage := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
 
-		hosts, provided, err := t.hostsFiles.fileOf(t.rec, imageRoot, c.Root)
+		hosts, provided, err := t.hostsFiles.fileOf(t.rec, baseImage, c.Root)
 		if err != nil {
 			return c, err
 		}

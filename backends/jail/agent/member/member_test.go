@@ -185,7 +185,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 
 		simulated := simulatedHost(t)
 		simulated.Driver = machine.Driver()
-		simulated.Images = must(image.Open(image.Options{Driver: simulated.Driver, Parent: "zroot/keel", Dir: t.TempDir()}))
+		simulated.Images = must(image.Open(image.Options{Now: time.Now, Driver: simulated.Driver, Parent: "zroot/keel", Dir: t.TempDir()}))
 		defer func() { must(0, simulated.Images.Close()) }()
 
 		o := options(t)

@@ -215,3 +215,10 @@ func ReadError(res *http.Response) error {
 
 	return jailapi.NewError(jailapi.Reason(res.StatusCode), cmp.Or(body.Message, res.Status))
 }
+
+// NeededImages calls [jailapi.GetNeededImages]. The client must be that of a node.
+func (c *Client) NeededImages(ctx context.Context) (digests []string, err error) {
+	err = c.Call(ctx, jailapi.GetNeededImages, c.context.Load().Name, nil, &digests)
+
+	return digests, err
+}

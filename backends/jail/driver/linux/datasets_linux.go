@@ -13,14 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
 
 // A dataset is a directory with its properties in meta.json and its content in fs. For a clone,
-// fs is an overlay of upper on the image's fs. Datasets are created and destroyed in tmpDir, so
+// fs is an overlay of upper on the image's layers. Datasets are created and destroyed in tmpDir, so
 // that they appear and disappear by one rename.
 type datasets struct{ *system }
 
@@ -34,6 +33,8 @@ const (
 type datasetProperties struct {
 	Quota  int64  `json:"quota"`
 	Origin string `json:"origin,omitempty"`
+
+	Layers []string `json:"layers,omitempty"` // of an OCI image, the lowest first
 }
 
 const namePrefix = Pool + "/keel/"
@@ -205,16 +206,12 @@ func (s *system) mountRoot(root string) error {
 		return err
 	}
 
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", datasets{s}.Path(set.Origin), dir)
-	if userns.IsNested() {
-		options += ",userxattr" // or the jail could not remove a directory of its image
+	lower, err := layers{s}.lowerDirs(set.Origin)
+	if err != nil {
+		return err
 	}
 
-	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
-		return fmt.Errorf("mount the overlay of %s: %w: see dmesg, and put --state-dir on a file system such as ext4 or XFS", set.Origin, err)
-	}
-
-	return nil
+	return mountOverlay(lower, dir, root)
 }
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err error) {
@@ -243,7 +240,7 @@ func (d datasets) mayBeClone(name string) bool {
 
 func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	all, err := d.List(ctx)
-	isImage := strings.HasPrefix(name, namePrefix+"base/") || strings.HasPrefix(name, namePrefix+"oci/")
+	isImage := strings.HasPrefix(name, namePrefix+"base/") || isOCIImage(name)
 
 	for other, set := range all {
 		switch {
@@ -278,8 +275,13 @@ func (d datasets) Destroy(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	trash := d.DataDir + tmpDir + "/" + rand.Text()
-	if err := os.Rename(d.dir(name), trash); err != nil {
+	return d.discard(ctx, d.dir(name))
+}
+
+// discard removes a directory so that a crash leaves nothing incomplete under its name.
+func (s *system) discard(ctx context.Context, dir string) error {
+	trash := s.DataDir + tmpDir + "/" + rand.Text()
+	if err := os.Rename(dir, trash); err != nil {
 		return err
 	}
 

@@ -50,7 +50,12 @@ func New(o Options) (driver.Driver, error) {
 		return driver.Driver{}, err
 	}
 
-	for _, dir := range []string{o.DataDir + tmpDir, o.RunDir + "/jails", o.RunDir + "/mounts", o.RunDir + stagingDir} {
+	dirs := []string{
+		o.DataDir + tmpDir, o.DataDir + layersDir,
+		o.RunDir + "/jails", o.RunDir + "/mounts", o.RunDir + stagingDir, o.RunDir + viewsDir,
+	}
+
+	for _, dir := range dirs {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return driver.Driver{}, err
 		}
@@ -77,6 +82,7 @@ func New(o Options) (driver.Driver, error) {
 	s.firewall = firewall.New(o.RunDir)
 	s.local = &localServer{system: s}
 	s.cgroups.thawAll()
+	layers{s}.removeViews()
 
 	return driver.Driver{
 		OS:                 "linux",
@@ -84,6 +90,7 @@ func New(o Options) (driver.Driver, error) {
 		UnenforcedLimits:   s.cgroups.unenforced(),
 		Jails:              jails{s},
 		Datasets:           datasets{s},
+		Layers:             layers{s},
 		Mounts:             mounts{s},
 		Network:            network{s},
 		Snapshots:          snapshots{s},

@@ -232,8 +232,15 @@ func (s *system) removeFileMountPoint(root, path string) error {
 		return err
 	}
 
-	if _, err := os.Lstat(datasets{s}.Path(set.Origin) + inside); !errors.Is(err, os.ErrNotExist) {
+	lower, err := layers{s}.lowerDirs(set.Origin)
+	if err != nil {
 		return err
+	}
+
+	for _, layer := range lower {
+		if _, err := os.Lstat(layer + inside); !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
 	}
 
 	for _, file := range []string{target, dataset + "/upper" + inside} {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/overlay"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
@@ -137,7 +138,12 @@ func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) 
 		return u.mountRoot(root)
 	}
 
-	return ids.MountOverlay(ctx, datasets(u).Path(set.Origin), dir, root)
+	lower, err := layers(u).lowerDirs(set.Origin)
+	if err != nil {
+		return err
+	}
+
+	return ids.MountOverlay(ctx, overlay.Overlay{Lower: lower, Dir: dir}, root)
 }
 
 // release undoes prepare, except for the mount of the root.

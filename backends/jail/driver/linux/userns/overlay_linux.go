@@ -10,22 +10,23 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver/linux/overlay"
 )
 
 // overlayOwner owns the work directory and the whiteouts on disk. overlayfs creates them as the host's root, and is
 // read-only unless that has an ID too.
 const overlayOwner = math.MaxInt32
 
-// MountOverlay mounts an overlay at target whose files have the IDs of the range. dir has the directories upper and
-// work.
-func (r Range) MountOverlay(ctx context.Context, lower, dir, target string) error {
-	overlay, err := r.openOverlay(ctx, lower, dir)
+// MountOverlay mounts a writable overlay at target whose files have the IDs of the range.
+func (r Range) MountOverlay(ctx context.Context, layers overlay.Overlay, target string) error {
+	tree, err := r.openOverlay(ctx, layers)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(overlay) //nolint:errcheck // O_PATH
+	defer unix.Close(tree) //nolint:errcheck // O_PATH
 
-	return attach(overlay, target)
+	return attach(tree, target)
 }
 
 func attach(tree int, target string) error {
@@ -34,19 +35,19 @@ func attach(tree int, target string) error {
 
 // openOverlay returns an overlay that is not attached. Before Linux 6.15 its layers must be, so they are mounted
 // in a namespace that leaves nothing behind.
-func (r Range) openOverlay(ctx context.Context, lower, dir string) (overlay int, err error) {
+func (r Range) openOverlay(ctx context.Context, layers overlay.Overlay) (tree int, err error) {
+	dir := layers.Dir
 	mapping := r.mapping() + fmt.Sprintln(overlayOwner, 0, 1)
 
 	err = withNamespaces(ctx, mapping, func(namespaces string) error {
 		return inOwnMountNamespace(func() (err error) {
-			for _, layer := range []string{lower, dir} {
+			for _, layer := range append([]string{dir}, layers.Lower...) {
 				if err := shiftInPlace(layer, namespaces+"/user"); err != nil {
 					return fmt.Errorf("%s: %w", layer, err)
 				}
 			}
 
-			options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", lower, dir)
-			if err := unix.Mount("overlay", dir, "overlay", unix.MS_NODEV, options); err != nil {
+			if err := layers.Mount(dir); err != nil {
 				return fmt.Errorf("mount an overlay of idmapped layers: %w: that needs Linux 5.19 or later", err)
 			}
 
@@ -54,13 +55,13 @@ func (r Range) openOverlay(ctx context.Context, lower, dir string) (overlay int,
 				return errors.New("an overlay of idmapped layers is read-only: free space on the disk, or see dmesg")
 			}
 
-			overlay, err = openTree(dir)
+			tree, err = openTree(dir)
 
 			return err
 		})
 	})
 
-	return overlay, err
+	return tree, err
 }
 
 func openTree(path string) (int, error) {

@@ -63,7 +63,7 @@ func (f *fixture) mustPull() {
 }
 
 func (f *fixture) cached(layer []byte) string {
-	return fmt.Sprintf("%s/layers/%x", f.dir, sha256.Sum256(layer))
+	return fmt.Sprintf("%s/blobs/%x", f.dir, sha256.Sum256(layer))
 }
 
 func (f *fixture) isCached(layer []byte) bool {

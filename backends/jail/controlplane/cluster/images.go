@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// NeededImages returns the digests of a node's images that it may need for a failover or a rollback. An imported
+// image could not be pulled again, so it counts for every revision.
+func (n Nodes) NeededImages(name string) ([]string, error) {
+	node := n.state.Nodes[name]
+	if node == nil || !node.Alive() || !node.HasInventory() {
+		return nil, jailapi.Conflict.Errorf("node %s has not reported its images", name)
+	}
+
+	needed := map[string]bool{}
+
+	need := func(image clusterapi.Image) {
+		_, digest, _ := strings.Cut(image.Ref, "@")
+		needed[digest] = true
+	}
+
+	for _, jail := range n.state.Standalone {
+		need(jail.Image)
+	}
+
+	for _, service := range n.state.Services {
+		need(service.Image)
+
+		for _, revision := range service.Revisions {
+			if revision.Image.Local != "" || revision.Rollout.Revision == service.Rollout.Good {
+				need(revision.Image)
+			}
+		}
+	}
+
+	return slices.DeleteFunc(slices.Clone(node.Report.Images), func(digest string) bool { return !needed[digest] }), nil
+}

@@ -1,0 +1,180 @@
+package linux
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux/overlay"
+	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
+	"github.com/tlspu/keel/backends/jail/storage/filework"
+)
+
+// layers implements [driver.Layers]. Like a dataset, a layer appears and disappears by one rename.
+type layers struct{ *system }
+
+const (
+	layersDir = "/layers/" // in DataDir
+	viewsDir  = "/views/"  // in RunDir
+)
+
+func (l layers) dir(layer string) string { return l.DataDir + layersDir + layer }
+
+func (l layers) Has(layer string) bool {
+	_, err := os.Lstat(l.dir(layer))
+
+	return err == nil
+}
+
+func (l layers) Create(ctx context.Context, layer string, fill func(dir string) error) error {
+	if l.Has(layer) {
+		return nil
+	}
+
+	tmp := l.DataDir + tmpDir + "/" + rand.Text()
+	if err := makePublicDir(tmp); err != nil {
+		return err
+	}
+
+	err := fill(tmp)
+	if err == nil {
+		err = syncPath(tmp, unix.Syncfs)
+	}
+
+	if err == nil {
+		err = os.Rename(tmp, l.dir(layer))
+	}
+
+	if err != nil {
+		_ = filework.RemoveAll(context.WithoutCancel(ctx), tmp) // the next agent removes what is left
+	}
+
+	// Another image may have brought it meanwhile, in another compression.
+	if l.Has(layer) {
+		return nil
+	}
+
+	return err
+}
+
+func (l layers) Stack(ctx context.Context, image string, stacked []string) error {
+	if err := syncPath(l.dir(""), unix.Fsync); err != nil {
+		return err
+	}
+
+	err := datasets(l).create(ctx, image, datasetProperties{Layers: stacked}, func(dir string) error {
+		// By this file, many entrypoints decide whether they run in a container.
+		return os.WriteFile(dir+contentDir+"/.dockerenv", nil, 0o644)
+	})
+	if errors.Is(err, driver.ErrExists) {
+		return nil
+	}
+
+	return err
+}
+
+// lowerDirs returns the directories that make up an image, the topmost first. The last is its Path.
+func (l layers) lowerDirs(image string) (dirs []string, err error) {
+	var set datasetProperties
+
+	if isOCIImage(image) {
+		if err := loadState(datasets(l).dir(image)+metaFile, &set); err != nil {
+			return nil, fmt.Errorf("read the layers of image %s: %w", image, err)
+		}
+	}
+
+	// overlayfs refuses a directory twice. The higher one hides all of the lower one anyway.
+	for _, layer := range slices.Backward(set.Layers) {
+		if !slices.Contains(dirs, l.dir(layer)) {
+			dirs = append(dirs, l.dir(layer))
+		}
+	}
+
+	return append(dirs, datasets(l).Path(image)), nil
+}
+
+func isOCIImage(dataset string) bool { return strings.HasPrefix(dataset, namePrefix+"oci/") }
+
+// View keeps no mount, because du and backup programs would count the layers once more for each image.
+func (l layers) View(image string, read func(dir string) error) error {
+	lower, err := l.lowerDirs(image)
+	if err != nil {
+		return err
+	}
+
+	if len(lower) == 1 {
+		return read(lower[0])
+	}
+
+	view, err := os.MkdirTemp(l.RunDir+viewsDir, "")
+	if err != nil {
+		return err
+	}
+	defer removeView(view)
+
+	if err := mountOverlay(lower, "", view); err != nil {
+		return err
+	}
+
+	return read(view)
+}
+
+func mountOverlay(lower []string, dir, target string) error {
+	err := overlay.Overlay{Lower: lower, Dir: dir, UserXattr: userns.IsNested()}.Mount(target)
+	if err != nil {
+		return fmt.Errorf("mount the overlay of the image: %w: "+
+			"see dmesg, and put --state-dir on a file system such as ext4 or XFS", err)
+	}
+
+	return nil
+}
+
+// removeView reports no error: the next agent tries again.
+func removeView(view string) {
+	_ = unix.Unmount(view, unix.MNT_DETACH)
+	_ = os.Remove(view)
+}
+
+// removeViews removes those that a killed agent has left.
+func (l layers) removeViews() {
+	views, _ := listDir(l.RunDir + viewsDir) // as in removeView
+
+	for _, view := range views {
+		removeView(l.RunDir + viewsDir + view)
+	}
+}
+
+// Prune removes nothing while the layers of any image are unknown.
+func (l layers) Prune(ctx context.Context) error {
+	all, err := datasets(l).List(ctx)
+	if err != nil {
+		return err
+	}
+
+	unused, err := listDir(l.dir(""))
+	if err != nil {
+		return err
+	}
+
+	for dataset := range all {
+		used, err := l.lowerDirs(dataset)
+		if err != nil {
+			return err
+		}
+
+		unused = slices.DeleteFunc(unused, func(layer string) bool { return slices.Contains(used, l.dir(layer)) })
+	}
+
+	for _, layer := range unused {
+		err = errors.Join(err, l.discard(ctx, l.dir(layer)))
+	}
+
+	return err
+}

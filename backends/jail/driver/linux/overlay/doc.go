@@ -1,0 +1,2 @@
+// Package overlay mounts overlayfs. See https://docs.kernel.org/filesystems/overlayfs.html.
+package overlay

@@ -1,0 +1,191 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A blobCache keeps the compressed layers of pulled images, so that no byte is downloaded twice. Where
+// layers are stacked, it keeps each only until that is unpacked. Its directory has these files:
+//
+//	LAYER        the layer with this digest, or as much of it as has arrived
+//	LAYER+IMAGE  an empty file for each image that has the layer
+//
+// Nothing is synced, because the digest of a layer is checked whenever it is used.
+type blobCache struct {
+	dir string
+
+	mu      sync.Mutex
+	reading map[string]bool // by layer
+}
+
+func openBlobCache(dir string) (*blobCache, error) {
+	return &blobCache{dir: dir, reading: map[string]bool{}}, os.MkdirAll(dir, 0o700)
+}
+
+func (c *blobCache) path(layer v1.Hash) string { return c.dir + "/" + layer.Hex }
+
+func (c *blobCache) remove(layer v1.Hash) error { return os.Remove(c.path(layer)) }
+
+// size returns how many bytes of a layer are here.
+func (c *blobCache) size(layer v1.Hash) int64 {
+	info, err := os.Stat(c.path(layer))
+	if err != nil {
+		return 0
+	}
+
+	return info.Size()
+}
+
+// missing returns how many bytes of the layers must still be downloaded.
+func (c *blobCache) missing(layers []v1.Descriptor) (bytes int64) {
+	const largest = 1 << 50 // so that the sizes of a hostile manifest cannot overflow
+
+	for _, layer := range layers {
+		bytes = min(largest, bytes+min(largest, max(0, layer.Size-c.size(layer.Digest))))
+	}
+
+	return bytes
+}
+
+// claim records that an image has these layers, which keeps them from being removed.
+func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, layer := range layers {
+		if err := os.WriteFile(c.path(layer.Digest)+"+"+img.hex(), nil, 0o600); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// release withdraws the claims of the images that gone selects by their ID, and removes the layers that have no
+// other. It returns their size.
+func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	entries, err := os.ReadDir(c.dir)
+	if err != nil {
+		return 0, err
+	}
+
+	claimed := map[string]bool{}
+	for _, entry := range entries {
+		layer, image, isClaim := strings.Cut(entry.Name(), "+")
+
+		switch {
+		case !isClaim:
+		case gone(idPrefix + image):
+			err = errors.Join(err, os.Remove(c.dir+"/"+entry.Name()))
+		default:
+			claimed[layer] = true
+		}
+	}
+
+	unclaimed := slices.DeleteFunc(entries, func(entry os.DirEntry) bool {
+		return strings.Contains(entry.Name(), "+") || claimed[entry.Name()] || c.reading[entry.Name()]
+	})
+
+	for _, entry := range unclaimed {
+		freed += c.size(v1.Hash{Hex: entry.Name()})
+		err = errors.Join(err, os.RemoveAll(c.dir+"/"+entry.Name()))
+	}
+
+	return freed, err
+}
+
+// lock waits until no other pull reads a layer, and calls waiting meanwhile.
+func (c *blobCache) lock(ctx context.Context, layer v1.Hash, waiting func()) (unlock func(), err error) {
+	err = wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		waiting()
+
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		free := !c.reading[layer.Hex]
+		c.reading[layer.Hex] = true
+
+		return free, nil
+	})
+
+	unlock = func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		delete(c.reading, layer.Hex)
+	}
+
+	return unlock, err
+}
+
+// use passes a layer to consume, which must check its digest. It calls download unless the layer is complete.
+// What has arrived is kept if the download is interrupted, and removed after any other error. The caller holds
+// the layer's lock.
+func (c *blobCache) use(
+	ctx context.Context,
+	layer v1.Descriptor,
+	download func() (io.ReadCloser, error),
+	consume func(io.Reader) error,
+) error {
+	file, err := os.OpenFile(c.path(layer.Digest), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // see blobCache
+
+	var content io.Reader = file
+	remote := &watchedReader{}
+
+	if c.size(layer.Digest) < layer.Size {
+		body, err := download()
+		if err != nil {
+			return err
+		}
+		defer body.Close() //nolint:errcheck // read-only
+
+		// A resumed download begins with the bytes that are here, and writes them again.
+		remote.from = body
+		content = io.TeeReader(remote, file)
+	}
+
+	err = consume(content)
+
+	cutShort := remote.failed && remote.count < layer.Size
+	if err != nil && !cutShort && ctx.Err() == nil {
+		if removeErr := os.Remove(file.Name()); !host.IsMissing(removeErr) {
+			return errors.Join(err, removeErr)
+		}
+	}
+
+	return err
+}
+
+// A watchedReader remembers how far it came.
+type watchedReader struct {
+	from   io.Reader
+	count  int64
+	failed bool
+}
+
+func (r *watchedReader) Read(p []byte) (int, error) {
+	n, err := r.from.Read(p)
+	r.count += int64(n)
+	r.failed = r.failed || err != nil
+
+	return n, err
+}
