@@ -52,17 +52,25 @@ func ascii(text []byte) []byte {
 
 // WriteTable writes rows as aligned columns; the first row is the heading.
 func WriteTable(w io.Writer, rows [][]string) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var aligned strings.Builder
+
+	t := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = document.Printable(cell)
 		}
 
-		line := strings.TrimRight(strings.Join(row, "\t"), "\t")
-		if _, err := fmt.Fprintln(t, line); err != nil {
+		// A row without its empty cells would end their columns, and the rows below would get other widths.
+		_, _ = fmt.Fprintln(t, strings.Join(row, "\t")) // a Builder does not fail
+	}
+
+	_ = t.Flush()
+
+	for line := range strings.Lines(aligned.String()) {
+		if _, err := fmt.Fprintln(w, strings.TrimRight(line, " \n")); err != nil {
 			return err
 		}
 	}
 
-	return t.Flush()
+	return nil
 }
