@@ -81,3 +81,11 @@ func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
 
 	return Event{}, false
 }
+
+// The labels by which a control plane has an agent monitor a new replica. See jailapi.JailStatus.Monitoring.
+const (
+	// MonitorLabel is how long its probes must succeed, such as "10s".
+	MonitorLabel = "keel.tlspu.io/monitor"
+	// UpdateLabel is "true" if it has no new data to initialize, so that its first check need not wait.
+	UpdateLabel = "keel.tlspu.io/update"
+)

@@ -14,6 +14,8 @@ const (
 	ComponentLabel = "keel.tlspu.io/component"
 	// OneOffLabel is "true" on what keel compose run has created.
 	OneOffLabel = "keel.tlspu.io/one-off"
+	// HostFilesLabel lists the files outside the project whose content a workload gets, separated by colons.
+	HostFilesLabel = "keel.tlspu.io/host-files"
 )
 
 // Application returns the name of the application that a document belongs to, or "".
@@ -36,7 +38,7 @@ func (m Metadata) inheritedLabels() map[string]string {
 func NeedsNewRoot(old, next *Spec) bool {
 	concernsCommand := func(d difference) bool {
 		switch d.path {
-		case "dependsOn", "updateTrial", "recreateOnChange", "imagePullSecrets":
+		case "dependsOn", "updateTrial", "autoRollback", "recreateOnChange", "imagePullSecrets":
 			return false
 		case "volumes":
 			return slices.Contains(d.changes, Recreate)

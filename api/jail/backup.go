@@ -3,7 +3,6 @@ package jail
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -174,20 +173,6 @@ func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
 	}
 
 	return refs
-}
-
-// SameVolumes reports whether b differs from a in nothing but its backups and larger sizes.
-func SameVolumes(a, b []Volume) bool {
-	return slices.EqualFunc(a, b, func(one, other Volume) bool {
-		one.Backup = other.Backup
-
-		before, beforeErr := one.Size.Bytes()
-		if after, err := other.Size.Bytes(); err == nil && beforeErr == nil && after >= before {
-			one.Size = other.Size
-		}
-
-		return one == other
-	})
 }
 
 func (c volumeValidator) backup(at document.Path, v Volume) {

@@ -32,7 +32,7 @@ func TestIngressFields_haveACapabilityVersion(t *testing.T) {
 
 // A control plane only checks the capability version of the template.
 func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
-	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "minReadySeconds", "progressDeadlineSeconds"}
+	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "updateOrder", "minReadySeconds", "progressDeadlineSeconds"}
 	understoodByEveryAgent := []string{"port", "dataPath", "ports"}
 	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, []string{"template"})
 

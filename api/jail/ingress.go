@@ -405,3 +405,14 @@ func checkEmail(email string) error {
 
 	return nil
 }
+
+// Request returns one that the Ingress would send along a route. Only a server error fails it, because the page may
+// need a login, or not exist.
+func (s *IngressSpec) Request(route Route) *HTTPGetAction {
+	return &HTTPGetAction{
+		Path:      route.Prefix + "/",
+		Port:      route.Backend.Port,
+		Host:      strings.Replace(s.Host, "*", "www", 1),
+		MaxStatus: 499,
+	}
+}

@@ -208,8 +208,8 @@ func TestParse_refuses(t *testing.T) {
 
 		{"policy", "Always", "always", BadPolicy, `spec.restartPolicy: "always" must be Always, OnFailure or Never`},
 
-		{"period without a unit", "restartPolicy", "stopGracePeriod: 30\n  restartPolicy", BadPeriod, `spec.stopGracePeriod: "30" must be a duration from 0s to 2m, such as 30s`},
-		{"period too long", "restartPolicy", "stopGracePeriod: 121s\n  restartPolicy", BadPeriod, `"121s" must be a duration from 0s`},
+		{"period without a unit", "restartPolicy", "stopGracePeriod: 30\n  restartPolicy", BadPeriod, `spec.stopGracePeriod: "30" must be a duration from 0s to 1h, such as 30s`},
+		{"period too long", "restartPolicy", "stopGracePeriod: 61m\n  restartPolicy", BadPeriod, `"61m" must be a duration from 0s`},
 		{"period below 0", "restartPolicy", "stopGracePeriod: -1s\n  restartPolicy", BadPeriod, `"-1s" must be a duration from 0s`},
 
 		{"volume name", "name: mail-relay-spool", "name: Spool", BadName, `spec.volumes[0].name: "Spool" may only contain`},
@@ -220,8 +220,7 @@ func TestParse_refuses(t *testing.T) {
 		{"mount path root", "/var/spool/postfix", "/", BadMountPath, `"/" is the jail's root`},
 		{"mount path climbing", "/var/spool/postfix", "/var/../etc", BadMountPath, `"/var/../etc" must be a clean path, without .., ., repeated slashes or a trailing slash`},
 		{"mount path with a last slash", "/var/spool/postfix", "/var/", BadMountPath, `"/var/" must be a clean path, without .., ., repeated slashes or a trailing slash`},
-		{"mount path with a space", "/var/spool/postfix", "/var/a b", BadMountPath, `"/var/a b" may only contain`},
-		{"mount path with a letter that folds", "/var/spool/postfix", "/var/\u212a", BadMountPath, "may only contain"},
+		{"mount path with a tab", "/var/spool/postfix", "/var/a\tb", BadMountPath, "without control characters"},
 		{"mount path in dev", "/var/spool/postfix", "/dev/x", BadMountPath, `"/dev/x" is below /dev, which the host provides`},
 		{"mount path that hides another", "size: 8G", "size: 8G\n    - {name: b, mountPath: /var/spool, size: 1G}", BadMountPath,
 			`spec.volumes[1].mountPath: "/var/spool" would hide spec.volumes[0], mounted at /var/spool/postfix before it`},

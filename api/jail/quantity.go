@@ -105,7 +105,7 @@ type Period string
 // The default Period and the longest one.
 const (
 	defaultPeriod = 10 * time.Second
-	maxPeriod     = 2 * time.Minute
+	maxPeriod     = time.Hour
 )
 
 // Duration returns the length: 10 s if the document has none.
@@ -116,7 +116,7 @@ func (p Period) Duration() (time.Duration, error) {
 
 	d, err := time.ParseDuration(string(p))
 	if err != nil || d > maxPeriod || !only(string(p), digits+"hms") {
-		return 0, fmt.Errorf("must be a duration from 0s to 2m, such as 30s")
+		return 0, fmt.Errorf("must be a duration from 0s to 1h, such as 30s")
 	}
 
 	return d, nil

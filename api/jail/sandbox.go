@@ -19,6 +19,8 @@ type SecurityContext struct {
 	AllowPrivilegeEscalation *bool        `json:"allowPrivilegeEscalation,omitempty" yaml:"allowPrivilegeEscalation,omitempty"`
 	ReadOnlyRootFilesystem   bool         `json:"readOnlyRootFilesystem,omitempty" yaml:"readOnlyRootFilesystem,omitempty"`
 	Sysctls                  []Sysctl     `json:"sysctls,omitempty" yaml:"sysctls,omitempty"`
+	Privileged               bool         `json:"privileged,omitempty" yaml:"privileged,omitempty"`
+	SupplementalGroups       []string     `json:"supplementalGroups,omitempty" yaml:"supplementalGroups,omitempty"`
 }
 
 func (SecurityContext) fields() []field {
@@ -40,10 +42,37 @@ func (SecurityContext) fields() []field {
 			Since:       1,
 		},
 		{
-			Key:         "sysctls",
-			Description: "Settings of the jail's network stack. Each needs the agent's --allow-sysctl.",
+			Key:         "privileged",
+			Description: "Gives all capabilities and devices, without seccomp and AppArmor. That amounts to root on the host.",
 			Since:       1,
 		},
+		{
+			Key:         "supplementalGroups",
+			Description: "Further groups of all processes, by their name in the image or by ID.",
+			Since:       1,
+			Schema:      Schema{"type": "array", "items": matching(groupPattern)},
+		},
+		{
+			Key:         "sysctls",
+			Description: "Settings of the jail's network stack.",
+			Since:       1,
+		},
+	}
+}
+
+const groupPattern = `[A-Za-z0-9_][A-Za-z0-9_.-]*`
+
+// UnisolatedField returns the first field by which a jail leaves its isolation, such as "hostPID", or "".
+func (s *Spec) UnisolatedField() string {
+	switch {
+	case s.HostNetwork:
+		return "hostNetwork"
+	case s.HostPID:
+		return "hostPID"
+	case s.SecurityContext.Privileged:
+		return "securityContext.privileged"
+	default:
+		return ""
 	}
 }
 
@@ -57,7 +86,7 @@ func (Capabilities) fields() []field {
 	return []field{
 		{
 			Key:         "add",
-			Description: "Names such as NET_ADMIN. One that is not a default needs the agent's --allow-capability.",
+			Description: "Names such as NET_ADMIN.",
 			Since:       1,
 			Schema:      Schema{"type": "array", "items": Schema{"enum": KnownCapabilities()}},
 		},
@@ -72,11 +101,14 @@ func (Capabilities) fields() []field {
 
 const allCapabilities = "ALL"
 
+// Drops reports whether a capability is dropped, by its name or with ALL.
+func (c Capabilities) Drops(name string) bool {
+	return slices.Contains(c.Drop, name) || slices.Contains(c.Drop, allCapabilities)
+}
+
 // Effective returns the capabilities of a jail, sorted.
 func (c Capabilities) Effective() []string {
-	kept := slices.DeleteFunc(DefaultCapabilities(), func(name string) bool {
-		return slices.Contains(c.Drop, name) || slices.Contains(c.Drop, allCapabilities)
-	})
+	kept := slices.DeleteFunc(DefaultCapabilities(), c.Drops)
 
 	all := append(kept, c.Add...)
 	slices.Sort(all)
@@ -93,15 +125,16 @@ func DefaultCapabilities() []string {
 	}
 }
 
-// KnownCapabilities returns all capabilities of Linux 5.12, the oldest that runs jails.
+// KnownCapabilities returns all capabilities of Linux 5.12, the oldest that runs jails. The index of each is its number
+// in linux/capability.h.
 func KnownCapabilities() []string {
 	return []string{
-		"AUDIT_CONTROL", "AUDIT_READ", "AUDIT_WRITE", "BLOCK_SUSPEND", "BPF", "CHECKPOINT_RESTORE", "CHOWN",
-		"DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "IPC_LOCK", "IPC_OWNER", "KILL", "LEASE",
-		"LINUX_IMMUTABLE", "MAC_ADMIN", "MAC_OVERRIDE", "MKNOD", "NET_ADMIN", "NET_BIND_SERVICE", "NET_BROADCAST",
-		"NET_RAW", "PERFMON", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYSLOG", "SYS_ADMIN", "SYS_BOOT",
-		"SYS_CHROOT", "SYS_MODULE", "SYS_NICE", "SYS_PACCT", "SYS_PTRACE", "SYS_RAWIO", "SYS_RESOURCE", "SYS_TIME",
-		"SYS_TTY_CONFIG", "WAKE_ALARM",
+		"CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID", "SETPCAP",
+		"LINUX_IMMUTABLE", "NET_BIND_SERVICE", "NET_BROADCAST", "NET_ADMIN", "NET_RAW", "IPC_LOCK", "IPC_OWNER",
+		"SYS_MODULE", "SYS_RAWIO", "SYS_CHROOT", "SYS_PTRACE", "SYS_PACCT", "SYS_ADMIN", "SYS_BOOT", "SYS_NICE",
+		"SYS_RESOURCE", "SYS_TIME", "SYS_TTY_CONFIG", "MKNOD", "LEASE", "AUDIT_WRITE", "AUDIT_CONTROL", "SETFCAP",
+		"MAC_OVERRIDE", "MAC_ADMIN", "SYSLOG", "WAKE_ALARM", "BLOCK_SUSPEND", "AUDIT_READ", "PERFMON", "BPF",
+		"CHECKPOINT_RESTORE",
 	}
 }
 
@@ -240,6 +273,18 @@ func (c sandboxValidator) sandbox(at document.Path, s *Spec) {
 	c.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)
 	c.sysctls(security.Key("sysctls"), s.SecurityContext.Sysctls)
 
+	for i, group := range s.SecurityContext.SupplementalGroups {
+		c.require(matches(groupPattern, group), security.Key("supplementalGroups").Item(i), group, "must be the name or ID of a group")
+	}
+
+	if s.HostNetwork {
+		const conflict = "cannot be used in the host's network: remove it"
+
+		c.require(len(s.Ports) == 0, at.Key("ports"), "", conflict)
+		c.require(len(s.SecurityContext.Sysctls) == 0, security.Key("sysctls"), "", conflict)
+		c.require(s.UpdateTrial == nil, at.Key("updateTrial"), "", conflict)
+	}
+
 	for i, device := range s.Devices {
 		c.device(at.Key("devices").Item(i), device, s.Devices[:i])
 	}
@@ -323,7 +368,7 @@ func (c sandboxValidator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *S
 		checkNotHidden("earlier tmpfs", other.MountPath)
 	}
 
-	for _, volume := range s.Volumes {
+	for _, volume := range s.Mounts() {
 		checkNotHidden("volume", volume.MountPath)
 	}
 

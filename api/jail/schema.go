@@ -209,7 +209,7 @@ func commandSchema() Schema {
 }
 
 func mountPathSchema() Schema {
-	return allOf(matching(`(/`+segmentPattern("A-Za-z0-9_")+`)+`), Schema{"not": matching(`/dev(/.*)?`)})
+	return allOf(matching(`(/[^/\x00-\x1f\x7f-\x9f]+)+`), Schema{"not": matching(`(/dev|.*/\.\.?)(/.*)?`)})
 }
 
 func addressSchema() Schema {

@@ -33,6 +33,8 @@ type ServiceSpec struct {
 	Template Template      `json:"template" yaml:"template"`
 	// UpdateStrategy is RollingUpdate, or empty for an immutable template.
 	UpdateStrategy string `json:"updateStrategy,omitempty" yaml:"updateStrategy,omitempty"`
+	// UpdateOrder is StartFirst, StopFirst, or empty to let the volumes decide.
+	UpdateOrder string `json:"updateOrder,omitempty" yaml:"updateOrder,omitempty"`
 
 	MinReadySeconds         *int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
 	ProgressDeadlineSeconds int  `json:"progressDeadlineSeconds,omitempty" yaml:"progressDeadlineSeconds,omitempty"`
@@ -78,12 +80,12 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key:         "port",
-			Description: "The TCP port on which each jail listens, and the Service too. It never changes.",
+			Description: "The TCP port on which each jail listens, and the Service too.",
 			Schema:      portSchema(),
 		},
 		{
 			Key: "ports",
-			Description: "Instead of port: up to 100 ports. The first TCP port never changes. Without any port, the " +
+			Description: "Instead of port: up to 100 ports. Without any port, the " +
 				"Service's name resolves to the addresses of its replicas.",
 		},
 		{
@@ -94,14 +96,20 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key: "updateStrategy",
-			Description: "RollingUpdate allows changes to the template, except for its volumes. Without it, the " +
-				"template cannot change.",
+			Description: "RollingUpdate allows changes to the template and to the first TCP port. Without it, they " +
+				"cannot change.",
 			Schema: Schema{"const": RollingUpdate},
+		},
+		{
+			Key: "updateOrder",
+			Description: "StartFirst or StopFirst. Default: StopFirst with a writable volume, and otherwise StartFirst. " +
+				"Replicas with volumes of their own always stop first.",
+			Schema: Schema{"enum": []string{StartFirst, StopFirst}},
 		},
 		{
 			Key: "minReadySeconds",
 			Description: "How long a new replica must stay ready, without a restart, before the next one is " +
-				"replaced and before keel apply --wait succeeds.",
+				"replaced and before keel apply --wait succeeds. Its probes run every second meanwhile.",
 			Default: DefaultMinReadySeconds,
 			Schema:  integer(0, maxSeconds),
 		},
@@ -124,6 +132,12 @@ func (ServiceSpec) fields() []field {
 
 // RollingUpdate replaces replicas one at a time when the template changes.
 const RollingUpdate = "RollingUpdate"
+
+// The orders of a rolling update: a new replica starts beside the one that it replaces, or after it has stopped.
+const (
+	StartFirst = "StartFirst"
+	StopFirst  = "StopFirst"
+)
 
 // A Template is the spec of each replica. It must not have an address.
 type Template = Spec
@@ -203,6 +217,9 @@ func (s *Service) Validate() document.Problems {
 
 	c.seconds(at.Key("progressDeadlineSeconds"), s.Spec.ProgressDeadlineSeconds)
 
+	knownOrder := slices.Contains([]string{"", StartFirst, StopFirst}, s.Spec.UpdateOrder)
+	c.require(knownOrder, at.Key("updateOrder"), s.Spec.UpdateOrder, "must be StartFirst or StopFirst")
+
 	knownPath := slices.Contains([]string{"", Relay, Kernel}, s.Spec.DataPath)
 	c.require(knownPath, at.Key("dataPath"), s.Spec.DataPath, "must be Relay or Kernel")
 
@@ -255,7 +272,7 @@ func (s *Service) Replica(index int) Jail {
 
 	for i, v := range spec.Volumes {
 		if !v.Shared {
-			spec.Volumes[i].Name = name + "-" + v.Name
+			spec.RenameVolume(i, name+"-"+v.Name)
 		}
 	}
 

@@ -36,6 +36,7 @@ type Spec struct {
 	RestartPolicy   RestartPolicy     `json:"restartPolicy,omitempty" yaml:"restartPolicy,omitempty"`
 	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
 	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	ExtraMounts     []ExtraMount      `json:"extraMounts,omitempty" yaml:"extraMounts,omitempty"`
 	Parameters      map[string]string `json:"parameters,omitempty" yaml:"parameters,omitempty"`
 	ReadinessProbe  *Probe            `json:"readinessProbe,omitempty" yaml:"readinessProbe,omitempty"`
 	LivenessProbe   *Probe            `json:"livenessProbe,omitempty" yaml:"livenessProbe,omitempty"`
@@ -44,6 +45,8 @@ type Spec struct {
 	Init             *bool           `json:"init,omitempty" yaml:"init,omitempty"`
 	Lifecycle        Lifecycle       `json:"lifecycle,omitempty,omitzero" yaml:"lifecycle,omitempty"`
 	HostUsers        *bool           `json:"hostUsers,omitempty" yaml:"hostUsers,omitempty"`
+	HostNetwork      bool            `json:"hostNetwork,omitempty" yaml:"hostNetwork,omitempty"`
+	HostPID          bool            `json:"hostPID,omitempty" yaml:"hostPID,omitempty"`
 	SecurityContext  SecurityContext `json:"securityContext,omitempty,omitzero" yaml:"securityContext,omitempty"`
 	Devices          []Device        `json:"devices,omitempty" yaml:"devices,omitempty"`
 	Tmpfs            []Tmpfs         `json:"tmpfs,omitempty" yaml:"tmpfs,omitempty"`
@@ -53,7 +56,8 @@ type Spec struct {
 	ImageVolumes bool   `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
 	ProjectDir   string `json:"projectDir,omitempty" yaml:"projectDir,omitempty"`
 
-	UpdateTrial *UpdateTrial `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
+	UpdateTrial  *UpdateTrial  `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
+	AutoRollback *AutoRollback `json:"autoRollback,omitempty" yaml:"autoRollback,omitempty"`
 
 	RecreateOnChange bool `json:"recreateOnChange,omitempty" yaml:"recreateOnChange,omitempty"`
 	Standby          bool `json:"standby,omitempty" yaml:"standby,omitempty"`
@@ -180,7 +184,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "stopGracePeriod",
-			Description: "The time between the stop signal and SIGKILL, up to 2m.",
+			Description: "The time between the stop signal and SIGKILL, up to 1h.",
 			Since:       1,
 			Default:     Period(defaultPeriod.String()),
 			Change:      InPlace,
@@ -191,6 +195,20 @@ func (Spec) fields() []field {
 			Description: "Storage that outlives the jail.",
 			Since:       1,
 			Change:      Recreate,
+		},
+		{
+			Key:         "extraMounts",
+			Description: "Further paths at which the jail sees one of its volumes.",
+			Since:       1,
+			Change:      Recreate,
+		},
+		{
+			Key: "autoRollback",
+			Description: "Not in a cluster: returns to the previous version if an update fails, unless both versions have " +
+				"writable volumes. {} selects the defaults.",
+			Since:         1,
+			Change:        InPlace,
+			NotInTemplate: onlyOnOneHost(),
 		},
 		{
 			Key: "updateTrial",
@@ -269,13 +287,11 @@ func (Spec) fields() []field {
 			NotInTemplate: onlyOnOneHost(),
 		},
 		{
-			Key: "projectDir",
-			Description: "Set by keel compose up on a single host, and refused in a file. A hostPath in this " +
-				"directory needs no --allow-host-path.",
-			Since:         1,
-			Change:        InPlace,
-			Schema:        absolutePath(),
-			NotInTemplate: onlyOnOneHost(),
+			Key:         "projectDir",
+			Description: "Set by keel compose up: the directory of the project, whose symlinks a jail may have planted.",
+			Since:       1,
+			Change:      InPlace,
+			Schema:      absolutePath(),
 		},
 		{
 			Key:         "lifecycle",
@@ -291,6 +307,19 @@ func (Spec) fields() []field {
 			Change: Restart,
 		},
 		{
+			Key:           "hostNetwork",
+			Description:   "Linux only: the jail uses the host's network, and no isolation rule applies to it.",
+			Since:         1,
+			Change:        Restart,
+			NotInTemplate: &document.Problem{Code: BadNetwork, Reason: "a replica needs its own address; use a Jail"},
+		},
+		{
+			Key:         "hostPID",
+			Description: "Linux only: the jail sees the host's processes, and can signal them.",
+			Since:       1,
+			Change:      Restart,
+		},
+		{
 			Key:         "securityContext",
 			Description: "Linux only: what the jail's processes may do.",
 			Since:       1,
@@ -298,7 +327,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "devices",
-			Description: "Linux only: devices of the host. Each needs the agent's --allow-device.",
+			Description: "Linux only: devices of the host.",
 			Since:       1,
 			Change:      Restart,
 		},
@@ -372,11 +401,13 @@ func (c specValidator) workload(at document.Path, s *Spec) {
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
 	if s.ProjectDir != "" {
-		c.check(BadMountPath, at.Key("projectDir"), s.ProjectDir, CheckMountPath(s.ProjectDir))
+		c.check(BadMountPath, at.Key("projectDir"), s.ProjectDir, checkHostPath(s.ProjectDir))
 	}
 
 	volumeValidator(c).volumes(at.Key("volumes"), s.Volumes)
+	volumeValidator(c).extraMounts(at.Key("extraMounts"), s)
 	c.updateTrial(at, s)
+	c.autoRollback(at.Key("autoRollback"), s)
 }
 
 // DefaultBridge is the bridge of a jail that does not name one.
@@ -401,7 +432,7 @@ func (Network) fields() []field {
 	return []field{
 		{
 			Key:         "vnet",
-			Description: "Can only be true: a jail never shares the host's network.",
+			Description: "Can only be true. See hostNetwork.",
 			Since:       1,
 			Change:      InPlace,
 			Observed:    true,

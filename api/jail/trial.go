@@ -88,7 +88,7 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 // sharedTrial rejects replicas that would roll back each other's writes. An agent does so for other jails.
 func (c serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
-	sharesVolume := s.Replicas > 1 && slices.ContainsFunc(s.Template.Volumes, isShared)
+	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)
 
 	c.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",
 		"cannot restore a shared volume, which other replicas write to meanwhile")

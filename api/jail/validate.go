@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"path"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/tlspu/keel/api/document"
 )
@@ -222,14 +224,25 @@ func CheckMountPath(p string) error {
 		return fmt.Errorf("is the jail's root: mount below it")
 	case path.Clean(p) != p:
 		return fmt.Errorf("must be a clean path, without .., ., repeated slashes or a trailing slash")
-	case !only(p, lower+strings.ToUpper(lower)+digits+"/-._"):
-		return fmt.Errorf("may only contain letters, digits, slashes, hyphens, dots and underscores")
+	case strings.ContainsFunc(p, unicode.IsControl), !utf8.ValidString(p):
+		return fmt.Errorf("must be UTF-8 text without control characters")
 	case within(p, "/dev"):
 		return fmt.Errorf("is below /dev, which the host provides")
 	}
 
 	return nil
 }
+
+func checkHostPath(p string) error {
+	if p != "/" && CheckMountPath(p) != nil {
+		return fmt.Errorf("must be a clean absolute path outside /dev")
+	}
+
+	return nil
+}
+
+// IsPlainPath reports whether a path has only ASCII letters, digits and the characters /-._.
+func IsPlainPath(p string) bool { return only(p, lower+strings.ToUpper(lower)+digits+"/-._") }
 
 // within reports whether path is dir or below it.
 func within(path, dir string) bool {

@@ -29,7 +29,7 @@ func TestRead_protectsDataAndTheHost(t *testing.T) {
 		{volume("backup: {secret: s, every: 745h}"), "from 1m to 744h"},
 		{volume("backup: {secret: s, every: 1h, keep: {last: -1}}"), "keep.last"},
 		{volume("group: ../g"), "volumes[0].group"},
-		{volume("hostPath: /"), "clean absolute path"},
+		{volume("hostPath: /a, via: a"), "clean absolute path"},
 		{volume("hostPath: /srv}, {name: w, mountPath: /w, hostPath: /srv"), "is mounted twice"},
 		{volume("hostPath: /srv") + trial, "needs a volume"},
 		{volume("") + trial + ", restartPolicy: Never", "needs restartPolicy Always"},
@@ -127,14 +127,12 @@ func TestRead_letsNothingOutOfTheSandbox(t *testing.T) {
 		`tmpfs: [{mountPath: /a}], volumes: [{name: a, mountPath: /a/b}]`:    "would hide the volume",
 		`volumes: [{name: a, mountPath: /a, hostPath: /srv/../etc}]`:         "clean absolute path",
 		`volumes: [{name: a, mountPath: /a, hostPath: /dev/sda}]`:            "clean absolute path",
-		`volumes: [{name: a, mountPath: "/a,suid"}]`:                         "may only contain",
 		`volumes: [{name: a.1, mountPath: /a}]`:                              "volumes[0].name",
 		`parameters: {sysvmsg: inherit}`:                                     "must match",
 		`parameters: {sysvsem: inherit}`:                                     "must match",
 		`parameters: {sysvshm: "new allow.mount"}`:                           "must match",
-		`projectDir: /`:                   "projectDir",
-		`projectDir: /srv/..`:             "projectDir",
-		`network: {networks: [a, "b c"]}`: "networks[1]",
+		`projectDir: /srv/..`:                                                "projectDir",
+		`network: {networks: [a, "b c"]}`:                                    "networks[1]",
 	} {
 		_, err := Read(documentOf(t, "Jail", "spec: {image: a, "+fields+"}"))
 		if !strings.Contains(fmt.Sprint(err), want) {

@@ -17,6 +17,7 @@ type Volume struct {
 	MountPath string `json:"mountPath" yaml:"mountPath"`
 	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
 	HostPath  string `json:"hostPath,omitempty" yaml:"hostPath,omitempty"`
+	Via       string `json:"via,omitempty" yaml:"via,omitempty"`
 	Create    bool   `json:"create,omitempty" yaml:"create,omitempty"`
 	Managed   bool   `json:"managed,omitempty" yaml:"managed,omitempty"`
 	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
@@ -52,10 +53,17 @@ func (Volume) fields() []field {
 		},
 		{
 			Key: "hostPath",
-			Description: "Instead of size: a directory or regular file of the host, below the agent's " +
-				"--allow-host-path and without symlinks. On Linux it includes what is mounted below it at the start.",
+			Description: "Instead of size: a directory or file of the host. On Linux it includes what is mounted below it " +
+				"at the start.",
 			Since:  1,
 			Schema: absolutePath(),
+		},
+		{
+			Key:         "via",
+			Description: "Set by keel compose up: the path with symlinks that has led it to hostPath. The agent checks them.",
+			Since:       1,
+			Change:      InPlace,
+			Schema:      absolutePath(),
 		},
 		{
 			Key: "create",
@@ -66,11 +74,10 @@ func (Volume) fields() []field {
 		},
 		{
 			Key: "managed",
-			Description: "Linux only, not in a cluster: snapshots, backups, restores and update trials cover the " +
+			Description: "Linux only: snapshots, backups, restores and update trials cover the " +
 				"directory hostPath, under this name. Deleting the volume leaves the directory.",
-			Since:         1,
-			Change:        Restart,
-			NotInTemplate: onlyOnOneHost(),
+			Since:  1,
+			Change: Restart,
 		},
 		{
 			Key:         "readOnly",
@@ -176,17 +183,20 @@ func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volu
 	c.require(v.HostPath != "" || !v.Create, at.Key("create"), "", "needs a hostPath")
 	c.require(v.HostPath != "" || !v.Managed, at.Key("managed"), "", "needs a hostPath")
 
+	if v.Via != "" {
+		c.check(document.Invalid, at.Key("via"), v.Via, checkHostPath(v.Via))
+	}
+
 	switch {
 	case v.HostPath != "":
 		c.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")
-		c.require(CheckMountPath(v.HostPath) == nil, at.Key("hostPath"), v.HostPath,
-			"must be a clean absolute path of letters, digits and /-._, other than / and /dev")
+		c.check(document.Invalid, at.Key("hostPath"), v.HostPath, checkHostPath(v.HostPath))
 
 		repeated := slices.ContainsFunc(earlier, func(other Volume) bool {
 			return other.HostPath == v.HostPath
 		})
 
-		c.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice")
+		c.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice: use extraMounts")
 
 	case v.Size != "":
 		_, err := v.Size.Bytes()
@@ -196,7 +206,7 @@ func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volu
 
 // MountPaths returns the paths in a jail whose content does not come from its root.
 func (s *Spec) MountPaths() []string {
-	paths := VolumePaths(s.Volumes)
+	paths := VolumePaths(s.Mounts())
 	for _, tmpfs := range s.Tmpfs {
 		paths = append(paths, tmpfs.MountPath)
 	}

@@ -17,19 +17,6 @@ func TestReplica_sharesOnlySharedVolumes(t *testing.T) {
 	}
 }
 
-func TestSameVolumes_ignoresOnlyBackups(t *testing.T) {
-	for volume, want := range map[Volume]bool{
-		{Backup: Backup{Every: "1h"}}: true,
-		{Name: "other"}:               false,
-		{ReadOnly: true}:              false,
-		{HostPath: "/srv"}:            false,
-	} {
-		if got := SameVolumes([]Volume{{}}, []Volume{volume}); got != want {
-			t.Errorf("%#v: got %t", volume, got)
-		}
-	}
-}
-
 func TestRetention_dropsNoRule(t *testing.T) {
 	got := maps.Collect(Retention{Last: 1, Hourly: 2, Daily: 3, Weekly: 4, Monthly: 5}.Rules)
 	if !maps.Equal(got, map[string]int{"last": 1, "hourly": 2, "daily": 3, "weekly": 4, "monthly": 5}) {

@@ -396,24 +396,6 @@ const (
 	DefaultProbeFailureThreshold = 3
 )
 
-// MaxProbeLagSeconds bounds [Probe.LagSeconds]. The product of the largest valid settings would overflow
-// a time.Duration.
-const MaxProbeLagSeconds = 24 * 60 * 60
-
-// LagSeconds returns how long a probe, which may be nil, can take to reach its failure threshold, if each
-// attempt gets graceSeconds beyond its timeout.
-func (p *Probe) LagSeconds(graceSeconds int) int {
-	if p == nil {
-		return 0
-	}
-
-	period := cmp.Or(p.PeriodSeconds, DefaultProbePeriodSeconds)
-	timeout := cmp.Or(p.TimeoutSeconds, DefaultProbeTimeoutSeconds) + graceSeconds
-	threshold := cmp.Or(p.FailureThreshold, DefaultProbeFailureThreshold)
-
-	return min(threshold*(period+timeout), MaxProbeLagSeconds)
-}
-
 // A TCPSocketAction succeeds if the port accepts a connection.
 type TCPSocketAction struct {
 	Port int `json:"port" yaml:"port"`

@@ -21,6 +21,7 @@ func Endpoints() []Endpoint {
 		{Pattern: ExecJail, Callers: Local | Operator, Route: ToJail, Response: Upgraded},
 		{Pattern: StopJail, Callers: Local | Operator, Route: ToJail},
 		{Pattern: StartJail, Callers: Local | Operator, Route: ToJail},
+		{Pattern: SignalJail, Callers: Local | Operator, Route: ToJail},
 		{Pattern: Shutdown, Callers: Local},
 
 		// Logs may contain secrets, and a diff confirms guessed ones, so viewers get neither.

@@ -11,7 +11,7 @@ import (
 func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 	const (
 		volumeData = `\w+ /volumes(/{name}(/(snapshots|restore|archive|promote|backups.*))?)?`
-		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart)`
+		onNodes    = volumeData + `|GET /(jails.*|images|usage)|POST /jails/{name}/(exec|stop|start|restart|signal)`
 		documents  = `\w+ /(jails|secrets|ingresses)(/{name}(/diff)?)?|POST /sets/(check|pull)|POST /applications/{name}/lock`
 	)
 
@@ -19,7 +19,7 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 		0:            ``,
 		Anonymous:    `POST /join`,
 		AnyNode:      `POST /renew`,
-		NamedNode:    `\w+ /nodes/{name}/(heartbeat|lease)`,
+		NamedNode:    `\w+ /nodes/{name}/(heartbeat|lease|needed-images)`,
 		MoveTarget:   `GET /volumes/{name}/transfer`,
 		ControlPlane: onNodes + `|POST /images/{name}/resolve|POST /jails/{name}/prepare`,
 		Local:        onNodes + `|` + documents + `|POST .*/(shutdown|pull|prune)|\w+ /images/{name}`,

@@ -48,6 +48,8 @@ const (
 	StartJail = "POST /jails/{name}/start"
 	// RestartJail stops a jail and starts it again. It responds like PutJail.
 	RestartJail = "POST /jails/{name}/restart"
+	// SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail.
+	SignalJail = "POST /jails/{name}/signal"
 	// Shutdown begins to stop all jails gracefully. They start again with the next agent.
 	Shutdown = "POST /shutdown"
 	// GetUsage lists []Usage, sorted by name. It measures for one to six seconds.

@@ -49,9 +49,8 @@ type JailStatus struct {
 	// an operator has to look at one of its volumes.
 	Blocked bool `json:"blocked,omitempty" yaml:"blocked,omitempty"`
 
-	// ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It
-	// includes the image's HEALTHCHECK, and the allowance for a CPU limit.
-	ProbeLagSeconds int `json:"probeLagSeconds,omitempty" yaml:"probeLagSeconds,omitempty"`
+	// Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+	Monitoring bool `json:"monitoring,omitempty" yaml:"monitoring,omitempty"`
 	// Progressing is true while the agent pulls an image or stops an outdated command.
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
 	// Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
@@ -78,6 +77,7 @@ type JailStatus struct {
 	LastError string         `json:"lastError,omitempty" yaml:"lastError,omitempty"`
 	Backoff   Backoff        `json:"backoff" yaml:"backoff"`
 	Address   string         `json:"address,omitempty" yaml:"address,omitempty"` // without the prefix length
+	Gateway   string         `json:"gateway,omitempty" yaml:"gateway,omitempty"` // with hostNetwork: where jails reach it
 	Volumes   []MountedState `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	Limits    Limits         `json:"limits" yaml:"limits"`
 }

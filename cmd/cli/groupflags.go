@@ -19,6 +19,9 @@ func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []s
 	}
 
 	group := cmd.Parent().Name()
+	if cmd.HasSubCommands() {
+		group = cmd.Name()
+	}
 
 	longNames := map[string]string{}
 	for _, backend := range backends {
@@ -27,7 +30,9 @@ func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []s
 
 	args = slices.Clone(args)
 
-	for i := slices.Index(args, group) + 1; i < len(args) && strings.HasPrefix(args[i], "-"); i++ {
+	i := slices.Index(args, group) + 1
+
+	for ; i < len(args) && strings.HasPrefix(args[i], "-"); i++ {
 		for short, long := range longNames {
 			if value, found := strings.CutPrefix(args[i], "-"+short); found {
 				args[i] = strings.TrimSuffix("--"+long+"="+strings.TrimPrefix(value, "="), "=")
@@ -37,6 +42,11 @@ func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []s
 		if !strings.Contains(args[i], "=") {
 			i++ // its value
 		}
+	}
+
+	// The subcommand is unknown. Cobra would complain about the flags instead.
+	if cmd.HasSubCommands() && len(longNames) > 0 && i < len(args) {
+		return []string{group, args[i]}
 	}
 
 	return args

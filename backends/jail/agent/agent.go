@@ -27,6 +27,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -212,7 +213,9 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return err
 	}
 
-	allowed.Private = realPaths(dir, filepath.Dir(s.Socket), linux.RunDir, "/etc/keel")
+	allowed.Private = realPaths(dir, filepath.Dir(s.Socket), linux.RunDir, a.drv.Datasets.Path(s.Pool+"/keel"))
+	allowed.Writable = &permission.WritableDirs{Files: state}
+
 	a.ingresses = ingress.OpenStandalone(state)
 
 	membership, err := a.join(ctx, s.clusterSettings, dir, node)
@@ -274,13 +277,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 func realPaths(paths ...string) (resolved []string) {
 	for _, path := range paths {
 		path, _ = filepath.Abs(path) // without a working directory, the agent fails elsewhere
-		existing := rootfs.ExistingPart(path)
-
-		if target, err := filepath.EvalSymlinks(existing); err == nil {
-			path = filepath.Join(target, strings.TrimPrefix(path, existing))
-		}
-
-		resolved = append(resolved, path)
+		resolved = append(resolved, rootfs.Follow(path).Target)
 	}
 
 	return resolved

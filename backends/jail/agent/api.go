@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"encoding/base64"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -64,6 +66,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.StopJail:    buffered(jails.withGrace(jails.control(a.manager.Stop))),
 		jailapi.StartJail:   buffered(jails.control(a.manager.Start)),
 		jailapi.RestartJail: buffered(jails.withGrace(jails.control(a.manager.Restart))),
+		jailapi.SignalJail:  sessions.signal,
 		jailapi.Shutdown:    buffered(jails.shutdown),
 
 		jailapi.GetLogs:  func(w http.ResponseWriter, r *http.Request) error { return sessions.logs(ctx, w, r) },
@@ -79,7 +82,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.PruneImages:  buffered(images.prune),
 		jailapi.ResolveImage: buffered(images.resolve),
 		jailapi.PullImage:    images.pull,
-		jailapi.ImportImage:  images.importArchive,
+		jailapi.ImportImage:  a.reported(images.importArchive),
 
 		jailapi.GetSecrets:   buffered(secrets.list),
 		jailapi.GetSecret:    buffered(secrets.get),
@@ -95,7 +98,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 
 		jailapi.GetVolumes:     buffered(volumes.list),
 		jailapi.GetVolume:      buffered(volumes.get),
-		jailapi.DeleteVolume:   buffered(volumes.remove),
+		jailapi.DeleteVolume:   a.reported(buffered(volumes.remove)),
 		jailapi.GetSnapshots:   buffered(volumes.listSnapshots),
 		jailapi.TakeSnapshot:   volumes.logged(volumes.takeSnapshot),
 		jailapi.DeleteSnapshot: volumes.logged(volumes.deleteSnapshot),
@@ -111,6 +114,17 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.PromoteVolume: volumes.logged(volumes.promote),
 		jailapi.FindBackups:   volumes.logged(volumes.findBackups),
 		jailapi.RecoverVolume: volumes.logged(volumes.recoverVolume),
+	}
+}
+
+// reported has a node tell its control plane of a change at once, because the next command may rely on that.
+func (a *api) reported(change handler) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		if a.member != nil {
+			defer a.member.InventoryChanged()
+		}
+
+		return change(w, r)
 	}
 }
 
@@ -130,7 +144,18 @@ func (a *api) local(handlers map[string]handler) http.Handler {
 			"this version of keel does not replicate volumes, and has its backups below /volumes"))
 	}
 
-	return mux
+	return withClientLogin(mux)
+}
+
+// withClientLogin implements [jailapi.LoginHeader].
+func withClientLogin(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if login, _ := base64.StdEncoding.DecodeString(r.Header.Get(jailapi.LoginHeader)); len(login) > 0 {
+			r = r.WithContext(image.WithLogins(r.Context(), apijail.Logins{login}))
+		}
+
+		next.ServeHTTP(w, r)
+	})
 }
 
 // remote serves the node's address in a cluster.

@@ -50,8 +50,8 @@ func TestResolveImage_pinsAnImportedImage(t *testing.T) {
 	if img, err := a.images.Resolve(ctx, second.Ref, false); err != nil || img.Digest != second.Local {
 		t.Errorf("%s resolves to %v, %v", second.Ref, img, err)
 	}
-	if img, err := a.images.Resolve(ctx, first.Ref, false); err == nil {
-		t.Errorf("%s, which was pinned to v1, resolves to %v", first.Ref, img.Cmd)
+	if img, err := a.images.Resolve(ctx, first.Ref, false); err != nil || img.Digest != first.Local {
+		t.Errorf("%s, which was pinned to v1, resolves to %v, %v", first.Ref, img, err)
 	}
 }
 

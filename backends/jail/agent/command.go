@@ -55,6 +55,7 @@ type settings struct {
 	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused for the snapshot of a backup"`
 	BackupPaths   []string      `flag:"allow-backup-path" usage:"directory of the host that may be a restic repository, with everything below it"`
 
+	Restrict     string   `flag:"restrict" enum:"cluster|all|none" usage:"whose jails get only the paths, devices, capabilities and sysctls that are allowed"`
 	HostPaths    []string `flag:"allow-host-path" usage:"file or directory of the host that jails may mount, with everything below it"`
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
 	Capabilities []string `flag:"allow-capability" usage:"capability that jails may add, such as NET_ADMIN"`
@@ -119,6 +120,7 @@ func defaultSettings() settings {
 	return settings{
 		stateSettings:   defaultState(),
 		Subnet:          defaultSubnet,
+		Restrict:        permission.RestrictCluster,
 		KeepSnapshots:   volume.DefaultKeepSnapshots,
 		BackupPause:     jailapi.DefaultMaxPause,
 		MinReady:        5 * time.Second,
@@ -147,6 +149,7 @@ func (s settings) checkLimits() error {
 
 func (s settings) permissions() permission.Policy {
 	return permission.Policy{
+		Restrict:     s.Restrict,
 		HostPaths:    s.HostPaths,
 		Devices:      s.Devices,
 		Capabilities: s.Capabilities,

@@ -36,6 +36,7 @@ var bodies = map[string]struct {
 	jailapi.ExecJail:      {jailapi.Exec{}, map[string]any{"101": nil}},
 	jailapi.StopJail:      {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.StartJail:     {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.SignalJail:    {nil, map[string]any{"200": struct{}{}}},
 	jailapi.RestartJail:   {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.Shutdown:      {nil, map[string]any{"200": nil}},
 	jailapi.GetUsage:      {nil, map[string]any{"200": []jailapi.Usage{}}},

@@ -11,11 +11,14 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"gopkg.in/yaml.v3"
 
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
@@ -110,6 +113,32 @@ type stream struct {
 func (s *stream) Write(p []byte) (int, error) {
 	n, err := s.ResponseWriter.Write(p)
 	return n, errors.Join(err, s.control.Flush())
+}
+
+func (h sessionHandlers) signal(w http.ResponseWriter, r *http.Request) error {
+	now, err := h.jails.known(r.PathValue("name"))
+	if err != nil {
+		return err
+	}
+
+	text := r.URL.Query().Get("signal")
+	number, _ := strconv.ParseUint(text, 10, 6) // or it is a name
+	signal := cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+strings.TrimPrefix(strings.ToUpper(text), "SIG")))
+
+	switch {
+	case signal == 0:
+		return jailapi.Invalid.Errorf("%s is no signal: name one such as SIGHUP", document.Quote(text))
+	case h.drv.Signal == nil:
+		return jailapi.NotImplemented.Errorf("a simulated jail has no process to signal")
+	case !now.Running:
+		return jailapi.Conflict.Errorf("jail %s is not running, it is %s", now.Name, now.Phase)
+	}
+
+	if err := h.drv.Signal(r.Context(), driver.JailName(now.Name), signal); err != nil {
+		return err
+	}
+
+	return send(w, r, http.StatusOK, struct{}{})
 }
 
 // exec runs a command in a running jail until it exits, its client disconnects, or ctx is

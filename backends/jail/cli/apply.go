@@ -91,8 +91,10 @@ func (c *Client) follow(
 // settled reports whether there is no reason to wait any longer, and the error if the jail is
 // not as requested. first is the status in the response to the request.
 func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
+	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.AutoRollback != nil
+
 	switch {
-	case now.Progressing, now.Waiting && c.goal.hasDependencies:
+	case now.Progressing, mayRollBack, now.Waiting && c.goal.hasDependencies:
 		return false, nil
 	case now.PullFailed:
 		return true, errors.New(now.LastError)
@@ -263,6 +265,8 @@ func state(now *jailapi.JailStatus) string {
 	text := string(now.Phase)
 	if why := now.Cause(); why != "" {
 		text += ": " + why
+	} else if now.Monitoring {
+		text += ": the new version is being monitored"
 	}
 
 	return text

@@ -8,6 +8,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,13 +36,14 @@ type Client struct {
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data; resolves the tag of a Service again"`
 	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|volume-move|volume-recover|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; 0 means no limit; each replica of an update starts it anew"`
-	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|status|apply|diff|get|delete|logs|exec|top|restart|volume-*|compose-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
+	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" inherit:"client" unless:"socket" for:"ui|status|apply|diff|get|delete|logs|exec|top|restart|volume-*|compose-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
 	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|exec|top|restart|volume-*" usage:"for jails: one node of the cluster"`
 
 	cluster  *connection
 	goal     goal
 	query    string // of every request
 	grace    string // see jailapi.Grace
+	login    []byte // see jailapi.LoginHeader
 	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
 
@@ -173,6 +175,10 @@ func (c *Client) send(
 	}
 
 	req.Header.Set("Content-Type", jailapi.YAML)
+
+	if len(c.login) > 0 {
+		req.Header.Set(jailapi.LoginHeader, base64.StdEncoding.EncodeToString(c.login))
+	}
 
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])

@@ -28,6 +28,8 @@ func Commands() []plugin.Command {
 		moveCommands(),
 		adminCommands(),
 		composeUpCommands(),
+		composeInfoCommands(),
+		composeRemovalCommands(),
 		composeLifecycleCommands(),
 		composeStatusCommands(),
 		composeSessionCommands(),

@@ -5,15 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -28,16 +32,38 @@ func ComposeFlags() map[string]string {
 // of keel compose have them.
 type ProjectSettings struct {
 	Client
-	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
-	Name        string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
-	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
-	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
-	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
-	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
-	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
-	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+	AgentSettings `inherit:"jail-agent"`
+	Files         []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
+	Name          string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
+	Directory     string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
+	EnvFiles      []string `flag:"env-file" usage:"file with variables; default: .env"`
+	Profiles      []string `flag:"profile" usage:"also use the services with this profile"`
+	AllowFiles    []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
+	Grace         int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
+	WaitTimeout   int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+
+	NoColor bool `flag:"no-color" for:"compose-up|compose-logs" usage:"print no colours"`
 
 	readsFiles bool // the command converts the services
+}
+
+// AgentSettings are those of this host's agent that also concern keel compose.
+type AgentSettings struct {
+	Restrict string `flag:"restrict" enum:"cluster|all|none" for:"compose-up|compose-diff|compose-run|compose-pull|compose-convert" usage:"whose jails get only the paths, devices, capabilities and sysctls that are allowed; default: as for the agent"`
+}
+
+// target returns where the application runs.
+func (s *ProjectSettings) target() compose.Target {
+	if s.Context == "" {
+		return compose.Host
+	}
+
+	saved, _ := clusterclient.Load(s.Context) // the first request reports the error
+	if s.Restrict == permission.RestrictNone && slices.Equal(saved.Servers, []string{clusterapi.SingleServerAddress}) {
+		return compose.SingleServer
+	}
+
+	return compose.Cluster
 }
 
 func projectSettings() ProjectSettings {
@@ -70,15 +96,16 @@ type project struct {
 // open reads the Compose file, and activates the profiles of the named services.
 func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []string) (*project, error) {
 	file, warnings, err := compose.Load(ctx, compose.Source{
-		Files:      s.Files,
-		Name:       s.Name,
-		Directory:  s.Directory,
-		EnvFiles:   s.EnvFiles,
-		Profiles:   s.Profiles,
-		Services:   services,
-		AllowFiles: s.AllowFiles,
-		ReadFiles:  s.readsFiles,
-		Environ:    os.Environ(),
+		Files:       s.Files,
+		Name:        s.Name,
+		Directory:   s.Directory,
+		EnvFiles:    s.EnvFiles,
+		Profiles:    s.Profiles,
+		Services:    services,
+		AllowFiles:  s.AllowFiles,
+		ReadFiles:   s.readsFiles,
+		TrustsPaths: s.target() != compose.Cluster && s.Restrict != permission.RestrictAll,
+		Environ:     os.Environ(),
 	})
 
 	for _, warning := range warnings {
@@ -128,6 +155,10 @@ func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 		s.query = "?" + jailapi.Grace + "=" + s.grace
 	}
 
+	if s.NoColor {
+		_ = os.Setenv("NO_COLOR", "1") // the name is valid
+	}
+
 	env.Settings = &s.Client
 	env.Note = func(target, sentence string) { warn(env, target+": "+sentence) }
 
@@ -149,8 +180,8 @@ func (p *project) isSet(variable string) bool {
 }
 
 // convert returns the documents of all active services. It needs openWithFiles.
-func (p *project) convert(cluster bool) (application.Objects, error) {
-	result, err := compose.Convert(p.file, cluster)
+func (p *project) convert(target compose.Target) (application.Objects, error) {
+	result, err := compose.Convert(p.file, target)
 	for _, warning := range result.Warnings {
 		warn(p.env, warning.Error())
 	}
@@ -204,6 +235,28 @@ func (p *project) selected(members application.Objects, services []string) appli
 	default:
 		return members
 	}
+}
+
+// replicas returns the jail of a service with a number from 1. For 0 it returns all, beginning with one that runs.
+func (p *project) replicas(ctx context.Context, service string, number int) ([]jailapi.JailStatus, error) {
+	members, err := p.deployed(ctx, []string{service})
+	if err != nil {
+		return nil, err
+	}
+
+	jails := p.selected(members, []string{service}).Jails()
+	slices.SortStableFunc(jails, func(a, b jailapi.JailStatus) int { return len(a.Name) - len(b.Name) })
+
+	switch {
+	case max(1, number) > len(jails):
+		return nil, p.notDeployed(service)
+	case number > 0:
+		return jails[number-1 : number], nil
+	}
+
+	running := max(0, slices.IndexFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Running }))
+
+	return slices.Concat(jails[running:], jails[:running]), nil
 }
 
 func (p *project) warnOfOrphans(orphans application.Objects) {

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func composeLifecycleCommands() []plugin.Command {
@@ -45,8 +46,9 @@ volumes, bind directories and the repositories of backups always stay.`,
 
 type downSettings struct {
 	ProjectSettings
-	Volumes       bool `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
-	RemoveOrphans bool `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
+	Volumes       bool   `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
+	Images        string `flag:"rmi" enum:"all|local" usage:"with all, also remove the images that no other jail uses; local means built ones, and Keel builds none"`
+	RemoveOrphans bool   `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
 }
 
 func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
@@ -97,7 +99,33 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 		}
 	}
 
+	if s.Images == "all" {
+		p.deleteImages(ctx, leaving)
+	}
+
 	return p.outcome(ctx)
+}
+
+func (p *project) deleteImages(ctx context.Context, members application.Objects) {
+	if p.isCluster() {
+		warn(p.env, "--rmi is ignored in a cluster: each node removes its unused images by itself")
+		return
+	}
+
+	refs := members.Images()
+	if p.file != nil {
+		refs = append(refs, compose.Images(p.file, p.env.Args)...)
+	}
+
+	for _, ref := range slices.Compact(slices.Sorted(slices.Values(refs))) {
+		switch _, err := p.call(ctx, jailapi.DeleteImage, ref, nil); exitCode(err) {
+		case report.ExitNotFound:
+		case report.ExitConflict:
+			warn(p.env, err.Error())
+		default:
+			p.results.Add(drift.Result{Target: "image/" + ref, Changed: err == nil, Err: err})
+		}
+	}
 }
 
 // withoutBackupSecrets lets the backups of volumes go on after their services.

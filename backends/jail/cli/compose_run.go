@@ -27,6 +27,8 @@ func composeSessionCommands() []plugin.Command {
 	session := SessionSettings{Interactive: true, TTY: true}
 
 	return []plugin.Command{
+		composeCopyCommand(),
+
 		composeCommand(plugin.Command{
 			Name:       "exec",
 			Args:       "SERVICE COMMAND [ARGUMENT...]",
@@ -104,24 +106,12 @@ func (s *composeExecSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	members, err := p.deployed(ctx, services)
+	jails, err := p.replicas(ctx, services[0], s.Index)
 	if err != nil {
 		return err
 	}
 
-	jails := p.selected(members, services).Jails()
-	slices.SortStableFunc(jails, func(a, b jailapi.JailStatus) int { return len(a.Name) - len(b.Name) })
-
-	index := s.Index - 1
-	if index < 0 {
-		index = max(0, slices.IndexFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Running }))
-	}
-
-	if index >= len(jails) {
-		return p.notDeployed(services[0])
-	}
-
-	return s.attach(ctx, p, jails[index].Name, jailapi.Exec{
+	return s.attach(ctx, p, jails[0].Name, jailapi.Exec{
 		Command: commandOf(env.Args),
 		User:    s.User,
 		Dir:     s.Workdir,
@@ -212,7 +202,7 @@ func (s *runSettings) oneOff(ctx context.Context, p *project, service string) (a
 		return nil, err
 	}
 
-	result, err := compose.OneOff(p.file, config, p.isCluster())
+	result, err := compose.OneOff(p.file, config, p.target())
 	if err != nil {
 		return nil, report.Invalid(err)
 	}

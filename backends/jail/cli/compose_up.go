@@ -17,6 +17,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -74,6 +75,7 @@ type upSettings struct {
 	ProjectSettings
 	Detach        bool     `flag:"detach" short:"d" for:"compose-up" usage:"return once the services have started"`
 	Healthy       bool     `flag:"wait" for:"compose-up" usage:"return once the services are ready; implies --detach"`
+	NoBuild       bool     `flag:"no-build" for:"compose-up" usage:"do not warn that the key build is left out"`
 	QuietPull     bool     `flag:"quiet-pull" for:"compose-up" usage:"do not print the progress of pulls"`
 	AbortOnExit   bool     `flag:"abort-on-container-exit" for:"compose-up" usage:"stop all services when one has exited, and return its exit status"`
 	ExitCodeFrom  string   `flag:"exit-code-from" for:"compose-up" usage:"stop all services when this one has exited, and return its exit status"`
@@ -192,13 +194,20 @@ func (s *upSettings) read(
 		return nil, request, err
 	}
 
+	for name, service := range p.file.Services {
+		if s.NoBuild && service.Image != "" {
+			service.Build = nil
+			p.file.Services[name] = service
+		}
+	}
+
 	if s.keepsReplicas {
 		if err := p.keepReplicas(ctx); err != nil {
 			return nil, request, err
 		}
 	}
 
-	objects, err := p.convert(p.isCluster())
+	objects, err := p.convert(p.target())
 	if err != nil {
 		return nil, request, err
 	}
@@ -273,11 +282,14 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		return nil, err
 	}
 
+	request.Objects = p.withLogin(request.Objects, existing)
+
 	d := &deployment{
 		server:    &s.Client,
 		env:       p.env,
 		results:   p.results,
 		isCompose: true,
+		began:     p.env.Now(),
 		noStart:   s.NoStart,
 		quietPull: s.QuietPull,
 		start:     p.startAtScale,
@@ -320,6 +332,33 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 	return d, p.checkExistingData(ctx)
 }
 
+// withLogin passes on the user's registry logins. A cluster stores them, because any node may have to pull at any time.
+func (p *project) withLogin(objects, existing application.Objects) application.Objects {
+	if !p.isCluster() {
+		p.logIn(objects)
+		return objects
+	}
+
+	login := image.UserLogin(compose.Images(p.file, nil)...)
+	secret := application.Of(compose.LoginSecret(p.name, login))
+
+	for _, o := range objects.Where(application.Object.IsWorkload) {
+		old, _ := existing.Find(o)
+		hadLogin := len(old.Jails) > 0 && len(old.Jails[0].Record.Spec.Spec.ImagePullSecrets) > 0
+
+		if (hadLogin && existing.Has(secret)) || (login != nil && image.UserLogin(o.Spec.Image) != nil) {
+			o.Spec.ImagePullSecrets = []apijail.SecretRef{{Name: secret.Name}}
+		}
+	}
+
+	// Another login is no difference of the application.
+	if login == nil || (p.results.DryRun && existing.Has(secret)) {
+		return objects
+	}
+
+	return append(objects, secret)
+}
+
 // startAtScale starts a reported workload, and gives a Service the replicas of the file.
 func (p *project) startAtScale(ctx context.Context, s *Client, o application.Object) drift.Result {
 	o.Jails = nil
@@ -337,6 +376,10 @@ func (p *project) checkExistingData(ctx context.Context) error {
 	var names []string
 	for _, volume := range volumes {
 		names = append(names, volume.Name)
+	}
+
+	for _, warning := range compose.DataInDocker(p.file, compose.DockerRoot(), names) {
+		warn(p.env, warning.Error())
 	}
 
 	return report.Invalid(compose.CheckPinnedVolumes(p.file, names))
@@ -493,11 +536,16 @@ func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error 
 		return err
 	}
 
+	existing, err := p.inventory(ctx)
+	if err != nil {
+		return err
+	}
+
 	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
 		d := deployment{
 			server:    &p.Client,
 			env:       p.env,
-			plan:      &application.Plan{Store: application.Objects{o}},
+			plan:      &application.Plan{Store: p.withLogin(application.Objects{o}, existing)},
 			results:   p.results,
 			recreate:  []string{o.ID()},
 			quietPull: s.Quiet,
@@ -529,17 +577,17 @@ func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	objects, err := p.convert(s.Cluster || p.isCluster())
+	target := p.target()
+	if s.Cluster {
+		target = compose.Cluster
+	}
+
+	objects, err := p.convert(target)
 	if err != nil {
 		return err
 	}
 
 	for _, o := range objects {
-		if o.IsWorkload() && o.Spec.ProjectDir != "" {
-			warn(env, "to apply "+o.ID()+" without keel compose, the agent needs --allow-host-path "+o.Spec.ProjectDir)
-			o.Spec.ProjectDir = ""
-		}
-
 		if ingress, ok := o.Document.(*apijail.Ingress); ok && ingress.Spec.TLS.Key != "" && !s.Secrets {
 			ingress.Spec.TLS = apijail.TLS{Certificate: apijail.Withheld, Key: apijail.Withheld}
 		}

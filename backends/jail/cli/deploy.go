@@ -13,6 +13,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -33,6 +35,7 @@ type deployment struct {
 	isCompose bool     // what has exited runs again, and a service may crash while the others start
 	noStart   bool     // see jailapi.NoStart
 	quietPull bool
+	began     time.Time // only set with isCompose
 
 	// start is for the workloads that the plan keeps as they are.
 	start func(context.Context, *Client, application.Object) drift.Result
@@ -51,7 +54,7 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 	var objects application.Objects
 
 	for _, doc := range docs {
-		object, err := readObject(doc.Value)
+		parsed, err := readAny(doc.Value)
 		if err != nil {
 			results.Add(drift.Result{Target: doc.Source, Err: report.Invalid(err)})
 			isComplete = false
@@ -59,10 +62,11 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 			continue
 		}
 
-		objects = append(objects, object)
+		objects = append(objects, application.Of(parsed))
 	}
 
 	d.plan = &application.Plan{Store: objects}
+	d.server.logIn(objects)
 
 	if d.server.Recreate {
 		d.recreate = objects.IDs()
@@ -71,7 +75,7 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 	switch {
 	case !isComplete && !results.DryRun:
 		d.refuse(nil)
-	case len(objects) > 1:
+	case len(objects) > 1, len(d.server.login) > 0: // the agent could not pull with it later
 		d.planAndRun(ctx)
 	case results.DryRun:
 		d.warnOfDroppedBackups(ctx)
@@ -81,21 +85,6 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 		d.warnOfDroppedBackups(ctx)
 		d.storeAndWait(ctx)
 	}
-}
-
-func readObject(value *document.Value) (application.Object, error) {
-	parsed, err := readAny(value)
-	if err != nil {
-		return application.Object{}, err
-	}
-
-	// It is a permission, which a document must not give itself.
-	object := application.Of(parsed)
-	if object.IsWorkload() && object.Spec.ProjectDir != "" {
-		return object, errors.New("spec.projectDir: only keel compose sets it: remove it, and give the agent --allow-host-path")
-	}
-
-	return object, nil
 }
 
 func readAny(value *document.Value) (any, error) {
@@ -216,6 +205,7 @@ func (d *deployment) run(ctx context.Context) bool {
 	}
 
 	d.verdicts = verdicts
+	d.noteNewAccess(verdicts)
 
 	if !d.storeAndWait(ctx) {
 		return false
@@ -246,7 +236,26 @@ func (d *deployment) explain(o application.Object, err error) error {
 		return err
 	}
 
-	return fmt.Errorf("services.%s: %w", o.Component(), err)
+	return serviceError{service: o.Component(), err: err}
+}
+
+// A serviceError is an error about a document, in the terms of the Compose file.
+type serviceError struct {
+	service string
+	err     error
+}
+
+func (e serviceError) Error() string {
+	return "services." + e.service + ": " + compose.InComposeTerms(e.err.Error())
+}
+
+func (e serviceError) Unwrap() error { return e.err }
+
+// logIn lends the user's registry logins to an agent on this host, for the requests of this command.
+func (c *Client) logIn(objects application.Objects) {
+	if c.Context == "" {
+		c.login = image.UserLogin(objects.Images()...)
+	}
 }
 
 // makeRoom reports whether everything that leaves is gone or stopped.
@@ -415,7 +424,7 @@ func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi
 	old, exists := d.plan.Existing(o)
 
 	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())
-	staysUp := exists && old.Jails[0].Running && old.Jails[0].LastError == "" && o.Spec.Restart() == apijail.Always
+	staysUp := exists && old.Jails[0].Running && old.Jails[0].LastError == "" && !old.Jails[0].Monitoring && o.Spec.Restart() == apijail.Always
 
 	if isUnchanged && staysUp && d.isCompose && !d.server.Wait {
 		return jailapi.Applied{JailStatus: old.Jails[0]}, nil
@@ -443,7 +452,12 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 		// The others have been stored meanwhile.
 		isStale := len(d.plan.Store) > 1
 
-		return s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)
+		err := s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)
+		if err != nil && o.Spec.AutoRollback != nil {
+			d.printFailedOutput(ctx, o)
+		}
+
+		return err
 	}
 
 	return storedObject{Result: result, await: await}

@@ -51,7 +51,7 @@ func (all verdicts) warn(env plugin.Env) {
 // warnOfDowntime is for a single document, which is otherwise stored without a check.
 func (d *deployment) warnOfDowntime(ctx context.Context) {
 	for _, o := range d.plan.Store {
-		if service, ok := o.Document.(*apijail.Service); ok && service.Spec.Replicas == 1 {
+		if o.Kind == apijail.ServiceKind {
 			d.check(ctx).warn(d.env)
 		}
 	}
@@ -166,22 +166,14 @@ func (d *deployment) check(ctx context.Context) verdicts {
 	return all
 }
 
-// declareImageVolumes gives the new workloads of a cluster the volumes of their images. The others have them
-// already, and a Service cannot get more.
+// declareImageVolumes gives the workloads of a cluster the volumes of their images.
 func (d *deployment) declareImageVolumes(all verdicts) {
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
 		if !o.IsDeclared() || o.IsOneOff() {
 			continue
 		}
 
-		known := o.ImageVolumes()
 		o.DeclareImageVolumes(all[o.ID()].imageVolumes)
-		added := slices.DeleteFunc(o.ImageVolumes(), func(path string) bool { return slices.Contains(known, path) })
-
-		if _, exists := d.plan.Existing(o); exists && len(added) > 0 && !d.plan.Remove.Has(o) {
-			const format = "its image has the new VOLUME %s: run keel compose down %s, which keeps its data, and then up"
-			all[o.ID()] = verdict{refusal: conflict(format, added[0], o.Component())}
-		}
 
 		if service, ok := o.Document.(*apijail.Service); ok && len(service.Validate()) > 0 {
 			all[o.ID()] = verdict{refusal: report.Invalid(service.Validate().Err())}
@@ -202,6 +194,10 @@ func (c *Client) checkDocument(ctx context.Context, endpoint string, o applicati
 func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	verdicts := d.check(ctx)
 	verdicts.warn(d.env)
+
+	if d.isCompose {
+		d.noteNewAccess(verdicts)
+	}
 
 	finished := d.recheckFinished(ctx, verdicts)
 

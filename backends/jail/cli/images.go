@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -57,17 +58,25 @@ archive, as from podman save or docker save. FILE can be - for standard input.`,
 	}, {
 		Name:     "image prune",
 		Summary:  "remove unused images and unfinished downloads",
-		Settings: kindSettings,
+		Settings: func() any { return &pruneSettings{Client: defaultClient()} },
 		Long: `Remove the pulled images that no jail uses, their cached layers, and what
 interrupted pulls have downloaded. An imported image stays while it has a name,
-because it could not be pulled again.`,
+because it could not be pulled again.
+
+Without this command, each service keeps only its last three images.`,
 		Example: "  keel image prune",
 		Run:     pruneImages,
 	}}
 }
 
+type pruneSettings struct {
+	Client
+	Force bool `flag:"force" short:"f" usage:"for scripts that were written for Docker: Keel never asks"`
+	All   bool `flag:"all" short:"a" usage:"for scripts that were written for Docker: Keel always includes tagged images"`
+}
+
 func pruneImages(ctx context.Context, env plugin.Env, s any) error {
-	pruned, err := fetch[jailapi.Pruned](ctx, s.(*Client), jailapi.PruneImages, "", nil)
+	pruned, err := fetch[jailapi.Pruned](ctx, &s.(*pruneSettings).Client, jailapi.PruneImages, "", nil)
 	if err != nil {
 		return err
 	}
@@ -115,6 +124,7 @@ func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing
 }
 
 func pullImage(ctx context.Context, env plugin.Env, s *Client, ref string) drift.Result {
+	s.login = image.UserLogin(ref)
 	changed, err := s.pull(ctx, env.Err, ref)
 
 	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -8,7 +9,7 @@ import (
 )
 
 func TestDeployment_neverLeavesANewImageVolumeInTheRoot(t *testing.T) {
-	for path, isRefused := range map[string]bool{"/old": false, "/new": true} {
+	for _, path := range []string{"/old", "/new"} {
 		job := &apijail.Jail{Spec: apijail.Spec{Image: "example.com/job", RestartPolicy: apijail.Always}}
 		job.Metadata.Name = "job"
 
@@ -23,7 +24,7 @@ func TestDeployment_neverLeavesANewImageVolumeInTheRoot(t *testing.T) {
 		all := verdicts{o.ID(): {imageVolumes: []string{path}}}
 		(&deployment{plan: plan}).declareImageVolumes(all)
 
-		if all.anyRefused() != isRefused {
+		if all.anyRefused() || !slices.Contains(o.ImageVolumes(), path) {
 			t.Errorf("%s: got %v", path, all)
 		}
 	}

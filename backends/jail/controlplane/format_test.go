@@ -313,6 +313,8 @@ func TestWriteState(t *testing.T) {
 			VIP:         config.Ranges.ServiceCIDR.Addr().Next().Next(),
 			Rollout:     state.Rollout{Revision: 2, State: clusterapi.Complete, Good: 1},
 			PassedProbe: proof,
+			Port:        80,
+			Surge:       new(0),
 		}}
 		second.cluster = must(cluster.New(config, "second", loaded))
 

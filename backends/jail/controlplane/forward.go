@@ -290,6 +290,10 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 		return nil, nodeErr
 	}
 
+	if err := awaitUnlisted(r); err != nil {
+		return nil, err
+	}
+
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		if c.Volumes().Forget(r.name, r.node) {
 			return struct{}{}, nil // even if an interrupted request has deleted the data already
@@ -297,6 +301,23 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 
 		return struct{}{}, nodeErr
 	})
+}
+
+// awaitUnlisted waits until a node no longer reports a volume that it has deleted. A new volume of that name would
+// otherwise seem to have lost its data.
+func awaitUnlisted(r *request) error {
+	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: jailapi.ResponseTimeout / 2}
+
+	err := poll.Until(r.Context(), func() (isGone bool, _ error) {
+		r.peek(func(c *cluster.Cluster) { isGone = !c.Volumes().IsListed(r.name, r.node) })
+
+		return isGone, nil
+	})
+	if err != nil {
+		return jailapi.UpstreamFailed.Errorf("node %s has not confirmed the deletion of volume %s: try again", r.node, r.name)
+	}
+
+	return nil
 }
 
 // inspect has one node find the digest of a spec's image for the whole cluster. node may be empty. planned are

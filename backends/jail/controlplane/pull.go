@@ -212,6 +212,9 @@ func (w *plannedWorkload) preparation(onlyImage bool) clusterapi.Preparation {
 		wanted.Spec = apijail.Spec{
 			Ports:           w.Spec.Ports,
 			Volumes:         w.Spec.Volumes,
+			ProjectDir:      w.Spec.ProjectDir,
+			HostNetwork:     w.Spec.HostNetwork,
+			HostPID:         w.Spec.HostPID,
 			Devices:         w.Spec.Devices,
 			SecurityContext: w.Spec.SecurityContext,
 		}

@@ -130,7 +130,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"the node", f.enrol("node", "x"), common + `|.*/(heartbeat|lease)`},
 		{"another node", f.enrol("node", "y"), common},
 		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
-		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|approve|labels|revoke|tokens|undo|restart|stop|start|scale|check|pull|lock|exec|snapshots|backups|restore|verify|find|recover|promote|lost|move)`},
+		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|approve|labels|revoke|tokens|undo|restart|stop|start|scale|check|pull|lock|signal|exec|snapshots|backups|restore|verify|find|recover|promote|lost|move)`},
 	} {
 		client := f.client(tt.credentials)
 		for pattern := range f.routes(jailapi.Endpoints()) {
@@ -147,6 +147,10 @@ func TestRoutes_enforceRoles(t *testing.T) {
 			}
 
 			want := regexp.MustCompile("^(" + tt.allowed + ")$").MatchString(pattern)
+			if pattern == jailapi.GetNeededImages {
+				want = tt.name == "the node"
+			}
+
 			if got != want {
 				t.Errorf("%s: %s: allowed = %t (%v)", tt.name, pattern, got, err)
 			}

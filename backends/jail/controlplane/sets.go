@@ -31,6 +31,15 @@ func (s *server) checkSet(r *request) (any, error) {
 		return nil, err
 	}
 
+	// The last report of a node may be older than the keel compose down with which an application begins its move.
+	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: 2 * s.settings.HeartbeatInterval}
+
+	_ = poll.Until(r.Context(), func() (isFree bool, _ error) { // otherwise the checks say why not
+		r.peek(func(c *cluster.Cluster) { isFree = !slices.ContainsFunc(set.Services, c.Services().RunsLocally) })
+
+		return isFree, nil
+	})
+
 	check := setCheck{request: *r, forwarder: s.forwarder(), set: set, verdicts: []jailapi.Verdict{}}
 
 	for _, doc := range set.Jails {

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -95,6 +96,8 @@ type Driver struct {
 	// such a driver supports Config.Resolver.
 	Maintain func(ctx context.Context) error
 
+	// Signal is like Jails.Stop, with any signal. It is nil for a simulation.
+	Signal func(ctx context.Context, jail string, signal syscall.Signal) error
 	// Dial connects from the host to a jail.
 	Dial DialFunc
 	// CheckPort returns an error if a program of the host listens on a port.
@@ -349,7 +352,7 @@ type Mounts interface {
 	// has this root, and its processes could replace the mount point by a symlink that
 	// leads out.
 	//
-	// source is the Path of a dataset, or a directory or regular file of the host whose path has no
+	// source is the Path of a dataset, or a directory or file of the host whose path has no
 	// symlinks.
 	Mount(ctx context.Context, source, root, path string, readOnly bool) error
 	// Unmount removes the mount at target. ErrNotMounted: there is none. ErrBusy: it is

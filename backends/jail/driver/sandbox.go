@@ -20,6 +20,12 @@ type Sandbox struct {
 	Tmpfs           []apijail.Tmpfs      `json:"tmpfs,omitempty"`
 	Stdin           bool                 `json:"stdin,omitempty"`
 	TTY             bool                 `json:"tty,omitempty"`
+	Groups          []string             `json:"groups,omitempty"`
+
+	// With HostNetwork, the jail still has its own network stack and link, but its processes do not use them.
+	HostNetwork bool `json:"hostNetwork,omitempty"`
+	HostPID     bool `json:"hostPID,omitempty"`
+	Privileged  bool `json:"privileged,omitempty"`
 }
 
 // Unsupported returns an ErrUnsupported for a field of a spec, such as "devices".

@@ -81,15 +81,22 @@ type fixture struct {
 	ref      string
 	dir      string                           // of the store
 	blob     atomic.Pointer[http.HandlerFunc] // replaces the download of the layer
+	limited  atomic.Bool                      // no manifest can be downloaded
 }
 
-func newFixture(t *testing.T) *fixture {
+func newFixture(t *testing.T) *fixture { return newFixtureWith(t, nil) }
+
+func newFixtureWith(t *testing.T, layers driver.Layers) *fixture {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	f := &fixture{T: t, dir: t.TempDir(), datasets: &directories{t: t, free: 1 << 40}}
 	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	f.server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if h := f.blob.Load(); h != nil && strings.HasSuffix(r.URL.Path, fmt.Sprintf("%x", sha256.Sum256(archive(file("a", 9))))) {
 			(*h)(w, r)
+			return
+		}
+		if f.limited.Load() && r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/manifests/") {
+			w.WriteHeader(http.StatusTooManyRequests)
 			return
 		}
 		handler.ServeHTTP(w, r)
@@ -99,7 +106,7 @@ func newFixture(t *testing.T) *fixture {
 	ca := t.TempDir() + "/ca.pem"
 	f.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.server.Certificate().Raw}), 0o600))
 	var err error
-	f.store, err = image.Open(image.Options{Now: time.Now, Driver: driver.Driver{OS: "linux", Datasets: f.datasets}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
+	f.store, err = image.Open(image.Options{Now: time.Now, Driver: driver.Driver{OS: "linux", Datasets: f.datasets, Layers: layers}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
 	f.must(err)
 	t.Cleanup(func() { f.must(f.store.Close()) })
 	return f

@@ -158,6 +158,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	defer cancel()
 
 	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets}.awaiting()
+	wanted.Fallback = current.fallbackFor(&req.jail.Spec)
 
 	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
 	if err != nil {

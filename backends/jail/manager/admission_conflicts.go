@@ -194,7 +194,7 @@ func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
 // hasVolumeInside reports whether a jail mounts another volume in this one. If jails share it, one
 // could replace the mount point of the other by a symlink.
 func hasVolumeInside(j *apijail.Jail, outer apijail.Volume) bool {
-	return slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool {
+	return slices.ContainsFunc(j.Spec.Mounts(), func(v apijail.Volume) bool {
 		return strings.HasPrefix(v.MountPath, outer.MountPath+"/")
 	})
 }

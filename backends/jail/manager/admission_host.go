@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -30,6 +31,14 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 			"address of the jail's bridge, such as %s", spec.Ports[needsLinux].HostIP, apijail.Gateway(a.options.Subnet).Addr())
 	}
 
+	if len(spec.ExtraMounts) > 0 && a.options.Driver.OS == "freebsd" {
+		return jailapi.Invalid.Errorf("spec.extraMounts: only Linux can mount a volume at two paths: use two volumes")
+	}
+
+	if path := unusualPath(spec); path != "" && a.options.Driver.OS == "freebsd" {
+		return jailapi.Invalid.Errorf("%q can only be mounted on Linux: use a path of letters, digits and /-._", path)
+	}
+
 	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
 	}
@@ -44,7 +53,7 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 		}
 	}
 
-	if err := a.options.Allowed.CheckSandbox(spec); err != nil {
+	if err := a.options.Allowed.CheckSandbox(wanted.Spec); err != nil {
 		return err
 	}
 
@@ -61,6 +70,16 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	}
 
 	return nil
+}
+
+// unusualPath returns a path that the output of FreeBSD's mount(8) would not show unambiguously, or "".
+func unusualPath(spec *apijail.Spec) string {
+	paths := spec.MountPaths()
+	for _, v := range spec.Volumes {
+		paths = append(paths, v.HostPath)
+	}
+
+	return cmp.Or(slices.DeleteFunc(paths, apijail.IsPlainPath)...)
 }
 
 // checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come

@@ -124,8 +124,8 @@ func (c jailCopy) startAlone(ctx context.Context) error {
 		return err
 	}
 
-	for i, v := range spec.Volumes {
-		if dir := c.dirs[c.original.Spec.Spec.Volumes[i].Name]; dir != "" {
+	for i, v := range spec.Mounts() {
+		if dir := c.dirs[c.original.Spec.Spec.Mounts()[i].Name]; dir != "" {
 			err = drv.Mounts.Mount(ctx, dir, t.rootPath(), v.MountPath, false)
 		} else {
 			err = t.mounts().Mount(ctx, v)

@@ -52,7 +52,7 @@ func (p teardownPlan) delete() {
 
 	for _, v := range slices.Backward(p.seen.volumes) {
 		if v.mounted.drifts() {
-			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes(fieldVolumes, v.Name),
+			p.try(field, fmt.Sprintf("unmount %s from %s", v.MountPath, p.host), writes(fieldVolumes, v.field),
 				func(ctx context.Context) error { return t.mounts().Unmount(ctx, v.Volume) }, nil)
 		}
 	}

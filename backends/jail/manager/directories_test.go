@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -96,10 +95,6 @@ func TestHostPath_managed(t *testing.T) {
 
 	b.start()
 	b.rejects(spec("web", b.binding("data", "disks", true)), jailapi.Invalid, "has mounts")
-
-	fromCluster := spec("web", b.binding("data", "data", true))
-	fromCluster.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "any"}
-	b.rejects(fromCluster, jailapi.Invalid, "volumes[0].managed only applies to a single host")
 
 	b.do(b.manager.Record(t.Context(), spec("web", b.binding("data", "data", true))))
 	b.rejects(spec("other", b.binding("data", "other", true)), jailapi.Conflict, "another hostPath")

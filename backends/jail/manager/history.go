@@ -19,6 +19,10 @@ type history struct {
 	blocked      string // see driver.Net.Blocked
 	portsBlocked bool
 	isolation    string // a warning
+
+	// These concern an update with a Fallback.
+	excusedRun         time.Time // the start of a command whose exit does not count
+	restartsWhenPassed int
 }
 
 // observe records the state of a jail at now.

@@ -3,9 +3,11 @@ package manager
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -27,6 +29,9 @@ type hostsFiles struct {
 
 func namesOf(r Record) dnsconfig.Jail {
 	address := netip.MustParsePrefix(r.address()) // records are valid
+	if r.Spec.Spec.HostNetwork {
+		address = apijail.Gateway(address)
+	}
 
 	return dnsconfig.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
 }
@@ -36,6 +41,13 @@ func namesOf(r Record) dnsconfig.Jail {
 func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, provided bool, err error) {
 	names := namesOf(record)
 	file = driver.File{Path: hostsPath, Mode: 0o644}
+
+	if record.Spec.Spec.HostNetwork {
+		ofHost, err := os.ReadFile(hostsPath)
+		file.Content = names.PrivateHosts() + string(ofHost)
+
+		return file, true, ignore(err, os.ErrNotExist)
+	}
 
 	// OCI images expect the runtime to provide the file.
 	required := record.Image != nil || names.DeclaresNames()

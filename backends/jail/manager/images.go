@@ -27,6 +27,20 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	return list, err
 }
 
+// HasNewerImage reports whether a pull or an import has moved the tag of a jail since it was applied.
+func (m *Manager) HasNewerImage(name string) bool {
+	current, _ := m.registry.get(name)
+
+	latest := cmp.Or(current.record.Next, &current.record)
+	if latest.Image == nil {
+		return false
+	}
+
+	tagged := m.options.Images.Tagged(latest.Spec.Spec.Image)
+
+	return tagged != nil && tagged.Digest != latest.Image.Digest
+}
+
 // DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. If ctx is done
 // before, it does nothing; if ctx is done afterwards, the deletion continues, and the error reports it.
 func (m *Manager) DeleteImage(ctx context.Context, ref string) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -38,7 +39,7 @@ func (m rootMounts) table(ctx context.Context) (map[string]string, error) {
 // source returns the directory of a volume on the host.
 func (m rootMounts) source(v apijail.Volume) string {
 	if v.HostPath != "" {
-		return m.Allowed.HostSource(v.HostPath)
+		return m.Allowed.HostSource(m.Jail, v.HostPath)
 	}
 
 	return m.Driver.Datasets.Path(volume.Dataset(m.Pool, v.Name))
@@ -49,7 +50,11 @@ func (m rootMounts) Places(table map[string]string, v apijail.Volume) (places []
 	volume := m.source(v)
 
 	for place, source := range table {
-		if source == volume && strings.HasPrefix(place, m.Path+"/") {
+		isOtherMount := func(other apijail.Volume) bool {
+			return other.MountPath != v.MountPath && place == m.Path+other.MountPath && m.source(other) == volume
+		}
+
+		if source == volume && strings.HasPrefix(place, m.Path+"/") && !slices.ContainsFunc(m.Jail.Spec.Mounts(), isOtherMount) {
 			places = append(places, place)
 		}
 	}
@@ -124,33 +129,43 @@ func (m rootMounts) HasOthers(table map[string]string) bool {
 }
 
 // CreateHostPaths creates the missing directories that the spec asks for.
-func (m rootMounts) CreateHostPaths() error {
+func (m rootMounts) CreateHostPaths() (err error) {
 	for _, v := range m.Jail.Spec.Volumes {
-		if !v.Create {
-			continue
-		}
-
-		if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil {
-			return err
-		}
-
-		if err := volumefs.MakeHostPath(v.HostPath); err != nil {
-			return err
+		if v.Create && err == nil {
+			err = m.prepareHostPath(v)
 		}
 	}
 
-	return nil
+	return err
 }
 
-// Mount mounts a volume, unless the operator has withdrawn the permission for its host path.
-func (m rootMounts) Mount(ctx context.Context, v apijail.Volume) error {
-	v.Create = false // it must exist by now
+// prepareHostPath fails if the operator has withdrawn the permission.
+func (m rootMounts) prepareHostPath(v apijail.Volume) error {
+	v.Via = "" // the jail keeps what that led to when it was admitted
 
-	if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil {
+	if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil || !v.Create {
 		return err
 	}
 
-	return m.Driver.Mounts.Mount(ctx, m.source(v), m.Path, v.MountPath, v.ReadOnly)
+	return volumefs.MakeHostPath(m.source(v))
+}
+
+// Mount mounts a volume. A host path must exist by now, unless each boot removes it.
+func (m rootMounts) Mount(ctx context.Context, v apijail.Volume) error {
+	source := m.source(v)
+	v.Create = v.Create && rootfs.Within(source, "/run") && !rootfs.Within(source, "/run/media")
+
+	if err := m.prepareHostPath(v); err != nil {
+		return err
+	}
+
+	if v.HostPath != "" && !v.ReadOnly {
+		if err := m.Allowed.Writable.Add(ctx, source); err != nil {
+			return err
+		}
+	}
+
+	return m.Driver.Mounts.Mount(ctx, source, m.Path, v.MountPath, v.ReadOnly)
 }
 
 // Unmount removes the mounts of a volume in the jail. There is another one than usual if a
@@ -168,7 +183,7 @@ func (m rootMounts) Unmount(ctx context.Context, v apijail.Volume) error {
 
 // UnmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
 func (m rootMounts) UnmountVolumes(ctx context.Context) {
-	for _, v := range slices.Backward(m.Jail.Spec.Volumes) {
+	for _, v := range slices.Backward(m.Jail.Spec.Mounts()) {
 		_ = m.Unmount(ctx, v)
 	}
 }

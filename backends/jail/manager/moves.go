@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -47,7 +48,7 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 
 // CheckArrival returns why this host would not admit a jail, as far as that is known without its image.
 func (m *Manager) CheckArrival(j *apijail.Jail) error {
-	err := errors.Join(m.options.Allowed.CheckSandbox(&j.Spec), m.options.checkPorts(j.Spec.Ports))
+	err := errors.Join(m.options.Allowed.CheckSandbox(clusterJail(j.Metadata.Name, j.Spec)), m.options.checkPorts(j.Spec.Ports))
 	if err != nil {
 		return fmt.Errorf("jail %s: %w", j.Metadata.Name, err)
 	}
@@ -55,11 +56,17 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	return nil
 }
 
+// clusterJail returns a jail that has only the permissions of a control plane.
+func clusterJail(name string, spec apijail.Spec) *apijail.Jail {
+	labels := map[string]string{clusterapi.ClusterLabel: "any"}
+
+	return &apijail.Jail{Metadata: apijail.Metadata{Name: name, Labels: labels}, Spec: spec}
+}
+
 // CheckPreparation returns why this node could not run a spec of its cluster. The ports that jails have are for the
 // control plane to evaluate.
 func (m *Manager) CheckPreparation(name string, spec apijail.Spec) error {
-	j := &apijail.Jail{Metadata: apijail.Metadata{Name: name}, Spec: spec}
-	j.Spec.ProjectDir = ""
+	j := clusterJail(name, spec)
 
 	for _, v := range spec.Volumes {
 		if err := m.options.Allowed.CheckHostPath(j, v); err != nil {

@@ -20,6 +20,7 @@ type observation struct {
 	network networkObservation
 	limits  limitsObservation
 	command commandObservation
+	update  verdict
 
 	// At most one of these is set.
 	record    *property[string] // of a jail that is being deleted
@@ -30,6 +31,7 @@ type observation struct {
 type volumeObservation struct {
 	apijail.Volume
 
+	field    string           // the name, and for its further mounts also the path
 	quota    *property[int64] // in bytes; nil for a host path
 	mounted  *property[bool]
 	outdated bool // it was replaced on the host after it was mounted
@@ -210,15 +212,19 @@ func (o *observation) sides() *sides {
 	o.trial.addTo(s, "trial")
 	o.successor.addTo(s)
 
+	if o.update.isDue() {
+		s.field("recorded", "decided", "update")
+	}
+
 	return s
 }
 
 func (v volumeObservation) addTo(s *sides) {
-	v.quota.addTo(s, fieldVolumes, v.Name, fieldSize)
-	v.mounted.addTo(s, fieldVolumes, v.Name, fieldMounted)
+	v.quota.addTo(s, fieldVolumes, v.field, fieldSize)
+	v.mounted.addTo(s, fieldVolumes, v.field, fieldMounted)
 
 	if v.outdated {
-		s.only(true, "outdatedMount", v.Name)
+		s.only(true, "outdatedMount", v.field)
 	}
 }
 

@@ -47,6 +47,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	t.history.portsBlocked = l.network.value.PortsBlocked
 	t.history.isolation = l.network.value.Policy.Explain(t.name(), l.network.value.Refusals)
 	t.seen = observer{jail: t, host: l}.observe()
+	t.seen.update = t.evaluateUpdate()
 
 	return t.seen, nil
 }
@@ -108,8 +109,16 @@ func (o observer) resources() observation {
 		limits:  o.limits(),
 	}
 
-	for _, v := range spec.Volumes {
-		seen.volumes = append(seen.volumes, o.volume(v))
+	for _, v := range spec.Mounts() {
+		mount := o.volume(v)
+		mount.field = v.Name
+
+		if slices.ContainsFunc(seen.volumes, func(earlier volumeObservation) bool { return earlier.Name == v.Name }) {
+			mount.field += ":" + v.MountPath
+			mount.quota = nil
+		}
+
+		seen.volumes = append(seen.volumes, mount)
 	}
 
 	_, exists, err := o.host.dataset(t.rootDataset())

@@ -12,7 +12,7 @@ import (
 )
 
 // A plan collects the steps of one run. It decides what the jail needs, and stops it if necessary. The other
-// steps come from a provisionPlan, a teardownPlan or a trialPlan.
+// steps come from a provisionPlan, a teardownPlan, a trialPlan or a fallbackPlan.
 type plan struct {
 	t     *target
 	seen  observation
@@ -45,6 +45,9 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 
 	case t.rec.Trial.isUnderWay():
 		err = trialPlan{p}.proceed()
+
+	case p.seen.update.isDue():
+		fallbackPlan{p}.carryOut(p.seen.update)
 
 	case hasNextImage && !t.isHeldUp(*t.rec.Next):
 		err = p.replace(ctx)

@@ -86,46 +86,6 @@ func (unlimited) Limits(context.Context) (map[string]driver.Limits, error) {
 	return nil, driver.ErrUnsupported
 }
 
-func TestStatus_probeLagAllowsOnlyForPausesThatDelayTheProbe(t *testing.T) {
-	execProbe := &apijail.Probe{Exec: &apijail.ExecAction{Command: []string{"true"}}}
-	tcpProbe := &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}}
-
-	tests := []struct {
-		name        string
-		cpu         apijail.CPU
-		notEnforced bool
-		readiness   *apijail.Probe
-		liveness    *apijail.Probe
-		want        int
-	}{
-		{name: "no probe", cpu: "0.2"},
-		{name: "no limit", readiness: execProbe, want: 33},
-		{name: "a readiness probe", cpu: "0.2", readiness: execProbe, want: 123},
-		{name: "a liveness probe", cpu: "0.2", readiness: tcpProbe, liveness: execProbe, want: 123},
-		{name: "a TCP probe", cpu: "0.2", readiness: tcpProbe, want: 33},
-		{name: "a limit that is not enforced", cpu: "0.2", notEnforced: true, readiness: execProbe, want: 33},
-	}
-
-	for _, tt := range tests {
-		b := newFixture(t)
-		b.wrap = func(d *driver.Driver) {
-			d.CPULimitDelay = 30 * time.Second
-			if tt.notEnforced {
-				d.Jails = unlimited{d.Jails}
-			}
-		}
-		b.start()
-
-		b.up("web", func(s *apijail.Spec) {
-			s.Resources.CPU = tt.cpu
-			s.ReadinessProbe = tt.readiness
-			s.LivenessProbe = tt.liveness
-		})
-
-		b.equal(tt.name, b.first().ProbeLagSeconds, tt.want)
-	}
-}
-
 // blockedNetwork lists another firewall.
 type blockedNetwork struct{ driver.Network }
 

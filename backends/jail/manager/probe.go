@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/manager/probe"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -33,6 +34,9 @@ type watch struct {
 	cancel  context.CancelFunc
 	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
 	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
+
+	// monitor is nil unless the command is that of a new version.
+	monitor *monitor
 
 	// passedTrial is set if this start of the command has been probed in a trial.
 	passedTrial bool
@@ -100,7 +104,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
+	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel, monitor: newMonitor(t.rec)}
 	w.passedTrial = previous != nil && previous.record.Trial.is(Probing) && previous.started.Equal(w.started)
 	w.grace.Store(int64(t.probeGrace()))
 
@@ -123,6 +127,10 @@ func (p *prober) watch(ctx context.Context, w *watch) {
 
 	var probes sync.WaitGroup
 	defer probes.Wait()
+
+	if w.monitor != nil {
+		probes.Go(func() { w.monitor.run(ctx, p, w) })
+	}
 
 	if spec.LivenessProbe != nil {
 		probes.Go(func() { p.watchLiveness(ctx, w) })
@@ -151,17 +159,22 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 	poll := func(check *apijail.Probe, report func(error)) { p.poll(ctx, w, check, false, report) }
 
 	probe.All(w.record.workload().ReadinessChecks(), poll, func(err error) {
-		reason := ""
-		if err != nil {
-			reason = "readiness probe failed: " + err.Error()
-		}
-
-		if err != nil && !w.record.Spec.Spec.ReadinessProbe.HasAction() {
-			reason += " (the image's HEALTHCHECK: see spec.imageHealthcheck)"
-		}
-
-		w.unready.Store(&reason)
+		w.unready.Store(new(report.OneLine(w.readinessError(err))))
 	})
+}
+
+// readinessError says which check an error comes from. It returns nil for nil.
+func (w *watch) readinessError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case w.record.workload().ReadinessProbe() == nil:
+		return fmt.Errorf("it has no health check, and a visitor's request failed: %w", err)
+	case !w.record.Spec.Spec.ReadinessProbe.HasAction():
+		return fmt.Errorf("readiness probe failed: %w (the image's HEALTHCHECK: see spec.imageHealthcheck)", err)
+	default:
+		return fmt.Errorf("readiness probe failed: %w", err)
+	}
 }
 
 // watchTrial runs the readiness probe every second, and tolerates no failure. There is no liveness probe,
@@ -278,17 +291,6 @@ func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
 	return grace
 }
 
-// probeLagSeconds returns how long the slower of the jail's probes can take to notice a failure.
-func (t *target) probeLagSeconds() int {
-	lag := func(probe *apijail.Probe) int {
-		grace := graceFor(probe, t.probeGrace())
-
-		return probe.LagSeconds(int(grace.Seconds()))
-	}
-
-	return max(lag(t.rec.workload().ReadinessProbe()), lag(t.rec.Spec.Spec.LivenessProbe))
-}
-
 // probe runs a probe once. isolated is set for a jail that the host cannot connect to.
 func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe, grace time.Duration, isolated bool) error {
 	timeout := seconds(cmp.Or(check.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
@@ -303,7 +305,7 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 		dial = p.options.Driver.Quarantine.Dialer(link)
 	}
 
-	if err := probe.Network(ctx, dial, link.Address.Addr(), check); err != nil || check.Exec == nil {
+	if err := probe.Network(ctx, dial, namesOf(record).Address.Addr(), check); err != nil || check.Exec == nil {
 		return err
 	}
 

@@ -238,7 +238,7 @@ func (p *provisionPlan) volumes() {
 
 		source := cmp.Or(v.HostPath, volume.Dataset(p.t.Pool, v.Name))
 		text := fmt.Sprintf("mount %s at %s of %s", source, v.MountPath, p.host)
-		p.try(up, text, writes(fieldVolumes, v.Name, fieldMounted), mount, undo)
+		p.try(up, text, writes(fieldVolumes, v.field, fieldMounted), mount, undo)
 	}
 }
 
@@ -268,7 +268,7 @@ func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 // A new volume starts as a copy of the image's directory at its mount path.
 func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	t := p.t
-	at := []string{fieldVolumes, v.Name, fieldSize}
+	at := []string{fieldVolumes, v.field, fieldSize}
 	dataset := volume.Dataset(t.Pool, v.Name)
 
 	if v.quota.exists() {
@@ -359,7 +359,7 @@ func (p *provisionPlan) limit(ctx context.Context) error {
 // repair fixes what can be fixed while the jail runs.
 func (p *provisionPlan) repair() {
 	for _, v := range p.seen.volumes {
-		at := []string{fieldVolumes, v.Name}
+		at := []string{fieldVolumes, v.field}
 		switch {
 		case v.outdated && v.HostPath != "":
 			p.steps = append(p.steps, drift.Step{

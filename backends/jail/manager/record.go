@@ -50,7 +50,10 @@ type Record struct {
 	// Trial is set while this version can be rolled back.
 	Trial *Trial `json:"trial,omitempty"`
 
-	// FailedUpdate explains why a trial has returned to this version.
+	// Fallback is set while this version can be rolled back without its data.
+	Fallback *Fallback `json:"fallback,omitempty"`
+
+	// FailedUpdate explains why an update has returned to this version.
 	FailedUpdate string `json:"failedUpdate,omitempty"`
 
 	// FailedSecrets are the new values that the FailedUpdate had. Only an apply tries them again.
@@ -165,6 +168,10 @@ func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	r.Secrets = secrets
 	r.Next = nil
 
+	if j.Spec.AutoRollback == nil {
+		r.Fallback = nil
+	}
+
 	needsRestart := apijail.NeedsRestart(old, r.workload().EffectiveSpec())
 	if r.AwaitsDependencies || needsRestart {
 		r = r.awaiting()
@@ -248,9 +255,9 @@ func (r Record) isReplica() bool {
 	return !r.isStandalone() && r.Spec.Metadata.Labels[clusterapi.ServiceLabel] != ""
 }
 
-// isStatelessReplica reports whether the control plane may move the jail, and delete its root, at any time.
+// isStatelessReplica reports whether the control plane may replace the jail, and delete its root, at any time.
 func (r Record) isStatelessReplica() bool {
-	return r.isReplica() && len(r.Spec.Spec.Volumes) == 0
+	return r.isReplica() && !r.Spec.Spec.IsStateful()
 }
 
 // imageID returns the image's dataset, relative to Keel's parent dataset.
@@ -307,7 +314,7 @@ func (r Record) validate(name string) error {
 		return errors.New("is on trial, but its spec has no updateTrial")
 	}
 
-	if err := r.Trial.validate(name); err != nil {
+	if err := cmp.Or(r.Trial.validate(name), r.Fallback.validate(r)); err != nil {
 		return err
 	}
 

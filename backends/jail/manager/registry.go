@@ -105,7 +105,9 @@ func (r *registry) volumeUsers(volume string) []string {
 
 // imageUsers returns the sorted names of the jails that use an image.
 func (r *registry) imageUsers(id string) []string {
-	return r.namesWhere(func(record Record) bool { return record.imageID() == id })
+	return r.namesWhere(func(record Record) bool {
+		return record.imageID() == id || (record.Fallback != nil && record.Fallback.Previous.imageID() == id)
+	})
 }
 
 func (r *registry) namesWhere(match func(Record) bool) []string {

@@ -30,6 +30,9 @@ func scratchDocument(original *apijail.Jail) *apijail.Jail {
 
 	spec := &document.Spec
 	spec.Devices = nil
+	spec.HostNetwork = false
+	spec.HostPID = false
+	spec.SecurityContext.Privileged = false
 	spec.Volumes = slices.Clone(spec.Volumes)
 
 	if spec.Hostname == "" {
@@ -38,10 +41,10 @@ func scratchDocument(original *apijail.Jail) *apijail.Jail {
 
 	for i, v := range spec.Volumes {
 		if v.Managed {
-			spec.Volumes[i] = apijail.Volume{MountPath: v.MountPath, ReadOnly: v.ReadOnly}
+			spec.Volumes[i] = apijail.Volume{Name: v.Name, MountPath: v.MountPath, ReadOnly: v.ReadOnly}
 		}
 
-		spec.Volumes[i].Name = fmt.Sprint(name, "-", i)
+		spec.RenameVolume(i, fmt.Sprint(name, "-", i))
 		spec.Volumes[i].ReadOnly = spec.Volumes[i].ReadOnly || spec.Volumes[i].HostPath != ""
 	}
 

@@ -92,6 +92,10 @@ func (s *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi
 
 	status.Ready = status.Ready && status.Message == ""
 
+	if s.watch != nil && s.record.isReplica() {
+		status.Monitoring = s.watch.monitor.isPending(s.lastSeen())
+	}
+
 	return status
 }
 
@@ -156,8 +160,8 @@ func (t *target) status() jailapi.JailStatus {
 		PullFailed: t.lacksImage(),
 		Blocked:    t.run.refused,
 
-		FailedUpdate:    t.rec.FailedUpdate,
-		ProbeLagSeconds: t.probeLagSeconds(),
+		FailedUpdate: t.rec.FailedUpdate,
+		Monitoring:   t.rec.isMonitored() && t.rec.Next == nil && t.rec.Phase != Stopped,
 	}
 
 	s.Message, s.Progressing = t.activity()
@@ -186,6 +190,10 @@ func (t *target) status() jailapi.JailStatus {
 		s.Blocked = true
 		s.Message = t.history.blocked
 		s.Warning = t.rec.volumeWarning()
+	}
+
+	if t.rec.Spec.Spec.HostNetwork {
+		s.Gateway = t.link().Gateway.Addr().String()
 	}
 
 	if t.rec.Image != nil {
@@ -251,6 +259,8 @@ func (t *target) activity() (message string, progressing bool) {
 		return t.run.obstacle.reason, t.run.obstacle.transient
 	case t.rec.Trial.isUnderWay() && !t.run.shutdown:
 		return t.rec.Trial.activity(), true
+	case t.rec.Next != nil && t.rec.Next.FailedUpdate != "" && !t.run.shutdown:
+		return "returning to the previous version", true
 	case t.rec.Next != nil && !t.run.shutdown:
 		return "recreating", true
 	case t.halted() && h.Root != "":

@@ -61,11 +61,7 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 		return nil
 	}
 
-	remedy := "declare a new volume at that path, which gets the data, or a tmpfs to discard it"
-	if next.isReplica() {
-		remedy = "declare a tmpfs at that path to discard it; to keep it, copy it out with keel exec, " +
-			"and create the Service again with a volume there"
-	}
+	const remedy = "declare a new volume at that path, which gets the data, or a tmpfs to discard it"
 
 	handled := apijail.VolumePaths(receivers)
 	for _, tmpfs := range next.Spec.Spec.Tmpfs {

@@ -41,9 +41,11 @@ func withDatabase(t *testing.T) (*Options, Record) {
 		Address: "10.0.60.2/24",
 	}
 
+	imageDir := datasets.Path(imageDataset("tank", record.imageID()))
+
 	for file, content := range map[string]string{
-		options.imagePath(record) + "/server":                    "program",
-		options.imagePath(record) + "/etc/passwd":                "root:x:0:0::/:/bin/sh\n",
+		imageDir + "/server":     "program",
+		imageDir + "/etc/passwd": "root:x:0:0::/:/bin/sh\n",
 		datasets.Path(rootDataset("tank", "db")) + "/data/table": "row",
 	} {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
@@ -81,7 +83,7 @@ func TestCheckSuccessor(t *testing.T) {
 			name:    "a replica with another volume",
 			replica: true,
 			spec:    apijail.Spec{Volumes: mounting("old", "/other")},
-			want:    "create the Service again",
+			want:    "declare a new volume",
 		},
 	}
 

@@ -116,15 +116,7 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 		return nil
 	}
 
-	previous := Record{
-		Phase:   Creating,
-		Spec:    old.Spec,
-		Image:   old.Image,
-		Secrets: old.Secrets,
-		Address: old.Address,
-	}
-
-	return &Trial{Stage: Preparing, Previous: &previous, NewRoot: newRoot}
+	return &Trial{Stage: Preparing, Previous: old.asPrevious(), NewRoot: newRoot}
 }
 
 // withFirstTrial returns the record of a jail whose next start is tried on its UsedVolumes.

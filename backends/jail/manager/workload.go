@@ -2,6 +2,7 @@ package manager
 
 import (
 	"cmp"
+	"os"
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -16,7 +17,15 @@ func (r Record) workload() workload.Workload {
 }
 
 func (o *Options) sandboxOf(r Record) driver.Sandbox {
-	return r.workload().Sandbox(o.Driver.OS, o.UserNamespaces)
+	sandbox := r.workload().Sandbox(o.Driver.OS, o.UserNamespaces)
+
+	// Docker gives NET_RAW, without which the ping of most images fails.
+	isLikeDocker := o.Driver.OS == "linux" && r.Spec.Metadata.Application() != "" && !o.Allowed.Binds(r.Spec)
+	if isLikeDocker && !sandbox.Capabilities.Drops("NET_RAW") {
+		sandbox.Capabilities.Add = append(slices.Clip(sandbox.Capabilities.Add), "NET_RAW")
+	}
+
+	return sandbox
 }
 
 // config returns what the driver needs to create the jail.
@@ -30,8 +39,13 @@ func (t *target) config() (driver.Config, error) {
 		Sandbox:    t.sandboxOf(t.rec),
 	}
 
+	if spec.HostNetwork && spec.Hostname == "" {
+		hostname, _ := os.Hostname() // or it keeps the jail's
+		c.Hostname = cmp.Or(hostname, c.Hostname)
+	}
+
 	// The operator may have withdrawn a permission since the spec was admitted.
-	if err := t.Allowed.CheckSandbox(spec); err != nil {
+	if err := t.Allowed.CheckSandbox(t.rec.Spec); err != nil {
 		return c, err
 	}
 
@@ -83,8 +97,12 @@ func (t *target) config() (driver.Config, error) {
 }
 
 func (t *target) dns() (dnsconfig.DNS, error) {
-	switch {
-	case t.Driver.Maintain == nil, t.HostsDir == "": // a temporary copy must reach nothing
+	switch spec := &t.rec.Spec.Spec; {
+	case spec.HostNetwork && spec.DNSConfig == nil && len(t.ResolvConfs) > 0: // it also reaches a resolver on loopback
+		content, err := os.ReadFile(t.ResolvConfs[0])
+
+		return dnsconfig.DNS{ResolvConf: string(content)}, ignore(err, os.ErrNotExist)
+	case spec.HostNetwork, t.Driver.Maintain == nil, t.HostsDir == "": // a temporary copy must reach nothing
 		content, err := dnsconfig.ResolvConf(t.rec.Spec.Spec.DNSConfig, t.ResolvConfs)
 
 		return dnsconfig.DNS{ResolvConf: content}, err

@@ -48,6 +48,9 @@ func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail 
 			Ports:         apijail.IngressPorts(),
 			Resources:     resources,
 			RestartPolicy: apijail.Always,
+
+			RecreateOnChange: !apijail.IsBaseImage(cmp.Or(image, defaultImage)), // so that it follows a pull
+
 			LivenessProbe: &apijail.Probe{
 				HTTPGet:             &apijail.HTTPGetAction{Port: versionPort},
 				InitialDelaySeconds: 5,
@@ -103,7 +106,7 @@ func (j *jailServer) apply(ctx context.Context) error {
 
 	// An attempt may query a registry that limits requests.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
-	upToDate := j.applied && old.Spec != nil
+	upToDate := j.applied && old.Spec != nil && !j.Manager.HasNewerImage(apijail.IngressJail)
 	if upToDate || old.Deleting || !backoff.Ready(j.retry, j.Now()) {
 		return j.applyErr
 	}
@@ -123,6 +126,10 @@ func (j *jailServer) apply(ctx context.Context) error {
 
 func (j *jailServer) remove(ctx context.Context) error {
 	_, err := j.Manager.Delete(ctx, apijail.IngressJail)
+	if jailapi.ReasonOf(err) == jailapi.NotFound {
+		return nil
+	}
+
 	return err
 }
 

@@ -276,6 +276,10 @@ func backendOf(status jailapi.JailStatus) jailBackend {
 	address, _ := netip.ParseAddr(status.Address) // every record has one
 	bridge := cmp.Or(status.Record.Spec.Spec.Network.Bridge, apijail.DefaultBridge)
 
+	if status.Record.Spec.Spec.HostNetwork {
+		address, _ = netip.ParseAddr(status.Gateway)
+	}
+
 	return jailBackend{address: address, bridge: bridge, ready: status.Ready, pid: status.PID}
 }
 

@@ -95,8 +95,11 @@ func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed drive
 		frontend.Draining = slices.Concat(routed.Replicas, routed.Draining) // it may have had the kernel path
 	}
 
-	frontend.Replicas = clusterapi.OnPort(frontend.Replicas, port.Number)
-	frontend.Draining = clusterapi.OnPort(frontend.Draining, port.Number)
+	// While the first TCP port changes, each replica has its own.
+	if port.UDP || port.Number != service.VIP.Port() {
+		frontend.Replicas = clusterapi.OnPort(frontend.Replicas, port.Number)
+		frontend.Draining = clusterapi.OnPort(frontend.Draining, port.Number)
+	}
 
 	return frontend
 }

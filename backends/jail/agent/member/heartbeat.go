@@ -18,6 +18,7 @@ import (
 // A heartbeatState is what one heartbeat passes on to the next.
 type heartbeatState struct {
 	interval time.Duration
+	hurried  int // how many more heartbeats come early
 
 	// The report that the control plane has, if known.
 	acknowledged     *clusterapi.Report
@@ -33,7 +34,7 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 	talk := &heartbeatState{interval: time.Second}
 	lastProblem := ""
 
-	for m.wakeHeartbeat.Wait(ctx, talk.interval) == nil {
+	for m.wakeHeartbeat.Wait(ctx, talk.pause()) == nil {
 		problem := report.OneLine(m.sendHeartbeat(ctx, talk))
 		if problem == lastProblem || ctx.Err() != nil {
 			continue
@@ -125,6 +126,28 @@ func (m *Member) renewCertificate(ctx context.Context) {
 
 		previous = err
 	}
+}
+
+// pause returns the time until the next heartbeat. Each step of a rolling update waits for one, so they come early from
+// the start of a new replica until the old one has stopped.
+func (c *heartbeatState) pause() time.Duration {
+	const speedUp = 4
+
+	if c.acknowledged != nil {
+		for _, jail := range c.acknowledged.Jails {
+			if jail.Status.Monitoring {
+				c.hurried = 4 * speedUp
+			}
+		}
+	}
+
+	if c.hurried == 0 {
+		return c.interval
+	}
+
+	c.hurried--
+
+	return c.interval / speedUp
 }
 
 // attach adds as much of a report to a heartbeat as the control plane lacks.

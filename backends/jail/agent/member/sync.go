@@ -67,6 +67,9 @@ func (m *Member) syncJails(ctx context.Context) {
 	}
 }
 
+// InventoryChanged tells the Member that a volume or an image has come or gone. It does not block.
+func (m *Member) InventoryChanged() { m.wakeJails.Notify() }
+
 // takeInventory leaves the report as it is if it fails.
 func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report) error {
 	volumes, err := m.Manager.Volumes.Catalog.List(ctx)

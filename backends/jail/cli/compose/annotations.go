@@ -16,7 +16,7 @@ func (s *service) convertAnnotations() {
 
 		switch parameter, isParameter := strings.CutPrefix(name, "org.freebsd.jail."); {
 		case name == "org.freebsd.parentJail", parameter == "vnet" && isParameter && value != "new":
-			s.fail(s.key("annotations."+name), "is not supported: %s", remedyFor("ipc"))
+			s.fail(s.key("annotations."+name), "is not supported: a FreeBSD jail always has its own network and processes")
 		case !isParameter:
 			s.warn(s.key("annotations"), "is left out: %s", harmlessKeys()["annotations"])
 		case parameter == "vnet": // every jail has its own
@@ -43,5 +43,14 @@ func parametersThatAllow(permission string) map[string]string {
 		return map[string]string{"sysvmsg": "new", "sysvsem": "new", "sysvshm": "new"}
 	default:
 		return map[string]string{permission: "true"}
+	}
+}
+
+// checkLabels warns only of those that a proxy would read from Docker.
+func (s *service) checkLabels() {
+	for name := range s.config.Labels {
+		if strings.HasPrefix(name, "traefik.") || strings.HasPrefix(name, "caddy") {
+			s.warn(s.key("labels"), "is left out: no program reads it here; for the routes of a proxy, use x-keel.ingress")
+		}
 	}
 }

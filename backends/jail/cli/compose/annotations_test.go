@@ -14,8 +14,8 @@ func TestConvert_annotationsOfOcijail(t *testing.T) {
 		"J.sysvshm=inherit":                            `services.db.annotations: "inherit" must match new|disable`,
 		"J.allow.mount=true":                           "is not allowed",
 		"J.path=/":                                     "is not allowed",
-		"J.vnet=inherit":                               "shares no namespace",
-		"org.freebsd.parentJail=a":                     "shares no namespace",
+		"J.vnet=inherit":                               "always has its own",
+		"org.freebsd.parentJail=a":                     "always has its own",
 	} {
 		result, err := convert(t, "services: {db: {image: db, platform: freebsd/amd64, runtime: ocijail, annotations: ["+
 			strings.ReplaceAll(annotations, "J.", "org.freebsd.jail.")+"]}}", false)

@@ -60,10 +60,21 @@ func (r Result) Objects() (all application.Objects) {
 	return all
 }
 
+// A Target is where an application runs.
+type Target int
+
+// The targets.
+const (
+	Host         Target = iota // this machine, without a control plane
+	SingleServer               // a cluster whose only node is this machine
+	Cluster
+)
+
 // A converter converts one application.
 type converter struct {
 	project   *types.Project
 	cluster   bool
+	remote    bool     // the jails may run on another machine than the one with the project
 	passwords []string // the longest first
 	hostPorts map[uint32]bool
 	owners    map[string]string // see claim
@@ -76,10 +87,11 @@ type converter struct {
 	errors []error
 }
 
-func newConverter(project *types.Project, cluster bool) *converter {
+func newConverter(project *types.Project, target Target) *converter {
 	return &converter{
 		project:   project,
-		cluster:   cluster,
+		cluster:   target != Host,
+		remote:    target == Cluster,
 		passwords: findPasswords(project),
 		hostPorts: publishedPorts(project),
 		owners:    map[string]string{},
@@ -89,10 +101,10 @@ func newConverter(project *types.Project, cluster bool) *converter {
 	}
 }
 
-// Convert returns the documents for one host, or for a cluster. The error joins a Finding for each
+// Convert returns the documents for a target. The error joins a Finding for each
 // key that cannot be honoured; the Result then has only warnings.
-func Convert(project *types.Project, cluster bool) (Result, error) {
-	c := newConverter(project, cluster)
+func Convert(project *types.Project, target Target) (Result, error) {
+	c := newConverter(project, target)
 
 	if len(project.Services) == 0 {
 		c.fail("services", "has no service: if they have profiles, name one with --profile")
@@ -185,4 +197,21 @@ func Marshal(documents []any) ([]byte, error) {
 	}
 
 	return out.Bytes(), nil
+}
+
+// Render returns an application as one Compose file, in YAML or JSON.
+func Render(project *types.Project, asJSON bool) ([]byte, error) {
+	project, err := project.WithServicesEnvironmentResolved(true)
+	if err != nil {
+		return nil, withoutValue(err)
+	}
+
+	marshal := project.WithoutUnnecessaryResources().MarshalYAML
+	if asJSON {
+		marshal = project.WithoutUnnecessaryResources().MarshalJSON
+	}
+
+	text, err := marshal()
+
+	return bytes.ReplaceAll(text, []byte("$"), []byte("$$")), err
 }

@@ -49,7 +49,7 @@ func convert(t *testing.T, text string, cluster bool) (Result, error) {
 		return Result{}, err
 	}
 
-	result, err := Convert(project, cluster)
+	result, err := Convert(project, targetOf(cluster))
 	result.Warnings = append(result.Warnings, warnings...)
 
 	return result, err
@@ -183,14 +183,12 @@ func TestConvert_keys(t *testing.T) {
 
 func TestConvert_errorsNameTheKey(t *testing.T) {
 	tests := map[string]string{
-		`privileged: true`:                        "services.web.privileged:",
-		`pid: host`:                               "services.web.pid:",
-		`network_mode: none`:                      "services.web.network_mode:",
+		`pid: "container:a"`:                      "services.web.pid:",
+		`network_mode: "container:a"`:             "services.web.network_mode:",
 		`security_opt: ["apparmor:strict"]`:       "services.web.security_opt:",
 		`volumes: ["/run/docker.sock:/s"]`:        "services.web.volumes:",
-		`volumes: ["/:/host"]`:                    "services.web.volumes:",
 		`volumes: ["nfs:/a"]`:                     "volumes.nfs.driver_opts:",
-		`stop_grace_period: 1h`:                   "services.web.stop_grace_period:",
+		`stop_grace_period: 2h`:                   "services.web.stop_grace_period:",
 		`ports: ["80:80"], scale: 2`:              "services.web.ports:",
 		`deploy: {placement: {constraints: [a]}}`: "services.web.deploy.placement:",
 		`environment: {A: *hunter2}`:              "unknown anchor",
@@ -224,10 +222,8 @@ func TestConvert_refusesToJoinWhatWasApart(t *testing.T) {
 
 func TestConvert_warnings(t *testing.T) {
 	tests := map[string]string{
-		`ports: [80]`:            "80/tcp is published as port 2",
-		`cap_add: [NET_ADMIN]`:   "--allow-capability NET_ADMIN",
-		`volumes: ["/srv/a:/a"]`: "--allow-host-path /srv/a",
-		`user: "${NOT_SET}"`:     `"NOT_SET" variable is not set`,
+		`ports: [80]`:        "80/tcp is published as port 2",
+		`user: "${NOT_SET}"`: `"NOT_SET" variable is not set`,
 	}
 
 	for keys, want := range tests {
@@ -393,4 +389,12 @@ func TestConvert_knowsEverySpellingOfNoNewPrivileges(t *testing.T) {
 			t.Errorf("%s has no effect", option)
 		}
 	}
+}
+
+func targetOf(cluster bool) Target {
+	if cluster {
+		return Cluster
+	}
+
+	return Host
 }

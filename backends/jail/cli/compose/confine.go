@@ -16,6 +16,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	"gopkg.in/yaml.v3"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 // A boundary has the files and directories whose content may get into an application. keel compose usually runs
@@ -54,6 +57,13 @@ func (b boundary) check(key, file string) error {
 	}
 }
 
+// isPlainlyOutside reports whether a path leaves a project as it is written, and not through a symlink.
+func isPlainlyOutside(file, project string) bool {
+	passesProject := slices.Contains(rootfs.Follow(file).Entries, realPath(project))
+
+	return filepath.IsAbs(file) && !passesProject && escapingLink(file, project) == ""
+}
+
 // resolve follows symlinks before it cleans a path, as the kernel does.
 func resolve(file string) (string, error) {
 	if filepath.IsAbs(file) {
@@ -70,14 +80,24 @@ func resolve(file string) (string, error) {
 
 // readFiles fails if the active services would get the content of a file that lies neither in the project's
 // directory nor at or below one of the allowed paths. It gives their secrets and configs that content.
-func (r *reading) readFiles(project *types.Project, allowed []string) error {
-	b := append(boundary{project.WorkingDir}, allowed...)
+func (r *reading) readFiles(project *types.Project, source Source) error {
+	b := append(boundary{project.WorkingDir}, source.AllowFiles...)
 
 	var errs []error
+	var outside []string // of the current service
+
 	check := func(key, file string) {
-		if file != "" {
-			errs = append(errs, b.check(key, file))
-			r.files = append(r.files, file)
+		if file == "" {
+			return
+		}
+
+		r.files = append(r.files, file)
+		err := b.check(key, file)
+
+		if err != nil && source.TrustsPaths && isPlainlyOutside(file, project.WorkingDir) {
+			outside = append(outside, file)
+		} else {
+			errs = append(errs, err)
 		}
 	}
 
@@ -96,6 +116,10 @@ func (r *reading) readFiles(project *types.Project, allowed []string) error {
 		for _, reference := range service.Configs {
 			check(at+".configs."+reference.Source, project.Configs[reference.Source].File)
 		}
+
+		service.CustomLabels = service.CustomLabels.Add(apijail.HostFilesLabel, strings.Join(outside, ":"))
+		project.Services[name] = service
+		outside = nil
 	}
 
 	referred := &references{visit: check, extended: map[string]bool{}}

@@ -86,7 +86,7 @@ func convertsCompletely(t *testing.T, file string) error {
 	}
 
 	for _, cluster := range []bool{false, true} {
-		result, err := Convert(project, cluster)
+		result, err := Convert(project, targetOf(cluster))
 		if err != nil {
 			return err
 		}

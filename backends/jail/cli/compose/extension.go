@@ -119,10 +119,6 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 func (c *converter) protect(key, source string, backup apijail.Backup) {
 	source = path.Clean(source)
 
-	if c.cluster && path.IsAbs(source) {
-		c.fail(key, "a cluster protects no directory of a host: use a named volume for %s", source)
-	}
-
 	if _, isOwn := c.extension.Secrets[backup.Secret]; isOwn {
 		backup.Secret = c.inProject(backup.Secret)
 	}
@@ -249,6 +245,8 @@ func (c *converter) backendName(key, service string) string {
 	switch {
 	case !exists:
 		c.fail(key, "there is no service %s", document.Quote(service))
+	case c.cluster && config.NetworkMode == hostMode:
+		c.fail(key, "in a cluster, cannot lead to %s in the host's network: remove its network_mode", service)
 	case c.cluster && !c.isService(config):
 		c.fail(key, "%s may exit, and is therefore no Service: give it restart: always", service)
 	case !c.cluster && config.GetScale() != 1:
@@ -296,13 +294,20 @@ func (s *service) servicePorts() (ports []apijail.ServicePort) {
 	return ports
 }
 
-// routes returns those of all Ingresses, with the names of the Compose file.
-func (c *converter) routes() (all []apijail.Route) {
+// ingresses returns those of all services, with the names of the Compose file.
+func (c *converter) ingresses() (all []apijail.IngressSpec) {
 	for _, name := range sortedKeys(c.serviceExtensions) {
 		if ingress := c.serviceExtensions[name].Ingress; ingress != nil {
-			spec := ingress.Spec(name)
-			all = append(all, spec.Routes()...)
+			all = append(all, ingress.Spec(name))
 		}
+	}
+
+	return all
+}
+
+func (c *converter) routes() (all []apijail.Route) {
+	for _, ingress := range c.ingresses() {
+		all = append(all, ingress.Routes()...)
 	}
 
 	return all

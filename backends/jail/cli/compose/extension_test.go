@@ -27,7 +27,7 @@ func TestExtension_ofTheGuide(t *testing.T) {
 	must(t, err)
 
 	for _, cluster := range []bool{false, true} {
-		result, err := Convert(project, cluster)
+		result, err := Convert(project, targetOf(cluster))
 		must(t, err)
 
 		db := result.Objects().OfComponents("db").Where(application.Object.IsWorkload)[0].Spec
@@ -55,7 +55,6 @@ func TestExtension_refusesWhatWouldProtectNothing(t *testing.T) {
 		"x-keel: {backup: {}}":                                        "services.web.x-keel.backup",
 		"volumes: [./a:/a], x-keel: {binds: [{source: ./b}]}":         "does not mount",
 		"volumes: [{type: volume, target: /a, x-keel: {backup: {}}}]": "cannot have x-keel",
-		"volumes: [./a:/a], x-keel: {binds: [{source: ./a}]}":         "a cluster protects no directory",
 		twice:                "has another backup",
 		"scale: 2, " + trial: "other jails mount too",
 	} {
@@ -70,7 +69,7 @@ func TestExtension_coversABindInEveryService(t *testing.T) {
   a: {image: app, volumes: [./data:/a], x-keel: {binds: [{source: data/, backup: {secret: b, every: 1h}}]}}
   b: {image: app, volumes: [./data/:/b]}`)
 
-	result, err := Convert(project, false)
+	result, err := Convert(project, Host)
 	must(t, err)
 
 	for _, o := range result.Objects() {
@@ -79,7 +78,7 @@ func TestExtension_coversABindInEveryService(t *testing.T) {
 		}
 	}
 
-	run, err := OneOff(project, project.Services["a"], false)
+	run, err := OneOff(project, project.Services["a"], Host)
 	must(t, err)
 
 	if spec := run.Objects()[0].Spec; spec.Volumes[0].Backup.IsSet() || len(spec.Network.Aliases) > 0 {

@@ -76,7 +76,7 @@ func TestRealSource_distrustsWhatAnyServiceCanWrite(t *testing.T) {
 		link := project.WorkingDir + "/link"
 		must(t, os.Symlink("/usr", link))
 
-		if got := newConverter(project, false).realSource(link); !strings.HasSuffix(got, want) {
+		if got := newConverter(project, Host).realSource(link); !strings.HasSuffix(got, want) {
 			t.Errorf("%s: got %s, want %s", other, got, want)
 		}
 	}

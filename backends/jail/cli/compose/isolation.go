@@ -12,6 +12,9 @@ import (
 )
 
 const (
+	// hostMode is the value of network_mode and pid for the namespace of the host.
+	hostMode = "host"
+
 	minMemory = 8 << 20
 	maxPIDs   = 1 << 22 // of Linux
 )
@@ -68,15 +71,16 @@ func (s *service) convertSecurity() {
 	security.Capabilities.Add = capabilityNames(config.CapAdd)
 	security.Capabilities.Drop = capabilityNames(config.CapDrop)
 
-	for _, name := range security.Capabilities.Add {
-		if !slices.Contains(apijail.DefaultCapabilities(), name) {
-			s.warn(s.key("cap_add"), "the agent needs --allow-capability %s", name)
-		}
+	security.Privileged = config.Privileged
+	security.SupplementalGroups = config.GroupAdd
+	s.spec.HostPID = config.Pid == hostMode
+
+	if config.Pid != "" && config.Pid != hostMode {
+		s.fail(s.key("pid"), "is not supported: %s", remedyFor("pid"))
 	}
 
 	for _, name := range sortedKeys(config.Sysctls) {
 		security.Sysctls = append(security.Sysctls, apijail.Sysctl{Name: name, Value: config.Sysctls[name]})
-		s.warn(s.key("sysctls"), "the agent needs --allow-sysctl %s", name)
 	}
 
 	for _, device := range config.Devices {
@@ -129,7 +133,6 @@ func (s *service) convertDevice(device types.DeviceMapping) {
 	}
 
 	s.spec.Devices = append(s.spec.Devices, converted)
-	s.warn(s.key("devices"), "the agent needs --allow-device %s", device.Source)
 }
 
 func (s *service) convertSecurityOption(option string) {
@@ -139,7 +142,9 @@ func (s *service) convertSecurityOption(option string) {
 	case "no-new-privileges:false", "label:disable":
 		// A jail is like that anyway.
 	case "seccomp:unconfined", "apparmor:unconfined":
-		s.warn(s.key("security_opt"), "%s is left out: the default profile applies", option)
+		if !s.config.Privileged {
+			s.warn(s.key("security_opt"), "%s is left out: the default profile applies", option)
+		}
 	default:
 		s.fail(s.key("security_opt"), "%s is not supported: remove it if the application is safe without it", option)
 	}

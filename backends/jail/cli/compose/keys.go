@@ -1,11 +1,11 @@
 package compose
 
 import (
+	"cmp"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/tlspu/keel/api/document"
 )
 
 // checkOtherKeys reports the keys that are set in a struct of the library, except the converted ones.
@@ -49,7 +49,7 @@ func harmlessKeys() map[string]string {
 	const (
 		metadata   = "no program reads it here"
 		noSwap     = "a jail with a memory limit never swaps"
-		ownUpdates = "Keel replaces one replica at a time, and goes back if that fails"
+		ownUpdates = "a rollback works like an update"
 		ownBackoff = "Keel restarts with a growing delay, and does not give up"
 		oneNetwork = "a jail has one interface"
 	)
@@ -69,7 +69,7 @@ func harmlessKeys() map[string]string {
 		"gw_priority":      oneNetwork,
 		"ipam":             "the agent assigns the addresses",
 		"label_file":       metadata,
-		"labels":           metadata + "; for the routes of a proxy, use x-keel.ingress",
+		"labels":           metadata,
 		"logging":          "the agent keeps the output for keel logs",
 		"max_attempts":     ownBackoff,
 		"mem_swappiness":   noSwap,
@@ -79,19 +79,15 @@ func harmlessKeys() map[string]string {
 		"oom_score_adj":    "the kernel's default applies",
 		"priority":         oneNetwork,
 		"rollback_config":  ownUpdates,
-		"selinux":          "Keel does not label volumes",
 		"ulimits":          "the jail has the limits of the agent's service",
-		"update_config":    ownUpdates,
 		"window":           ownBackoff,
 	}
 }
 
 func remedyFor(key string) string {
 	switch key {
-	case "privileged":
-		return "list what the service needs in cap_add and devices"
 	case "pid", "ipc", "uts", "cgroup":
-		return "a jail shares no namespace with the host or with another jail"
+		return "a jail can only share the network and the processes, and only those of the host"
 	case "volumes_from":
 		return "list the volumes in both services"
 	case "ipv4_address", "ipv6_address":
@@ -100,44 +96,67 @@ func remedyFor(key string) string {
 		return "a jail can always connect to other machines; remove it if that is acceptable"
 	case "placement":
 		return "remove it: the control plane chooses the nodes"
-	case "group_add":
-		return "name the group in user"
 	default:
 		return "remove it if the application works without it"
 	}
 }
 
+var specField = regexp.MustCompile(`\bspec(\.[A-Za-z]+)+`)
+
+// InComposeTerms replaces the fields of a document in a server's message by the keys that the user wrote, such as
+// spec.hostPID by pid.
+func InComposeTerms(message string) string {
+	return specField.ReplaceAllStringFunc(message, func(field string) string {
+		if strings.HasSuffix(field, ".allowPrivilegeEscalation") {
+			return "security_opt: no-new-privileges"
+		}
+
+		return cmp.Or(keyOf(field), field)
+	})
+}
+
 // keyOf returns the key of a service from which a field of its documents comes, or "".
-func keyOf(field document.Path) string {
+func keyOf(field string) string {
 	keys := map[string]string{
-		"aliases":         "networks",
-		"args":            "command",
-		"capabilities":    "cap_add",
-		"command":         "entrypoint",
-		"dependsOn":       "depends_on",
-		"devices":         "devices",
-		"dnsConfig":       "dns",
-		"env":             "environment",
-		"files":           "configs",
-		"hostAliases":     "extra_hosts",
-		"hostname":        "hostname",
-		"image":           "image",
-		"lifecycle":       "stop_signal",
-		"parameters":      "annotations",
-		"ports":           "ports",
-		"readinessProbe":  "healthcheck",
-		"resources":       "deploy.resources",
-		"stopGracePeriod": "stop_grace_period",
-		"sysctls":         "sysctls",
-		"tmpfs":           "tmpfs",
-		"updateTrial":     "x-keel.updateTrial",
-		"user":            "user",
-		"volumes":         "volumes",
-		"workingDir":      "working_dir",
+		"allowPrivilegeEscalation": "security_opt",
+		"autoRollback":             "deploy.update_config",
+		"extraMounts":              "volumes",
+		"hostNetwork":              "network_mode",
+		"hostPID":                  "pid",
+		"hostUsers":                "x-keel.hostUsers",
+		"privileged":               "privileged",
+		"readOnlyRootFilesystem":   "read_only",
+		"stdin":                    "stdin_open",
+		"supplementalGroups":       "group_add",
+		"tty":                      "tty",
+		"aliases":                  "networks",
+		"args":                     "command",
+		"capabilities":             "cap_add",
+		"command":                  "entrypoint",
+		"dependsOn":                "depends_on",
+		"devices":                  "devices",
+		"dnsConfig":                "dns",
+		"env":                      "environment",
+		"files":                    "configs",
+		"hostAliases":              "extra_hosts",
+		"hostname":                 "hostname",
+		"image":                    "image",
+		"lifecycle":                "stop_signal",
+		"parameters":               "annotations",
+		"ports":                    "ports",
+		"readinessProbe":           "healthcheck",
+		"resources":                "deploy.resources",
+		"stopGracePeriod":          "stop_grace_period",
+		"sysctls":                  "sysctls",
+		"tmpfs":                    "tmpfs",
+		"updateTrial":              "x-keel.updateTrial",
+		"user":                     "user",
+		"volumes":                  "volumes",
+		"workingDir":               "working_dir",
 	}
 
 	isSeparator := func(r rune) bool { return r == '.' || r == '[' }
-	for _, name := range strings.FieldsFunc(field.String(), isSeparator) {
+	for _, name := range strings.FieldsFunc(field, isSeparator) {
 		if key := keys[name]; key != "" {
 			return key
 		}

@@ -32,6 +32,8 @@ type Source struct {
 	// directory, or at or below one of AllowFiles.
 	ReadFiles  bool
 	AllowFiles []string
+	// TrustsPaths also accepts the files outside the project that the Compose file names, without a doubtful symlink.
+	TrustsPaths bool
 }
 
 // ErrNoFile means that no Compose file was named or found.
@@ -72,7 +74,7 @@ func (s Source) loadOnce(ctx context.Context) (*types.Project, []Finding, error)
 		return project, warnings, err
 	}
 
-	if err := read.readFiles(project, s.AllowFiles); err != nil {
+	if err := read.readFiles(project, s); err != nil {
 		return nil, warnings, err
 	}
 
@@ -130,7 +132,13 @@ func withServices(project *types.Project, names []string) (*types.Project, error
 		enabled.Services[name] = service
 	}
 
-	return enabled, nil
+	// The library has only read those of the services that were active.
+	resolved, err := enabled.WithServicesEnvironmentResolved(false)
+	if err != nil {
+		return nil, withoutValue(err)
+	}
+
+	return resolved, nil
 }
 
 // discover finds the files as docker compose does: .env may name the Compose files, and their directory may have

@@ -99,7 +99,7 @@ func TestFiles_ofANestedIncludeHaveNoVariables(t *testing.T) {
 	})})
 	must(t, err)
 
-	if err := new(reading).readFiles(project, nil); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
+	if err := new(reading).readFiles(project, Source{}); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -110,7 +110,7 @@ func TestConvert_copiesNoLinkedFileFromOutside(t *testing.T) {
 	project := loadText(t, "services: {web: {image: app, volumes: ['./link:/file:ro']}}")
 	must(t, os.Symlink(outside+"/file", project.WorkingDir+"/link"))
 
-	result, err := Convert(project, true)
+	result, err := Convert(project, Cluster)
 	must(t, err)
 
 	if files := result.Objects()[0].Spec.Files; len(files) > 0 {
@@ -143,12 +143,12 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 		must(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
 		must(t, os.WriteFile(dir+"/d/conf", nil, 0o600))
 
-		if err := new(reading).readFiles(project, nil); !strings.Contains(fmt.Sprint(err), tt.want) {
+		if err := new(reading).readFiles(project, Source{}); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%+v: got %v", tt, err)
 		}
 
 		for _, source := range []string{"/d/up", "/top"} {
-			if got := newConverter(project, false).realSource(dir + source); got != dir+source {
+			if got := newConverter(project, Host).realSource(dir + source); got != dir+source {
 				t.Errorf("%+v: a mount of %s is widened to %s", tt, source, got)
 			}
 		}

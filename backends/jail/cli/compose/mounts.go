@@ -2,7 +2,9 @@ package compose
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path"
@@ -14,6 +16,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
@@ -43,10 +46,13 @@ func (s *service) convertMount(mount types.ServiceVolumeConfig) {
 	mount.Target = path.Clean(mount.Target)
 
 	if mount.Bind != nil {
-		s.checkOtherKeys(key+".bind", *mount.Bind, "create_host_path", "propagation")
+		s.checkOtherKeys(key+".bind", *mount.Bind, "create_host_path", "propagation", "selinux")
 
-		if !strings.HasSuffix(cmp.Or(mount.Bind.Propagation, "private"), "private") {
-			s.fail(key+".bind.propagation", "is not supported: a jail sees only the mounts that exist when it starts")
+		switch strings.TrimPrefix(mount.Bind.Propagation, "r") {
+		case "slave":
+			s.warn(key+".bind.propagation", "is left out: restart the service to show it a later mount")
+		case "shared":
+			s.fail(key+".bind.propagation", "is not supported: what a jail mounts stays in it")
 		}
 	}
 
@@ -118,55 +124,86 @@ const maxCopiedFile = 64 << 10
 
 func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 	source := path.Clean(mount.Source)
-	key := s.key("volumes")
-
-	if base := path.Base(source); base == "docker.sock" || base == "podman.sock" {
-		s.fail(key, "mounts %s, but no Docker runs the jails: remove what needs it", source)
-		return
-	}
 
 	// The nodes of a cluster do not have the project's directory.
-	inProject := strings.HasPrefix(source, s.project.WorkingDir+"/")
-	mayCopy := s.cluster && inProject && mount.ReadOnly
+	mayCopy := s.remote && mount.ReadOnly && strings.HasPrefix(source, s.project.WorkingDir+"/")
 
-	if mayCopy && s.copyFile(source, mount.Target) {
-		return
-	}
-
-	if !s.cluster {
-		source = s.realSource(source)
-	}
-
-	switch projectDir := realPath(s.project.WorkingDir); {
-	case s.cluster:
-		s.warn(key, "%s must exist on the host, and the agent needs --allow-host-path %[1]s", source)
-	case projectDir != "/" && rootfs.Within(source, projectDir):
-		s.spec.ProjectDir = projectDir
+	switch {
+	case permission.IsEngineSocket(source):
+		s.fail(s.key("volumes"), "mounts %s, but no Docker runs the jails: %s", source, withoutDocker(s.config.Image))
+	case source == os.DevNull:
+		s.addFile(apijail.File{Path: mount.Target, Mode: "0444"}, nil, false)
+	case rootfs.Within(source, "/dev") && rootfs.Within(mount.Target, "/dev"):
+		s.convertDeviceBind(source, mount)
+	case !s.remote && lacksTimeZone(source):
+	case mayCopy && s.copyFile(source, mount.Target):
 	default:
-		s.warn(key, "the agent needs --allow-host-path %s", source)
+		s.addHostPath(source, mount)
+	}
+}
+
+// withoutDocker returns the alternative to an image that needs Docker's socket.
+func withoutDocker(image string) string {
+	isOneOf := func(names ...string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return strings.Contains(image, name) })
 	}
 
-	name := objectName(s.project.Name + "-" + path.Base(source))
-	if !isData(source, mount.ReadOnly) {
+	switch {
+	case isOneOf("watchtower", "diun"):
+		return "remove the service, and run keel compose up -d --pull always from a timer"
+	case isOneOf("portainer", "dozzle", "dockge"):
+		return "remove the service, and use keel ui and keel compose logs"
+	default:
+		return "remove the mount, or replace a proxy such as Traefik by an Ingress, with x-keel.ingress"
+	}
+}
+
+// convertDeviceBind takes a mount such as /dev/bus/usb:/dev/bus/usb.
+func (s *service) convertDeviceBind(source string, mount types.ServiceVolumeConfig) {
+	permissions := "rw"
+	if mount.ReadOnly {
+		permissions = "r"
+	}
+
+	if hasIt := s.config.Privileged && source == mount.Target; !hasIt {
+		s.convertDevice(types.DeviceMapping{Source: source, Target: mount.Target, Permissions: permissions})
+	}
+}
+
+// lacksTimeZone is true for /etc/timezone on a system that no longer has it, such as Debian 13. Docker would create a
+// directory in its place, which breaks the host's own tools.
+func lacksTimeZone(source string) bool {
+	info, err := os.Stat(source)
+	isNoFile := errors.Is(err, fs.ErrNotExist) || (err == nil && info.IsDir())
+
+	return (source == "/etc/timezone" || source == "/etc/localtime") && isNoFile
+}
+
+func (s *service) addHostPath(source string, mount types.ServiceVolumeConfig) {
+	volume := apijail.Volume{HostPath: source, MountPath: mount.Target, ReadOnly: mount.ReadOnly}
+	volume.Create = !s.remote && mount.Bind != nil && bool(mount.Bind.CreateHostPath)
+
+	if dir := s.project.WorkingDir; !s.remote && dir != "/" && rootfs.Within(source, dir) {
+		s.spec.ProjectDir = realPath(dir)
+		volume.HostPath = s.realSource(source)
+
+		if written := s.spec.ProjectDir + strings.TrimPrefix(source, dir); written != volume.HostPath {
+			volume.Via = written
+		}
+	}
+
+	name := objectName(s.project.Name + "-" + path.Base(volume.HostPath))
+	if !s.isData(source, mount.ReadOnly) {
 		name = "host" // the name of a replica may come before it
 	}
 
-	s.addVolume(apijail.Volume{
-		Name:      withHash(name, source),
-		MountPath: mount.Target,
-		HostPath:  source,
-		Create:    !s.cluster && mount.Bind != nil && bool(mount.Bind.CreateHostPath),
-		ReadOnly:  mount.ReadOnly,
-	}, mount.Source)
+	volume.Name = withHash(name, volume.HostPath)
+	s.addVolume(volume, mount.Source)
 }
 
 // realSource resolves the symlinks in a path of the project, except where one of its services could have planted
-// them. The agent refuses those that are left.
+// them. The agent decides about those that are left.
 func (c *converter) realSource(source string) string {
-	if !rootfs.Within(source, c.project.WorkingDir) {
-		return source
-	}
-
 	resolved := realPath(c.project.WorkingDir)
 	trusted := true
 
@@ -256,12 +293,11 @@ func (s *service) copyFile(source, target string) bool {
 // addVolume adds the volume for a source of Compose. In a cluster, it keeps its name in every replica, and
 // ties its users to one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {
-	sameName := func(other apijail.Volume) bool { return other.Name == volume.Name }
-	if slices.ContainsFunc(s.spec.Volumes, sameName) {
-		s.fail(s.key("volumes"), "mounts %s twice, but a jail has each volume at one path: use two volumes", source)
+	isSame := func(other apijail.Volume) bool {
+		return cmp.Or(other.HostPath, other.Name) == cmp.Or(volume.HostPath, volume.Name)
 	}
 
-	if s.cluster && isData(source, volume.HostPath != "" && volume.ReadOnly) {
+	if s.cluster && s.isData(source, volume.HostPath != "" && volume.ReadOnly) {
 		volume.Shared = true
 
 		if s.sharesData() {
@@ -269,14 +305,33 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 		}
 	}
 
-	s.spec.Volumes = append(s.spec.Volumes, s.withProtection(volume, source))
+	volume = s.withProtection(volume, source)
+
+	earlier := slices.IndexFunc(s.spec.Volumes, isSame)
+	if earlier < 0 {
+		s.spec.Volumes = append(s.spec.Volumes, volume)
+		return
+	}
+
+	// An extra mount can only narrow the access.
+	if s.spec.Volumes[earlier].ReadOnly && !volume.ReadOnly {
+		s.spec.RenameVolume(earlier, volume.Name)
+		s.spec.Volumes[earlier], volume = volume, s.spec.Volumes[earlier]
+	}
+
+	extra := apijail.ExtraMount{Name: s.spec.Volumes[earlier].Name, MountPath: volume.MountPath, ReadOnly: volume.ReadOnly}
+	s.spec.ExtraMounts = append(s.spec.ExtraMounts, extra)
 }
 
 // isData reports whether it matters which node has a source. Every node has files such as /etc/localtime.
-func isData(source string, readOnlyBind bool) bool {
+func (c *converter) isData(source string, readOnlyBind bool) bool {
 	ofTheSystem := strings.HasPrefix(source, "/etc/") || strings.HasPrefix(source, "/usr/")
+	_, isProtected := c.protected[path.Clean(source)]
+	isSingleServer := c.cluster && !c.remote
 
-	return source != "" && (!readOnlyBind || !ofTheSystem)
+	isOnEveryNode := readOnlyBind && !isProtected && (ofTheSystem || isSingleServer)
+
+	return source != "" && !isOnEveryNode
 }
 
 // sharesData reports whether another service mounts something that this one mounts.
@@ -284,7 +339,7 @@ func (s *service) sharesData() bool {
 	return slices.ContainsFunc(s.config.Volumes, func(mount types.ServiceVolumeConfig) bool {
 		readOnlyBind := mount.Type == types.VolumeTypeBind && mount.ReadOnly
 
-		return isData(mount.Source, readOnlyBind) && len(s.usersOf(mount.Source)) > 1
+		return s.isData(mount.Source, readOnlyBind) && len(s.usersOf(mount.Source)) > 1
 	})
 }
 

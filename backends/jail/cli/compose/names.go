@@ -49,6 +49,10 @@ func (c *converter) metadata(name, service string) apijail.Metadata {
 		labels[apijail.ComponentLabel] = service
 	}
 
+	if files := c.project.Services[service].CustomLabels[apijail.HostFilesLabel]; files != "" {
+		labels[apijail.HostFilesLabel] = files
+	}
+
 	return apijail.Metadata{Name: name, Labels: labels}
 }
 

@@ -42,9 +42,11 @@ func (c *converter) checkNetwork(name string) {
 func (s *service) convertNames() {
 	config := &s.config
 
-	if !slices.Contains([]string{"", "bridge", "default"}, config.NetworkMode) {
-		s.fail(s.key("network_mode"), "is not supported: a jail has its own network; remove it, and list its ports")
+	if !slices.Contains([]string{"", "bridge", "default", "none", hostMode}, config.NetworkMode) {
+		s.fail(s.key("network_mode"), "is not supported: a jail has its own network, or the host's; remove it, and list its ports")
 	}
+
+	s.spec.HostNetwork = config.NetworkMode == hostMode
 
 	names := []string{config.Name, config.ContainerName, config.Hostname}
 
@@ -76,13 +78,32 @@ func (s *service) convertNames() {
 	s.convertResolver()
 }
 
+// withContainerNames returns the aliases with Docker's names for a replica, such as shop-db-1 and the older shop_db_1.
+func (s *service) withContainerNames(number int) []string {
+	aliases := slices.Clone(s.spec.Network.Aliases)
+
+	for _, format := range []string{"%s-%s-%d", "%s_%s_%d"} {
+		name := fmt.Sprintf(format, s.project.Name, s.config.Name, number)
+
+		if s.config.ContainerName == "" && len(name) <= maxName && !slices.Contains(aliases, name) {
+			aliases = append(aliases, name)
+		}
+	}
+
+	return aliases
+}
+
 // networksOf decides whom a service reaches. Networks have their names in Docker, by which other
 // applications join them.
 func (c *converter) networksOf(config *types.ServiceConfig) (converted apijail.Network) {
 	converted.AllowFrom = c.serviceExtensions[config.Name].AllowFrom
 
-	// Docker's default bridge would connect it to other applications too.
-	if config.NetworkMode != "" {
+	switch config.NetworkMode {
+	case "":
+	case "none":
+		converted.Networks = []string{c.nameOf(config.Name) + ".none"}
+		converted.InternalNetworks = converted.Networks
+	default: // Docker's default bridge would connect it to other applications too
 		converted.Networks = []string{c.project.Name + ".bridge"}
 	}
 
@@ -147,6 +168,10 @@ func publishedPorts(project *types.Project) map[uint32]bool {
 
 // publish returns the ports of one Jail or Service.
 func (s *service) publish(name string) (ports []apijail.Port) {
+	if s.spec.HostNetwork {
+		return nil // as in Docker
+	}
+
 	if len(s.config.Ports) > 0 && s.spec.Network.IsInternal() {
 		s.warn(s.key("ports"), "are not published, as in Docker, because all networks of the service are internal")
 		return nil

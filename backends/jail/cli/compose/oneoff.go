@@ -14,7 +14,7 @@ import (
 
 // OneOff returns the Jail, and its Secret if it needs one, that runs a service's command once. config is a changed
 // copy of the service. The jail has its named volumes, but neither its names nor its backups.
-func OneOff(project *types.Project, config types.ServiceConfig, cluster bool) (Result, error) {
+func OneOff(project *types.Project, config types.ServiceConfig, target Target) (Result, error) {
 	component := config.Name
 
 	config.Name += "-run-" + strings.ToLower(rand.Text()[:8])
@@ -37,9 +37,12 @@ func OneOff(project *types.Project, config types.ServiceConfig, cluster bool) (R
 	config.Extensions = nil
 	extended.Services[config.Name] = config
 
-	c := newConverter(&extended, cluster)
+	c := newConverter(&extended, target)
 	c.readExtensions()
 	c.result = Result{}
+
+	ofService := c.serviceExtensions[component]
+	c.serviceExtensions[config.Name] = apijail.ServiceExtension{HostUsers: ofService.HostUsers, AllowFrom: ofService.AllowFrom}
 
 	for source := range c.protected {
 		c.protected[source] = apijail.Backup{}

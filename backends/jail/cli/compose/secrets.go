@@ -296,3 +296,31 @@ func (s *service) addFile(file apijail.File, content []byte, confidential bool) 
 
 	s.spec.Files = append(s.spec.Files, file)
 }
+
+// Withholding returns what removes confidential values from a line of output, also the passwords within them.
+func Withholding(values []string) *strings.Replacer {
+	var parts, replacements []string
+
+	for _, value := range values {
+		parts = slices.Concat(parts, embeddedPasswords(value), strings.Fields(value))
+	}
+
+	for _, part := range longestFirst(parts) {
+		replacements = append(replacements, part, apijail.Withheld)
+	}
+
+	return strings.NewReplacer(replacements...)
+}
+
+// LoginSecret returns the Secret with the registry logins of an application. login is a config.json of Docker.
+func LoginSecret(application string, login []byte) *apijail.Secret {
+	return &apijail.Secret{
+		APIVersion: apijail.APIVersion,
+		Kind:       apijail.SecretKind,
+		Metadata: apijail.Metadata{
+			Name:   qualify(application, "registry-login"),
+			Labels: map[string]string{apijail.ApplicationLabel: application},
+		},
+		StringData: map[string]string{apijail.LoginKey: string(login)},
+	}
+}

@@ -20,7 +20,7 @@ func TestConvert_copiesOnlyPublicFiles(t *testing.T) {
 		project, _, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}})
 		must(t, err)
 
-		result, err := Convert(project, true)
+		result, err := Convert(project, Cluster)
 		must(t, err)
 
 		if _, spec := readBack(t, result).byAlias("web"); (len(spec.Files) > 0) != want {

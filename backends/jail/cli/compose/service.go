@@ -42,7 +42,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	c.checkOtherKeys(s.key(""), config,
 		"name", "profiles", "image", "pull_policy", "build", "platform", "runtime",
 		"entrypoint", "command", "user", "working_dir", "init", "stop_signal", "stop_grace_period",
-		"stdin_open", "tty", "userns_mode",
+		"stdin_open", "tty", "userns_mode", "privileged", "pid", "group_add", "labels",
 		"environment", "env_file", "secrets", "configs",
 		"restart", "healthcheck", "depends_on", "deploy", "scale",
 		"cpus", "mem_limit", "mem_reservation", "pids_limit",
@@ -62,9 +62,11 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.convertResources()
 	s.convertSecurity()
 	s.convertAnnotations()
+	s.checkLabels()
 	s.convertMounts()
 	s.convertNames()
 	s.convertTrial()
+	s.convertUpdate()
 
 	s.convertEnvironment()
 	s.convertFiles()
@@ -99,7 +101,7 @@ func (s *service) addDocuments() {
 		s.fail(s.key("deploy.replicas"), "is more than %d: use a cluster", maxJails)
 	}
 
-	for _, name := range s.jailNames(s.config.Name) {
+	for i, name := range s.jailNames(s.config.Name) {
 		s.claim(s.key(""), "jail", name, s.config.Name)
 
 		jail := &apijail.Jail{
@@ -110,6 +112,7 @@ func (s *service) addDocuments() {
 		}
 
 		jail.Spec.Ports = s.publish(name)
+		jail.Spec.Network.Aliases = s.withContainerNames(i + 1)
 
 		s.report(jail.Validate())
 		s.result.Workloads = append(s.result.Workloads, jail)
@@ -120,22 +123,20 @@ func (s *service) addDocuments() {
 func (s *service) addService() {
 	name := s.nameOf(s.config.Name)
 	s.spec.Ports = s.publish(name)
+	s.spec.Network.Aliases = s.withContainerNames(1)
 
 	doc := &apijail.Service{
 		APIVersion: apijail.APIVersion,
 		Kind:       apijail.ServiceKind,
 		Metadata:   s.metadata(name, s.config.Name),
 		Spec: apijail.ServiceSpec{
-			Replicas:       s.config.GetScale(),
-			Ports:          s.servicePorts(),
-			Template:       s.spec,
-			UpdateStrategy: apijail.RollingUpdate,
+			Replicas: s.config.GetScale(),
+			Ports:    s.servicePorts(),
+			Template: s.spec,
 		},
 	}
 
-	if timeout := s.startupSeconds(); timeout > apijail.DefaultProgressDeadlineSeconds {
-		doc.Spec.ProgressDeadlineSeconds = min(timeout, maxSeconds)
-	}
+	s.setRollingUpdate(&doc.Spec)
 
 	s.report(doc.Validate())
 	s.result.Workloads = append(s.result.Workloads, doc)
@@ -144,7 +145,7 @@ func (s *service) addService() {
 // report turns the problems of a document into errors for the keys that caused them.
 func (s *service) report(problems document.Problems) {
 	for _, problem := range problems {
-		key := keyOf(problem.Path)
+		key := keyOf(problem.Path.String())
 
 		mayHavePassword := slices.Contains([]string{"command", "entrypoint", "healthcheck"}, key)
 
@@ -278,11 +279,11 @@ func (c *converter) mustComplete(name string) bool {
 }
 
 // isService reports whether a service becomes a Service. That always restarts its replicas, so one that
-// is meant to exit becomes a Jail in a cluster too.
+// is meant to exit becomes a Jail in a cluster too. So does one in the host's network, which has no address.
 func (c *converter) isService(config types.ServiceConfig) bool {
 	mayExit := slices.Contains([]string{"no", "none", "on-failure"}, restartOf(config))
 
-	return c.cluster && !mayExit && !c.mustComplete(config.Name)
+	return c.cluster && !mayExit && !c.mustComplete(config.Name) && config.NetworkMode != hostMode
 }
 
 func (s *service) convertRestart() {
@@ -312,7 +313,7 @@ func (s *service) checkDeploy() {
 		return
 	}
 
-	s.checkOtherKeys(s.key("deploy"), *deploy, "mode", "replicas", "resources", "restart_policy")
+	s.checkOtherKeys(s.key("deploy"), *deploy, "mode", "replicas", "resources", "restart_policy", "update_config")
 
 	if deploy.Mode != "" && deploy.Mode != "replicated" {
 		s.fail(s.key("deploy.mode"), "is not supported: set replicas")
@@ -367,18 +368,6 @@ func (s *service) convertHealthcheck() {
 	probe.Exec = &apijail.ExecAction{Command: argv}
 	probe.PeriodSeconds = cmp.Or(probe.PeriodSeconds, defaultInterval)
 	probe.TimeoutSeconds = cmp.Or(probe.TimeoutSeconds, defaultTimeout)
-}
-
-// startupSeconds returns how long Compose would wait for the service to become healthy.
-func (s *service) startupSeconds() int {
-	probe := s.spec.ReadinessProbe
-	if probe == nil {
-		return 0
-	}
-
-	attempts := cmp.Or(probe.FailureThreshold, defaultRetries)
-
-	return probe.StartPeriodSeconds + attempts*cmp.Or(probe.PeriodSeconds, defaultInterval)
 }
 
 func (s *service) convertDependencies() {

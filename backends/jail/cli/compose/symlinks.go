@@ -7,51 +7,19 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxSymlinks is how many filepath.EvalSymlinks follows.
-const maxSymlinks = 255
-
-// traversed returns the directory entries that are looked up for an absolute path, including those in the targets
-// of symlinks. Only the last element of each can be a symlink.
-func traversed(file string) (entries []string) {
-	dir := "/"
-	names := strings.Split(file, "/")
-
-	for links := 0; len(names) > 0 && links <= maxSymlinks; {
-		entry := path.Join(dir, names[0])
-		entries = append(entries, entry)
-		names = names[1:]
-
-		target, err := os.Readlink(entry)
-		if err != nil {
-			dir = entry
-			continue
-		}
-
-		if path.IsAbs(target) {
-			dir = "/"
-		}
-
-		names = append(strings.Split(target, "/"), names...)
-		links++
-	}
-
-	return entries
-}
-
 // escapingLink returns a symlink on the way to a file that leads out of its own directory, or "". A jail may have
 // planted it through a mount that the Compose file no longer has. Those at the top of the project are trusted,
 // because whoever can write there can also change that file.
 func escapingLink(file, project string) string {
-	toProject := traversed(project)
+	toProject := rootfs.Follow(project).Entries
 
-	for _, entry := range traversed(file) {
+	for _, entry := range rootfs.Follow(file).Entries {
 		dir := path.Dir(entry)
 
 		isTrusted := dir == "/" || dir == realPath(project) || slices.Contains(toProject, entry)
@@ -80,7 +48,7 @@ type reading struct {
 
 // checkSettled fails unless each file, and each step on the way to it, has been the same since the reading began.
 func (r *reading) checkSettled(project string) error {
-	trusted := traversed(project)
+	trusted := rootfs.Follow(project).Entries
 
 	for _, file := range r.files {
 		if rootfs.Within(file, "/dev") || rootfs.Within(file, "/proc") {
@@ -88,7 +56,7 @@ func (r *reading) checkSettled(project string) error {
 		}
 
 		// A directory comes last, and so vouches for the lookups in it.
-		for _, entry := range slices.Backward(traversed(file)) {
+		for _, entry := range slices.Backward(rootfs.Follow(file).Entries) {
 			if slices.Contains(trusted, entry) {
 				continue
 			}

@@ -24,18 +24,57 @@ import (
 )
 
 func initCluster(ctx context.Context, s *server, set *initSettings) error {
-	node, err := s.checkNode(ctx, set.nodeSettings)
+	if set.SingleServer {
+		return initSingleServer(ctx, s, set)
+	}
+
+	node, err := s.startCluster(ctx, set)
 	if err != nil {
 		return err
 	}
 
-	if err := s.checkCluster(ctx, set, node); err != nil {
+	s.printf("  TCP %-8s for the other servers and for operators\n", portOf(node.controlPlane))
+	s.printf("\nTo manage the cluster:\n  export KEEL_CONTEXT=%s\n", s.operatorFile())
+
+	return s.invite(ctx, node.controlPlane, set.Others)
+}
+
+func initSingleServer(ctx context.Context, s *server, set *initSettings) error {
+	if len(s.env.Args) > 0 || set.Advertise != "" || set.Network != "" {
+		return usage("--single-server takes no name, address or network: for a cluster that can grow, leave it out")
+	}
+
+	s.isSingle = true
+	s.env.Args = []string{clusterapi.SingleServerAddress}
+
+	if _, err := s.startCluster(ctx, set); err != nil {
 		return err
+	}
+
+	if err := s.settings.update(ctx, "client", map[string]any{"context-file": s.operatorFile()}); err != nil {
+		return err
+	}
+
+	s.printf("\nkeel compose now uses this cluster. To move an application that runs here already, with its data:\n")
+	s.printf("  keel compose down --context-file= && keel compose up -d\n")
+
+	return nil
+}
+
+// startCluster starts the control plane, and its first node.
+func (s *server) startCluster(ctx context.Context, set *initSettings) (candidate, error) {
+	node, err := s.checkNode(ctx, set.nodeSettings)
+	if err != nil {
+		return node, err
+	}
+
+	if err := s.checkCluster(ctx, set, node); err != nil {
+		return node, err
 	}
 
 	repository, err := s.prepareRepository(ctx, set.backupSettings)
 	if err != nil {
-		return err
+		return node, err
 	}
 
 	port := portOf(node.controlPlane)
@@ -49,26 +88,19 @@ func initCluster(ctx context.Context, s *server, set *initSettings) error {
 		"backup-credentials": repository.Credentials,
 	})
 	if err != nil {
-		return err
+		return node, err
 	}
 
 	if err := s.startControlPlane(ctx, port); err != nil {
-		return err
+		return node, err
 	}
 
 	token, err := s.newToken(ctx, port)
 	if err != nil {
-		return err
+		return node, err
 	}
 
-	if err := s.join(ctx, node, token); err != nil {
-		return err
-	}
-
-	s.printf("  TCP %-8s for the other servers and for operators\n", port)
-	s.printf("\nTo manage the cluster:\n  export KEEL_CONTEXT=%s\n", s.operatorFile())
-
-	return s.invite(ctx, node.controlPlane, set.Others)
+	return node, s.join(ctx, node, token)
 }
 
 // checkCluster comes before the control plane's first start, after which its name and ranges cannot change.
@@ -130,7 +162,10 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 // prepareRepository returns the zero value if none is wanted.
 func (s *server) prepareRepository(ctx context.Context, set backupSettings) (backup.Repository, error) {
 	if set.Credentials == "" {
-		_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")
+		if !s.isSingle { // where keel compose up creates everything again
+			_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")
+		}
+
 		return backup.Repository{}, nil
 	}
 

@@ -26,9 +26,9 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 				"start its agent, or run keel cluster declare-lost %[1]s", node.Name)
 		}
 
-		if reported, exists := node.Report.Jails[name]; exists && reported.Generation == 0 && hasData {
+		if hasOwnJail(node, name) && hasData {
 			return jailapi.Conflict.Errorf("node %s has its own jail %s with this data: "+
-				"first run KEEL_CONTEXT= keel compose down there, which keeps the volumes", node.Name, name)
+				"first run keel compose down --context-file= there, which keeps the volumes", node.Name, name)
 		}
 	}
 
@@ -46,6 +46,25 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 	return nil
 }
 
+// RunsLocally reports whether a node has a jail of its own with the name of a new service.
+func (s Services) RunsLocally(document *apijail.Service) bool {
+	name := document.Metadata.Name
+
+	for _, node := range s.state.Nodes {
+		if hasOwnJail(node, name) {
+			return s.state.Services[name] == nil
+		}
+	}
+
+	return false
+}
+
+func hasOwnJail(node *state.Node, name string) bool {
+	reported, exists := node.Report.Jails[name]
+
+	return exists && reported.Generation == 0
+}
+
 func (s Services) isUnlocated(volume apijail.Volume) bool {
 	return volume.Shared && len(s.state.Volumes.Nodes(volume.Name)) == 0
 }
@@ -55,7 +74,7 @@ func (i Ingresses) checkLocalName(name string) error {
 	for _, node := range i.state.Nodes {
 		if node.Report.Ingress.States[name].Local && node.Alive() && i.state.Ingresses[name] == nil {
 			return jailapi.Conflict.Errorf("node %s has its own ingress %s: choose another name, "+
-				"or run KEEL_CONTEXT= keel delete ingress %[2]s there", node.Name, name)
+				"or run keel delete ingress %[2]s --context-file= there", node.Name, name)
 		}
 	}
 

@@ -18,7 +18,7 @@ import (
 const recoveryTime = 10
 
 // deploy applies a service whose new replicas must stay ready for longer than exitsLater does.
-func (s *simulation) deploy(name string, replicas int, image string) {
+func (s *simulation) deploy(name string, replicas int, image string, edits ...func(*apijail.ServiceSpec)) {
 	doc, resolved := serviceDoc(name, replicas, image)
 	doc.Spec.MinReadySeconds = new(lifetime)
 	doc.Spec.ProgressDeadlineSeconds = 15
@@ -33,6 +33,10 @@ func (s *simulation) deploy(name string, replicas int, image string) {
 
 	if s.usesSecret {
 		withPassword(&doc.Spec.Template)
+	}
+
+	for _, edit := range edits {
+		edit(&doc.Spec)
 	}
 
 	must(s.Services().Apply(doc, resolved))
@@ -247,7 +251,7 @@ func deployed(t *testing.T) *simulation {
 }
 
 func (s *simulation) nodesOf(service string) (nodes []string) {
-	for index := range s.state.Services[service].Document.Spec.Replicas {
+	for index := range s.state.Services[service].Indexes(false) {
 		nodes = append(nodes, s.state.Services[service].Replicas[index].Node)
 	}
 

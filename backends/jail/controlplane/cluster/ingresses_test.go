@@ -200,7 +200,7 @@ func TestIngress_givesNewReplicasAnHTTPProbe(t *testing.T) {
 		s.restart()
 		must(s.Services().Apply(serviceDoc("web", 1, "v2")))
 		s.run(60)
-		contains(t, s.state.Jails["web-0"].Document.Spec.ReadinessProbe.HTTPGet, probe)
+		contains(t, s.state.Jails["web-1"].Document.Spec.ReadinessProbe.HTTPGet, probe)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
@@ -33,8 +34,7 @@ type machine struct {
 	agentDown  bool
 	noRegistry bool
 
-	// hiddenLag is the lag in seconds of a probe that no document shows, such as an image's HEALTHCHECK.
-	hiddenLag int
+	starts int // of any jail
 
 	processes map[string]*process // by jail
 	images    map[string]bool
@@ -50,6 +50,7 @@ type process struct {
 	age        int // in seconds
 	restarts   int
 	probeLag   int  // for how many seconds it stays ready after it has failed
+	monitor    int  // for how many seconds its agent monitors it
 	inTouch    int  // for how many seconds it has worked while its host sent heartbeats
 	announced  bool // the control plane has had the time to learn that it works
 
@@ -159,8 +160,8 @@ func (p *process) status() jailapi.JailStatus {
 		Restarts: p.restarts,
 		Address:  p.address.String(),
 
-		FailedUpdate:    p.failedUpdate,
-		ProbeLagSeconds: p.probeLag,
+		FailedUpdate: p.failedUpdate,
+		Monitoring:   p.monitor > 0 && (p.age <= p.monitor || p.image == failsLater),
 	}
 }
 
@@ -240,6 +241,7 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 	p := m.processes[name]
 	if p.image != image || p.restartAt != restartAt {
 		p.age = 0
+		m.starts++
 	}
 
 	p.generation = assignment.Generation
@@ -250,7 +252,8 @@ func (m *machine) apply(h *simulatedHost, name string, assignment clusterapi.Ass
 		p.probeLag = probe.PeriodSeconds * probe.FailureThreshold
 	}
 
-	p.probeLag = max(p.probeLag, m.hiddenLag)
+	monitor, _ := time.ParseDuration(assignment.Jail.Metadata.Labels[clusterapi.MonitorLabel])
+	p.monitor = int(monitor.Seconds())
 
 	return ""
 }

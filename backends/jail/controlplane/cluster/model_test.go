@@ -355,7 +355,7 @@ func history(s *simulation, random *rand.Rand) error {
 		if status := must(s.Services().Get(name)); !status.Converged || !same(s.state.Services[name].Document, doc) {
 			return fmt.Errorf("an acknowledged write is not in effect: %+v", status)
 		}
-		for i := range doc.Spec.Replicas {
+		for i := range s.state.Services[name].Indexes(false) {
 			want[fmt.Sprint(name, "-", i)] = s.state.Services[name].Replicas[i].Node
 		}
 	}

@@ -211,10 +211,10 @@ func TestUpdate_duringAnotherKeepsTheGoodReplica(t *testing.T) {
 	contains(t, s.state.Jails["web-0"].Generation == generation, "true")
 }
 
-func TestUpdate_keepsTheExtraReplicaOfAnUnreachableNode(t *testing.T) {
+func TestUpdate_survivesTheLossOfTheNewReplicasAgent(t *testing.T) {
 	s := serving(t, 1)
 	s.deploy("web", 1, startsSlowly)
-	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Image.Ref == startsSlowly })
+	s.serveUntil(t, func() bool { return s.state.Services["web"].SurgeIndex() == 0 })
 
 	s.hostOf("web-1").setAgent(false)
 	s.serveUntil(t, s.webHasConverged)
@@ -274,25 +274,21 @@ func TestDrain_ofAnUnprovenReplicaKeepsTheGoodOne(t *testing.T) {
 }
 
 func TestRollback_beginsWithTheLatestRevision(t *testing.T) {
-	s := serving(t, 1)
-	s.deploy("web", 1, "v2")
+	s := serving(t, 2)
+	s.deploy("web", 2, "v2")
 	s.serveUntil(t, func() bool { return s.working("web", "v2") == 2 })
 
-	// The next version goes to the extra replica, because that is not ready.
-	s.hostOf("web-1").machine.processes["web-1"].age = -2
-	s.run(3)
-
-	s.deploy("web", 1, "untried")
+	s.deploy("web", 2, "untried")
 	s.serveUntil(t, func() bool { return s.working("web", "untried") == 1 })
 	s.run(2)
 	s.restart()
 
 	must(s.Services().Undo("web", 0))
-	s.serveUntil(t, func() bool { return s.working("web", "v1") == 1 })
+	s.serveUntil(t, func() bool { return s.working("web", "v1") == 2 })
 	contains(t, s.working("web", "untried"), "0")
 }
 
-func TestUpdate_waitsUntilASlowProbeWouldHaveFailed(t *testing.T) {
+func TestUpdate_waitsForTheMonitorOfASlowProbe(t *testing.T) {
 	s := serving(t, 1)
 
 	doc, image := serviceDoc("web", 1, failsLater)
@@ -311,6 +307,9 @@ func TestUpdate_waitsUntilASlowProbeWouldHaveFailed(t *testing.T) {
 
 func TestUpdate_stopsNoReplicaForOneThatFitsNowhere(t *testing.T) {
 	s := serving(t, 2)
+	s.hostOf("web-0").machine.processes["web-0"].age = -1000
+	s.run(3)
+
 	s.deploy("web", 1, rejected)
 	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Node == "" })
 

@@ -40,6 +40,8 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 			cluster.SaveJail(released)
 		case scheduler.Await:
 			cluster.Services[step.Name].Progress = cluster.Now
+		case scheduler.Retire:
+			retire(cluster, cluster.Services[step.Name], step.Jail)
 		case scheduler.CompleteUpdate:
 			completeUpdate(cluster, cluster.Services[step.Name])
 		case scheduler.FailUpdate:
@@ -58,6 +60,18 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 			cluster.Ingresses[step.Name].Reason = step.Reason
 		}
 	}
+}
+
+func retire(cluster *state.State, service *state.Service, old *state.Jail) {
+	record := service.ServiceRecord
+	record.Surge = nil
+
+	if old.Index < record.Document.Spec.Replicas {
+		record.Surge = new(old.Index)
+	}
+
+	cluster.SaveService(record)
+	service.Progress = cluster.Now
 }
 
 func placeIngress(cluster *state.State, step scheduler.Step) {

@@ -35,7 +35,6 @@ func TestPorts_changeWithoutAnUpdate(t *testing.T) {
 	must(s.Ingresses().Apply(ingress))
 
 	contains(t, s.applyPorts("web", "v1", tcp(80)), "ingress site uses port 443")
-	contains(t, s.applyPorts("web", "v1", tcp(443), tcp(80)), "first TCP port and volumes of service web cannot change")
 }
 
 func TestPorts_withoutTCPThereIsNoDefaultProbe(t *testing.T) {

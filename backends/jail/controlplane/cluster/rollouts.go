@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -15,7 +16,7 @@ import (
 
 // templateID depends only on content, so that a rollback keeps the replicas that were not updated.
 func templateID(record *state.ServiceRecord) uint64 {
-	content := []any{&record.Document.Spec.Template, record.Image}
+	content := []any{&record.Document.Spec.Template, record.Image, record.Port}
 	if record.Restart != 0 {
 		content = append(content, record.Restart)
 	}
@@ -56,11 +57,20 @@ func beginUpdate(cluster *state.State, service *state.Service, next state.Servic
 func completeUpdate(cluster *state.State, service *state.Service) {
 	hadFailed := service.Rollout.State == clusterapi.Halted
 
+	isNew := !slices.ContainsFunc(service.Revisions, func(earlier state.RevisionRecord) bool {
+		return earlier.ID == service.Template && earlier.Rollout.State == clusterapi.Complete
+	})
+
 	record := service.ServiceRecord
 	record.Rollout.State = clusterapi.Complete
 	record.Rollout.Failure = ""
 	record.PassedProbe = service.NewPassedProbe()
 	cluster.SaveService(record)
+
+	// An operator who has returned to a revision that was complete does not want the one after it.
+	if _, isSafe := rollbackTarget(service); isSafe && isNew {
+		service.SoakEnd = cluster.Now + apijail.SoakPeriod
+	}
 
 	if record.Rollout.Revision > 1 || hadFailed {
 		cluster.Events.Record("service/"+service.Name(), clusterapi.UpdateComplete,
@@ -68,8 +78,16 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	}
 }
 
-// failUpdate returns a stateless service to its last good revision. A stateful one halts, because
-// the new version may have changed the data in a way that the old one cannot read.
+// rollbackTarget returns the last good revision. A return to it is not safe if the new version may have changed its
+// data in a way that it cannot read.
+func rollbackTarget(service *state.Service) (good state.RevisionRecord, isSafe bool) {
+	good, exists := service.Earlier(service.Rollout.Good)
+	sharesData := good.Template.IsStateful() && service.Document.Spec.Template.IsStateful()
+
+	return good, exists && (!sharesData || service.MayOverlap(&good.Template))
+}
+
+// failUpdate returns a service to its last good revision if that is safe, and otherwise halts it.
 func failUpdate(cluster *state.State, service *state.Service, step scheduler.Step) {
 	object := "service/" + service.Name()
 	failed := service.Current()
@@ -79,8 +97,8 @@ func failUpdate(cluster *state.State, service *state.Service, step scheduler.Ste
 		failed.Rollout.Failure += ": " + problem
 	}
 
-	good, exists := service.Earlier(service.Rollout.Good)
-	if service.Stateful() || !exists {
+	good, isSafe := rollbackTarget(service)
+	if !isSafe {
 		record := service.ServiceRecord
 		record.Rollout.State = clusterapi.Halted
 		record.Rollout.Failure = failed.Rollout.Failure
@@ -116,6 +134,7 @@ func withRevision(record state.ServiceRecord, revision state.RevisionRecord) sta
 	record.Image = revision.Image
 	record.Secrets = revision.Secrets
 	record.Template = revision.ID
+	record.Port = revision.Port
 	record.Restart = revision.Restart
 	record.PassedProbe = revision.PassedProbe
 

@@ -52,6 +52,7 @@ func TestSafety(t *testing.T) {
 		},
 		"conflicting services": func(t *testing.T, s *simulation) {
 			doc, image := serviceDoc("db", 1, "v1")
+			doc.Spec.UpdateStrategy = ""
 			doc.Spec.Port = 81
 			contains(t, second(s.Services().Apply(doc, image)), "cannot change")
 			doc.Spec.Port, doc.Spec.Template.Volumes = 80, nil

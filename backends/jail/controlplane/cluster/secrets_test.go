@@ -117,13 +117,13 @@ func TestSecret_reachesOnlyItsNodesAndIsNotStoredInTheClear(t *testing.T) {
 	s := deployedWithSecret(t, 1)
 	s.setPassword("second-password")
 	contains(t, s.converge("web"), "true")
-	must(0, s.applyJail("app", s.hostOf("web-0").name, withPassword))
+	must(0, s.applyJail("app", s.hostOf("web-1").name, withPassword))
 	s.run(10)
 
 	for _, h := range s.hosts {
 		received := encode([]any{h.received, h.network})
 
-		if shows(received, "second-password") != (h == s.hostOf("web-0")) {
+		if shows(received, "second-password") != (h == s.hostOf("web-1")) {
 			t.Errorf("%s has %s", h.name, received)
 		}
 

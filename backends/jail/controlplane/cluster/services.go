@@ -48,17 +48,38 @@ func (s Services) Warning(document *apijail.Service, image clusterapi.Image) str
 	name := document.Metadata.Name
 	stored, storedImage := s.Stored(name)
 
+	couldSpread := document.Spec.Replicas > 1 && len(s.state.Nodes) > 1
+	if shared := firstShared(document); shared != "" && firstShared(&stored) == "" && couldSpread {
+		return fmt.Sprintf("all replicas of service %s will run on one node, because they share volume %s", name, shared)
+	}
+
 	isUpdate := image != storedImage || !same(stored.Spec.Template, document.Spec.Template)
 	if !isUpdate || document.Spec.Replicas != 1 {
 		return ""
 	}
 
-	obstacle := scheduler.Downtime(s.state, state.JailRecord{Document: document.Replica(1), Image: image, Service: name})
+	extra := 1
+	if service := s.state.Services[name]; service != nil {
+		extra = service.SurgeIndex()
+	}
+
+	obstacle := scheduler.Downtime(s.state, state.JailRecord{Document: document.Replica(extra), Image: image, Service: name})
 	if obstacle == "" {
 		return ""
 	}
 
 	return fmt.Sprintf("service %s will be down during this update, because a second replica cannot start first: %s", name, obstacle)
+}
+
+// firstShared returns the name of a volume that all replicas use, or "".
+func firstShared(document *apijail.Service) string {
+	for _, volume := range document.Spec.Template.Volumes {
+		if volume.Shared {
+			return volume.Name
+		}
+	}
+
+	return ""
 }
 
 // checkIngresses keeps a port that an Ingress uses from being removed.
@@ -105,22 +126,24 @@ func (s Services) checkReplicaNames(service string) error {
 func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	stored := &old.Document.Spec
 
-	// A service may get its first port, or lose its last.
-	movesPort := stored.MainPort() != spec.MainPort() && min(stored.MainPort(), spec.MainPort()) != 0
-
 	switch {
 	case old.Deleting:
 		return jailapi.Conflict.Errorf("service %s is being deleted: apply it again when it is gone", old.Name())
-	case movesPort, !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
+	case spec.UpdateStrategy == apijail.RollingUpdate:
+		return nil
+	case movesPort(stored.MainPort(), spec.MainPort()):
 		return jailapi.Conflict.Errorf(
-			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
-	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):
+			"the first TCP port of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
+	case !same(stored.Template, spec.Template):
 		return jailapi.Conflict.Errorf(
 			"the template of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
 	default:
 		return nil
 	}
 }
+
+// movesPort is false for a service that gets its first port, or loses its last.
+func movesPort(old, next int) bool { return old != next && min(old, next) != 0 }
 
 // Apply stores a service. The next Tick places its replicas. Another template, image or
 // Secret begins an update.
@@ -143,8 +166,9 @@ func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (chan
 
 	next := old.ServiceRecord
 	next.Document = *document
+	next.Port = document.Spec.MainPort()
 
-	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest
+	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest && !movesPort(old.Port, next.Port)
 	if sameInputs && same(old.Document.Spec.Template, document.Spec.Template) {
 		return s.tryAgain(old, next), nil
 	}
@@ -168,6 +192,7 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image, secr
 		Image:    image,
 		Secrets:  secrets,
 		VIP:      vip,
+		Port:     document.Spec.MainPort(),
 		Rollout:  state.Rollout{Revision: 1, Created: s.state.Clock().UTC(), State: clusterapi.Progressing},
 	}
 
@@ -267,7 +292,7 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 	}
 
 	for index, replica := range service.Replicas {
-		if replica.Template == service.Template && index < declared {
+		if replica.Template == service.Template && service.Declares(index) {
 			status.Updated++
 		}
 	}
@@ -316,7 +341,7 @@ func serviceObstacle(cluster *state.State, service *state.Service) string {
 		case !updated && hasProblem && ofOutdated == "":
 			ofOutdated = replica.Name() + ": " + replicaProblem(cluster, replica)
 		case updated && proving == "" && !cluster.Available(service, replica):
-			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.MinReadyTime(replica))
+			proving = fmt.Sprintf("%s: must stay ready for %s", replica.Name(), service.Document.Spec.MinReady())
 		}
 	}
 

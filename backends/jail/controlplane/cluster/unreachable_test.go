@@ -22,7 +22,7 @@ func TestManyUnreachableNodes_suspendAnUpdateAndItsDeadline(t *testing.T) {
 	s.hosts[2].cut = false
 	s.hosts[3].cut = false
 	s.serveUntil(t, s.webHasConverged)
-	contains(t, s.state.Jails["web-0"].Image.Ref, "v2")
+	contains(t, s.state.Jails["web-1"].Image.Ref, "v2")
 }
 
 func TestDrain_keepsTheCopyThatAnUnreachableNodeUses(t *testing.T) {
@@ -51,7 +51,6 @@ func TestUpdate_countsNoTimeInWhichANodeIsUnreachable(t *testing.T) {
 
 		s.deploy("db", 1, "v2")
 		s.serveUntil(t, func() bool { return s.working("db", "v2") == 1 && s.state.Ready(s.state.Jails["db-0"]) })
-		s.run(3)
 
 		db.cut = true
 		s.run(outage)

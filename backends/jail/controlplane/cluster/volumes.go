@@ -101,6 +101,13 @@ func (v Volumes) CheckUnused(name, nodeName string) error {
 	return nil
 }
 
+// IsListed reports whether the last report of a live node has a volume.
+func (v Volumes) IsListed(name, nodeName string) bool {
+	node := v.state.Nodes[nodeName]
+
+	return node != nil && node.Alive() && node.Lists(name)
+}
+
 // Forget records that a node no longer has a volume, and reports whether that is new.
 func (v Volumes) Forget(name, node string) bool {
 	if v.state.Volumes.Recorded[name] != node || v.CheckUnused(name, node) != nil {

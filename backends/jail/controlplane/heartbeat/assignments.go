@@ -183,7 +183,7 @@ func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 		maps.Copy(document.Metadata.Labels, jail.Document.Metadata.Labels)
 	}
 
-	if document.Spec.DNSConfig == nil {
+	if document.Spec.DNSConfig == nil && !document.Spec.HostNetwork {
 		searches := []string{clusterapi.Domain}
 		if domain := document.Spec.Network.Domain; domain != "" {
 			searches = []string{domain + "." + clusterapi.Domain, clusterapi.Domain}

@@ -54,11 +54,14 @@ func (d *draft) forecast(proposal Proposal, isNew bool) (placement Placement) {
 		jail := d.cluster.NewJail(record)
 
 		var home *state.Node
+		var isTied bool
+
 		if old := d.cluster.Jails[jail.Name()]; old != nil && !isNew {
 			home = d.cluster.Nodes[old.Node]
+			isTied = home != nil && !jail.Movable() && (old.Service == "" || old.HasData())
 		}
 
-		node, obstacle := d.destination(jail, home, siblings)
+		node, obstacle := d.destination(jail, home, isTied, siblings)
 		if obstacle != "" {
 			placement.Obstacle = jail.Name() + ": " + obstacle
 			break
@@ -77,9 +80,7 @@ func (d *draft) forecast(proposal Proposal, isNew bool) (placement Placement) {
 }
 
 // destination prefers the node of a jail's current version, which may be nil.
-func (d *draft) destination(jail *state.Jail, home *state.Node, siblings map[string]int) (node, obstacle string) {
-	isTied := home != nil && !jail.Movable()
-
+func (d *draft) destination(jail *state.Jail, home *state.Node, isTied bool, siblings map[string]int) (node, obstacle string) {
 	if home != nil && home.Alive() {
 		obstacle = cmp.Or(d.refusal(home), misfit(d.host(home), jail, d.homes(jail)))
 		if obstacle == "" {
@@ -113,7 +114,7 @@ func (d *draft) refusal(node *state.Node) string {
 // "" if both can run at once.
 func Downtime(cluster *state.State, next state.JailRecord) string {
 	service := cluster.Services[next.Service]
-	if service == nil || len(service.Replicas) != 1 || service.Stateful() {
+	if service == nil || len(service.Replicas) != 1 || !service.Surges(&service.Document.Spec.Template) {
 		return ""
 	}
 

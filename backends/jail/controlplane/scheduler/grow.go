@@ -25,7 +25,7 @@ func (d *serviceDraft) grow(index int) {
 
 // mayStartGood requires that the last good template still serves, and gets no data that a later one may have changed.
 func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
-	isExtra := good.Index >= d.service.Document.Spec.Replicas
+	isExtra := !d.service.Declares(good.Index)
 	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {
 		return len(d.cluster.Volumes.Nodes(volume)) > 0
 	})

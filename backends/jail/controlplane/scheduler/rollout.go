@@ -22,6 +22,7 @@ func (d *serviceDraft) fail(format string, args ...any) {
 // checkNewReplicas fails the update if the command of a new replica has ended, or at the deadline.
 func (d *serviceDraft) checkNewReplicas() {
 	if !d.updating() {
+		d.failure = d.lateFailure()
 		return
 	}
 
@@ -39,13 +40,32 @@ func (d *serviceDraft) checkNewReplicas() {
 	}
 }
 
+// lateFailure returns why a finished update is rolled back in its soak period, or "". While one replica works, or a
+// dependency does not, the cause may lie elsewhere.
+func (d *serviceDraft) lateFailure() (failure string) {
+	if d.input.Now >= d.service.SoakEnd || d.input.Frozen || d.cluster.LacksData(&d.service) {
+		return ""
+	}
+
+	for index := range d.service.Indexes(false) {
+		replica := d.service.Replicas[index]
+		if replica == nil || d.cluster.LastingFailure(replica) == "" {
+			return ""
+		}
+
+		failure = replica.Name() + ": " + d.cluster.LastingFailure(replica)
+	}
+
+	return failure
+}
+
 // lastProgress includes the end of a proof, which an interruption may have put off until after the deadline.
 func (d *serviceDraft) lastProgress() time.Duration {
 	last := d.service.Progress
 
 	for _, replica := range d.service.Replicas {
 		if replica.Template == d.service.Template && d.proven(replica) {
-			last = max(last, replica.Observed.ReadySince+d.service.MinReadyTime(replica))
+			last = max(last, replica.Observed.ReadySince+d.service.Document.Spec.MinReady())
 		}
 	}
 
@@ -74,6 +94,11 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 	hadTime := d.input.Now-max(replica.Observed.Since, d.service.Progress) >= d.input.ErrorTimeout
 	current := node.Alive() && reported.Generation == replica.Generation
 
+	// A first version has nothing to return to, and may still get its database.
+	if current && reported.Status.Unhealthy && d.service.Rollout.Good != 0 && !d.cluster.LacksData(&d.service) {
+		return d.cluster.LastingFailure(replica)
+	}
+
 	if hadTime && current && state.HasExited(&reported.Status) {
 		return state.DescribeExit(&reported.Status)
 	}
@@ -85,9 +110,15 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 func (d *serviceDraft) deadline() time.Duration {
 	spec := &d.service.Document.Spec
 
-	deadline := spec.ProgressDeadline() + d.longestProofTime() + 2*d.input.MinWithdrawal
+	deadline := spec.ProgressDeadline() + spec.MinReady() + 2*d.input.MinWithdrawal
 	if probe := spec.Template.ReadinessProbe; probe != nil {
 		deadline += time.Duration(probe.InitialDelaySeconds) * time.Second
+	}
+
+	// The replica that is replaced may take this long to stop.
+	if spec.Template.StopGracePeriod != "" {
+		grace, _ := spec.Template.StopGracePeriod.Duration() // documents are valid
+		deadline += grace
 	}
 
 	if trial := spec.Template.UpdateTrial; trial != nil {
@@ -104,15 +135,6 @@ func (d *serviceDraft) deadline() time.Duration {
 	return deadline
 }
 
-func (d *serviceDraft) longestProofTime() time.Duration {
-	longest := d.service.MinReadyTime(nil)
-	for _, replica := range d.service.Replicas {
-		longest = max(longest, d.service.MinReadyTime(replica))
-	}
-
-	return longest
-}
-
 func (d *serviceDraft) proven(replica *state.Jail) bool {
 	return d.cluster.Available(&d.service, replica)
 }
@@ -127,7 +149,10 @@ func (d *serviceDraft) anyProving() bool {
 		isNew := replica.Template == d.service.Template && replica.Withdrawn == 0 && !replica.Deleting
 		isProving := d.cluster.Ready(replica) && !d.proven(replica)
 
-		if isNew && isProving && replica.Observed.ReadySince <= latestStart {
+		// Its agent keeps monitoring one that fails now and then.
+		isOverdue := d.input.Now-replica.Observed.ReadySince > d.deadline()
+
+		if isNew && isProving && !isOverdue && replica.Observed.ReadySince <= latestStart {
 			return true
 		}
 	}
@@ -137,7 +162,7 @@ func (d *serviceDraft) anyProving() bool {
 
 // allProven reports whether all declared replicas have the current template, and have proved it.
 func (d *serviceDraft) allProven() bool {
-	for index := range d.service.Document.Spec.Replicas {
+	for index := range d.service.Indexes(false) {
 		replica := d.service.Replicas[index]
 		if replica == nil || replica.Template != d.service.Template || !d.proven(replica) {
 			return false
@@ -162,8 +187,8 @@ func (d *serviceDraft) conclude() {
 }
 
 // dropCopies stops the earlier copies of replicas once all nodes use their successors.
-func (d *serviceDraft) dropCopies(wanted int) {
-	for index := range wanted {
+func (d *serviceDraft) dropCopies() {
+	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
 
 		for _, node := range d.cluster.Copies(replica) {
@@ -203,7 +228,7 @@ func Recheck(input Input, service *state.Service) time.Duration {
 			return input.Now + input.ErrorTimeout
 		}
 
-		provenAt = max(provenAt, replica.Observed.ReadySince+service.MinReadyTime(replica))
+		provenAt = max(provenAt, replica.Observed.ReadySince+service.Document.Spec.MinReady())
 	}
 
 	if service.Rollout.State == clusterapi.Complete || len(service.Replicas) == 0 {

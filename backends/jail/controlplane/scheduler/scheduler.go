@@ -49,7 +49,8 @@ const (
 // The actions on services and Ingresses.
 const (
 	ForgetService  Action = "forget service"
-	Await          Action = "await" // restart the deadline of an update that waits for a dependency
+	Await          Action = "await"  // restart the deadline of an update that waits for a dependency
+	Retire         Action = "retire" // make Step.Jail the extra replica, and the extra one a declared one
 	CompleteUpdate Action = "complete update"
 	FailUpdate     Action = "fail update"     // for Step.Reason
 	PlaceIngress   Action = "place ingress"   // on Step.Node and Step.Others

@@ -366,7 +366,7 @@ func TestDecide(t *testing.T) {
 			want: []string{"explain web-0: the update does not fit its node: " + tooOld},
 		},
 		{
-			name: "a stateless one stays too, if only the extra replica found room",
+			name: "a stateless one gives way to the extra replica, if only that found room",
 			setUp: func(s scene) {
 				s.declare(1, 1)
 				s.replica(0, s.node("a", 4))
@@ -376,7 +376,7 @@ func TestDecide(t *testing.T) {
 				s.declare(1, 2, withNewField)
 				s.replica(1, upgraded)
 			},
-			want: []string{"explain web-0: no node fits: insufficient cpu (1), " + tooOld},
+			want: []string{"retire web"},
 		},
 	}
 

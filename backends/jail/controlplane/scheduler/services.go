@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -14,7 +15,7 @@ func Settled(cluster *state.State, service *state.Service) bool {
 	declared := service.Document.Spec.Replicas
 
 	for index, replica := range service.Replicas {
-		if index >= declared || replica.Node == "" || replica.Deleting {
+		if !service.Declares(index) || replica.Node == "" || replica.Deleting {
 			return false
 		}
 
@@ -48,6 +49,7 @@ type serviceDraft struct {
 	awaited  string         // the dependency that keeps the current template from being started
 
 	failure    string // why the update has failed
+	surging    bool   // it needs an extra replica
 	timedOut   bool
 	relocating bool // a replica is on its way from a node that cannot start it
 }
@@ -76,12 +78,12 @@ func (d *serviceDraft) decide() {
 		return
 	}
 
-	wanted := d.wanted()
+	d.surging = d.needsExtra()
 
-	d.removeSurplus(wanted)
-	d.placeMissing(wanted)
-	d.dropCopies(wanted)
-	d.replaceNext(wanted)
+	d.removeSurplus()
+	d.placeMissing()
+	d.dropCopies()
+	d.replaceNext()
 	d.conclude()
 
 	if d.service.Deleting && len(d.service.Replicas) == 0 {
@@ -122,42 +124,43 @@ func (d *serviceDraft) outdated(replica *state.Jail) bool {
 
 // extra returns the replica beyond the declared ones, or nil.
 func (d *serviceDraft) extra() *state.Jail {
-	return d.service.Replicas[d.service.Document.Spec.Replicas]
+	return d.service.Replicas[d.service.SurgeIndex()]
 }
 
-// wanted returns the number of replicas. A stateless service has an extra one while replicas
-// are being replaced, and keeps it until the last of those is ready.
-func (d *serviceDraft) wanted() int {
-	declared := d.service.Document.Spec.Replicas
+// wanted yields the indexes of the replicas that the service needs now.
+func (d *serviceDraft) wanted() iter.Seq[int] { return d.service.Indexes(d.surging) }
 
+// needsExtra is true while replicas are being replaced that may overlap with their successors, and until the last of
+// those is ready.
+func (d *serviceDraft) needsExtra() bool {
 	// Also on an unreachable node, it may be the only one that works.
 	extraCovers := d.extra() != nil && d.canCover(d.extra())
 
-	for index := range declared {
+	for index := range d.service.Indexes(false) {
 		replica := d.service.Replicas[index]
 
 		placed := replica != nil && replica.Node != ""
-		if placed && replica.Movable() && d.outdated(replica) {
-			return declared + 1
+		if placed && d.outdated(replica) && d.service.Surges(&replica.Document.Spec) {
+			return true
 		}
 
 		working := placed && d.proven(replica)
 		if extraCovers && !working {
-			return declared + 1
+			return true
 		}
 	}
 
-	return declared
+	return false
 }
 
 // canCover reports whether a surplus replica can stand in for the declared ones. It cannot if one of
 // those waits for its room.
 func (d *serviceDraft) canCover(surplus *state.Jail) bool {
-	if !surplus.Movable() || !d.cluster.MayServe(surplus) {
+	if !d.service.MayOverlap(&surplus.Document.Spec) || !d.cluster.MayServe(surplus) {
 		return false
 	}
 
-	for index := range d.service.Document.Spec.Replicas {
+	for index := range d.service.Indexes(false) {
 		replica := d.service.Replicas[index]
 
 		fitsNowhere := replica != nil && replica.Node == "" && replica.Reason != "" && d.awaited == ""
@@ -182,8 +185,8 @@ func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
 }
 
 // removeSurplus keeps what may be serving until one of the wanted replicas can be relied on.
-func (d *serviceDraft) removeSurplus(wanted int) {
-	needsCover := wanted > 0 && !d.anyReliable(wanted)
+func (d *serviceDraft) removeSurplus() {
+	needsCover := d.service.Document.Spec.Replicas > 0 && !d.anyReliable()
 
 	for _, index := range state.SortedKeys(d.service.Replicas) {
 		replica := d.service.Replicas[index]
@@ -191,7 +194,7 @@ func (d *serviceDraft) removeSurplus(wanted int) {
 		switch {
 		case replica.Deleting:
 			d.setReplica(index, d.remove(replica))
-		case index < wanted:
+		case d.service.Declares(index), d.surging && index == d.service.SurgeIndex():
 		case needsCover && d.canCover(replica):
 			d.restore(replica)
 		case d.withdraw(replica):
@@ -202,10 +205,10 @@ func (d *serviceDraft) removeSurplus(wanted int) {
 
 // anyReliable reports whether one of the wanted replicas is known to work. In a service that has never had
 // a good revision, being ready has to do.
-func (d *serviceDraft) anyReliable(wanted int) bool {
+func (d *serviceDraft) anyReliable() bool {
 	neverGood := d.service.LastGood() == 0
 
-	for index := range wanted {
+	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
 		if replica == nil || !d.cluster.Ready(replica) {
 			continue
@@ -220,8 +223,8 @@ func (d *serviceDraft) anyReliable(wanted int) bool {
 }
 
 // placeMissing creates replicas, and finds nodes for those that are pending or on a dead node.
-func (d *serviceDraft) placeMissing(wanted int) {
-	for index := range wanted {
+func (d *serviceDraft) placeMissing() {
+	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
 
 		switch {
@@ -288,7 +291,7 @@ func (d *serviceDraft) checkStart(replica *state.Jail) {
 
 // create saves a replica even if no node fits, so that its status can say why.
 func (d *serviceDraft) create(index int) {
-	replica := d.service.Replica(index)
+	replica := d.cluster.MonitoredReplica(&d.service, index)
 
 	replica.Node = d.unapprovedNodeOf(replica)
 	if replica.Node == "" {
@@ -309,6 +312,11 @@ func (d *serviceDraft) pickReplica(replica *state.Jail) (node, reason string) {
 		return "", d.awaited
 	}
 
+	// A replica gets another index when the service gets its first volume for each.
+	if extra := d.extra(); extra != nil && extra.Index != replica.Index && replica.Node == "" && d.mustStopFirst(extra) {
+		return "", "waiting for " + extra.Name() + " to stop"
+	}
+
 	interchangeable := replica.Node == "" && len(replica.Document.Spec.Volumes) == 0
 	if interchangeable && d.noFit != "" {
 		return "", d.noFit
@@ -325,6 +333,10 @@ func (d *serviceDraft) pickReplica(replica *state.Jail) (node, reason string) {
 	}
 
 	return "", reason
+}
+
+func (d *serviceDraft) mustStopFirst(old *state.Jail) bool {
+	return old.Template != d.service.Template && !d.service.MayOverlap(&old.Document.Spec)
 }
 
 // withdraw stops new connections to a replica, and reports whether it can be stopped now.
@@ -347,8 +359,8 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 }
 
 // restoreExcept puts the wanted replicas back into rotation, but for one, which may be nil.
-func (d *serviceDraft) restoreExcept(wanted int, except *state.Jail) {
-	for index := range wanted {
+func (d *serviceDraft) restoreExcept(except *state.Jail) {
+	for index := range d.wanted() {
 		if replica := d.service.Replicas[index]; replica != except {
 			d.restore(replica)
 		}

@@ -1,8 +1,10 @@
 package scheduler
 
 import (
+	"cmp"
 	"maps"
 	"math"
+	"slices"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -15,12 +17,19 @@ type progress struct {
 }
 
 // replaceNext updates or evicts at most one replica.
-func (d *serviceDraft) replaceNext(wanted int) {
-	update := d.progress(wanted)
+func (d *serviceDraft) replaceNext() {
+	update := d.progress()
 
 	var successor *state.Jail
 	paused := d.input.Frozen || d.relocating || d.failure != "" || d.awaited != ""
 	if update.next != nil && !update.halted && !paused {
+		if old := d.toRetire(); old != nil {
+			d.add(Step{Action: Retire, Name: d.service.Name(), Jail: old})
+			d.restoreExcept(nil)
+
+			return
+		}
+
 		successor = d.successor(update)
 	}
 
@@ -29,12 +38,12 @@ func (d *serviceDraft) replaceNext(wanted int) {
 	}
 
 	if successor == nil {
-		d.restoreExcept(wanted, nil)
+		d.restoreExcept(nil)
 		return
 	}
 
 	old := update.next
-	d.restoreExcept(wanted, old)
+	d.restoreExcept(old)
 
 	if d.withdraw(old) {
 		d.save(Replace, old, successor)
@@ -43,8 +52,8 @@ func (d *serviceDraft) replaceNext(wanted int) {
 }
 
 // progress starts with the replica that can be relied on least.
-func (d *serviceDraft) progress(wanted int) (update progress) {
-	for index := range wanted {
+func (d *serviceDraft) progress() (update progress) {
+	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
 
 		switch {
@@ -52,14 +61,47 @@ func (d *serviceDraft) progress(wanted int) (update progress) {
 			update.pending = true
 		case replica.Deleting || !d.cluster.Nodes[replica.Node].Alive():
 			update.halted = true
+		case replica == d.extra() && !d.service.Surges(&replica.Document.Spec):
+			// It only covers for the others, and gets no successor.
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.proven(replica)
 		case update.next == nil, d.unreliability(replica) > d.unreliability(update.next):
+			update.next = replica
+		case replica == d.extra() && d.unreliability(replica) == d.unreliability(update.next):
 			update.next = replica
 		}
 	}
 
 	return update
+}
+
+// toRetire returns the replica of an earlier template whose place the extra one takes, or nil. The next new replica
+// then starts on its node, so it prefers one on a node with few of them.
+func (d *serviceDraft) toRetire() *state.Jail {
+	extra := d.extra()
+	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template || !d.proven(extra) {
+		return nil
+	}
+
+	var candidates []*state.Jail
+	updated := map[string]int{}
+
+	for index := range d.wanted() {
+		switch replica := d.service.Replicas[index]; {
+		case replica.Template == d.service.Template:
+			updated[replica.Node]++
+		case replica.Node != "" && d.outdated(replica) && d.service.Surges(&replica.Document.Spec):
+			candidates = append(candidates, replica)
+		}
+	}
+
+	if len(candidates) == 0 {
+		return nil
+	}
+
+	return slices.MinFunc(candidates, func(a, b *state.Jail) int {
+		return cmp.Or(cmp.Compare(d.unreliability(b), d.unreliability(a)), updated[a.Node]-updated[b.Node])
+	})
 }
 
 // unreliability is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
@@ -78,11 +120,11 @@ func (d *serviceDraft) unreliability(replica *state.Jail) int {
 // successor returns the replacement of the replica to replace next, or nil if that has to stay.
 func (d *serviceDraft) successor(update progress) *state.Jail {
 	old := update.next
-	next := d.service.Replica(old.Index)
+	next := d.cluster.MonitoredReplica(&d.service, old.Index)
 	node := d.cluster.Nodes[old.Node]
 	mustLeave := evicting(d.cluster, old)
 
-	obstacle := misfit(d.host(node), next, nil)
+	obstacle := misfit(d.host(node), next, d.homes(next))
 	agentTooOld := !node.Understands(next.Needs)
 	if obstacle == "" && agentTooOld {
 		obstacle = next.Needs.Unmet(node.Name)
@@ -109,7 +151,7 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 		}
 	}
 
-	if !old.Movable() {
+	if old.HasData() {
 		d.explain(old, "the update does not fit its node: "+obstacle)
 		return nil
 	}

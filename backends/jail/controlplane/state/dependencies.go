@@ -64,3 +64,18 @@ func (s *State) hasReached(jail *Jail, condition apijail.Condition) bool {
 		return s.Ready(jail)
 	}
 }
+
+// LacksData reports whether a dependency of a service is not met, or a stateful service of its application is down.
+// Its own failure then says nothing about its version.
+func (s *State) LacksData(service *Service) bool {
+	application := service.Document.Metadata.Application()
+
+	for name, other := range s.Services {
+		isSibling := name != service.Name() && application != "" && other.Document.Metadata.Application() == application
+		if isSibling && other.Document.Spec.Template.IsStateful() && len(s.ReadyEndpoints(other)) == 0 {
+			return true
+		}
+	}
+
+	return s.Awaited(&service.Document.Spec.Template) != ""
+}

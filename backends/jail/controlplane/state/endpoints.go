@@ -13,7 +13,7 @@ import (
 // Endpoints returns what nodes are told about a service.
 func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	endpoints := clusterapi.Endpoints{
-		VIP:      service.address(service.VIP),
+		VIP:      netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.MainPort())),
 		Replicas: s.ReadyEndpoints(service),
 		Kernel:   service.Document.Spec.DataPath == apijail.Kernel,
 
@@ -35,8 +35,27 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	return endpoints
 }
 
-func (s *Service) address(ip netip.Addr) netip.AddrPort {
-	return netip.AddrPortFrom(ip, uint16(s.Document.Spec.MainPort()))
+// endpoint returns where a replica gets the connections to the first TCP port of its service.
+func (s *Service) endpoint(replica *Jail, ip netip.Addr) netip.AddrPort {
+	port := s.Port
+
+	for i := range s.Revisions {
+		if replica.Template != s.Template && replica.Template == s.Revisions[i].ID {
+			port = s.Revisions[i].Port
+		}
+	}
+
+	return netip.AddrPortFrom(ip, uint16(s.targetPort(port)))
+}
+
+// targetPort takes the Port of a revision. A service may get its first port or lose its last without a new one.
+func (r *ServiceRecord) targetPort(ofRevision int) int {
+	declared := r.Document.Spec.MainPort()
+	if declared == 0 || ofRevision == 0 {
+		return declared
+	}
+
+	return ofRevision
 }
 
 func (s *Service) otherPorts() (others []clusterapi.Port) {
@@ -114,7 +133,7 @@ func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
 		}
 
 		if address, valid := node.addressOf(&reported); valid {
-			addresses = append(addresses, service.address(address))
+			addresses = append(addresses, service.endpoint(replica, address))
 		}
 	}
 
@@ -135,9 +154,9 @@ func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) 
 // standbyEndpoints returns what has been ready and is not known to have failed: replicas on unreachable
 // nodes, those that are about to be replaced, and copies that wait for a successor.
 func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) {
-	add := func(node *Node, name string) {
-		if address := node.Serving[name]; address.IsValid() && node.mayServe(name) {
-			addresses = append(addresses, service.address(address))
+	add := func(node *Node, replica *Jail) {
+		if address := node.Serving[replica.Name()]; address.IsValid() && node.mayServe(replica.Name()) {
+			addresses = append(addresses, service.endpoint(replica, address))
 		}
 	}
 
@@ -147,18 +166,18 @@ func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) 
 		}
 
 		for _, node := range s.Copies(replica) {
-			add(node, replica.Name())
+			add(node, replica)
 		}
 
 		node := s.Nodes[replica.Node]
-		leaving := replica.Withdrawn != 0 && replica.Index >= service.Document.Spec.Replicas
+		leaving := replica.Withdrawn != 0 && !service.Declares(replica.Index)
 		if node == nil || leaving || !node.Serving[replica.Name()].IsValid() {
 			continue
 		}
 
 		reported := node.Report.Jails[replica.Name()]
 		if replica.Withdrawn != 0 || !isReadyEndpoint(node, replica, &reported) {
-			add(node, replica.Name())
+			add(node, replica)
 		}
 	}
 

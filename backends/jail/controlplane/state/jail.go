@@ -80,7 +80,7 @@ func (j *Jail) BoundVolumes(yield func(string) bool) {
 }
 
 func (j *Jail) isBoundBy(volume apijail.Volume) bool {
-	return volume.HostPath == "" || j.Service != "" || volume.Shared || volume.Group != ""
+	return volume.IsManaged() || (j.Service != "" && !isOnEveryNode(volume)) || volume.Shared || volume.Group != ""
 }
 
 // Ready reports whether this generation of a jail can take traffic.

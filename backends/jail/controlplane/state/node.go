@@ -260,6 +260,8 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 func affectsService(before, after *clusterapi.JailState) bool {
 	return before.Generation != after.Generation ||
 		before.Status.Ready != after.Status.Ready ||
+		before.Status.Monitoring != after.Status.Monitoring ||
+		before.Status.Unhealthy != after.Status.Unhealthy ||
 		before.Status.Stale != after.Status.Stale ||
 		before.Status.Phase != after.Status.Phase ||
 		before.Status.Restarts != after.Status.Restarts ||

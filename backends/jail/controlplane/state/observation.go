@@ -5,12 +5,11 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// observationLag is how long an agent may take to notice that a command has exited.
-const observationLag = 5 * time.Second
+// maxUnready is how long a replica may fail its readiness probe in the soak period.
+const maxUnready = 30 * time.Second
 
 // An Observation records how one version of a jail has behaved, such as since when it is ready and whether it has
 // crashed. A rolling update decides by it whether to go on. It is not stored, so a new leader watches the jail again
@@ -20,12 +19,14 @@ type Observation struct {
 	ReadySince time.Duration // only valid while the jail is ready
 	Ran        bool          // its command has been seen running
 	Crash      string        // how its command has ended, if it has
-	ProbeLag   time.Duration // how long its probes take to fail, as its agent said while it was ready
 
 	ready    bool
 	counting bool  // restarts is valid
 	agent    int64 // identifies the run of the agent that counts them
 	restarts int
+	crashes  int // the restarts since the last change of the rollout
+
+	unreadySince time.Duration // when its probe last began to fail, or 0
 }
 
 // observe takes in a report about this generation.
@@ -41,6 +42,7 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 
 	if restarted || exited {
 		o.ready = false
+		o.unreadySince = 0
 		o.Crash = DescribeExit(status)
 	}
 
@@ -48,8 +50,12 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 		o.ReadySince = now
 	}
 
-	if status.Ready {
-		o.ProbeLag = seconds(min(status.ProbeLagSeconds, apijail.MaxProbeLagSeconds))
+	if !status.Ready && o.ready {
+		o.unreadySince = now
+	}
+
+	if restarted {
+		o.crashes += status.Restarts - o.restarts
 	}
 
 	o.ready = status.Ready
@@ -81,30 +87,6 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// MinReadyTime returns how long a replica, which may be nil, must be reported as ready. It is longer than
-// minReadySeconds, unless minReadySeconds is 0, because probes and reports take time to show a failure.
-func (s *Service) MinReadyTime(replica *Jail) time.Duration {
-	minReady := s.Document.Spec.MinReady()
-	if minReady == 0 {
-		return 0
-	}
-
-	// This is the estimate until a replica has been ready.
-	template := &s.Document.Spec.Template
-	probeLag := seconds(max(template.ReadinessProbe.LagSeconds(0), template.LivenessProbe.LagSeconds(0)))
-
-	// Only the agent knows the image's HEALTHCHECK, and what its kernel does at a CPU limit.
-	if replica != nil && replica.Template == s.Template {
-		probeLag = max(probeLag, replica.Observed.ProbeLag)
-	}
-
-	reportLag := min(minReady, observationLag)
-
-	return minReady + max(reportLag, probeLag)
-}
-
-func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
-
 // Available reports whether a replica is ready and, during an update, has been for long enough. Only
 // time that a heartbeat has confirmed counts.
 func (s *State) Available(service *Service, replica *Jail) bool {
@@ -121,7 +103,31 @@ func (s *State) Available(service *Service, replica *Jail) bool {
 		return true
 	}
 
-	return s.Nodes[replica.Node].Heard-replica.Observed.ReadySince >= service.MinReadyTime(replica)
+	node := s.Nodes[replica.Node]
+	readyFor := node.Heard - replica.Observed.ReadySince
+
+	return readyFor >= service.Document.Spec.MinReady() && !node.Report.Jails[replica.Name()].Status.Monitoring
+}
+
+// LastingFailure returns why a replica does not work, unless that may be an accident, such as a single crash.
+func (s *State) LastingFailure(replica *Jail) string {
+	node := s.Nodes[replica.Node]
+	if node == nil || !node.Alive() || node.Report.Jails[replica.Name()].Generation != replica.Generation {
+		return ""
+	}
+
+	o := &replica.Observed
+	status := node.Report.Jails[replica.Name()].Status
+	failsProbe := status.Running && !status.Ready && !status.Stale && !status.Progressing && !status.Blocked
+
+	switch {
+	case o.crashes > 1, o.crashes > 0 && HasExited(&status):
+		return o.Crash
+	case status.Unhealthy, failsProbe && o.unreadySince != 0 && s.Now-o.unreadySince >= maxUnready:
+		return document.Cut(status.Message, maxMessage)
+	default:
+		return ""
+	}
 }
 
 // noteFailedUpdate stores what a node reports about the trial of this generation of a jail.

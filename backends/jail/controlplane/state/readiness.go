@@ -1,20 +1,18 @@
 package state
 
 import (
-	"net/http"
 	"reflect"
 	"slices"
-	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
 // defaultProbe returns the readiness probe for a template without one, or nil. The agent adds the image's
 // HEALTHCHECK in both cases.
-func (s *State) defaultProbe(service *apijail.Service, proof *PassedProbe) *apijail.Probe {
-	request := s.visitorsRequest(service)
-	if request != nil && proof != nil {
-		request = proof.Request
+func (s *State) defaultProbe(record *ServiceRecord) *apijail.Probe {
+	request := s.visitorsRequest(&record.Document)
+	if request != nil && record.PassedProbe != nil {
+		request = record.PassedProbe.Request
 	}
 
 	// A page may take longer than a connection.
@@ -22,7 +20,7 @@ func (s *State) defaultProbe(service *apijail.Service, proof *PassedProbe) *apij
 		return &apijail.Probe{HTTPGet: request, PeriodSeconds: 3, TimeoutSeconds: 5, WithImageHealthcheck: true}
 	}
 
-	if port := service.Spec.MainPort(); port != 0 {
+	if port := record.targetPort(record.Port); port != 0 {
 		return &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: port}, PeriodSeconds: 2, WithImageHealthcheck: true}
 	}
 
@@ -53,8 +51,7 @@ func (s *Service) NewPassedProbe() *PassedProbe {
 	return s.PassedProbe
 }
 
-// visitorsRequest returns one that an Ingress would send to a service, or nil. Only a server error fails it,
-// because the page may need a login, or not exist.
+// visitorsRequest returns one that an Ingress would send to a service, or nil.
 func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction {
 	for _, name := range SortedKeys(s.Ingresses) {
 		spec := &s.Ingresses[name].Document.Spec
@@ -65,12 +62,7 @@ func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction
 				continue
 			}
 
-			return &apijail.HTTPGetAction{
-				Path:      route.Prefix + "/",
-				Port:      backend.Port,
-				Host:      strings.Replace(spec.Host, "*", "www", 1),
-				MaxStatus: http.StatusInternalServerError - 1,
-			}
+			return spec.Request(route)
 		}
 	}
 

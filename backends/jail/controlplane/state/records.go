@@ -159,6 +159,13 @@ type ServiceRecord struct {
 	Restart int     `json:"restart,omitzero"`
 	Rollout Rollout `json:"rollout,omitzero"`
 
+	// Port is the first TCP port as the replicas of this Template have it. It differs from that of the Document after
+	// a change of the port was rolled back.
+	Port int `json:"port,omitzero"`
+
+	// Surge is nil for the number of replicas. See [Service.SurgeIndex].
+	Surge *int `json:"surge,omitempty"`
+
 	// PassedProbe is nil until replicas of this Template have completed a rollout.
 	PassedProbe *PassedProbe `json:"passedProbe,omitempty"`
 }
@@ -187,6 +194,7 @@ type RevisionRecord struct {
 	Secrets     secret.Sealed    `json:"secrets,omitzero"`
 	ID          uint64           `json:"id"` // see ServiceRecord.Template
 	Restart     int              `json:"restart,omitzero"`
+	Port        int              `json:"port,omitzero"`
 	Rollout     Rollout          `json:"rollout"` // as it ended
 	PassedProbe *PassedProbe     `json:"passedProbe,omitempty"`
 }

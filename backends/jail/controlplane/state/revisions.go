@@ -57,6 +57,7 @@ func (s *Service) Current() RevisionRecord {
 		Secrets:     s.Secrets,
 		ID:          s.Template,
 		Restart:     s.Restart,
+		Port:        s.Port,
 		Rollout:     s.Rollout,
 		PassedProbe: s.PassedProbe,
 	}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"crypto/sha256"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -18,8 +19,9 @@ type Service struct {
 	Revisions []RevisionRecord // earlier ones, oldest first
 	Published Published
 
-	Saved    uint64        // the store's revision at its last change; 0 if that was in an earlier term
+	Saved    uint64        // the store's revision at the last change of its Rollout; 0 if that was in an earlier term
 	Progress time.Duration // when its update last got ahead
+	SoakEnd  time.Duration // until when its finished update can still be rolled back
 	Recheck  time.Duration // when scheduling must look at it again, even if nothing changes; 0: never
 
 	// Settled lets scheduling skip the service until it, a replica or a replica's node changes.
@@ -62,6 +64,26 @@ func (s *Service) Replica(index int) *Jail {
 	}
 }
 
+// MonitoredReplica is [Service.Replica], with the labels that make its agent monitor a template that is not proven yet.
+func (s *State) MonitoredReplica(service *Service, index int) *Jail {
+	replica := service.Replica(index)
+	if service.Rollout.State == clusterapi.Complete {
+		return replica
+	}
+
+	labels := map[string]string{clusterapi.MonitorLabel: service.Document.Spec.MinReady().String()}
+	maps.Copy(labels, replica.Document.Metadata.Labels)
+
+	isEmpty := func(v apijail.Volume) bool { return !v.ReadOnly && !s.Volumes.HasData(v.Name) }
+	if service.Rollout.Good != 0 && !slices.ContainsFunc(replica.Document.Spec.Volumes, isEmpty) {
+		labels[clusterapi.UpdateLabel] = "true"
+	}
+
+	replica.Document.Metadata.Labels = labels
+
+	return replica
+}
+
 // GoodReplica is like [Service.Replica] for the last good revision. It returns nil unless that revision is older than
 // the current one.
 func (s *State) GoodReplica(service *Service, index int) *Jail {
@@ -70,7 +92,7 @@ func (s *State) GoodReplica(service *Service, index int) *Jail {
 		return nil
 	}
 
-	record := ServiceRecord{Document: service.Document, Restart: good.Restart, PassedProbe: good.PassedProbe}
+	record := ServiceRecord{Document: service.Document, Restart: good.Restart, Port: good.Port, PassedProbe: good.PassedProbe}
 	record.Document.Spec.Template = good.Template
 	record.Document.Spec.Template = s.replicaTemplate(&record)
 
@@ -97,8 +119,6 @@ func (s *State) SaveService(record ServiceRecord) {
 	s.indexService(record)
 
 	service := s.Services[name]
-	service.Saved = s.journal.Revision()
-
 	if service.Rollout != before.Rollout {
 		s.beginPhase(service)
 	}
@@ -112,18 +132,18 @@ func (s *State) SaveService(record ServiceRecord) {
 // beginPhase gives the replicas a fresh start, and tells their nodes which image to pull.
 func (s *State) beginPhase(service *Service) {
 	service.Progress = s.Now
+	service.SoakEnd = 0
+	service.Saved = s.journal.Revision()
 
 	for _, replica := range service.Replicas {
 		replica.Observed.Crash = ""
+		replica.Observed.crashes = 0
 
 		if node := s.Nodes[replica.Node]; node != nil && replica.Image != service.Image {
 			node.Changed = s.journal.Revision()
 		}
 	}
 }
-
-// Stateful reports whether the replicas have volumes.
-func (s *Service) Stateful() bool { return len(s.Document.Spec.Template.Volumes) > 0 }
 
 // MustPull reports whether the node of a replica has to fetch an image before the replica is replaced.
 func (s *Service) MustPull(replica *Jail) bool {
@@ -164,7 +184,7 @@ func (s *State) indexService(record ServiceRecord) {
 func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
 	if template.ReadinessProbe == nil {
-		template.ReadinessProbe = s.defaultProbe(&record.Document, record.PassedProbe)
+		template.ReadinessProbe = s.defaultProbe(record)
 	}
 
 	if record.Restart != 0 {

@@ -78,6 +78,7 @@ func New(o Options) driver.Driver {
 		ConfigureCluster: network{h}.configureCluster,
 		CheckSandbox:     func(_ context.Context, s driver.Sandbox) error { return checkSandbox(s) },
 		CheckParameters:  jails{h}.checkParameters,
+		Signal:           jails{h}.signalByNumber,
 		NewImage:         newImage,
 	}
 }

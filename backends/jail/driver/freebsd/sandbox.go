@@ -24,6 +24,14 @@ func checkSandbox(s driver.Sandbox) error {
 		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
 	case s.UserNamespace:
 		return driver.Unsupported("hostUsers", "remove it, and the agent's user-namespaces: FreeBSD has none")
+	case s.HostNetwork:
+		return driver.Unsupported("hostNetwork", "remove it, and publish the ports")
+	case s.HostPID:
+		return driver.Unsupported("hostPID", "remove it")
+	case s.Privileged:
+		return driver.Unsupported("securityContext.privileged", "remove it")
+	case len(s.Groups) > 0:
+		return driver.Unsupported("securityContext.supplementalGroups", "remove it, and name the group with the user")
 	case s.Stdin:
 		return driver.Unsupported("stdin", "remove it")
 	case s.TTY:

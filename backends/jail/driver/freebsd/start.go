@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
@@ -163,6 +164,10 @@ func (j jails) Stop(ctx context.Context, name string) error {
 	}
 
 	return nil
+}
+
+func (j jails) signalByNumber(ctx context.Context, name string, signal syscall.Signal) error {
+	return j.signal(ctx, name, strconv.Itoa(int(signal)))
 }
 
 // signal sends a signal to the jail's command, if that is running.

@@ -96,6 +96,7 @@ func New(o Options) (driver.Driver, error) {
 		Snapshots:          snapshots{s},
 		Quarantine:         quarantine{s},
 		Isolate:            network{s}.isolate,
+		Signal:             jails{s}.signalCommand,
 		Dial:               new(net.Dialer).DialContext,
 		CheckPort:          s.local.checkPort,
 		Directories:        directories{s},

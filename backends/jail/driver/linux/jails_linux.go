@@ -85,6 +85,13 @@ func (j jails) state(name string) driver.Running {
 	run, runErr := j.Runs.Last(name)
 	pids, err := j.cgroups.processes(name + "/" + mainContainer)
 
+	// Among the host's processes, the children of a command outlive it.
+	if run.Exit != nil {
+		if pid := readPID(j.dir(name)); pid != 0 && !slices.Contains(pids, strconv.Itoa(pid)) {
+			pids = nil
+		}
+	}
+
 	alive := len(pids) > 0 || (run.Exit == nil && supervises(run.Parent, name))
 	if !alive && run.Exit == nil {
 		run, runErr = j.Runs.Last(name) // the supervisor may have finished just now
@@ -436,19 +443,23 @@ func (j jails) waitUntilForked(ctx context.Context, name string, b bundle) (err 
 		pids, err := j.cgroups.processes(name + "/" + mainContainer)
 
 		forked := hasPID && (len(pids) > 1 || b.Sandbox.NoInit)
-		exited := len(pids) == 0 && !j.state(name).Alive
+		exited := (len(pids) == 0 || b.Sandbox.HostPID) && !j.state(name).Alive
 
 		return forked || exited, err
 	})
 }
 
-func (j jails) Stop(_ context.Context, name string) error {
+func (j jails) Stop(ctx context.Context, name string) error {
 	b, err := j.load(name)
 	if err != nil {
 		return err
 	}
 
-	return j.signal(name, mainContainer, readPID(j.dir(name)), b.StopSignal)
+	return j.signalCommand(ctx, name, b.StopSignal)
+}
+
+func (j jails) signalCommand(_ context.Context, name string, signal unix.Signal) error {
+	return j.signal(name, mainContainer, readPID(j.dir(name)), signal)
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {

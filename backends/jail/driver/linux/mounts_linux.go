@@ -197,7 +197,7 @@ func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 
 func isDir(st unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFDIR }
 
-// openSource is openPath for a directory or a regular file.
+// openSource is openPath for a directory, a regular file or a socket.
 func openSource(path string) (fd int, st unix.Stat_t, err error) {
 	fd, err = openPath(path)
 	if err != nil {
@@ -205,7 +205,7 @@ func openSource(path string) (fd int, st unix.Stat_t, err error) {
 	}
 
 	err = unix.Fstat(fd, &st)
-	if err == nil && !isDir(st) && st.Mode&unix.S_IFMT != unix.S_IFREG {
+	if err == nil && !slices.Contains([]uint32{unix.S_IFDIR, unix.S_IFREG, unix.S_IFSOCK}, st.Mode&unix.S_IFMT) {
 		err = errors.New("the source is neither a directory nor a regular file")
 	}
 

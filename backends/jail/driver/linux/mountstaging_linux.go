@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -79,10 +80,29 @@ func (m mountStaging) attach(v volumeMount, point string) error {
 		return err
 	}
 
-	// Copies of the driver's own mounts would keep other jails from being deleted.
-	recursive := !rootfs.Overlap(v.Source, m.DataDir) && !rootfs.Overlap(v.Source, m.RunDir)
+	own := []string{m.DataDir, m.RunDir, users{m.system}.pool().Dir}
 
-	return bind(from, point, m.userNamespace, v.ReadOnly, recursive)
+	if err := bind(from, point, m.userNamespace, v.ReadOnly, !rootfs.CoveredBy(v.Source, own)); err != nil {
+		return err
+	}
+
+	// Copies of the driver's own mounts, as in a mount of /, would keep the files of deleted jails on the disk.
+	for _, dir := range own {
+		if rootfs.Within(dir, v.Source) {
+			err = errors.Join(err, detachBelow(filepath.Join(point, strings.TrimPrefix(dir, v.Source))))
+		}
+	}
+
+	return err
+}
+
+func detachBelow(dir string) error {
+	all, err := mountsBelow(dir)
+	for _, info := range all {
+		_ = unix.Unmount(info.Mountpoint, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // it may have gone with its parent
+	}
+
+	return err
 }
 
 // end is for a container that has started or is gone. One that is still starting could get an empty mount point.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -73,9 +72,14 @@ func kernelDirectory(path string) string {
 	return ""
 }
 
-func capabilities(declared apijail.Capabilities) *specs.LinuxCapabilities {
+func capabilities(sandbox driver.Sandbox) *specs.LinuxCapabilities {
+	granted := sandbox.Capabilities.Effective()
+	if sandbox.Privileged {
+		granted = grantableCapabilities()
+	}
+
 	var names []string
-	for _, name := range declared.Effective() {
+	for _, name := range granted {
 		names = append(names, "CAP_"+name)
 	}
 
@@ -132,9 +136,9 @@ func hostDevices(declared []apijail.Device) ([]specs.LinuxDevice, []specs.LinuxD
 	return nodes, rules, nil
 }
 
-// findDevices describes a device of the host, or those directly in a directory.
+// findDevices describes a device of the host, or those below a directory.
 func findDevices(hostPath, jailPath string) ([]specs.LinuxDevice, error) {
-	entries, err := os.ReadDir(hostPath + "/") // with the slash, a device is not opened
+	_, err := os.ReadDir(hostPath + "/") // with the slash, a device is not opened
 	if errors.Is(err, unix.ENOTDIR) {
 		node, err := describeDevice(hostPath, jailPath)
 		return []specs.LinuxDevice{node}, err
@@ -147,20 +151,7 @@ func findDevices(hostPath, jailPath string) ([]specs.LinuxDevice, error) {
 		return nil, err
 	}
 
-	var nodes []specs.LinuxDevice
-	for _, entry := range entries {
-		if entry.Type()&fs.ModeDevice == 0 {
-			continue
-		}
-
-		node, err := describeDevice(path.Join(hostPath, entry.Name()), path.Join(jailPath, entry.Name()))
-		if err != nil {
-			return nil, err
-		}
-
-		nodes = append(nodes, node)
-	}
-
+	nodes := devicesBelow(hostPath, jailPath)
 	if len(nodes) == 0 {
 		return nil, fmt.Errorf("%s contains no device", hostPath)
 	}

@@ -43,8 +43,8 @@ func newBundle(c driver.Config) bundle {
 // confinedProcess returns the OCI process of a command, with the host's AppArmor profile for jails.
 func (j jails) confinedProcess(b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
 	p, err := process(users(j), b, c, terminal)
-	if err != nil {
-		return nil, err
+	if err != nil || b.Sandbox.Privileged {
+		return p, err
 	}
 
 	p.ApparmorProfile, err = apparmor.EnsureProfile()
@@ -71,11 +71,20 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 		Env:             c.Environment(u.Home),
 		Cwd:             path.Join("/", c.Dir),
 		User:            specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: new(uint32(0o022))},
-		Capabilities:    capabilities(b.Sandbox.Capabilities),
+		Capabilities:    capabilities(b.Sandbox),
 		NoNewPrivileges: b.Sandbox.NoNewPrivileges,
 	}
 	for _, gid := range append(u.Sgids, u.Gid) {
 		p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(gid))
+	}
+
+	for _, name := range b.Sandbox.Groups {
+		group, err := accounts.lookup(b, "0:"+name)
+		if err != nil {
+			return nil, err
+		}
+
+		p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(group.Gid))
 	}
 
 	return p, nil
@@ -179,6 +188,8 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 	}
 
 	spec.Linux.Seccomp, err = seccomp.GetDefaultProfile(spec)
+	liftIsolation(spec, b.Sandbox)
+
 	return spec, err
 }
 

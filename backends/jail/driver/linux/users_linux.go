@@ -34,6 +34,10 @@ func (u users) check(ctx context.Context, s driver.Sandbox) error {
 		return nil
 	}
 
+	if s.HostNetwork || s.HostPID || s.Privileged {
+		return driver.Unsupported("hostUsers", "a jail that leaves its isolation cannot have a user namespace: set it to true")
+	}
+
 	// runc cannot create devices there, and mounts those of the host.
 	for _, device := range s.Devices {
 		nodes, err := findDevices(device.HostPath, device.Path())

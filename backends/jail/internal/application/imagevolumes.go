@@ -28,14 +28,8 @@ func WithImageVolumes(j *apijail.Jail, paths []string) *apijail.Jail {
 
 		added := apijail.Volume{Name: j.Metadata.ImageVolumeName(dir), MountPath: dir}
 
-		// It must be mounted before what lies in it.
-		at := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return rootfs.Within(v.MountPath, dir) })
-		if at < 0 {
-			at = len(j.Spec.Volumes)
-		}
-
 		extended := *j
-		extended.Spec.Volumes = slices.Insert(slices.Clone(j.Spec.Volumes), at, added)
+		extended.Spec.Volumes = apijail.InsertVolume(j.Spec.Volumes, added)
 
 		if extended.Validate().Err() == nil {
 			j = &extended

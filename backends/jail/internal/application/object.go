@@ -25,8 +25,6 @@ type Object struct {
 	Document any
 	// Jails is only set for a reported object. It has the jail itself, or the replicas of a Service.
 	Jails []jailapi.JailStatus
-	// Port is the first TCP port of a Service, or 0.
-	Port int
 	// Deleting is set for a reported workload that is on its way out.
 	Deleting bool
 }
@@ -42,7 +40,6 @@ func Of(document any) Object {
 			Metadata: doc.Metadata,
 			Spec:     &doc.Spec.Template,
 			Document: doc,
-			Port:     doc.Spec.MainPort(),
 		}
 	case *apijail.Secret:
 		return Object{Kind: apijail.SecretKind, Metadata: doc.Metadata, Document: doc}
@@ -155,6 +152,15 @@ func (all Objects) IDs() (ids []string) {
 	}
 
 	return ids
+}
+
+// Images returns the reference of each workload's image.
+func (all Objects) Images() (refs []string) {
+	for _, o := range all.Where(Object.IsWorkload) {
+		refs = append(refs, o.Spec.Image)
+	}
+
+	return refs
 }
 
 // Documents returns the Document of each.

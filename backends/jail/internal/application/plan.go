@@ -35,7 +35,7 @@ type Plan struct {
 	Orphans  Objects
 	Warnings []string
 
-	// Remove is deleted, dependants first. It includes the Services of Store that have to be created again.
+	// Remove is deleted, dependants first.
 	Remove Objects
 	// Stop has the workloads that pass their data or a port on to another, and must not run beside it.
 	Stop Objects
@@ -62,7 +62,6 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 		}
 
 		p.placeUndeclared(request, members)
-		p.Remove = append(p.Remove, members.Where(p.cannotBeUpdated)...)
 
 		p.Stop = members.Where(func(o Object) bool {
 			return !p.Remove.Has(o) && (p.passesDataOn(o) || p.passesPortOn(o))
@@ -91,18 +90,6 @@ func (p *Plan) keepDeployed(members Objects) {
 	}
 
 	p.Store = p.Store.InStartOrder()
-}
-
-// cannotBeUpdated reports whether a field of a Service changes that a control plane keeps fixed.
-func (p *Plan) cannotBeUpdated(old Object) bool {
-	next, isUpdated := p.Store.Find(old)
-	if !isUpdated || old.Kind != apijail.ServiceKind {
-		return false
-	}
-
-	movesPort := old.Port != next.Port && min(old.Port, next.Port) != 0
-
-	return movesPort || !apijail.SameVolumes(old.Spec.Volumes, next.Spec.Volumes)
 }
 
 // passesPortOn reports whether another workload gets a host port that a Service releases. Each could otherwise wait

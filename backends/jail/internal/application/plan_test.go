@@ -161,10 +161,9 @@ func TestNewPlan_forAService(t *testing.T) {
 		port = "ports: [{hostPort: 80}]"
 	)
 
-	service := func(name, spec string, port int) Object {
+	service := func(name, spec string) Object {
 		o := jail(name, spec)
 		o.Kind = apijail.ServiceKind
-		o.Port = port
 
 		return o
 	}
@@ -175,17 +174,16 @@ func TestNewPlan_forAService(t *testing.T) {
 		noRecreate bool
 		want       string
 	}{
-		{old: service("db", data, 0), next: service("db", data, 80), want: "[] []"},
-		{old: service("db", "", 80), next: service("db", "", 81), want: "[service/shop-db] []"},
-		{old: service("db", data, 0), next: service("db", "", 0), other: data, want: "[service/shop-db] []"},
-		{old: service("db", data, 0), next: service("db", "", 0), other: data, noRecreate: true, want: "stop the service db"},
-		{old: service("db", port, 0), next: service("db", "", 0), other: port, want: "[] [service/shop-db]"},
-		{old: service("db", port, 0), next: service("db", port, 0), other: port, want: "[] []"},
+		{old: service("db", data), next: service("db", data), want: "[] []"},
+		{old: service("db", data), next: service("db", ""), other: data, want: "[] [service/shop-db]"},
+		{old: service("db", data), next: service("db", ""), other: data, noRecreate: true, want: "stop the service db"},
+		{old: service("db", port), next: service("db", ""), other: port, want: "[] [service/shop-db]"},
+		{old: service("db", port), next: service("db", port), other: port, want: "[] []"},
 	} {
 		tt.old.Jails = []jailapi.JailStatus{{Record: jailapi.Record{Spec: tt.old.Document.(*apijail.Jail)}}}
 		tt.old.Document = nil
 
-		objects := Objects{tt.next, service("web", tt.other, 0)}
+		objects := Objects{tt.next, service("web", tt.other)}
 		plan, err := NewPlan(Request{Objects: objects, Application: "shop", Declared: []string{"db"}, NoRecreate: tt.noRecreate}, Objects{tt.old})
 
 		got := fmt.Sprint(err)

@@ -2,7 +2,6 @@ package application
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -16,14 +15,11 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 	indexOf := map[string]int{}
 
 	for i, service := range services {
-		address, _ := netip.ParseAddrPort(service.Address) // it may have no port
-
 		indexOf[service.Name] = i
 		all = append(all, Object{
 			Kind:     apijail.ServiceKind,
 			Metadata: apijail.Metadata{Name: service.Name, Labels: service.Labels},
 			Spec:     &apijail.Spec{Volumes: service.Volumes, DependsOn: service.DependsOn},
-			Port:     int(address.Port()),
 			Deleting: service.Deleting,
 		})
 	}

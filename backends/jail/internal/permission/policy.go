@@ -21,6 +21,9 @@ import (
 
 // A Policy is what the operator of a host allows its jails, beyond the default sandbox.
 type Policy struct {
+	// Restrict says whose jails need the first four lists. The zero value means RestrictAll.
+	Restrict string
+
 	HostPaths    []string // files and directories that may be mounted, with everything below them
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
@@ -28,10 +31,30 @@ type Policy struct {
 	Metadata     []string // applications, and jails or Services outside any, that may reach a metadata service
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
-	// Private are the agent's own directories, without symlinks. A projectDir gives no access to them.
+	// Private are the agent's own directories, without symlinks. Those of the volumes are among them.
 	Private []string
 
-	system string // the directory that has etc and usr; only tests set it
+	Writable *WritableDirs
+}
+
+// The values of the agent's setting restrict.
+const (
+	RestrictCluster = "cluster" // the jails of a control plane
+	RestrictAll     = "all"     // also those that root applies on the host
+	RestrictNone    = "none"
+)
+
+// Binds reports whether a jail gets only what is on the allow-lists. One without a cluster has come through the
+// agent's socket, which no other user than root can open.
+func (p Policy) Binds(j *apijail.Jail) bool {
+	switch p.Restrict {
+	case RestrictNone:
+		return false
+	case RestrictCluster:
+		return j.Metadata.Labels[clusterapi.ClusterLabel] != ""
+	default:
+		return true
+	}
 }
 
 // Validate returns an error that names the agent's setting with an invalid entry.
@@ -94,7 +117,17 @@ func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Co
 }
 
 // CheckSandbox rejects the capabilities, devices and sysctls that are not allowed.
-func (p Policy) CheckSandbox(spec *apijail.Spec) error {
+func (p Policy) CheckSandbox(j *apijail.Jail) error {
+	if !p.Binds(j) {
+		return nil
+	}
+
+	spec := &j.Spec
+	if field := spec.UnisolatedField(); field != "" {
+		return jailapi.Invalid.Errorf("spec.%s leaves the isolation, which the agent's --restrict=%s forbids: "+
+			"remove it, or change that setting", field, cmp.Or(p.Restrict, RestrictAll))
+	}
+
 	capabilities := slices.Concat(apijail.DefaultCapabilities(), p.Capabilities)
 	for _, name := range spec.SecurityContext.Capabilities.Add {
 		if !slices.Contains(capabilities, name) {
@@ -136,8 +169,8 @@ func (p Policy) allowsSysctl(name string) bool {
 	})
 }
 
-// CheckHostPath rejects a file or directory of the host that is not allowed. Symlinks could lead out
-// of an allowed directory. Another kind of volume is accepted, and so is a directory that may be created.
+// CheckHostPath rejects a file or directory of the host that is missing or not allowed. Another kind of volume is
+// accepted, and so is a directory that may be created.
 func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 	path := v.HostPath
 	if path == "" {
@@ -147,107 +180,60 @@ func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 	// Clients cannot use this name, and jails from a control plane have its label.
 	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
 
-	allowed := slices.ContainsFunc(p.HostPaths, func(dir string) bool { return rootfs.Within(path, dir) })
-	if !agentsOwn && !allowed && !p.isInProject(j, path) {
+	if p.Binds(j) && !agentsOwn && !rootfs.CoveredBy(path, p.HostPaths) {
 		return jailapi.Invalid.Errorf("hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 
-	source := p.HostSource(path)
-
-	if v.Create {
-		source = rootfs.ExistingPart(source)
+	source, err := p.resolve(j, path)
+	if err := cmp.Or(err, p.checkVia(v)); err != nil {
+		return err
 	}
 
-	resolved, err := filepath.EvalSymlinks(source)
-	if errors.Is(err, fs.ErrNotExist) {
-		return jailapi.Invalid.Errorf("hostPath %s must be an existing directory or file: create it", path)
-	}
-	if err != nil {
-		return jailapi.Invalid.Errorf("hostPath %s: %v", path, err)
+	// A jail could plant a symlink there, through which restic would write as root.
+	holdsBackups := slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return rootfs.Overlap(source, dir) })
+	if holdsBackups && !v.ReadOnly {
+		return jailapi.Invalid.Errorf("hostPath %s overlaps the agent's --allow-backup-path: mount it read-only", path)
 	}
 
-	if resolved != source {
-		return jailapi.Invalid.Errorf("hostPath %s contains a symlink: name the real path", path)
+	if v.Managed && source != path {
+		return jailapi.Invalid.Errorf("hostPath %s contains a symlink, and backups go by the path: name %s", path, source)
 	}
 
-	// A socket, such as Docker's or the agent's, would be root on the host.
-	info, err := os.Stat(source)
-	if err != nil || (!info.IsDir() && !info.Mode().IsRegular()) {
-		return jailapi.Invalid.Errorf("hostPath %s must be a directory or a regular file", path)
-	}
-
-	if v.Managed && !info.IsDir() {
-		return jailapi.Invalid.Errorf("hostPath %s is a file, and only a directory can be managed", path)
-	}
-
-	return nil
+	return p.checkFileType(j, v, source)
 }
 
-// isInProject reports whether root has allowed a path by deploying its directory. The operator of a cluster is not
-// root on its nodes.
-func (p Policy) isInProject(j *apijail.Jail, path string) bool {
-	if j.Spec.ProjectDir == "" || j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
-		return false
+func (p Policy) checkFileType(j *apijail.Jail, v apijail.Volume, source string) error {
+	info, err := os.Lstat(source)
+
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && v.Create && !isDangling(v.HostPath):
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return jailapi.Invalid.Errorf("hostPath %s must be an existing directory or file: create it", v.HostPath)
+	case err != nil:
+		return jailapi.Invalid.Errorf("hostPath %s: %v", v.HostPath, err)
+	case info.IsDir():
+		return nil
+	case v.Managed:
+		return jailapi.Invalid.Errorf("hostPath %s is a file, and only a directory can be managed", v.HostPath)
 	}
 
-	isReserved := slices.ContainsFunc(slices.Concat(p.Private, p.BackupPaths), func(dir string) bool {
-		return rootfs.Overlap(path, dir)
-	})
+	mayBeSocket := !p.Binds(j) && !IsEngineSocket(source) && !rootfs.CoveredBy(source, p.Private)
+	if info.Mode().IsRegular() || (info.Mode().Type() == fs.ModeSocket && mayBeSocket) {
+		return nil
+	}
 
-	// HostSource trusts an allowed symlink because no jail can replace it.
-	holdsTrustedLink := slices.ContainsFunc(p.HostPaths, func(allowed string) bool {
-		return rootfs.Within(allowed, path) && p.isOutOfReach(allowed)
-	})
-
-	return rootfs.Within(path, j.Spec.ProjectDir) && !isReserved && !holdsTrustedLink
+	return jailapi.Invalid.Errorf("hostPath %s must be a directory or a regular file", v.HostPath)
 }
 
-// HostSource returns what is mounted for a hostPath. That is the path itself, unless the operator has
-// allowed exactly this symlink to a file, such as /etc/localtime, and no jail could have planted it or
-// one that it leads to.
-func (p Policy) HostSource(path string) string {
-	const maxSymlinks = 8
+// isDangling reports whether a symlink in a path leads nowhere, as to a disk that is not mounted.
+func isDangling(path string) bool {
+	_, err := os.Stat(rootfs.ExistingPart(path))
 
-	if !slices.Contains(p.HostPaths, path) {
-		return path
-	}
-
-	source := path
-	for range maxSymlinks {
-		// EvalSymlinks would follow those among the directories without asking.
-		dir, err := filepath.EvalSymlinks(filepath.Dir(source))
-		if err != nil || dir != filepath.Dir(source) {
-			return path
-		}
-
-		if info, err := os.Lstat(source); err == nil && info.Mode().IsRegular() {
-			return source
-		}
-
-		target, err := os.Readlink(source)
-		if err != nil || !p.isOutOfReach(source) {
-			return path
-		}
-
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(source), target)
-		}
-
-		source = filepath.Clean(target)
-	}
-
-	return path
+	return err != nil
 }
 
-// isOutOfReach reports whether a path belongs to the system, and so lies neither in a volume nor in a
-// directory that a jail may mount.
-func (p Policy) isOutOfReach(path string) bool {
-	inAllowedDirectory := slices.ContainsFunc(p.HostPaths, func(dir string) bool {
-		return dir != path && rootfs.Within(path, dir)
-	})
-
-	clean := filepath.Clean(path)
-	inSystem := rootfs.Within(clean, p.system+"/etc") || rootfs.Within(clean, p.system+"/usr")
-
-	return inSystem && !inAllowedDirectory
+// IsEngineSocket reports whether a path is that of Docker's or Podman's socket.
+func IsEngineSocket(path string) bool {
+	return slices.Contains([]string{"docker.sock", "podman.sock"}, filepath.Base(path))
 }

@@ -1,16 +1,12 @@
 package permission
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/test/hosttest"
 )
 
 func TestPolicy_checkSandbox(t *testing.T) {
@@ -50,65 +46,8 @@ func TestPolicy_checkSandbox(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		if err := allowed.CheckSandbox(&tt.spec); (err == nil) != tt.want {
+		if err := allowed.CheckSandbox(&apijail.Jail{Spec: tt.spec}); (err == nil) != tt.want {
 			t.Errorf("%s: got %v", tt.name, err)
-		}
-	}
-}
-
-func TestPolicy_followOnlyTheOperatorsSymlink(t *testing.T) {
-	dir, err := filepath.EvalSymlinks(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	etc := dir + "/etc"
-	srv := dir + "/srv"
-	file := etc + "/file"
-	link := etc + "/link"
-
-	err = errors.Join(
-		os.Mkdir(etc, 0o700),
-		os.Mkdir(etc+"/app", 0o700),
-		os.Mkdir(srv, 0o700),
-		os.WriteFile(file, nil, 0o600),
-		os.Symlink(file, link),
-		os.Symlink("/", etc+"/root"),
-		os.Symlink("../etc/link", etc+"/second"),
-		os.Symlink("loop", etc+"/loop"),
-		os.Symlink(file, etc+"/app/planted"),
-		os.Symlink("app/planted", etc+"/to-app"),
-		os.Symlink(file, srv+"/planted"),
-		os.Symlink(srv+"/planted", etc+"/to-volume"),
-	)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	const refused = "contains a symlink"
-
-	tests := []struct {
-		name    string
-		allowed []string
-		path    string
-		want    string
-	}{
-		{"named exactly", []string{link}, link, "<nil>"},
-		{"to another of the system", []string{etc + "/second"}, etc + "/second", "<nil>"},
-		{"in an allowed directory", []string{etc}, link, refused},
-		{"named, but a jail could replace it", []string{link, etc}, link, refused},
-		{"to one in an allowed directory", []string{etc + "/to-app", etc + "/app"}, etc + "/to-app", refused},
-		{"to one in a volume", []string{etc + "/to-volume"}, etc + "/to-volume", refused},
-		{"named, but in a volume", []string{srv + "/planted"}, srv + "/planted", refused},
-		{"to a directory", []string{etc + "/root"}, etc + "/root", refused},
-		{"to itself", []string{etc + "/loop"}, etc + "/loop", "too many links"},
-		{"its target", []string{link}, file, "is not allowed"},
-	}
-
-	for _, tt := range tests {
-		err := Policy{HostPaths: tt.allowed, system: dir}.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: tt.path})
-		if !strings.Contains(fmt.Sprint(err), tt.want) {
-			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
 		}
 	}
 }
@@ -168,25 +107,6 @@ func TestCheckHostPath_needsAFileOrADirectory(t *testing.T) {
 	}
 }
 
-func TestHostSource_trustsNoOtherSymlink(t *testing.T) {
-	h := hosttest.New(t)
-	h.Write("/srv/file", "")
-	h.Must(errors.Join(
-		os.Symlink("../srv/file", h.Root+"/etc/allowed"),
-		os.Symlink("../srv/file", h.Root+"/etc/unlisted"),
-		os.Symlink("../srv/dir/shadow", h.Root+"/etc/indirect"),
-		os.Symlink("../etc", h.Root+"/srv/dir"),
-	))
-
-	p := Policy{HostPaths: []string{h.Root + "/etc/allowed", h.Root + "/etc/indirect"}, system: h.Root}
-
-	for path, want := range map[string]string{"/etc/allowed": "/srv/file", "/etc/unlisted": "/etc/unlisted", "/etc/indirect": "/etc/indirect"} {
-		if got := p.HostSource(h.Root + path); got != h.Root+want {
-			t.Errorf("%s: got %s", path, got)
-		}
-	}
-}
-
 func TestCheckSandbox_checksEveryEntry(t *testing.T) {
 	policy := Policy{Devices: []string{"/dev/null"}, Sysctls: []string{"net.a"}}
 
@@ -196,7 +116,7 @@ func TestCheckSandbox_checksEveryEntry(t *testing.T) {
 		"device /dev/mem":      {Devices: []apijail.Device{{HostPath: "/dev/null"}, {HostPath: "/dev/mem"}}},
 		"device /dev/sda":      {Devices: []apijail.Device{{HostPath: "/dev/sda", MountPath: "/dev/null"}}},
 	} {
-		if err := policy.CheckSandbox(&spec); !strings.HasPrefix(fmt.Sprint(err), want) {
+		if err := policy.CheckSandbox(&apijail.Jail{Spec: spec}); !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want a refusal of %s", err, want)
 		}
 	}
@@ -211,14 +131,6 @@ func TestCheckHostPath_allowsNothingBesideOrAbove(t *testing.T) {
 			if strings.Contains(fmt.Sprint(err), "is not allowed") != want {
 				t.Errorf("%s: got %v, want refused %v", path, err, want)
 			}
-		}
-	}
-}
-
-func TestIsOutOfReach(t *testing.T) {
-	for path, want := range map[string]bool{"/etc/a": true, "/usr/a": true, "/etcd/a": false, "/usr2/a": false, "/etc/../srv/a": false} {
-		if got := new(Policy).isOutOfReach(path); got != want {
-			t.Errorf("%s: got %v, want %v", path, got, want)
 		}
 	}
 }

@@ -44,6 +44,10 @@ func (w Workload) CheckAccounts(root string) error {
 		users = append(users, file.Owner)
 	}
 
+	for _, group := range w.Spec.SecurityContext.SupplementalGroups {
+		users = append(users, "0:"+group)
+	}
+
 	for _, user := range users {
 		if _, err := rootfs.LookupUser(root, user); err != nil {
 			return err

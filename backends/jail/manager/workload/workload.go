@@ -99,6 +99,10 @@ func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 		Tmpfs:           spec.Tmpfs,
 		Stdin:           spec.Stdin,
 		TTY:             spec.TTY,
+		Groups:          security.SupplementalGroups,
+		HostNetwork:     spec.HostNetwork,
+		HostPID:         spec.HostPID,
+		Privileged:      security.Privileged,
 	}
 
 	// No jail has an init there, and no file system limits shared memory.

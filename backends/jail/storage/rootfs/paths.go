@@ -33,3 +33,43 @@ func ExistingPart(file string) string {
 		file = filepath.Dir(file)
 	}
 }
+
+// maxSymlinks is how many filepath.EvalSymlinks follows.
+const maxSymlinks = 255
+
+// A Lookup is the way from an absolute path of the host to its file.
+type Lookup struct {
+	// Entries has the directory entries on the way, including those in the targets of symlinks. Only the last
+	// element of each can be a symlink.
+	Entries []string
+	// Symlinks has those entries that were symlinks.
+	Symlinks []string
+	// Target is where the path leads. It may be missing, and is a symlink if there is a loop.
+	Target string
+}
+
+// Follow reads each symlink in a path once, so that the result is consistent even while they change.
+func Follow(file string) Lookup {
+	lookup := Lookup{Target: "/"}
+
+	for names := strings.Split(file, "/"); len(names) > 0; {
+		entry := filepath.Join(lookup.Target, names[0])
+		lookup.Entries = append(lookup.Entries, entry)
+		names = names[1:]
+
+		target, err := os.Readlink(entry)
+		if err != nil || len(lookup.Symlinks) == maxSymlinks {
+			lookup.Target = entry
+			continue
+		}
+
+		if filepath.IsAbs(target) {
+			lookup.Target = "/"
+		}
+
+		lookup.Symlinks = append(lookup.Symlinks, entry)
+		names = append(strings.Split(target, "/"), names...)
+	}
+
+	return lookup
+}

@@ -47,6 +47,7 @@ const AnnotationEnv = "keel-env"
 // "alias" adds flag spellings. The value "-" is an error, unless "dash" says that the command reads
 // it as standard input or output. If the flag in "unless" is given, the setting keeps its default.
 // An embedded struct with inherit:"SUBCOMMAND" also reads that subcommand's section and variables.
+// A field with inherit:"client" also reads that section, which belongs to no subcommand.
 // Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
 func SettingsOf(section string, structs ...any) []Setting {
@@ -114,13 +115,14 @@ func inherit(settings []Setting, section string) {
 func newSetting(section string, tag reflect.StructTag, value reflect.Value) Setting {
 	name := tag.Get("flag")
 	s := Setting{
-		name:   name,
-		short:  tag.Get("short"),
-		usage:  tag.Get("usage"),
-		env:    []string{envName(section, name)},
-		value:  value,
-		unless: tag.Get("unless"),
-		dash:   tag.Get("dash") == "true",
+		name:    name,
+		short:   tag.Get("short"),
+		usage:   tag.Get("usage"),
+		env:     []string{envName(section, name)},
+		value:   value,
+		unless:  tag.Get("unless"),
+		inherit: tag.Get("inherit"),
+		dash:    tag.Get("dash") == "true",
 	}
 
 	if variable := tag.Get("env"); variable != "" {

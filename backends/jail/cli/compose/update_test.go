@@ -1,0 +1,90 @@
+package compose
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func TestConvert_updateConfig(t *testing.T) {
+	const (
+		site     = "x-keel: {ingress: {host: example.com, port: 80, tls: {email: a@example.com}}}"
+		rollback = "deploy: {update_config: {failure_action: rollback, monitor: 30s}}"
+	)
+
+	for keys, want := range map[string]string{
+		"restart: always":                 "none []",
+		site:                              "10s []",
+		rollback:                          "30s []",
+		rollback + ", restart: 'no'":      "none []",
+		rollback + ", volumes: [.:/a:ro]": "30s []",
+		rollback + ", volumes: [./a:/a]":  "x-keel.updateTrial",
+		site + ", deploy: {update_config: {failure_action: pause}}": "none []",
+		"deploy: {update_config: {order: start-first}}":             "--single-server",
+	} {
+		result, err := convert(t, "services: {web: {image: a, "+keys+"}}", false)
+		must(t, err)
+
+		monitor := "none"
+		if rollback := result.Workloads[0].(*apijail.Jail).Spec.AutoRollback; rollback != nil {
+			monitor = rollback.Monitor().String()
+		}
+
+		if got := fmt.Sprint(monitor, " ", result.Warnings); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", keys, got, want)
+		}
+	}
+}
+
+func TestOneOff_hasTheSettingsOfItsService(t *testing.T) {
+	dir := writeProject(t, "shop", map[string]string{
+		"compose.yaml": "services: {job: {image: a, profiles: [jobs], env_file: job.env, x-keel: {hostUsers: false}}}",
+		"job.env":      "TARGET=production",
+	})
+
+	project, _, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}, Services: []string{"job"}})
+	must(t, err)
+
+	result, err := OneOff(project, project.Services["job"], Host)
+	must(t, err)
+
+	if spec := result.Objects()[0].Spec; len(spec.Env) != 1 || spec.HostUsers == nil || *spec.HostUsers {
+		t.Errorf("got %+v", spec)
+	}
+}
+
+func TestLoad_trustsNamedPathsButNoSymlink(t *testing.T) {
+	for file, want := range map[string]bool{"../shared.env": true, "link": false, "../uploads/link": false} {
+		dir := writeProject(t, "shop", map[string]string{
+			"compose.yaml":  "services: {web: {image: a, env_file: " + file + "}}",
+			"../shared.env": "A=b",
+		})
+
+		must(t, os.Mkdir(dir+"/../uploads", 0o700))
+		must(t, os.Symlink("../shared.env", dir+"/link"))
+		must(t, os.Symlink("../shared.env", dir+"/../uploads/link"))
+
+		_, _, err := Load(t.Context(), Source{ReadFiles: true, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})
+		if (err == nil) != want {
+			t.Errorf("%s: got %v", file, err)
+		}
+	}
+}
+
+func TestWithholding(t *testing.T) {
+	withholding := Withholding([]string{"postgres://app:hunter2@db/shop", "first-line\nsecond-line"})
+
+	if got := withholding.Replace("hunter2 is wrong, and second-line too"); got != "(withheld) is wrong, and (withheld) too" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestInComposeTerms(t *testing.T) {
+	got := InComposeTerms("spec.securityContext.allowPrivilegeEscalation and spec.hostPID, but not spec.other")
+	if got != "security_opt: no-new-privileges and pid, but not spec.other" {
+		t.Errorf("got %s", got)
+	}
+}

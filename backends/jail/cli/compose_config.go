@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+func composeInfoCommands() []plugin.Command {
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "config",
+			Args:    "[SERVICE...]",
+			Summary: "print the Compose file with its overrides and variables",
+			Long: `Print the Compose file with its overrides and variables. As with Docker, that
+includes passwords. To see what Keel makes of it, use keel compose convert.`,
+			Example: "  keel compose config --quiet\n  keel compose config --images",
+		}, configSettings{ProjectSettings: projectSettings(), Format: "yaml"}, (*configSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:    "version",
+			Summary: "print the version of Keel",
+			Example: "  keel compose version --short",
+		}, versionSettings{ProjectSettings: projectSettings()}, (*versionSettings).run),
+	}
+}
+
+type configSettings struct {
+	ProjectSettings
+	Format   string `flag:"format" enum:"yaml|json" usage:"output format"`
+	Quiet    bool   `flag:"quiet" short:"q" usage:"only check the file"`
+	Services bool   `flag:"services" usage:"print only the names of the services"`
+	Volumes  bool   `flag:"volumes" usage:"print only the names of the volumes"`
+	Images   bool   `flag:"images" usage:"print only the images"`
+}
+
+func (s *configSettings) run(ctx context.Context, env plugin.Env) error {
+	p, err := s.open(ctx, env, env.Args)
+	if err != nil {
+		return err
+	}
+
+	file, err := p.file.WithSelectedServices(env.Args)
+
+	switch {
+	case err != nil, s.Quiet:
+		return report.Invalid(err)
+	case s.Services:
+		return printLines(env.Out, file.ServiceNames())
+	case s.Volumes:
+		return printLines(env.Out, slices.Sorted(maps.Keys(file.Volumes)))
+	case s.Images:
+		return printLines(env.Out, compose.Images(file, nil))
+	}
+
+	text, err := compose.Render(file, s.Format == "json")
+	_, _ = env.Out.Write(text) // the program reports a failure
+
+	return err
+}
+
+type versionSettings struct {
+	ProjectSettings
+	Short bool `flag:"short" usage:"print only the number"`
+}
+
+func (s *versionSettings) run(_ context.Context, env plugin.Env) error {
+	if s.Short {
+		return printLines(env.Out, []string{env.Version})
+	}
+
+	return printLines(env.Out, []string{"Keel Compose version " + env.Version})
+}

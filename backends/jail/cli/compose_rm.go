@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+func composeRemovalCommands() []plugin.Command {
+	return []plugin.Command{
+		composeCommand(plugin.Command{
+			Name:    "kill",
+			Args:    "[SERVICE...]",
+			Summary: "stop the services at once, or send them a signal",
+			Example: "  keel compose kill -s SIGHUP proxy",
+		}, killSettings{ProjectSettings: projectSettings(), Signal: "SIGKILL"}, (*killSettings).run),
+
+		composeCommand(plugin.Command{
+			Name:    "rm",
+			Args:    "[SERVICE...]",
+			Summary: "delete the services that are stopped; their volumes stay",
+			Example: "  keel compose rm --force --stop worker",
+		}, removeSettings{ProjectSettings: projectSettings()}, (*removeSettings).run),
+	}
+}
+
+type killSettings struct {
+	ProjectSettings
+	Signal string `flag:"signal" short:"s" usage:"name or number of the signal"`
+}
+
+func (s *killSettings) run(ctx context.Context, env plugin.Env) error {
+	control := controlSettings{ProjectSettings: s.ProjectSettings}
+	control.change = func(p *project, ctx context.Context, members application.Objects) error {
+		return s.signal(ctx, p, members)
+	}
+
+	// As in Docker, the restart policy does not bring a killed service back.
+	if slices.Contains([]string{"SIGKILL", "KILL", "9"}, strings.ToUpper(s.Signal)) {
+		control.change = (*project).stopServices
+
+		if s.Context == "" {
+			control.Grace = 0
+		}
+	}
+
+	return control.run(ctx, env)
+}
+
+func (s *killSettings) signal(ctx context.Context, p *project, members application.Objects) error {
+	server := p.withQuery(url.Values{"signal": {s.Signal}})
+
+	running := slices.DeleteFunc(p.selected(members, p.env.Args).Jails(), func(j jailapi.JailStatus) bool { return !j.Running })
+	if len(running) == 0 {
+		return conflict("no jail is running that could get the signal: see keel compose ps --all")
+	}
+
+	for _, jail := range running {
+		_, err := server.call(ctx, jailapi.SignalJail, jail.Name, nil)
+		p.results.Add(drift.Result{Target: id(jail.Name), Changed: err == nil, Err: err})
+	}
+
+	return nil
+}
+
+type removeSettings struct {
+	ProjectSettings
+	Force   bool `flag:"force" short:"f" usage:"confirm that the files in their roots are deleted"`
+	Stop    bool `flag:"stop" short:"s" usage:"also delete the services that run"`
+	Volumes bool `flag:"volumes" short:"v" usage:"also destroy their anonymous volumes"`
+}
+
+func (s *removeSettings) run(ctx context.Context, env plugin.Env) error {
+	control := controlSettings{ProjectSettings: s.ProjectSettings}
+	control.change = func(p *project, ctx context.Context, members application.Objects) error {
+		return s.remove(ctx, p, p.selected(members, env.Args))
+	}
+
+	return control.run(ctx, env)
+}
+
+func (s *removeSettings) remove(ctx context.Context, p *project, selected application.Objects) error {
+	leaving := selected.Where(func(o application.Object) bool { return s.Stop || !o.MayRun() })
+
+	switch {
+	case len(leaving) == 0:
+		return printLines(p.env.Out, []string{"no service is stopped"})
+	case !s.Force:
+		return usage("this would delete " + strings.Join(leaving.IDs(), ", ") + ": confirm it with --force")
+	}
+
+	p.results.Deleting = true
+
+	if !inStopOrder(ctx, p.env, leaving, p.results, deleteObject) || !s.Volumes {
+		return nil
+	}
+
+	for _, jail := range leaving.Jails() {
+		for _, volume := range jail.Volumes {
+			if application.IsImageVolume(jail.Name, volume.Name) {
+				_, err := p.call(ctx, jailapi.DeleteVolume, volume.Name, nil)
+				p.results.Add(drift.Result{Target: "volume/" + volume.Name, Changed: err == nil, Err: err})
+			}
+		}
+	}
+
+	return nil
+}

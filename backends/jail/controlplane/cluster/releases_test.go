@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func (s *simulation) starts() (count int) {
+	for _, h := range s.hosts {
+		count += h.machine.starts
+	}
+
+	return count
+}
+
+func TestUpdate_startsEachReplicaOnce(t *testing.T) {
+	for replicas := 1; replicas <= 3; replicas++ {
+		s := serving(t, replicas)
+
+		for _, version := range []string{"v2", startsSlowly, "v1"} {
+			before := s.starts()
+
+			s.deploy("web", replicas, version)
+			s.serveUntil(t, s.webHasConverged)
+			s.restart()
+			s.run(10)
+
+			if starts := s.starts() - before; starts != replicas || s.working("web", version) != replicas {
+				t.Errorf("%d replicas of %s took %d starts: %v", replicas, version, starts, s.running())
+			}
+		}
+	}
+}
+
+func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {
+	tests := map[string]struct {
+		service  string
+		replicas int
+		after    int // seconds
+		crashes  int // of one replica
+		want     string
+	}{
+		"repeated crashes":      {"web", 1, 60, 2, "v1"},
+		"one crash":             {"web", 1, 60, 1, "v2"},
+		"after the period":      {"web", 1, 310, 2, "v2"},
+		"another replica works": {"web", 2, 60, 2, "v2"},
+		"data may have changed": {"db", 1, 60, 2, "v2"},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := simulate(3).useMachines()
+
+			for _, version := range []string{"v1", "v2"} {
+				s.deploy(tt.service, tt.replicas, version)
+				contains(t, s.converge(tt.service), "true")
+			}
+
+			s.run(tt.after)
+
+			for _, replica := range s.state.Services[tt.service].Replicas {
+				s.hostOf(replica.Name()).machine.processes[replica.Name()].restarts += tt.crashes
+				break
+			}
+
+			s.run(60)
+			contains(t, s.state.Services[tt.service].Image.Ref, tt.want)
+			contains(t, s.state.Services[tt.service].Rollout.State, clusterapi.Complete)
+		})
+	}
+}
+
+func withUploads(spec *apijail.ServiceSpec) {
+	uploads := apijail.Volume{Name: "uploads", MountPath: "/uploads", Size: "1G", Shared: true}
+	spec.Template.Volumes = append(spec.Template.Volumes, uploads)
+}
+
+func withOwnVolume(spec *apijail.ServiceSpec) {
+	spec.Template.Volumes = append(spec.Template.Volumes, apijail.Volume{Name: "own", MountPath: "/own", Size: "1G"})
+}
+
+func TestUpdate_addsAVolumeWhileTheServiceServes(t *testing.T) {
+	s := serving(t, 1)
+
+	s.deploy("web", 1, neverReady, withUploads)
+	s.serveUntil(t, s.webHasConverged)
+	contains(t, s.webFailure(), "was rolled back")
+
+	s.deploy("web", 1, "v2", withUploads)
+	s.serveUntil(t, s.webHasConverged)
+	contains(t, s.working("web", "v2"), "1")
+}
+
+func TestUpdate_givesAVolumeNoSecondWriter(t *testing.T) {
+	tests := map[string]struct {
+		edit func(*apijail.ServiceSpec)
+		want string // the most replicas at a time
+	}{
+		"by default":             {func(*apijail.ServiceSpec) {}, "1"},
+		"when the index changes": {withOwnVolume, "1"},
+		"unless that is allowed": {func(spec *apijail.ServiceSpec) { spec.UpdateOrder = apijail.StartFirst }, "2"},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := serving(t, 1)
+			s.deploy("web", 1, "v2", withUploads)
+			s.serveUntil(t, s.webHasConverged)
+
+			s.deploy("web", 1, "v3", withUploads, tt.edit)
+
+			most := 0
+			for range 60 {
+				s.run(1)
+				most = max(most, len(s.running()))
+			}
+
+			contains(t, most, tt.want)
+			contains(t, s.working("web", "v3"), "1")
+		})
+	}
+}
+
+func TestUpdate_changesThePortReplicaByReplica(t *testing.T) {
+	s := serving(t, 1)
+
+	for _, step := range [][2]string{{neverReady, ":80]"}, {"v2", ":81]"}} {
+		s.deploy("web", 1, step[0], func(spec *apijail.ServiceSpec) { spec.Port = 81 })
+		s.run(1)
+		contains(t, must(s.Services().Get("web")).Endpoints, ":80]")
+
+		s.serveUntil(t, s.webHasConverged)
+		contains(t, must(s.Services().Get("web")).Endpoints, step[1])
+	}
+}
+
+func TestNeededImages_includeWhatARollbackNeeds(t *testing.T) {
+	s := simulate(1).useMachines()
+
+	for _, image := range []string{"web@old", "web@good", "web@new"} {
+		s.deploy("web", 1, image)
+		contains(t, s.converge("web"), "true")
+	}
+
+	s.state.Nodes["node-1"].Report.Images = []string{"good", "new", "old", "other"}
+	contains(t, must(s.Nodes().NeededImages("node-1")), "[good new]")
+
+	s.restart()
+	contains(t, second(s.Nodes().NeededImages("node-1")), "has not reported")
+}

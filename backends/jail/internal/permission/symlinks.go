@@ -1,0 +1,154 @@
+package permission
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// HostSource returns what is mounted for a hostPath: the path without its symlinks. If one of those must not be
+// followed, it returns the path as it is, which a driver refuses.
+func (p Policy) HostSource(j *apijail.Jail, hostPath string) string {
+	source, err := p.resolve(j, hostPath)
+	if err != nil {
+		return hostPath
+	}
+
+	return source
+}
+
+// resolve follows the symlinks that no jail could have planted, such as /etc/localtime. In a directory that a jail
+// could write to, it only follows those to a file in that directory, as certbot makes them. The jail could as well
+// have put the file itself there.
+func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
+	lookup := rootfs.Follow(hostPath)
+
+	for _, link := range lookup.Symlinks {
+		dirs, err := p.Writable.above(link)
+		if err != nil {
+			return "", err
+		}
+
+		if dir := partOfProject(j.Spec.ProjectDir, link); dir != "" {
+			dirs = append(dirs, dir)
+		}
+
+		leaves := func(dir string) bool { return !rootfs.Within(lookup.Target, dir) || !isRegular(lookup.Target) }
+		isInAllowed := p.Binds(j) && rootfs.CoveredBy(path.Dir(link), p.HostPaths)
+
+		if isInAllowed || rootfs.CoveredBy(link, p.Private) || slices.ContainsFunc(dirs, leaves) {
+			return "", plantedError(hostPath, link)
+		}
+	}
+
+	return lookup.Target, nil
+}
+
+// checkVia refuses what keel compose has found behind a symlink, because only the agent knows where earlier jails
+// could write.
+func (p Policy) checkVia(v apijail.Volume) error {
+	if v.Via == "" {
+		return nil
+	}
+
+	// It trusts what is at the top of a project, as keel compose does.
+	source, err := p.resolve(&apijail.Jail{}, v.Via)
+	if err == nil && source != rootfs.Follow(v.HostPath).Target {
+		return jailapi.Invalid.Errorf("%s no longer leads to %s: try again", v.Via, v.HostPath)
+	}
+
+	return err
+}
+
+func plantedError(hostPath, link string) error {
+	return jailapi.Invalid.Errorf("hostPath %s contains a symlink, %s, which a jail may have planted: "+
+		"check it with ls -l, and name the real path", hostPath, link)
+}
+
+// partOfProject returns the directory at the top of a project that has a symlink, or the project itself, or "".
+// A project may have been moved, or have run elsewhere, so WritableDirs need not know of it.
+func partOfProject(project, link string) string {
+	below, isInside := strings.CutPrefix(link, project+"/")
+	top, _, isDeeper := strings.Cut(below, "/")
+
+	switch {
+	case project == "" || !isInside:
+		return ""
+	case isDeeper:
+		return project + "/" + top
+	default:
+		return project
+	}
+}
+
+func isRegular(file string) bool {
+	info, err := os.Lstat(file)
+
+	return err == nil && info.Mode().IsRegular()
+}
+
+// WritableDirs records the directories of the host that a jail could ever write to. Its symlinks outlast that jail.
+// It is safe for concurrent use, and a nil one records nothing.
+type WritableDirs struct {
+	Files *host.Tree // the agent's state directory
+
+	mu sync.Mutex
+}
+
+const writableFile = "/writable-dirs.json"
+
+// writableRecord is the content of writableFile.
+type writableRecord struct {
+	Dirs []string `json:"dirs"`
+}
+
+func writableFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+
+func (w *WritableDirs) load() (record writableRecord, err error) {
+	if err := writableFormat().Load(w.Files, writableFile, &record); err != nil && !statefile.IsMissing(err) {
+		return record, fmt.Errorf("%w: restore the file, or remove it to trust all symlinks outside projects", err)
+	}
+
+	return record, nil
+}
+
+// Add must precede a writable mount of a path without symlinks.
+func (w *WritableDirs) Add(ctx context.Context, dir string) error {
+	// A jail that can write to one of these is the host's root anyway.
+	if w == nil || isRegular(dir) || slices.Contains([]string{"/", "/etc", "/usr"}, dir) {
+		return nil
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	record, err := w.load()
+	if err != nil || slices.Contains(record.Dirs, dir) {
+		return err
+	}
+
+	record.Dirs = append(record.Dirs, dir)
+
+	return writableFormat().Save(ctx, w.Files, writableFile, record, host.Attr{Private: true})
+}
+
+// above returns the recorded directories that contain a symlink.
+func (w *WritableDirs) above(link string) ([]string, error) {
+	if w == nil {
+		return nil, nil
+	}
+
+	record, err := w.load()
+
+	return slices.DeleteFunc(record.Dirs, func(dir string) bool { return !rootfs.Within(path.Dir(link), dir) }), err
+}

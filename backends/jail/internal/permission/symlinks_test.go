@@ -1,0 +1,178 @@
+package permission
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/core/host"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// usedHost returns a default policy for a host on which jails could write to /uploads, /tls and /blog.
+func usedHost(t *testing.T) (p Policy, root string) {
+	root = t.TempDir()
+
+	for _, file := range strings.Fields("etc/shadow usr/Berlin mnt/media/a tls/archive/1.pem shop/certs/archive/1.pem shop/.env state/key") {
+		must(t, os.MkdirAll(path.Dir(root+"/"+file), 0o700))
+		must(t, os.WriteFile(root+"/"+file, nil, 0o600))
+	}
+
+	for link, target := range map[string]string{
+		"etc/localtime":            "../usr/Berlin",
+		"etc/loop":                 "loop",
+		"etc/to-uploads":           "../uploads/file",
+		"media":                    "mnt/media",
+		"unmounted":                "mnt/disk/data",
+		"tls/live/cert.pem":        "../archive/1.pem",
+		"tls/live/all":             "../archive",
+		"uploads/file":             "../etc/shadow",
+		"uploads/dir":              "../etc",
+		"blog/data":                "../etc",
+		"shop/data":                "../mnt/media",
+		"shop/certs/live/cert.pem": "../archive/1.pem",
+		"shop/certs/live/env":      "../../.env",
+		"state/volume/link":        "../key",
+	} {
+		must(t, os.MkdirAll(path.Dir(root+"/"+link), 0o700))
+		must(t, os.Symlink(target, root+"/"+link))
+	}
+
+	files, err := host.OpenTree(root + "/state")
+	must(t, err)
+	t.Cleanup(func() { must(t, files.Close()) })
+
+	for _, dir := range []string{root + "/uploads", root + "/tls", root + "/blog", "/"} {
+		must(t, (&WritableDirs{Files: files}).Add(t.Context(), dir))
+	}
+
+	return Policy{
+		Restrict:    RestrictCluster,
+		Private:     []string{root + "/state"},
+		BackupPaths: []string{root + "/srv/backups"},
+		Writable:    &WritableDirs{Files: files},
+	}, root
+}
+
+func TestHostSource_followsNoSymlinkThatAJailMayHavePlanted(t *testing.T) {
+	const refused = ""
+
+	policy, root := usedHost(t)
+	jail := &apijail.Jail{Spec: apijail.Spec{ProjectDir: root + "/shop"}}
+
+	for written, want := range map[string]string{
+		"/etc/localtime":            "/usr/Berlin",
+		"/media":                    "/mnt/media",
+		"/media/TV Shows":           "/mnt/media/TV Shows",
+		"/tls/live/cert.pem":        "/tls/archive/1.pem",
+		"/shop/certs/live/cert.pem": "/shop/certs/archive/1.pem",
+		"/tls/live/all":             refused,
+		"/uploads/file":             refused,
+		"/uploads/dir/new":          refused,
+		"/etc/to-uploads":           refused,
+		"/shop/data":                refused,
+		"/shop/certs/live/env":      refused,
+		"/state/volume/link":        refused,
+	} {
+		err := policy.CheckHostPath(jail, apijail.Volume{HostPath: root + written, Create: true})
+		source := strings.TrimPrefix(policy.HostSource(jail, root+written), root)
+
+		isRefused := strings.Contains(fmt.Sprint(err), "may have planted") && source == written
+		if (want == refused && !isRefused) || (want != refused && (err != nil || source != want)) {
+			t.Errorf("%s: got %s, %v", written, source, err)
+		}
+	}
+}
+
+func TestCheckHostPath_forRoot(t *testing.T) {
+	policy, root := usedHost(t)
+
+	for _, name := range []string{"db.sock", "docker.sock", "state/agent.sock"} {
+		if unix.Mknod(root+"/"+name, unix.S_IFSOCK, 0) != nil {
+			t.Skip("only Linux can make a socket in this way")
+		}
+	}
+
+	tests := []struct {
+		volume apijail.Volume
+		want   string
+	}{
+		{apijail.Volume{HostPath: "/mnt/media", Via: root + "/shop/data"}, "<nil>"},
+		{apijail.Volume{HostPath: "/etc", Via: root + "/shop/data"}, "no longer leads"},
+		{apijail.Volume{HostPath: "/etc", Via: root + "/blog/data"}, "may have planted"},
+		{apijail.Volume{HostPath: "/unmounted/db", Create: true}, "must be an existing"},
+		{apijail.Volume{HostPath: "/etc/loop"}, "a regular file"},
+		{apijail.Volume{HostPath: "/srv", Create: true}, "allow-backup-path"},
+		{apijail.Volume{HostPath: "/srv", Create: true, ReadOnly: true}, "<nil>"},
+		{apijail.Volume{HostPath: "/media", Managed: true}, "backups go by the path"},
+		{apijail.Volume{HostPath: "/usr/Berlin", Managed: true}, "only a directory"},
+		{apijail.Volume{HostPath: "/db.sock"}, "<nil>"},
+		{apijail.Volume{HostPath: "/docker.sock"}, "a regular file"},
+		{apijail.Volume{HostPath: "/state/agent.sock"}, "a regular file"},
+	}
+
+	for _, tt := range tests {
+		tt.volume.HostPath = root + tt.volume.HostPath
+
+		if err := policy.CheckHostPath(&apijail.Jail{}, tt.volume); !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%v: got %v, want %s", tt.volume, err, tt.want)
+		}
+	}
+
+	bound := Policy{HostPaths: []string{root}}
+	for _, path := range []string{"/db.sock", "/etc/localtime"} {
+		if bound.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: root + path}) == nil {
+			t.Errorf("an allowed directory gives access to %s", path)
+		}
+	}
+}
+
+func TestCheckHostPath_trustsNoSymlinkWhileItsRecordIsUnreadable(t *testing.T) {
+	policy, root := usedHost(t)
+	must(t, os.WriteFile(root+"/state"+writableFile, []byte("{"), 0o600))
+
+	if policy.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: root + "/uploads/file"}) == nil {
+		t.Error("the symlink was followed")
+	}
+}
+
+func TestPolicy_bindsWhomTheSettingNames(t *testing.T) {
+	ofCluster := apijail.Metadata{Labels: map[string]string{clusterapi.ClusterLabel: "x"}}
+
+	specs := []apijail.Spec{
+		{HostNetwork: true},
+		{HostPID: true},
+		{SecurityContext: apijail.SecurityContext{Privileged: true}},
+		{Devices: []apijail.Device{{HostPath: "/dev/dri"}}},
+	}
+
+	for restrict, want := range map[string][2]bool{RestrictCluster: {true, false}, RestrictAll: {}, RestrictNone: {true, true}} {
+		for i, metadata := range []apijail.Metadata{{}, ofCluster} {
+			policy := Policy{Restrict: restrict}
+			errs := []error{policy.CheckHostPath(&apijail.Jail{Metadata: metadata}, apijail.Volume{HostPath: "/etc"})}
+
+			for _, spec := range specs {
+				errs = append(errs, policy.CheckSandbox(&apijail.Jail{Metadata: metadata, Spec: spec}))
+			}
+
+			for _, err := range errs {
+				if (err == nil) != want[i] {
+					t.Errorf("%s, %v: got %v", restrict, metadata.Labels, errs)
+				}
+			}
+		}
+	}
+}

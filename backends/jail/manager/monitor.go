@@ -1,0 +1,129 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A monitor observes a new version of a jail closely, so that an update need not wait for the periods of its probes.
+// It runs them every second, until they have all succeeded for some time. Their regular schedule goes on beside it.
+type monitor struct {
+	period time.Duration
+
+	// isUpdate lets the monitor declare the command ready. A first start has to wait for the regular schedule,
+	// because a database may pass its check while it is still being initialized.
+	isUpdate bool
+
+	passed  atomic.Pointer[time.Time]
+	failure atomic.Pointer[string] // the last one
+}
+
+// newMonitor returns nil for a record that needs none.
+func newMonitor(r Record) *monitor {
+	labels := r.Spec.Metadata.Labels
+	rollback := r.Spec.Spec.AutoRollback
+
+	switch period, err := time.ParseDuration(labels[clusterapi.MonitorLabel]); {
+	case err == nil:
+		return &monitor{period: period, isUpdate: labels[clusterapi.UpdateLabel] != ""}
+	case r.isMonitored():
+		return &monitor{period: rollback.Monitor(), isUpdate: true}
+	case rollback != nil && r.FailedUpdate != "":
+		return &monitor{isUpdate: true}
+	default:
+		return nil
+	}
+}
+
+// isPending reports whether a command, which was last seen running at the given time, has yet to pass. The monitor may
+// be nil.
+func (m *monitor) isPending(seen time.Time) bool {
+	if m == nil {
+		return false
+	}
+
+	passed := m.passed.Load()
+
+	return passed == nil || seen.Before(*passed)
+}
+
+func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
+	readiness := cmp.Or(w.record.workload().ReadinessProbe(), &apijail.Probe{})
+	threshold := cmp.Or(readiness.FailureThreshold, apijail.DefaultProbeFailureThreshold)
+
+	var healthySince time.Time
+	var failures int
+
+	for delay := p.remaining(w, seconds(readiness.InitialDelaySeconds)); wait.Sleep(ctx, delay) == nil; delay = time.Second {
+		unready, _ := w.readiness()
+		if unready != "" && readiness.HasAction() && !m.isUpdate && m.failure.Load() == nil {
+			continue
+		}
+
+		began := p.options.Now()
+		err := m.checkReadiness(ctx, p, w)
+		failures++
+
+		switch {
+		case err == nil:
+			failures = 0
+			w.unready.Store(new(""))
+			err = m.checkLiveness(ctx, p, w)
+		case unready == "" && failures >= threshold:
+			w.unready.Store(new(err.Error()))
+		}
+
+		if err != nil {
+			healthySince = time.Time{}
+			m.failure.Store(new(err.Error()))
+		} else if healthySince.IsZero() {
+			healthySince = began
+		}
+
+		hasPassed := err == nil && began.Sub(healthySince) >= m.period
+		if hasPassed {
+			m.passed.Store(&began)
+		}
+
+		p.workers.wake(w.record.name()) // to notice an exit at once
+
+		if hasPassed {
+			return
+		}
+	}
+}
+
+func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
+	check := w.record.workload().ReadinessProbe()
+
+	if rollback := w.record.Spec.Spec.AutoRollback; check == nil && rollback != nil && rollback.HTTPGet != nil {
+		check = &apijail.Probe{HTTPGet: rollback.HTTPGet, TimeoutSeconds: 5}
+	}
+
+	if check == nil {
+		return nil
+	}
+
+	return w.readinessError(p.probeBetweenPauses(ctx, w, check))
+}
+
+// checkLiveness restarts nothing: only the regular schedule gives a command the time that its spec allows.
+func (*monitor) checkLiveness(ctx context.Context, p *prober, w *watch) error {
+	check := w.record.Spec.Spec.LivenessProbe
+	if check == nil {
+		return nil
+	}
+
+	if err := p.probeBetweenPauses(ctx, w, check); err != nil {
+		return fmt.Errorf("liveness probe failed: %w", err)
+	}
+
+	return nil
+}

@@ -1,0 +1,230 @@
+package manager_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+)
+
+// release returns a service with Compose's default health check, and without a volume.
+func release(command string, edits ...func(*apijail.Spec)) *apijail.Jail {
+	j := spec("web", func(s *apijail.Spec) {
+		s.Command = strings.Fields(command)
+		s.Volumes = nil
+		s.RecreateOnChange = true
+		s.AutoRollback = &apijail.AutoRollback{}
+		s.ReadinessProbe = dockerCheck("0")
+
+		for _, edit := range edits {
+			edit(s)
+		}
+	})
+
+	j.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+
+	return j
+}
+
+func dockerCheck(status string) *apijail.Probe {
+	return &apijail.Probe{Exec: &apijail.ExecAction{Command: []string{"/exit", status}}, Schedule: apijail.DockerSchedule, PeriodSeconds: 30}
+}
+
+// ship applies a jail, and lets some seconds pass.
+func (b *live) ship(j *apijail.Jail, seconds time.Duration) {
+	b.Helper()
+
+	_, err := b.manager.Apply(b.Context(), j, false)
+	b.do(err)
+	b.elapse(seconds * time.Second)
+}
+
+func (b *live) runs(command, failure string) {
+	b.Helper()
+
+	s := b.statusOf("web")
+	hasFailure := strings.Contains(s.FailedUpdate, failure) && (failure == "") == (s.FailedUpdate == "")
+
+	if got := s.Record.Spec.Spec.Command[0]; got != command || !hasFailure || s.Monitoring {
+		b.Errorf("got %s with %q, monitoring %t; want %s with %q", got, s.FailedUpdate, s.Monitoring, command, failure)
+	}
+}
+
+func TestAutoRollback(t *testing.T) {
+	unhealthy := func(s *apijail.Spec) { s.ReadinessProbe = dockerCheck("1") }
+	unscheduled := func(s *apijail.Spec) { s.ReadinessProbe.Schedule = "" }
+	dead := func(s *apijail.Spec) { s.LivenessProbe = &apijail.Probe{Exec: dockerCheck("1").Exec} }
+
+	tests := []struct {
+		name    string
+		next    *apijail.Jail
+		within  time.Duration // seconds
+		failure string
+	}{
+		{"a good version", release("/new"), 12, ""},
+		{"a crash", release("/exit 3"), 3, "status 3"},
+		{"a crash without a restart", release("/exit 0", policy(apijail.Never)), 3, "status 0"},
+		{"a crash with a first volume", release("/exit 3", withVolumes("new")), 3, "status 3"},
+		{"a crash while it is monitored", release("/exit 3 after 8s"), 12, "status 3"},
+		{"crashes after it has passed", release("/exit 3 after 40s"), 95, "status 3"},
+		{"unhealthy", release("/new", unhealthy), 95, "readiness probe failed"},
+		{"never ready", release("/new", unhealthy, unscheduled), 135, "has not passed within 2m"},
+		{"not alive", release("/new", dead), 40, "liveness probe failed"},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			runLive(t, func(b *live) {
+				b.ship(release("/old"), 29)
+				b.equal("ready before Docker's first check", b.statusOf("web").Ready, false)
+				b.ship(tt.next, tt.within)
+
+				if tt.failure == "" {
+					b.runs("/new", "")
+				} else {
+					b.runs("/old", tt.failure)
+				}
+
+				b.equal("ready", b.statusOf("web").Ready, true)
+			})
+		})
+	}
+}
+
+func TestAutoRollback_leavesAlone(t *testing.T) {
+	crash := func(b *live) {
+		b.do(b.machine.MarkExited(b.Context(), driver.JailName("web"), 137))
+		b.elapse(20 * time.Second)
+	}
+
+	for name, test := range map[string]func(*live){
+		"data that both versions write": func(b *live) {
+			b.ship(release("/old", withVolumes("data")), 20)
+			b.ship(release("/new", withVolumes("data")), 2)
+			crash(b)
+		},
+		"one crash after it has passed": func(b *live) {
+			b.ship(release("/new"), 20)
+			crash(b)
+		},
+		"crashes after the soak period": func(b *live) {
+			b.ship(release("/new"), 320)
+			crash(b)
+			crash(b)
+		},
+		"a reboot": func(b *live) {
+			b.ship(release("/new"), 2)
+			b.do(b.machine.Reboot(b.Context()))
+			b.elapse(20 * time.Second)
+		},
+		"a restart": func(b *live) {
+			b.ship(release("/new"), 2)
+			_, err := b.manager.Restart(b.Context(), "web")
+			b.do(err)
+			b.elapse(20 * time.Second)
+		},
+		"a crash while its database starts": func(b *live) {
+			db := release("/db", assigned, withVolumes("data"))
+			db.Metadata.Name = "db"
+
+			b.ship(db, 0)
+			b.ship(release("/new"), 2)
+			crash(b)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLive(t, func(b *live) {
+				b.ship(release("/old"), 31)
+				test(b)
+				b.runs("/new", "")
+			})
+		})
+	}
+}
+
+func TestAutoRollback_returnsOnlyToAVersionThatHasWorked(t *testing.T) {
+	runLive(t, func(b *live) {
+		b.ship(release("/exit 1"), 5)
+		b.ship(release("/exit 2"), 5)
+		b.runs("/exit", "")
+
+		b.ship(release("/old"), 31)
+		b.ship(release("/unproven"), 2)
+		b.ship(release("/exit 3"), 5)
+		b.runs("/old", "status 3")
+	})
+}
+
+func TestAutoRollback_takesNoPortBack(t *testing.T) {
+	publish := func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 8080, ContainerPort: 80}} }
+
+	runLive(t, func(b *live) {
+		other := release("/other", assigned, publish)
+		other.Metadata.Name = "other"
+
+		b.ship(release("/old", publish), 31)
+		b.ship(release("/exit 3 after 5s"), 2)
+		b.ship(other, 10)
+
+		b.runs("/old", "status 3")
+		b.equal("ports", len(b.statusOf("web").Record.Spec.Spec.Ports), 0)
+	})
+}
+
+func TestMonitor_ofAReplica(t *testing.T) {
+	tests := []struct {
+		name     string
+		isUpdate string
+		hangs    bool
+		passed   time.Duration // seconds
+	}{
+		{name: "an update", isUpdate: "true", passed: 10},
+		{name: "a first start", passed: 41},
+		{name: "a check that hangs", isUpdate: "true", hangs: true, passed: 32},
+	}
+
+	for _, tt := range tests {
+		runLive(t, func(b *live) {
+			replica := release("/new", func(s *apijail.Spec) {
+				s.AutoRollback = nil
+				s.ReadinessProbe.TimeoutSeconds = 30
+			})
+
+			replica.Metadata.Labels = map[string]string{
+				clusterapi.ClusterLabel: "any",
+				clusterapi.ServiceLabel: "any",
+				clusterapi.MonitorLabel: "10s",
+				clusterapi.UpdateLabel:  tt.isUpdate,
+			}
+
+			b.ship(replica, 2)
+
+			if tt.hangs {
+				b.delay("exec", "")
+			}
+
+			b.elapse((tt.passed - 4) * time.Second)
+			b.equal(tt.name+": monitoring", b.statusOf("web").Monitoring, true)
+
+			b.machine.InjectFaults(func(string, string) memory.Fault { return memory.Fault{} })
+			b.elapse(4 * time.Second)
+			b.equal(tt.name+": monitoring afterwards", b.statusOf("web").Monitoring, false)
+		})
+	}
+}
+
+func TestFreeBSD_refusesTheMountsThatOnlyLinuxHas(t *testing.T) {
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) { d.OS = "freebsd" }
+	b.start()
+
+	b.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/TV Shows" }), jailapi.Invalid, "on Linux")
+	b.rejects(spec("web", func(s *apijail.Spec) {
+		s.ExtraMounts = []apijail.ExtraMount{{Name: s.Volumes[0].Name, MountPath: "/again"}}
+	}), jailapi.Invalid, "only Linux")
+}
