@@ -103,9 +103,8 @@ func testMistakes(p project) {
 		"z: {image: '" + siteImage + ":typo'}": "services.z: pull image",
 		"z: {SITE, ports: ['9090:80']}":        "services.z: .*host port 9090",
 		"z: {SITE, user: '${UNSET:?}'}":        "services.z.user: .*UNSET",
-		"z: {SITE, privileged: true}":          "services.z.privileged",
-		"z: {SITE, volumes: ['/etc:/host']}":   "services.z: .*allow-host-path",
-		"z: {SITE, env_file: /etc/shadow}":     "services.z.env_file: .*outside the project",
+		"z: {SITE, ipc: host}":                 "services.z.ipc",
+		"z: {SITE, devices: [/dev/typo]}":      "services.z: .*/dev/typo",
 		"z: {SITE, x-keel: {updateTrail: {}}}": "services.z.x-keel.updateTrail",
 	} {
 		p.edit(changed, mistake)
@@ -318,9 +317,7 @@ func testVerbsInACluster(p project, images siteRegistry) {
 	p.shows("web", "version=moved")
 
 	images.push("2", "wider", "/index")
-	p.refuses("up -d --pull always", "new VOLUME /index: run keel compose down web")
-	p.compose("down web job", "")
-	p.compose("up -d", "")
+	p.compose("up -d --pull always", "")
 	p.shows("web", "version=wider .*volume=8 cache=8")
 }
 
@@ -344,7 +341,7 @@ func testChecksInACluster(p project) {
 	p.compose("up -d --no-recreate", "")
 	p.shows("a", "cache=1")
 
-	p.compose("up -d", "(?s)deleted +service/checked-a.*changed +service/checked-a")
+	p.compose("up -d", "changed +service/checked-a")
 	p.shows("a", "cache=2")
 
 	p.edit("a: {SITE, depends_on: [b], volumes: [data:/data]}", "b: {SITE, ports: ['81:80'], environment: {MODE: b}}")

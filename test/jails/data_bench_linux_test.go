@@ -21,7 +21,7 @@ const volumeDirectory = "/var/db/keel/data/volumes+data/fs"
 func (h host) seconds(script string) float64 {
 	h.Helper()
 
-	return h.number("began=$(date +%s%N)\n{\n"+script+"\n} >/dev/null\necho $(($(date +%s%N) - began))") / 1e9
+	return h.number("began=$(date +%s%N)\n{\n"+script+"\n} >/dev/null 2>&1\necho $(($(date +%s%N) - began))") / 1e9
 }
 
 // onFileSystem measures on a host with XFS, or with the file system of the temporary directory. Its repository is 20 ms away.

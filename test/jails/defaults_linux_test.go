@@ -25,7 +25,9 @@ func TestDefaults(t *testing.T) {
 	keel.sh("sysctl net.ipv4.ip_forward=0; systemctl start keel-jail-agent; keel image import base/busybox /images/busybox.tar.gz")
 
 	for _, name := range []string{"blog", "shop"} {
-		keel.sh(keel.declare(name, "exec httpd -f -h /etc", "resources: {}", "network: {domain: "+name+"}"))
+		p := keel.newProject(name, "")
+		p.edit("web: {image: base/busybox, command: httpd -f -h /etc}")
+		p.compose("up -d", "")
 	}
 
 	docker := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true})}
@@ -37,7 +39,7 @@ func TestDefaults(t *testing.T) {
 
 	rows := map[string]string{}
 
-	measureDefaults(keel, "keel exec $0 --", rows)
+	measureDefaults(keel, "keel exec $0-web --", rows)
 	measureDefaults(docker, "docker exec $0", rows)
 	measureDefaults(podman, "podman exec $0", rows)
 

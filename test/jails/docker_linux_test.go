@@ -65,20 +65,23 @@ func (r siteRegistry) push(tag, version string, moreVolumes ...string) {
 		volumes[path] = struct{}{}
 	}
 
-	layer, err := images["busybox"].layer()
-	r.must(err)
-
-	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: v1.Config{
+	config := v1.Config{
 		Cmd:     []string{"sh", "-c", r.read("test/jails/testdata/site.sh")},
 		Env:     []string{"VERSION=" + version},
 		Volumes: volumes,
-	}})
+	}
+
+	r.pushLayers("site:"+tag, config, r.baseLayer("busybox"))
+}
+
+func (r siteRegistry) pushLayers(tag string, config v1.Config, layers ...v1.Layer) {
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
 	r.must(err)
 
-	img, err = mutate.AppendLayers(img, layer)
+	img, err = mutate.AppendLayers(img, layers...)
 	r.must(err)
 
-	ref, err := name.ParseReference(siteImage+":"+tag, name.Insecure)
+	ref, err := name.ParseReference(registry+"/"+tag, name.Insecure)
 	r.must(err)
 	r.must(remote.Write(ref, img, remote.WithTransport(&http.Transport{DialContext: r.network.DialContext})))
 }

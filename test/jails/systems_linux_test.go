@@ -134,6 +134,7 @@ type stockServer struct {
 	host
 
 	internet host // a client, a registry, a CA and S3
+	network  *machine.Switch
 }
 
 func (s system) boot(t *testing.T) stockServer {
@@ -176,7 +177,7 @@ func (s system) boot(t *testing.T) stockServer {
 		}
 	})
 
-	return stockServer{host: node, internet: internet}
+	return stockServer{host: node, internet: internet, network: network}
 }
 
 // asAdmin returns a command that logs in over SSH, and runs a script with sudo.

@@ -14,7 +14,7 @@ func TestWorkloads(t *testing.T) {
 	node, network := boot(t), machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
 	peer := startRegistry(node, network, "postgres:15.7", "postgres:15.8")
-	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, allow-host-path: [/srv]}")
+	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, restrict: all, allow-host-path: [/srv]}")
 	node.fails("mv /usr/sbin/runc /usr/bin/crun .; keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin; mv crun /usr/bin")
 	node.follow("", jailTutorial, "Start the agent")
