@@ -1,6 +1,10 @@
 # Made from api/jailapi by go test ./backends/jail/agent -update; do not edit.
 components:
     schemas:
+        "":
+            properties: {}
+            required: []
+            type: object
         Applied:
             description: 'Applied is the response to PutJail: the steps that the agent took, and the jail''s status after them.'
             properties:
@@ -21,6 +25,9 @@ components:
                 failedUpdate:
                     description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
                     type: string
+                gateway:
+                    description: 'with hostNetwork: where jails reach it'
+                    type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -34,6 +41,9 @@ components:
                 message:
                     description: Message explains why the jail is not ready, unless the cause is an error.
                     type: string
+                monitoring:
+                    description: Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+                    type: boolean
                 name:
                     type: string
                 node:
@@ -49,9 +59,6 @@ components:
                     type: string
                 pid:
                     description: of the command, on the host
-                    type: integer
-                probeLagSeconds:
-                    description: ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It includes the image's HEALTHCHECK, and the allowance for a CPU limit.
                     type: integer
                 progressing:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
@@ -105,6 +112,16 @@ components:
                 - restarts
                 - running
                 - steps
+            type: object
+        AutoRollback:
+            properties:
+                httpGet:
+                    $ref: '#/components/schemas/HTTPGetAction'
+                monitorSeconds:
+                    type: integer
+                timeoutSeconds:
+                    type: integer
+            required: []
             type: object
         Backoff:
             description: Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not waiting.
@@ -304,6 +321,18 @@ components:
             required:
                 - code
             type: object
+        ExtraMount:
+            properties:
+                mountPath:
+                    type: string
+                name:
+                    type: string
+                readOnly:
+                    type: boolean
+            required:
+                - mountPath
+                - name
+            type: object
         Field:
             description: A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
             properties:
@@ -422,6 +451,9 @@ components:
                 failedUpdate:
                     description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
                     type: string
+                gateway:
+                    description: 'with hostNetwork: where jails reach it'
+                    type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -435,6 +467,9 @@ components:
                 message:
                     description: Message explains why the jail is not ready, unless the cause is an error.
                     type: string
+                monitoring:
+                    description: Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+                    type: boolean
                 name:
                     type: string
                 node:
@@ -450,9 +485,6 @@ components:
                     type: string
                 pid:
                     description: of the command, on the host
-                    type: integer
-                probeLagSeconds:
-                    description: ProbeLagSeconds is how long the probes can take to notice that the command has stopped working. It includes the image's HEALTHCHECK, and the allowance for a CPU limit.
                     type: integer
                 progressing:
                     description: Progressing is true while the agent pulls an image or stops an outdated command.
@@ -825,8 +857,14 @@ components:
                     type: boolean
                 capabilities:
                     $ref: '#/components/schemas/Capabilities'
+                privileged:
+                    type: boolean
                 readOnlyRootFilesystem:
                     type: boolean
+                supplementalGroups:
+                    items:
+                        type: string
+                    type: array
                 sysctls:
                     items:
                         $ref: '#/components/schemas/Sysctl'
@@ -876,6 +914,8 @@ components:
                     type: integer
                 template:
                     $ref: '#/components/schemas/Spec'
+                updateOrder:
+                    type: string
                 updateStrategy:
                     type: string
             required:
@@ -949,6 +989,8 @@ components:
                     items:
                         type: string
                     type: array
+                autoRollback:
+                    $ref: '#/components/schemas/AutoRollback'
                 command:
                     items:
                         type: string
@@ -967,6 +1009,10 @@ components:
                     items:
                         $ref: '#/components/schemas/EnvVar'
                     type: array
+                extraMounts:
+                    items:
+                        $ref: '#/components/schemas/ExtraMount'
+                    type: array
                 files:
                     items:
                         $ref: '#/components/schemas/File'
@@ -977,6 +1023,10 @@ components:
                     items:
                         $ref: '#/components/schemas/HostAlias'
                     type: array
+                hostNetwork:
+                    type: boolean
+                hostPID:
+                    type: boolean
                 hostUsers:
                     type: boolean
                 hostname:
@@ -1242,6 +1292,8 @@ components:
                     type: boolean
                 size:
                     description: 'the quota in bytes; 0: none'
+                    type: string
+                via:
                     type: string
             required:
                 - mountPath
@@ -1832,6 +1884,35 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: RestartJail stops a jail and starts it again
+    /jails/{name}/signal:
+        post:
+            description: SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail
     /jails/{name}/start:
         post:
             description: StartJail starts a stopped or finished jail. It responds like PutJail.

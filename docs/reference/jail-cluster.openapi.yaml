@@ -965,6 +965,8 @@ components:
                     type: boolean
                 size:
                     type: string
+                via:
+                    type: string
             type: object
         VolumeAssignment:
             properties:
@@ -1414,6 +1416,26 @@ paths:
             security:
                 - certificate:
                     - operator
+    /jails/{name}/signal:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
     /jails/{name}/start:
         parameters:
             - in: path
@@ -1787,6 +1809,34 @@ paths:
             security:
                 - certificate:
                     - operator
+    /nodes/{name}/needed-images:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    type: string
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - node
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
     /nodes/{name}/uncordon:
         parameters:
             - in: path
@@ -2048,6 +2098,31 @@ paths:
                         application/json:
                             schema:
                                 $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/jails/{name}/signal:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
                     description: Success
                 default:
                     content:
