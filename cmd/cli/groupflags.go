@@ -39,8 +39,16 @@ func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []s
 			}
 		}
 
-		if !strings.Contains(args[i], "=") {
-			i++ // its value
+		if strings.Contains(args[i], "=") {
+			continue
+		}
+
+		i++ // its value
+
+		// An unknown flag, such as --compatibility, has taken the subcommand for its value.
+		isNext := func(sub *cobra.Command) bool { return i < len(args) && sub.Name() == args[i] }
+		if len(longNames) > 0 && slices.ContainsFunc(cmd.Commands(), isNext) {
+			return []string{group, args[i-1]}
 		}
 	}
 

@@ -19,6 +19,7 @@ func TestGroupFlags_endAtTheSubcommand(t *testing.T) {
 		"compose --profile up -pshop run -p 1 a": "compose --profile up --project-name=shop run -p 1 a",
 		"--config x compose -f=a -f - up":        "--config x compose --file=a --file - up",
 		"compose -f a.yaml build --pull":         "compose build",
+		"compose -f a --compatibility up -d":     "compose --compatibility",
 		"apply -f compose -f a":                  "apply -f compose -f a",
 	} {
 		args := withLongGroupFlags(Describe(all.Set()), []plugin.Backend{backend}, strings.Fields(line))

@@ -121,7 +121,7 @@ func TestFlags_meanTheSameEverywhere(t *testing.T) {
 
 	for _, cmd := range everyCommand() {
 		path := cmd.CommandPath()
-		if strings.HasPrefix(path, "keel compose ") { // its flags are those of Docker Compose
+		if strings.HasPrefix(path, "keel compose ") || path == "keel image prune" { // its flags are those of Docker
 			continue
 		}
 

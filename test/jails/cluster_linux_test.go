@@ -27,7 +27,7 @@ const (
 	operatorContext       = "/var/db/keel-controlplane/operator.json"
 	asOperator            = "export KEEL_CONTEXT=" + operatorContext + "\n"
 	// reachAll checks that the service's name leads to all three replicas.
-	reachAll = `test "$(keel exec client -- sh -c 'for i in 1 2 3; do timeout 3 wget -qO- http://web; done' | cut -d' ' -f2 | sort | xargs)" = "web-0 web-1 web-2"`
+	reachAll = `test "$(keel exec client -- sh -c 'for i in 1 2 3; do timeout 3 wget -qO- http://web; done' | cut -d' ' -f2 | sort -u | grep -c ^web-)" = 3`
 )
 
 // commands returns the first example in one section of a page.

@@ -212,7 +212,6 @@ func (o *observed) tagThatHasMoved() {
 }
 
 // imageThatFailsItsHealthcheck updates a Service without a port, whose readiness probe comes with its image.
-// The bad version counts as ready for 20 seconds, which nothing in the Service shows.
 func (o *observed) imageThatFailsItsHealthcheck() {
 	const nginx = "exec nginx -g 'daemon off;'"
 
@@ -226,7 +225,7 @@ func (o *observed) imageThatFailsItsHealthcheck() {
 	o.operate(o.applying(worker) + " --wait")
 	before := fmt.Sprint(o.processes("worker"))
 
-	template["command"] = shell("(sleep 9; touch /broken) & " + nginx) // after the first check
+	template["command"] = shell("(sleep 3; touch /broken) & " + nginx)
 	specOf(worker)["minReadySeconds"] = 5
 	specOf(worker)["progressDeadlineSeconds"] = 12
 
@@ -243,6 +242,12 @@ func (o *observed) imageThatFailsItsHealthcheck() {
 	template["command"] = shell("touch /broken; " + nginx)
 
 	o.fails(asOperator+o.applying(worker)+" --wait", "was rolled back to revision 1.*HEALTHCHECK")
+
+	// It breaks only after its update.
+	template["command"] = shell("true; " + nginx)
+
+	o.operate(o.applying(worker) + " --wait; keel exec service/worker -- touch /broken")
+	o.eventually(asOperator + "keel rollout history service/worker | grep '^4 .*RolledBack.*HEALTHCHECK'")
 }
 
 // TestDefaultTimings repeats the faults that once caused outages, with no setting changed.

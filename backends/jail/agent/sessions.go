@@ -11,11 +11,9 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"gopkg.in/yaml.v3"
 
 	"github.com/tlspu/keel/api/document"
@@ -122,8 +120,7 @@ func (h sessionHandlers) signal(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	text := r.URL.Query().Get("signal")
-	number, _ := strconv.ParseUint(text, 10, 6) // or it is a name
-	signal := cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+strings.TrimPrefix(strings.ToUpper(text), "SIG")))
+	signal := command.SignalNumber(text)
 
 	switch {
 	case signal == 0:

@@ -46,7 +46,7 @@ func composeSessionCommands() []plugin.Command {
 service. Its dependencies are started first. The exit code is that of the
 command, and standard output has nothing but its output.`,
 			Example: "  keel compose run --rm migrate\n  keel compose run --rm --entrypoint sh web",
-		}, runSettings{ProjectSettings: projectSettings(), SessionSettings: session}, (*runSettings).run),
+		}, runSettings{ProjectSettings: projectSettings(), SessionSettings: session, Pull: "policy"}, (*runSettings).run),
 	}
 }
 
@@ -128,6 +128,8 @@ type runSettings struct {
 	Entrypoint   string   `flag:"entrypoint" usage:"program to run instead of the service's entrypoint"`
 	Volumes      []string `flag:"volume" short:"v" usage:"SOURCE:PATH[:ro] of a volume of the file, or of a directory, to mount too"`
 	Publish      []string `flag:"publish" short:"p" usage:"[ADDRESS:]HOSTPORT:PORT to publish"`
+	QuietPull    bool     `flag:"quiet-pull" usage:"do not print the progress of pulls"`
+	Pull         string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image, as for up"`
 	ServicePorts bool     `flag:"service-ports" short:"P" usage:"publish the ports of the service"`
 }
 
@@ -140,7 +142,7 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	service := env.Args[0]
-	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: "policy", keepsReplicas: true}
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: s.Pull, QuietPull: s.QuietPull, keepsReplicas: true}
 
 	p, request, err := up.read(ctx, env, []string{service})
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
-	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -339,14 +339,14 @@ func (p *project) withLogin(objects, existing application.Objects) application.O
 		return objects
 	}
 
-	login := image.UserLogin(compose.Images(p.file, nil)...)
+	login := registryauth.OfUser(compose.Images(p.file, nil)...)
 	secret := application.Of(compose.LoginSecret(p.name, login))
 
 	for _, o := range objects.Where(application.Object.IsWorkload) {
 		old, _ := existing.Find(o)
 		hadLogin := len(old.Jails) > 0 && len(old.Jails[0].Record.Spec.Spec.ImagePullSecrets) > 0
 
-		if (hadLogin && existing.Has(secret)) || (login != nil && image.UserLogin(o.Spec.Image) != nil) {
+		if (hadLogin && existing.Has(secret)) || (login != nil && registryauth.OfUser(o.Spec.Image) != nil) {
 			o.Spec.ImagePullSecrets = []apijail.SecretRef{{Name: secret.Name}}
 		}
 	}

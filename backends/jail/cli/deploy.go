@@ -14,8 +14,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
-	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -254,7 +254,7 @@ func (e serviceError) Unwrap() error { return e.err }
 // logIn lends the user's registry logins to an agent on this host, for the requests of this command.
 func (c *Client) logIn(objects application.Objects) {
 	if c.Context == "" {
-		c.login = image.UserLogin(objects.Images()...)
+		c.login = registryauth.OfUser(objects.Images()...)
 	}
 }
 

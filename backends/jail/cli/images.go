@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -124,7 +124,7 @@ func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing
 }
 
 func pullImage(ctx context.Context, env plugin.Env, s *Client, ref string) drift.Result {
-	s.login = image.UserLogin(ref)
+	s.login = registryauth.OfUser(ref)
 	changed, err := s.pull(ctx, env.Err, ref)
 
 	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}

@@ -12,7 +12,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -97,7 +96,7 @@ type Driver struct {
 	Maintain func(ctx context.Context) error
 
 	// Signal is like Jails.Stop, with any signal. It is nil for a simulation.
-	Signal func(ctx context.Context, jail string, signal syscall.Signal) error
+	Signal func(ctx context.Context, jail string, signal int) error
 	// Dial connects from the host to a jail.
 	Dial DialFunc
 	// CheckPort returns an error if a program of the host listens on a port.

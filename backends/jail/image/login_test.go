@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 )
 
 func TestLogins_onlyGoToTheirRegistry(t *testing.T) {
@@ -32,7 +33,7 @@ func TestLogins_onlyGoToTheirRegistry(t *testing.T) {
 func TestLogins_areNotQuoted(t *testing.T) {
 	const want = "a login in imagePullSecrets is malformed: give it a username and a password"
 
-	if _, err := (loginKeychain{[]byte(`{"auths": hunter2}`)}).Resolve(name.Registry{}); fmt.Sprint(err) != want {
+	if _, err := (registryauth.Keychain{[]byte(`{"auths": hunter2}`)}).Resolve(name.Registry{}); fmt.Sprint(err) != want {
 		t.Errorf("got %v", err)
 	}
 }

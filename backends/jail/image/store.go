@@ -18,7 +18,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -239,7 +238,7 @@ func (s *Store) add(ctx context.Context, ref string, img *Image, create func(con
 	switch {
 	case err == nil:
 		return s.tag(ctx, ref, img)
-	case errors.Is(err, driver.ErrNoSpace), errors.Is(err, syscall.ENOSPC):
+	case errors.Is(err, driver.ErrNoSpace), host.IsNoSpace(err):
 		s.pruneIn(0)
 	default:
 		s.pruneIn(resumeTime)

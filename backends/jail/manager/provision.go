@@ -61,7 +61,7 @@ func (p *provisionPlan) cloneRoot() {
 			return err
 		}
 
-		if p.t.rec.Image != nil {
+		if p.t.rec.Image != nil && p.t.Images != nil {
 			p.t.Images.MarkRun(p.t.rec.workloadName(), p.t.rec.Image)
 		}
 

@@ -314,7 +314,11 @@ func (r Record) validate(name string) error {
 		return errors.New("is on trial, but its spec has no updateTrial")
 	}
 
-	if err := cmp.Or(r.Trial.validate(name), r.Fallback.validate(r)); err != nil {
+	if err := r.Trial.validate(name); err != nil {
+		return err
+	}
+
+	if err := r.Fallback.validate(r); err != nil {
 		return err
 	}
 

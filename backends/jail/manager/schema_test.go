@@ -41,7 +41,7 @@ var beyond = []string{
 	"must be at least 0.01 cores", "must be at most 65536 cores", "is not a decimal number of cores", // in a string
 	"is too large",
 	"is empty: for no limit",
-	"must be a duration from 0s to 2m",
+	"must be a duration from 0s to 1h",
 	"is the name of spec.", "would hide spec.",
 	"is longer than 58 characters", "is too long: the volume of a replica",
 	"must be a full host name of at most 253",

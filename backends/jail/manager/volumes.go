@@ -119,7 +119,9 @@ func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
 
 	for _, v := range p.seen.volumes {
-		if starts || v.quota.isMissing() {
+		isExtraMount := v.field != v.Name
+
+		if !isExtraMount && (starts || v.quota.isMissing()) {
 			err = errors.Join(err, p.admitVolume(ctx, p.t.rec, v.Volume, !v.quota.isMissing()))
 		}
 	}

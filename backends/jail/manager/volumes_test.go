@@ -247,3 +247,16 @@ func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
 		}
 	})), "choose lower host ports")
 }
+
+func TestVolume_isCreatedForTwoMounts(t *testing.T) {
+	b := newFixture(t)
+	b.start()
+
+	b.do(b.manager.RecordRecreate(t.Context(), spec("web", func(s *apijail.Spec) {
+		withVolumes("data")(s)
+		s.ExtraMounts = []apijail.ExtraMount{{Name: s.Volumes[0].Name, MountPath: "/again"}}
+	})))
+
+	b.settle()
+	b.running("web", true)
+}

@@ -332,7 +332,8 @@ func TestWorkers_passAtRestListsTheHostOnce(t *testing.T) {
 		b.elapse(50 * time.Second)
 		b.machine.InjectFaults(nil)
 
-		want := map[string]int{"list jails": 10, "list limits": 10, "list datasets": 10, "list mounts": 10, "list network": 10}
+		// Once a minute, it also looks for unused images.
+		want := map[string]int{"list jails": 10, "list limits": 10, "list datasets": 11, "list mounts": 10, "list network": 10}
 		b.equal("operations in ten passes", operations, want)
 	})
 }

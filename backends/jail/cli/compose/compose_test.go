@@ -81,6 +81,9 @@ func readBack(t *testing.T, result Result) documents {
 			must(t, err)
 
 			continue
+		case apijail.IngressKind:
+			_, err := apijail.ReadIngress(value)
+			must(t, err)
 		case apijail.Kind:
 			jail, err := apijail.Read(value)
 			must(t, err)

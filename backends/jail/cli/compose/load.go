@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/docker/cli/pkg/kvfile"
 	"github.com/sirupsen/logrus"
 
 	_ "github.com/tlspu/keel/backends/jail/cli/compose/precompile" // speeds up the first Load
@@ -92,6 +95,7 @@ func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Fin
 	defer logger.SetOutput(logger.Out)
 
 	logger.SetOutput(io.Discard)
+	dotenv.RegisterFormat("raw", parseRawEnv)
 
 	options, err := s.discover(read)
 	if err != nil {
@@ -116,6 +120,18 @@ func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Fin
 	project, err = withServices(project, s.Services)
 
 	return project, logged.warnings, err
+}
+
+// parseRawEnv reads an env file as docker run --env-file does: without quotes, escapes or variables.
+func parseRawEnv(r io.Reader, file string, variables map[string]string, lookup func(string) (string, bool)) error {
+	lines, err := kvfile.ParseFromReader(r, lookup)
+	if err != nil { // it quotes the line
+		return fmt.Errorf("%s: each line must be NAME=VALUE, in UTF-8", file)
+	}
+
+	maps.Copy(variables, types.NewMapping(lines))
+
+	return nil
 }
 
 // withServices activates the profiles of services. Unlike the library, it keeps the names of their env files.

@@ -275,3 +275,23 @@ services: {db: {dns: !reset []}}
 		t.Error(diff)
 	}
 }
+
+func TestLoad_readsRawEnvFilesAndTheSecretsOfAnInclude(t *testing.T) {
+	t.Chdir(writeProject(t, "shop", map[string]string{
+		"compose.yaml": "include: [{path: db.yaml, env_file: db.env}]",
+		"db.env":       "WORD=included",
+		"raw.env":      `PRICE="$five"`,
+		"db.yaml": `services: {db: {image: app, secrets: [a], env_file: [{path: raw.env, format: raw}]}}
+secrets: {a: {environment: WORD}}`,
+	}))
+
+	project, _, err := Load(t.Context(), Source{ReadFiles: true})
+	must(t, err)
+
+	_, err = Convert(project, Host)
+	must(t, err)
+
+	if got := project.Services["db"].Environment.ToMapping()["PRICE"]; got != `"$five"` {
+		t.Errorf("got %s", got)
+	}
+}

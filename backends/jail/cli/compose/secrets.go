@@ -270,7 +270,8 @@ func mountedFile(reference types.FileReferenceConfig, dir string) apijail.File {
 func (s *service) contentOf(key string, source types.FileObjectConfig) []byte {
 	s.checkOtherKeys(key, source, "name", "file", "environment", "content")
 
-	if source.Environment != "" {
+	// The library has looked it up already if it is among the variables of an include.
+	if source.Environment != "" && source.Content == "" {
 		value, isSet := s.project.Environment[source.Environment]
 		if !isSet {
 			s.fail(key+".environment", "the variable %s is not set", document.Quote(source.Environment))

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
@@ -166,8 +165,8 @@ func (j jails) Stop(ctx context.Context, name string) error {
 	return nil
 }
 
-func (j jails) signalByNumber(ctx context.Context, name string, signal syscall.Signal) error {
-	return j.signal(ctx, name, strconv.Itoa(int(signal)))
+func (j jails) signalByNumber(ctx context.Context, name string, signal int) error {
+	return j.signal(ctx, name, strconv.Itoa(signal))
 }
 
 // signal sends a signal to the jail's command, if that is running.

@@ -428,9 +428,7 @@ func stopSignal(text string) unix.Signal {
 		return unix.Signal(firstRealTimeSignal + number)
 	}
 
-	number, _ := strconv.Atoi(name)
-
-	return cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+name), unix.SIGTERM)
+	return cmp.Or(unix.Signal(command.SignalNumber(name)), unix.SIGTERM)
 }
 
 // waitUntilForked waits until catatonit has forked the workload, or the command has exited. Before
@@ -455,11 +453,11 @@ func (j jails) Stop(ctx context.Context, name string) error {
 		return err
 	}
 
-	return j.signalCommand(ctx, name, b.StopSignal)
+	return j.signalCommand(ctx, name, int(b.StopSignal))
 }
 
-func (j jails) signalCommand(_ context.Context, name string, signal unix.Signal) error {
-	return j.signal(name, mainContainer, readPID(j.dir(name)), signal)
+func (j jails) signalCommand(_ context.Context, name string, signal int) error {
+	return j.signal(name, mainContainer, readPID(j.dir(name)), unix.Signal(signal))
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {

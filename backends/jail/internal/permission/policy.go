@@ -185,7 +185,11 @@ func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 	}
 
 	source, err := p.resolve(j, path)
-	if err := cmp.Or(err, p.checkVia(v)); err != nil {
+	if err != nil {
+		return err
+	}
+
+	if err := p.checkVia(v); err != nil {
 		return err
 	}
 
