@@ -2,6 +2,7 @@ package image_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"runtime"
@@ -138,3 +139,28 @@ func TestPull_ofAnUnchangedImagePassesARateLimit(t *testing.T) {
 		f.mustPull()
 	}
 }
+
+func TestPull_refusesALayerThatTheConfigurationLacks(t *testing.T) {
+	f, _ := withLayers(t)
+	complete := f.push("linux", runtime.GOARCH, sharedLayer())
+
+	manifest, err := complete.Manifest()
+	f.must(err)
+
+	manifest.Layers = slices.Repeat(manifest.Layers, 2)
+
+	text, err := json.Marshal(manifest)
+	f.must(err)
+
+	ref, err := name.ParseReference(f.ref)
+	f.must(err)
+	f.must(remote.Put(ref, rawManifest(text), remote.WithTransport(f.server.Client().Transport)))
+
+	if _, err := f.pull(); !strings.Contains(fmt.Sprint(err), "different layers") {
+		t.Errorf("got %v", err)
+	}
+}
+
+type rawManifest []byte
+
+func (m rawManifest) RawManifest() ([]byte, error) { return m, nil }

@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"maps"
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 func (s *simulation) starts() (count int) {
@@ -72,6 +74,36 @@ func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {
 	}
 }
 
+func TestUpdate_staysAfterCrashesThatAreNotItsFault(t *testing.T) {
+	for name, event := range map[string]func(*simulation){
+		"the operator has returned to it": func(s *simulation) {
+			s.deploy("web", 1, "v3")
+			s.converge("web")
+			must(s.Services().Undo("web", 0))
+			s.converge("web")
+		},
+		"its database is down": func(s *simulation) {
+			s.deploy("db", 1, neverReady)
+
+			for _, service := range s.state.Services {
+				service.Document.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := serving(t, 1)
+			s.deploy("web", 1, "v2")
+			s.serveUntil(t, s.webHasConverged)
+
+			event(s)
+
+			s.hostOf("web-1").machine.processes["web-1"].restarts += 2
+			s.run(60)
+			contains(t, s.state.Services["web"].Image.Ref, "v2")
+		})
+	}
+}
+
 func withUploads(spec *apijail.ServiceSpec) {
 	uploads := apijail.Volume{Name: "uploads", MountPath: "/uploads", Size: "1G", Shared: true}
 	spec.Template.Volumes = append(spec.Template.Volumes, uploads)
@@ -93,6 +125,38 @@ func TestUpdate_addsAVolumeWhileTheServiceServes(t *testing.T) {
 	contains(t, s.working("web", "v2"), "1")
 }
 
+func TestUpdate_givesAFirstVolumeOneWriterWheneverTheNextUpdateComes(t *testing.T) {
+	for at := range 15 {
+		s := serving(t, 1)
+		s.deploy("web", 1, "v2", withUploads)
+
+		for second := range 60 {
+			if second == at {
+				s.deploy("web", 1, "v3", withUploads)
+			}
+
+			s.run(1)
+
+			if s.working("web", "v2", "v3") > 1 {
+				t.Fatalf("after %d s: two writers in %v", at, s.running())
+			}
+		}
+
+		contains(t, s.working("web", "v3"), "1")
+		contains(t, s.webHasConverged(), "true")
+	}
+}
+
+func TestUpdate_completesForSeveralReplicasWithAFirstVolume(t *testing.T) {
+	for _, edit := range []func(*apijail.ServiceSpec){withUploads, withOwnVolume} {
+		s := serving(t, 2)
+		s.deploy("web", 2, "v2", edit)
+		s.serveUntil(t, s.webHasConverged)
+
+		contains(t, s.working("web", "v2"), "2")
+	}
+}
+
 func TestUpdate_givesAVolumeNoSecondWriter(t *testing.T) {
 	tests := map[string]struct {
 		edit func(*apijail.ServiceSpec)
@@ -112,9 +176,15 @@ func TestUpdate_givesAVolumeNoSecondWriter(t *testing.T) {
 			s.deploy("web", 1, "v3", withUploads, tt.edit)
 
 			most := 0
-			for range 60 {
+			home := s.hostOf("web-1")
+
+			for second := range 60 {
+				home.machine.agentDown = second < 5 // so the old replica takes its time to stop
 				s.run(1)
-				most = max(most, len(s.running()))
+
+				placed := maps.Clone(s.state.Jails)
+				maps.DeleteFunc(placed, func(_ string, j *state.Jail) bool { return j.Node == "" })
+				most = max(most, len(placed))
 			}
 
 			contains(t, most, tt.want)

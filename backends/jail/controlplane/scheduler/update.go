@@ -61,10 +61,12 @@ func (d *serviceDraft) progress() (update progress) {
 			update.pending = true
 		case replica.Deleting || !d.cluster.Nodes[replica.Node].Alive():
 			update.halted = true
-		case replica == d.extra() && !d.service.Surges(&replica.Document.Spec):
-			// It only covers for the others, and gets no successor.
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.proven(replica)
+		case replica == d.extra() && !d.mayReplaceExtra():
+			// It only covers for the others.
+		case replica == d.extra() && d.mustStopFirst(replica):
+			update.next = replica
 		case update.next == nil, d.unreliability(replica) > d.unreliability(update.next):
 			update.next = replica
 		case replica == d.extra() && d.unreliability(replica) == d.unreliability(update.next):
@@ -73,6 +75,17 @@ func (d *serviceDraft) progress() (update progress) {
 	}
 
 	return update
+}
+
+// mayReplaceExtra reports whether the current template may start beside all declared replicas.
+func (d *serviceDraft) mayReplaceExtra() bool {
+	for index := range d.service.Indexes(false) {
+		if replica := d.service.Replicas[index]; replica != nil && !d.service.Surges(&replica.Document.Spec) {
+			return false
+		}
+	}
+
+	return true
 }
 
 // toRetire returns the replica of an earlier template whose place the extra one takes, or nil. The next new replica
