@@ -10,7 +10,14 @@ import (
 	"github.com/tlspu/keel/test/doctest"
 )
 
-// TestDocs runs the pages whose examples need only a scratch directory.
+// scratchPages are those whose examples need only a scratch directory.
+var scratchPages = []string{
+	"tutorials/appliance.md",
+	"guides/appliance-drift-alerts.md",
+	"guides/appliance-troubleshooting.md",
+	"guides/undo-a-change.md",
+}
+
 func TestDocs(t *testing.T) {
 	top, err := filepath.Abs("../..")
 	if err != nil {
@@ -35,12 +42,7 @@ func TestDocs(t *testing.T) {
 		"ROOT="+copies+"/root",
 	)
 
-	for _, name := range []string{
-		"tutorials/appliance.md",
-		"guides/appliance-drift-alerts.md",
-		"guides/appliance-troubleshooting.md",
-		"guides/undo-a-change.md",
-	} {
+	for _, name := range scratchPages {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			page := doctest.Page(t, "docs/"+name)
 			script := strings.ReplaceAll(page.Script(), "/usr/share/keel/examples", `"$EXAMPLES"`)

@@ -151,12 +151,21 @@ func (h host) tutorial(heading string) string {
 	return h.sh(withTestRegistry(doctest.Section(h, jailTutorial, heading).Code(h, "sh")))
 }
 
+func quote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
+
+// withSudo returns a script in which an ordinary user runs another one with sudo.
+func withSudo(script string) string {
+	const addUser = "id reader >/dev/null 2>&1 || { useradd reader; printf 'Defaults !fqdn\nreader ALL=NOPASSWD: ALL\n' >/etc/sudoers.d/reader; }; "
+
+	return addUser + "runuser -u reader -- sudo sh -ec " + quote(script)
+}
+
 // follow runs a prelude and the examples in one section of a page, and checks the output that they show.
 func (h host) follow(prelude, page, heading string) string {
 	h.Helper()
 
 	section := doctest.Section(h, page, heading)
-	printed := h.sh(prelude + withTestRegistry(section.Script()))
+	printed := h.sh(withSudo(prelude + withTestRegistry(section.Script())))
 
 	return section.Check(h, strings.ReplaceAll(printed, registry, "docker.io"))
 }

@@ -107,7 +107,7 @@ func TestDeployGuide(t *testing.T) {
 	serves("2")
 
 	server.prints("xargs <~admin/shop/data/migrations", "^1 2 3 1 2$")
-	server.expectHealthy()
+	server.prints("keel status", "no problems")
 }
 
 // A shop is an application behind an Ingress, on a server with a default agent.

@@ -182,8 +182,6 @@ func (s system) boot(t *testing.T) stockServer {
 
 // asAdmin returns a command that logs in over SSH, and runs a script with sudo.
 func (s stockServer) asAdmin(script string) string {
-	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
-
 	return "ssh -q -i key -o StrictHostKeyChecking=no admin@localhost " + quote("cd notes; sudo bash -ec "+quote(script)+" 2>&1")
 }
 
