@@ -53,6 +53,8 @@ func (p *Policy) explain(name string, refusal Refusal) string {
 		return ""
 	case description != "":
 		return fmt.Sprintf("isolation refused its connection to %s: %s", description, remedy(client.Access, server))
+	case refusal.InCluster:
+		return "" // most likely the former address of a jail that has moved or was replaced
 	case p.Internal()[name].IsValid():
 		return fmt.Sprintf("isolation refused its connection to %s: give it a network that is not internal", refusal.Address)
 	case isMetadata && !client.Metadata:
@@ -74,7 +76,7 @@ func remedy(client, server apijail.Access) string {
 	}
 }
 
-// find returns an empty description for what is neither a jail nor a virtual IP.
+// find returns an empty description for what is neither a known jail nor a virtual IP.
 func (p *Policy) find(refusal Refusal) (description string, access apijail.Access) {
 	address := refusal.Address
 
@@ -96,11 +98,11 @@ func (p *Policy) find(refusal Refusal) (description string, access apijail.Acces
 
 	for _, group := range p.Groups {
 		if _, found := slices.BinarySearchFunc(group.Addresses, address, netip.Addr.Compare); found {
-			access = group.Access
+			return fmt.Sprintf("%s of %s", address, cmp.Or(group.Access.Application, "no application")), group.Access
 		}
 	}
 
-	return fmt.Sprintf("%s of %s", address, cmp.Or(access.Application, "no application")), access
+	return "", access
 }
 
 // String describes the jail's part of the policy, for keel diff.

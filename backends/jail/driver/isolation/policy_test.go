@@ -111,7 +111,7 @@ func TestExplain(t *testing.T) {
 	tests := []struct{ from, to, want string }{
 		{"blog", "10.0.0.3", "jail db: add blog to the allowFrom"},
 		{"blog", "10.0.1.2", "10.0.1.2 of shop: add blog"},
-		{"blog", "10.0.1.9", "10.0.1.9 of no application: add blog"},
+		{"blog", "10.0.1.9", ""}, // a jail has moved away
 		{"plain", "10.0.0.3", "add back to this jail's network.networks"},
 		{"db", "10.0.9.2", "service api: give both a common network"},
 		{"db", "192.0.2.1", "a network that is not internal"},
