@@ -25,8 +25,11 @@ import (
 // ErrFailed is wrapped by the error of a restic that has run, or is not installed.
 var ErrFailed = errors.New("restic has failed")
 
-// ErrMissing matches the failure of a restic that has found no repository. That may also be out of reach.
+// ErrMissing matches the failure of a restic that has reached the storage, and found no repository there.
 var ErrMissing = errors.New("there is no repository")
+
+// ErrLocked matches the failure of a restic that another one keeps out of the repository.
+var ErrLocked = errors.New("the repository is locked")
 
 // InstallHint is the remedy if the host has no restic.
 const InstallHint = "install the package restic, version 0.14 or later"
@@ -61,8 +64,17 @@ func (f *failure) Error() string { return fmt.Sprintf("%v: %s", ErrFailed, f.mes
 
 func (f *failure) Unwrap() error { return ErrFailed }
 
+// openQuestion follows any failure to open a repository, also a wrong key or a refused connection.
+const openQuestion = "Is there a repository at the following location?"
+
+// absence matches how the backends say that the configuration or its bucket is not there.
+var absence = regexp.MustCompile(
+	`(?i)(key|bucket|blob|container|repository|<config/>) does not exist|no such file|not ?found|[ (]404[:) ]`)
+
 func (f *failure) Is(target error) bool {
-	return target == ErrMissing && says(f, "Is there a repository at the following location?")
+	isMissing := says(f, openQuestion, openRetry) && absence.MatchString(f.stderr)
+
+	return (target == ErrMissing && isMissing) || (target == ErrLocked && says(f, "repository is already locked"))
 }
 
 // says reports whether restic has failed with one of the texts. Before 0.17, its exit status is always 1.
@@ -88,6 +100,34 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	b.data = append(b.data, p[:min(len(p), maxOutput-len(b.data))]...)
 
 	return len(p), nil
+}
+
+// openRetry begins the line with which restic 0.18 tries again to open a repository. It goes on for 15 minutes, even
+// if the key is wrong or the bucket is missing.
+const openRetry = "Stat(<config/>) returned error, retrying after "
+
+// An errorOutput keeps the messages of restic, and interrupts it if it keeps failing to open the repository.
+type errorOutput struct {
+	limitedBuffer
+
+	interrupt func()
+	openErr   []byte // why it was interrupted
+}
+
+func (e *errorOutput) Write(p []byte) (int, error) {
+	const maxAttempts = 3 // which take about four seconds
+
+	n, err := e.limitedBuffer.Write(p)
+
+	if _, last, found := bytes.Cut(p, []byte(openRetry)); found && bytes.Count(e.data, []byte(openRetry)) >= maxAttempts {
+		line, _, _ := bytes.Cut(last, []byte("\n"))
+		_, cause, _ := bytes.Cut(line, []byte(": "))
+
+		e.openErr = append([]byte("unable to open config file: "), cause...)
+		e.interrupt()
+	}
+
+	return n, err
 }
 
 // A workDir is the directory in which restic runs, and all that it gets besides its repository. The zero value is none.
@@ -145,13 +185,16 @@ var unreadBackup = regexp.MustCompile(`(?m)could not load snapshot|^Ignoring `)
 
 // stream runs restic once.
 func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) (err error) {
+	wanted, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+
 	input, lifeline := io.Pipe()
 	defer lifeline.Close() //nolint:errcheck // it cannot fail
 
 	running, kill := context.WithCancel(context.WithoutCancel(ctx))
 	defer kill()
 
-	stop := context.AfterFunc(ctx, func() {
+	stop := context.AfterFunc(wanted, func() {
 		_ = lifeline.Close()
 		_ = wait.Sleep(running, interruptGrace) // it ends with the program
 
@@ -159,7 +202,7 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 	})
 	defer stop()
 
-	var stderr limitedBuffer
+	stderr := errorOutput{interrupt: interrupt}
 
 	box, inside := r.sandbox(dir)
 
@@ -190,6 +233,8 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 	switch {
 	case err == nil && status == 0 && !isPartial:
 		return nil
+	case stderr.openErr != nil:
+		return &failure{status: 1, message: r.summary(stderr.openErr), stderr: string(stderr.data)}
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return &failure{message: "it has timed out: " + r.summary(stderr.data)}
 	case ctx.Err() != nil:
@@ -214,8 +259,10 @@ func (r Repository) summary(stderr []byte) string {
 
 	// Earlier lines are retries, and a stack trace may follow.
 	if fatal := bytes.LastIndex(stderr, []byte("Fatal:")); fatal >= 0 {
-		stderr = stderr[fatal:]
+		stderr = stderr[fatal+len("Fatal:"):]
 	}
+
+	stderr, _, _ = bytes.Cut(stderr, []byte(openQuestion))
 
 	text := strings.Join(strings.Fields(r.Config.redact(string(stderr))), " ")
 
@@ -250,7 +297,7 @@ func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byt
 	var out limitedBuffer
 
 	err := r.stream(ctx, dir, &out, args...)
-	if says(err, "repository is already locked") && r.stream(ctx, workDir{}, io.Discard, r.unlocking(err)...) == nil {
+	if errors.Is(err, ErrLocked) && r.stream(ctx, workDir{}, io.Discard, r.unlocking(err)...) == nil {
 		out.data = nil
 		err = r.stream(ctx, dir, &out, args...)
 	}

@@ -25,8 +25,9 @@ type Backup struct {
 	Created time.Time
 	Root    RootDir
 
-	// The following fields say from which copy of which volume the backup was made. See package series.
+	// The following fields say from which copy of which volume the backup was made. See package backup.
 	Series  string
+	Origin  string
 	Epoch   uint64
 	Writer  string
 	Trusted string // short IDs, separated by spaces
@@ -40,6 +41,7 @@ type Backup struct {
 	Ready     bool // its jail was ready
 	Dump      bool // it has the output of a command
 	Directory bool // the volume is a directory of the host
+	Encrypted bool // its dataset is encrypted
 
 	// Store sets these itself. Data and Holes are those of a volumefs.Survey; for Note, see addNote.
 	Data  int64
@@ -58,6 +60,7 @@ func (b *Backup) textTags() map[string]*string {
 	return map[string]*string{
 		volumeTag:           &b.Volume,
 		"keel-series=":      &b.Series,
+		"keel-origin=":      &b.Origin,
 		"keel-writer=":      &b.Writer,
 		"keel-trusted=":     &b.Trusted,
 		"keel-application=": &b.Application,
@@ -71,6 +74,7 @@ func (b *Backup) flagTags() map[string]*bool {
 	return map[string]*bool{
 		"keel-manual":    &b.Manual,
 		"keel-ready":     &b.Ready,
+		"keel-encrypted": &b.Encrypted,
 		"keel-dump":      &b.Dump,
 		"keel-directory": &b.Directory,
 	}
