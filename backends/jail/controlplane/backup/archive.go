@@ -7,6 +7,7 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -52,16 +53,18 @@ func (a Archive) Encode() ([]byte, error) {
 	return compressed.Bytes(), errors.Join(writeErr, closeErr)
 }
 
+var errNoArchive = errors.New("not a file from keel cluster export: for a backup in a repository, use keel cluster restore")
+
 // Decode reads the output of [Archive.Encode]. It fails unless this build can load all records.
 func Decode(compressed []byte) (archive Archive, err error) {
 	zip, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
-		return Archive{}, err
+		return Archive{}, errNoArchive
 	}
 
 	data, err := io.ReadAll(zip)
 	if err != nil {
-		return Archive{}, err
+		return Archive{}, fmt.Errorf("it is damaged or incomplete (%w): copy it again, or use an earlier one", err)
 	}
 
 	err = archiveFormat().Decode("it", data, &archive)
@@ -69,7 +72,7 @@ func Decode(compressed []byte) (archive Archive, err error) {
 		return Archive{}, err
 	}
 	if err != nil || archive.Records[state.CAKey] == nil {
-		return Archive{}, errors.New("not a file from keel cluster export")
+		return Archive{}, errNoArchive
 	}
 
 	_, err = state.Decode(archive.stored())

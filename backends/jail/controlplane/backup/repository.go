@@ -117,7 +117,7 @@ func (r Repository) ListOrCreate(ctx context.Context) ([]Entry, error) {
 		return nil, err
 	}
 
-	return r.List(ctx) // it may only have been out of reach
+	return r.List(ctx) // another may have created it first
 }
 
 // Read returns the archive of an entry.

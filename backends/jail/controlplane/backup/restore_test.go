@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -38,5 +40,22 @@ func TestReplacement_isMarkedUntilItIsComplete(t *testing.T) {
 
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("writes (-want +got):\n%s", diff)
+	}
+}
+
+func TestDecode_saysWhatIsWrongWithAFile(t *testing.T) {
+	whole, err := Archive{}.Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for content, want := range map[string]string{
+		"":                           "not a file from keel cluster export",
+		"apiVersion: keel/v1":        "not a file from keel cluster export",
+		string(whole[:len(whole)-5]): "damaged or incomplete",
+	} {
+		if _, err := Decode([]byte(content)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%q: got %v, want %s", content, err, want)
+		}
 	}
 }
