@@ -202,6 +202,7 @@ type TLS struct {
 	Email       string `json:"email,omitempty" yaml:"email,omitempty"`
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
 	Key         string `json:"key,omitempty" yaml:"key,omitempty"`
+	KeyVersion  int    `json:"keyVersion,omitempty" yaml:"keyVersion,omitempty"`
 }
 
 func (TLS) fields() []field {
@@ -220,6 +221,11 @@ func (TLS) fields() []field {
 		{
 			Key:         "key",
 			Description: "The private key of that certificate, in PEM.",
+			Since:       1,
+		},
+		{
+			Key:         "keyVersion",
+			Description: "With email: changing this number orders a certificate with a new key at once.",
 			Since:       1,
 		},
 	}
@@ -354,6 +360,7 @@ func (c ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 		c.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
 		c.certificate(at, t, hosts)
+		c.require(t.KeyVersion == 0, at.Key("keyVersion"), "", "only applies with email: replace certificate and key instead")
 	default:
 		c.fail(document.Invalid, at, "", "must have either email, or certificate and key")
 	}

@@ -24,6 +24,7 @@ func TestIssue_onlyWhenNeeded(t *testing.T) {
 	for _, change := range []func(){
 		func() {},
 		func() { f.Hosts = []string{"www.example.com"} },
+		func() { f.KeyVersion = 2 },
 		func() { f.Directory += "?production"; must(0, os.Chmod(f.Dir+"/site.pem", 0o644)) },
 		func() { // the key no longer matches
 			_, key, err := newKey()

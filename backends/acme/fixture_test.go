@@ -45,6 +45,7 @@ const token, day = "correct-token", 24 * time.Hour
 type setup struct {
 	Dir, Zone, Directory, DNS, Token string
 	Hosts                            []string
+	KeyVersion                       int
 	Skew                             time.Duration
 }
 
@@ -91,7 +92,7 @@ func (s setup) manager(t *testing.T, step func()) *Manager {
 
 // pass reconciles once with a new Manager, as after a restart.
 func (s setup) pass(t *testing.T, step func()) Status {
-	c := &certificate{Manager: s.manager(t, step), Request: Request{Hosts: s.Hosts, Email: "ops@example.com"}, name: "site"}
+	c := &certificate{Manager: s.manager(t, step), Request: Request{Hosts: s.Hosts, Email: "ops@example.com", KeyVersion: s.KeyVersion}, name: "site"}
 	return c.status(c.reconcile(t.Context()))
 }
 

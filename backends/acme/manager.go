@@ -45,6 +45,9 @@ type Request struct {
 	Hosts []string
 	Email string
 
+	// KeyVersion replaces the certificate and its key whenever it changes.
+	KeyVersion int
+
 	// Shared is the Pair.PEM of another host with the same Request, or nil.
 	Shared []byte
 	// Passive leaves all orders to that host.

@@ -112,8 +112,15 @@ func (c *certificate) save(ctx context.Context) error {
 	return stateFormat().Save(context.WithoutCancel(ctx), c.Files, c.name+".json", c.state, host.Attr{})
 }
 
-// header is the first line of NAME.pem. It makes a change of the CA replace the certificate.
-func (m *Manager) header() []byte { return []byte("# Issued by " + m.Directory + "\n") }
+// header is the first line of NAME.pem. It makes a change of the CA or of the key's version replace the certificate.
+func (c *certificate) header() []byte {
+	line := "# Issued by " + c.Directory
+	if c.KeyVersion != 0 {
+		line += fmt.Sprint(" for key version ", c.KeyVersion)
+	}
+
+	return []byte(line + "\n")
+}
 
 func newKey() (key crypto.Signer, encoded []byte, err error) {
 	key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -439,10 +439,11 @@ func certificateRequests(
 			assignment := assigned[doc.Metadata.Name]
 
 			requests[doc.Metadata.Name] = acme.Request{
-				Hosts:   doc.Spec.Hosts(),
-				Email:   email,
-				Shared:  assignment.Certificate,
-				Passive: assignment.Passive,
+				Hosts:      doc.Spec.Hosts(),
+				Email:      email,
+				KeyVersion: doc.Spec.TLS.KeyVersion,
+				Shared:     assignment.Certificate,
+				Passive:    assignment.Passive,
 			}
 		}
 	}
