@@ -127,7 +127,8 @@ type Report struct {
 	Platform string               `json:"platform"`
 	Hostname string               `json:"hostname,omitempty"` // as in its locks on backup repositories
 	Capacity Resources            `json:"capacity"`
-	Images   []string             `json:"images"` // names and digests
+	Disk     jailapi.Disk         `json:"disk,omitzero"` // rounded, so that it rarely changes
+	Images   []string             `json:"images"`        // names and digests
 	Volumes  []jailapi.Volume     `json:"volumes"`
 	Jails    map[string]JailState `json:"jails"`
 	Errors   map[string]string    `json:"errors"` // rejected assignments, by jail
@@ -156,6 +157,7 @@ type JailState struct {
 	Ports      []jail.Port        `json:"ports,omitempty"`
 	Status     jailapi.JailStatus `json:"status"`
 	Access     *jail.Access       `json:"access,omitempty"` // nil for the zero value
+	Image      string             `json:"image,omitempty"`  // its pinned reference; only if it has volumes
 }
 
 // An Update is the response to a Heartbeat. Sections that the node already has are nil.
@@ -339,6 +341,12 @@ type Node struct {
 	Message    string    `json:"message"`
 
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// Disk is as the node has last reported it.
+	Disk jailapi.Disk `json:"disk,omitzero"`
+
+	// ApprovalObstacle says why a node that is AwaitingApproval cannot be approved yet.
+	ApprovalObstacle string `json:"approvalObstacle,omitempty" yaml:"approvalObstacle,omitempty"`
 
 	// Lost is true from an operator's declaration until the node has returned and stopped its surplus jails.
 	Lost bool `json:"lost,omitempty"`

@@ -8,6 +8,9 @@ import (
 // DiscardVolumes is a query parameter of DeleteNode. Unless it is "true", a node with volumes stays.
 const DiscardVolumes = "discardVolumes"
 
+// AllowImageChange is a query parameter of ApproveNode. Unless it is "true", no jail with volumes gets another image.
+const AllowImageChange = "allowImageChange"
+
 // The states of a revision.
 const (
 	Progressing = "Progressing" // its replicas have yet to prove themselves

@@ -162,6 +162,30 @@ func parseBackupInterval(text string) (time.Duration, error) {
 	return interval, nil
 }
 
+// WithBackupsOf returns a copy of the spec whose volumes have the backup settings of their namesakes in another.
+func (s Spec) WithBackupsOf(other Spec) Spec {
+	s.Volumes = slices.Clone(s.Volumes)
+
+	for i, volume := range s.Volumes {
+		if at := slices.IndexFunc(other.Volumes, func(v Volume) bool { return v.Name == volume.Name }); at >= 0 {
+			s.Volumes[i].Backup = other.Volumes[at].Backup
+		}
+	}
+
+	return s
+}
+
+// WithoutBackups returns a copy of the spec whose volumes declare no backup.
+func (s Spec) WithoutBackups() Spec {
+	s.Volumes = slices.Clone(s.Volumes)
+
+	for i := range s.Volumes {
+		s.Volumes[i].Backup = Backup{}
+	}
+
+	return s
+}
+
 // BackupKeys returns the values of Secrets without which the backups of a spec cannot work.
 func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
 	for _, v := range s.Volumes {

@@ -9,8 +9,6 @@ const (
 	// TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The
 	// response is the []Backup that were made.
 	TakeBackup = "POST /volumes/{name}/backups"
-	// RestoreBackup is like RestoreVolume, for the backup ?backup=.
-	RestoreBackup = "POST /volumes/{name}/backups/restore"
 	// VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without
 	// a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup
 	// that were used.
@@ -26,6 +24,8 @@ type Backup struct {
 	// Series and Epoch are the VolumeIdentity of the copy that it is from.
 	Series string `json:"series" yaml:"series"`
 	Epoch  uint64 `json:"epoch" yaml:"epoch"`
+	// Origin is that of the volume. See VolumeCopy.
+	Origin string `json:"origin,omitempty" yaml:"origin,omitempty"`
 	// Own is false for a backup of another volume with the same name, such as one that was lost.
 	Own bool `json:"own" yaml:"own"`
 
@@ -37,6 +37,8 @@ type Backup struct {
 	Manual bool `json:"manual" yaml:"manual"` // no retention removes it
 	Ready  bool `json:"ready" yaml:"ready"`   // its jail was ready
 	Dump   bool `json:"dump" yaml:"dump"`     // it has the output of a command, and no files
+
+	Directory bool `json:"directory,omitempty" yaml:"directory,omitempty"` // the volume is a directory of its host
 }
 
 // BackupStatus is the state of the backups of a volume.
@@ -51,6 +53,10 @@ type BackupStatus struct {
 	Due time.Time `json:"due" yaml:"due"`
 	// Error says why the last backup failed, or the retention after it.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
+	// Untried is set while the first attempt with the current credentials and dump command is imminent or under way.
+	Untried bool `json:"untried,omitempty" yaml:"untried,omitempty"`
+	// OtherWriter describes another host that backs up this very volume, if there is one. No jail is held up by that.
+	OtherWriter string `json:"otherWriter,omitempty" yaml:"otherWriter,omitempty"`
 
 	Verified    time.Time `json:"verified,omitzero" yaml:"verified,omitempty"`        // when a backup last passed
 	VerifyDue   time.Time `json:"verifyDue,omitzero" yaml:"verifyDue,omitempty"`      // zero without a schedule or a jail

@@ -45,6 +45,7 @@ func Endpoints() []Endpoint {
 		{Pattern: DiffSecret, Callers: Local | Operator},
 		{Pattern: DeleteSecret, Callers: Local | Operator},
 
+		{Pattern: GetDisk, Callers: Local},
 		{Pattern: GetVolumes, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: GetVolume, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: DeleteVolume, Callers: Local | Operator, Route: ToVolume},
@@ -60,7 +61,6 @@ func Endpoints() []Endpoint {
 		{Pattern: RestoreBackup, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: VerifyBackup, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: FindBackups, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
-		{Pattern: RecoverVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: PromoteVolume, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 
 		{Pattern: GetMoves, Callers: readers},

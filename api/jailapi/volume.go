@@ -41,13 +41,16 @@ type VolumeCopy struct {
 	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when it got its epoch
 	Used  time.Time `json:"used,omitzero" yaml:"used,omitempty"`   // when a jail last released it
 
+	// Origin is the ID of the volume from whose backup this one was made, as for a drill. The two are independent.
+	Origin string `json:"origin,omitempty" yaml:"origin,omitempty"`
+
 	// Cluster is set once a control plane has assigned it.
 	Cluster bool `json:"cluster,omitempty" yaml:"cluster,omitempty"`
 	// Pending is set from a move or a recovery until the control plane has put the copy to use.
 	Pending bool `json:"pending,omitempty" yaml:"pending,omitempty"`
 	// Fenced is set while a move keeps jails off it.
 	Fenced bool `json:"fenced,omitempty" yaml:"fenced,omitempty"`
-	// Newer is the epoch of a copy that has taken its place, as far as the host knows.
+	// Newer is the epoch of a copy that has taken its place, as a control plane has told the host.
 	Newer uint64 `json:"newer,omitempty" yaml:"newer,omitempty"`
 	// Problem is why no jail starts on it, with the remedies.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
@@ -59,4 +62,16 @@ type NodeCopy struct {
 
 	Node  string `json:"node" yaml:"node"`
 	InUse bool   `json:"inUse" yaml:"inUse"` // a jail on that node declares it
+}
+
+// UseText says for a message where the copy is, and when a jail last had it.
+func (c NodeCopy) UseText() string {
+	switch {
+	case c.InUse:
+		return "in use on " + c.Node
+	case c.Used.IsZero():
+		return "unused on " + c.Node + ", from " + c.Since.Format(time.RFC3339)
+	default:
+		return "last used on " + c.Node + " at " + c.Used.Format(time.RFC3339)
+	}
 }

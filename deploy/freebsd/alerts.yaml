@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.volume }} on {{ $labels.instance }} is overdue
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keelbackupoverdue
+      - alert: KeelDiskLow
+        expr: keel_disk_free_bytes < clamp(keel_disk_size_bytes / 10, 512 * 2^20, 20 * 2^30)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of the jails on {{ $labels.instance }} has only {{ $value | humanize1024 }}B left
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeldisklow
       - alert: KeelBackupUnverified
         expr: keel_volume_verify_failing == 1 or time() - keel_volume_verify_due_timestamp_seconds > 2 * 3600
         for: 15m

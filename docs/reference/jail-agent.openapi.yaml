@@ -215,6 +215,18 @@ components:
             required:
                 - hostPath
             type: object
+        Disk:
+            description: A Disk is the space of the file system or ZFS pool that has a host's images, jails and volumes, in bytes. The zero value means that it is unknown.
+            properties:
+                free:
+                    type: integer
+                size:
+                    description: what is used and what is free, without a reserve for root
+                    type: integer
+            required:
+                - free
+                - size
+            type: object
         Dump:
             properties:
                 command:
@@ -673,34 +685,43 @@ components:
                 - deleting
             type: object
         Recovered:
-            description: Recovered is the response to RecoverVolume. It says which backups were restored on which node, and which jails can now start.
+            description: Recovered is the response to RestoreBackup. It says which backups were restored on which node, and which jails can now start.
             properties:
-                backups:
-                    description: one for each volume
-                    items:
-                        $ref: '#/components/schemas/Backup'
-                    type: array
-                identities:
-                    additionalProperties:
-                        $ref: '#/components/schemas/VolumeIdentity'
-                    description: Identities has the ID and the epoch of each new copy, by volume.
-                    type: object
                 jails:
-                    description: Jails names the jails that leave the lost node.
+                    description: Jails names the jails of a cluster that have waited for the volumes.
                     items:
                         type: string
                     type: array
-                kept:
-                    additionalProperties:
-                        type: string
-                    description: Kept has the snapshots of earlier copies that the host had, by volume.
-                    type: object
                 node:
                     description: only in a cluster
                     type: string
+                volumes:
+                    items:
+                        $ref: '#/components/schemas/RecoveredVolume'
+                    type: array
             required:
-                - backups
-                - identities
+                - volumes
+            type: object
+        RecoveredVolume:
+            description: A RecoveredVolume is a volume that has been filled from a backup.
+            properties:
+                backup:
+                    $ref: '#/components/schemas/Backup'
+                deferred:
+                    description: Deferred is set if the backup is only loaded when the volume's jail starts, as a dump has to be.
+                    type: boolean
+                identity:
+                    $ref: '#/components/schemas/VolumeIdentity'
+                    description: Identity has the Series of the backup as its ID, unless this is another volume than the one that was backed up.
+                kept:
+                    description: Kept is the snapshot of the content that was replaced, if there was any.
+                    type: string
+                name:
+                    type: string
+            required:
+                - backup
+                - identity
+                - name
             type: object
         Refused:
             properties: {}
@@ -1286,6 +1307,29 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: LockApplication holds the advisory lock of an application until the client closes the connection
+    /disk:
+        get:
+            description: ""
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Disk'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Disk'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ""
     /images:
         get:
             description: GetImages lists []Image, sorted by name. It waits for the host.
@@ -2396,38 +2440,9 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes
-    /volumes/{name}/backups/recover:
-        post:
-            description: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it. The response is a Recovered. A control plane takes the Secret from the jail of a volume whose node is lost. It also recovers the volumes that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume whose data is discarded. It sends the node the lowest ?epoch=.
-            parameters:
-                - in: path
-                  name: name
-                  required: true
-                  schema:
-                    type: string
-            responses:
-                "200":
-                    content:
-                        application/json:
-                            schema:
-                                $ref: '#/components/schemas/Recovered'
-                        application/yaml:
-                            schema:
-                                $ref: '#/components/schemas/Recovered'
-                    description: See the description of the endpoint
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: '#/components/schemas/Error'
-                        application/yaml:
-                            schema:
-                                $ref: '#/components/schemas/Error'
-                    description: An error
-            summary: RecoverVolume creates a volume from the backup ?backup=, or from the latest one, before any jail starts on it
     /volumes/{name}/backups/restore:
         post:
-            description: RestoreBackup is like RestoreVolume, for the backup ?backup=.
+            description: RestoreBackup fills a volume from the backup ?backup=, or from the latest one of the volume ?from=, which is by default itself. A volume that exists or was lost keeps its identity. Any other is new, and leaves the original alone, unless ?takeOver=true. ?replace=true allows existing data to be replaced by the latest backup, or by that of another volume, and ?allowUnencrypted=true a dataset without encryption. The response is a Recovered. With a lost volume, a control plane also restores those that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume whose data is discarded. It sends the node the lowest ?epoch=.
             parameters:
                 - in: path
                   name: name
@@ -2439,10 +2454,10 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Restored'
+                                $ref: '#/components/schemas/Recovered'
                         application/yaml:
                             schema:
-                                $ref: '#/components/schemas/Restored'
+                                $ref: '#/components/schemas/Recovered'
                     description: See the description of the endpoint
                 default:
                     content:
@@ -2453,7 +2468,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: RestoreBackup is like RestoreVolume, for the backup ?backup=
+            summary: RestoreBackup fills a volume from the backup ?backup=, or from the latest one of the volume ?from=, which is by default itself
     /volumes/{name}/backups/verify:
         post:
             description: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup that were used.

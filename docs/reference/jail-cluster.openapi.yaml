@@ -431,6 +431,8 @@ components:
                     $ref: '#/components/schemas/Access'
                 generation:
                     type: integer
+                image:
+                    type: string
                 ports:
                     items:
                         $ref: '#/components/schemas/Port'
@@ -564,6 +566,8 @@ components:
             properties:
                 address:
                     type: string
+                approvalObstacle:
+                    type: string
                 brokenPaths:
                     items:
                         $ref: '#/components/schemas/BrokenPath'
@@ -578,6 +582,8 @@ components:
                     $ref: '#/components/schemas/Resources'
                 cordoned:
                     type: boolean
+                disk:
+                    $ref: jail-agent.openapi.yaml#/components/schemas/Disk
                 images:
                     items:
                         type: string
@@ -706,6 +712,8 @@ components:
                     $ref: '#/components/schemas/Resources'
                 delta:
                     $ref: '#/components/schemas/Delta'
+                disk:
+                    $ref: jail-agent.openapi.yaml#/components/schemas/Disk
                 encrypted:
                     type: boolean
                 errors:
@@ -2413,35 +2421,6 @@ paths:
             security:
                 - certificate:
                     - operator
-    /nodes/{node}/volumes/{name}/backups/recover:
-        parameters:
-            - in: path
-              name: node
-              required: true
-              schema:
-                type: string
-            - in: path
-              name: name
-              required: true
-              schema:
-                type: string
-        post:
-            responses:
-                2XX:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
-                    description: Success
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
-                    description: An error
-            security:
-                - certificate:
-                    - operator
     /nodes/{node}/volumes/{name}/backups/restore:
         parameters:
             - in: path
@@ -2460,7 +2439,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Restored
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
                     description: Success
                 default:
                     content:
@@ -3349,30 +3328,6 @@ paths:
             security:
                 - certificate:
                     - operator
-    /volumes/{name}/backups/recover:
-        parameters:
-            - in: path
-              name: name
-              required: true
-              schema:
-                type: string
-        post:
-            responses:
-                2XX:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
-                    description: Success
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
-                    description: An error
-            security:
-                - certificate:
-                    - operator
     /volumes/{name}/backups/restore:
         parameters:
             - in: path
@@ -3386,7 +3341,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Restored
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Recovered
                     description: Success
                 default:
                     content:

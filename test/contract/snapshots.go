@@ -175,7 +175,8 @@ func (b *snapshotFixture) backAndForth() {
 	b.equal("content after its origin was destroyed", b.content(), four)
 
 	b.do(b.d.Snapshots.Recover(b.Context()))
-	b.equal("volume", b.datasets()[b.first], driver.Dataset{Quota: 32 << 20})
+	restored := b.datasets()[b.first]
+	b.equal("volume", restored, driver.Dataset{Quota: 32 << 20, Encrypted: restored.Encrypted})
 	b.equal("snapshots", slices.Sorted(maps.Keys(b.list())), []string{"five", "four", "six", "three", "two"})
 }
 

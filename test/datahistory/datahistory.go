@@ -2,6 +2,7 @@
 // a cluster and a real one get the same histories.
 //
 // An acknowledged row may only be lost by a command that says it goes back, or with its node since the last backup.
+// Routine work must not restart the database, and keel status must agree with its client.
 package datahistory
 
 import (
@@ -18,6 +19,20 @@ type World interface {
 	Running() []string
 	// Append waits for the database on a node, adds a row, and returns all.
 	Append(node string, row int) []int
+	// Process identifies the run of the database on a node.
+	Process(node string) string
+	// AwaitStatus waits until keel status reports a problem whose title matches an expression, or with "" none.
+	AwaitStatus(problem string)
+
+	// Drill restores a backup on a spare host, which then backs up its copy to the same repository.
+	Drill(id string)
+	// Copy restores the latest backup under another name, and removes that again.
+	Copy()
+	ChangeCredentials()
+	// UpdateAndUndo changes the credentials in between, and checks that the new ones stay.
+	UpdateAndUndo()
+	// AddVolume starts another jail on a new volume with backups, and removes both again.
+	AddVolume()
 
 	Scale(replicas int)
 	Snapshot() (name string)
@@ -59,8 +74,9 @@ type history struct {
 	rows     []int // that must be there
 	backedUp []int // that the latest backup has, whoever has made it
 
-	snapshots map[string][]int
-	backups   map[string][]int
+	snapshots  map[string][]int
+	backups    map[string][]int
+	lastBackup string
 }
 
 type step struct {
@@ -75,6 +91,8 @@ func alphabet() []step {
 	oneAway := func(h *history) bool { return h.away != "" }
 	hasSnapshot := func(h *history) bool { return h.hasData() && len(h.snapshots) > 0 }
 
+	isHealthy := func(h *history) bool { return allHere(h) && h.shouldRun() }
+
 	// rapid prefers the first ones.
 	return []step{
 		{"declare lost and recover", oneAway, (*history).declareLost},
@@ -82,16 +100,33 @@ func alphabet() []step {
 		{"restore the control plane", always, func(h *history) { h.RestoreStore(h.away) }},
 		{"lose a node", allHere, (*history).lose},
 		{"return the node", oneAway, (*history).returnNode},
-		{"back up", (*history).hasData, (*history).backUp},
+		{"drill", always, harmless(func(h *history) { h.Drill(h.lastBackup) })},
+		{"change the credentials", (*history).hasData, harmless((*history).ChangeCredentials)},
+		{"make a staging copy", (*history).hasData, harmless((*history).Copy)},
+		{"update and undo", isHealthy, (*history).UpdateAndUndo},
+		{"add a volume", allHere, harmless((*history).AddVolume)},
+		{"back up", (*history).hasData, harmless((*history).backUp)},
 		{"back up the control plane", always, (*history).BackUpStore},
 		{"scale", (*history).hasData, (*history).scale},
 		{"snapshot", (*history).hasData, func(h *history) { h.snapshots[h.Snapshot()] = slices.Clone(h.rows) }},
 		{"restore a snapshot", hasSnapshot, func(h *history) { h.goBack(h.snapshots, h.RestoreSnapshot) }},
 		{"restore a backup", (*history).hasData, func(h *history) { h.goBack(h.backups, h.RestoreBackup) }},
 		{"drain", (*history).hasData, func(h *history) { h.arrive(h.Drain(h.home)) }},
-		{"verify", (*history).shouldRun, (*history).Verify},
+		{"verify", (*history).shouldRun, harmless((*history).Verify)},
 		{"fill the disk", (*history).hasData, (*history).fillDisk},
 		{"damage the data", (*history).shouldRun, (*history).damage},
+	}
+}
+
+// harmless requires a step to leave the database running.
+func harmless(do func(*history)) func(*history) {
+	return func(h *history) {
+		before := h.Process(h.home)
+		do(h)
+
+		if h.shouldRun() && h.Process(h.home) != before {
+			h.Fatal("the database was restarted")
+		}
 	}
 }
 
@@ -117,6 +152,7 @@ func Run(t *rapid.T, w World) {
 		t.Logf("step: %s; the data is on %s, and %q is away", next.name, h.home, h.away)
 		next.do(h)
 		h.check()
+		h.checkStatus()
 	}
 
 	h.finish()
@@ -144,6 +180,17 @@ func (h *history) check() {
 	}
 }
 
+func (h *history) checkStatus() {
+	switch {
+	case h.away == "":
+		h.AwaitStatus("")
+	case !h.hasData() && h.replicas > 0:
+		h.AwaitStatus("Service (unavailable|may be down)")
+	default:
+		h.AwaitStatus("Node (down|lost)|Volume lost")
+	}
+}
+
 func common(a, b []int) []int {
 	return slices.DeleteFunc(slices.Clone(a), func(row int) bool { return !slices.Contains(b, row) })
 }
@@ -155,7 +202,8 @@ func (h *history) scale() {
 
 func (h *history) backUp() {
 	h.backedUp = slices.Clone(h.rows)
-	h.backups[h.BackUp()] = h.backedUp
+	h.lastBackup = h.BackUp()
+	h.backups[h.lastBackup] = h.backedUp
 }
 
 func (h *history) goBack(states map[string][]int, restore func(string)) {
@@ -218,6 +266,7 @@ func (h *history) returnNode() {
 func (h *history) fillDisk() {
 	defer h.FillDisk(h.home)()
 
+	h.AwaitStatus("Disk full")
 	h.backUp()
 	h.move()
 }

@@ -62,7 +62,7 @@ func (s *dataStory) check() {
 	s.prints(replicate+"; "+volumeGUID, `\A`+s.guid+`\z`)
 }
 
-func (s *dataStory) rememberBackup() { s.remember("restore files --yes --from-backup " + s.backUp()) }
+func (s *dataStory) rememberBackup() { s.remember("restore files --yes " + s.backUp()) }
 
 func (s *dataStory) remember(args string) {
 	s.states = append(s.states, earlierState{rows: s.rows, restore: "keel volume " + args})

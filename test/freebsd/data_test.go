@@ -109,7 +109,7 @@ func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
 	h.run("keel delete jail store --wait; keel volume rm rows --yes")
 	observer.expectOnly("captured")
 
-	h.prints("keel volume recover rows --secret backups --yes", "recovered rows from backup")
+	h.prints("keel volume restore rows --secret backups --take-over --yes", "restored rows from backup")
 	h.run("keel apply -f store.yaml --wait")
 	observer.check()
 }

@@ -277,7 +277,7 @@ func TestPool_backupKeepsLinksAndIsConfined(t *testing.T) {
 	h.run("cd " + volumeDir + "; ln rows link; mkfifo fifo; setextattr user note top .")
 	backup := h.backUp()
 
-	h.run("cd " + volumeDir + "; rm *; rmextattr user note .; keel volume restore files --from-backup --yes " + backup)
+	h.run("cd " + volumeDir + "; rm *; rmextattr user note .; keel volume restore files --yes " + backup)
 	h.run("cd " + volumeDir + "; test rows -ef link; test -p fifo; getextattr user note .")
 	h.eventually(hasItsRow + "; ! mount -v | grep keel-sandboxes")
 }

@@ -260,7 +260,7 @@ func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
 	first.eventually("! " + observer.client + " get http://store")
 	observer.expectOnly("captured")
 
-	first.prints(operator+"keel volume recover store-0-rows --yes", "jail store-0 is ready on node-0")
+	first.prints(operator+"keel volume restore store-0-rows --yes", "jail store-0 is ready on node-0")
 	observer.check()
 
 	t.Log("it returns")

@@ -92,7 +92,7 @@ var appImages = map[string]struct {
 	"mariadb":     {layers: []string{"apps-root/mariadb"}, volume: "/var/lib/mysql"},
 	"mediawiki":   {layers: []string{"more-apps-root/mediawiki"}, volume: "/etc/mediawiki"},
 	"nginx":       {layers: []string{"jails-root/nginx"}},
-	"postgres":    {layers: []string{"jails-root/postgres"}, volume: "/var/lib/postgresql/data", stopSignal: "SIGINT"},
+	"postgres":    {layers: []string{"jails-root/postgres", "dumps-root/dumps"}, volume: "/var/lib/postgresql/data", stopSignal: "SIGINT"},
 	"powerdns":    {layers: []string{"jails-root/postgres", "apps-root/powerdns"}},
 	"prometheus":  {layers: []string{"more-apps-root/prometheus"}, volume: "/prometheus"},
 	"pushgateway": {layers: []string{"more-apps-root/pushgateway"}},
@@ -255,7 +255,7 @@ func (d deployment) liveThroughChanges() {
 	d.has("note-1 note-2")
 
 	d.Log("a restore")
-	d.sh("keel volume restore " + volume + " " + backup + " --from-backup --yes")
+	d.sh("keel volume restore " + volume + " " + backup + " --yes")
 	d.has("note-1")
 }
 

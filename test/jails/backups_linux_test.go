@@ -22,7 +22,8 @@ const (
 // startS3 runs SeaweedFS with the credentials of the example.
 func startS3(h host) {
 	h.write("/root/s3.json", `{"identities": [{"name": "keel", "actions": ["Admin", "Read", "Write", "List"],
-		"credentials": [{"accessKey": "example-key", "secretKey": "example-secret"}]}]}`)
+		"credentials": [{"accessKey": "example-key", "secretKey": "example-secret"},
+		{"accessKey": "second-key", "secretKey": "second-secret"}, {"accessKey": "cluster-key", "secretKey": "cluster-secret"}]}]}`)
 
 	h.sh(`mkdir /srv/s3; systemd-run -u s3 weed server -dir /srv/s3 -ip 192.0.2.2 -s3 -s3.config /root/s3.json \
 		-master.volumeSizeLimitMB 100 -volume.max 50 -master.telemetry=false`)
@@ -91,13 +92,13 @@ func TestBackups(t *testing.T) {
 	observer.check()
 
 	peer.sh("systemctl stop rows")
-	node.prints(node.commands(backupGuide, "Go back to a backup"), "restored postgres-data; the previous content is in")
-	node.fails("keel volume recover postgres-data --secret backups --yes", "exists, and belongs to jail postgres")
+	node.prints(node.commands(backupGuide, "Go back to a backup"), "restored postgres-data .*; the previous content is in")
+	node.fails("keel volume restore postgres-data --take-over --yes", "exists, and belongs to jail postgres")
 
 	t.Log("the host is lost")
 	network.Cut(t, node.Host)
 
-	spare.prints(spare.commands(lostNodeGuide, "Recover after losing a host"), "recovered postgres-data from backup")
+	spare.prints(spare.commands(lostNodeGuide, "Recover after losing a host"), "restored postgres-data from backup")
 
 	psql := strings.Replace(observer.psql, "192.0.2.1", "192.0.2.3", 1)
 	peer.eventually(psql + " -c 'table rows' >found")
@@ -113,12 +114,12 @@ func testBadBackups(node host) {
 
 	node.fails(apply("s|s3:http.*|rclone:x|"), "must have a RESTIC_REPOSITORY that begins with")
 
-	node.sh(apply("s|change-this-too|incorrect|"))
+	node.fails(apply("s|change-this-too|incorrect|"), "wrong password")
 	node.fails("keel volume backup postgres-data", "wrong password")
 	node.prints("keel get volumes", "Z .*wrong password")
 
 	// On a host, a Secret can change after the jail was admitted.
-	node.sh(apply("s|s3:http.*|/etc/cron.d|; /AWS_/d"))
+	node.fails(apply("s|s3:http.*|/etc/cron.d|; /AWS_/d"), "--allow-backup-path")
 	node.fails("keel volume backup postgres-data", "--allow-backup-path")
 
 	node.sh(apply(""))
@@ -129,7 +130,7 @@ func testBadBackups(node host) {
 		sigkillAgent + "; pkill -CONT -x restic || :")
 	node.eventually("! pgrep -x restic")
 	node.eventually("keel volume backup postgres-data")
-	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[3-5]$")
+	node.prints("ls /var/db/keel/data/snapshots; keel volume backups postgres-data | grep -c true", "^[3-6]$")
 
 	node.Log("a change that keeps the size and the time of its file")
 

@@ -73,8 +73,8 @@ func TestRestore_onAFullDisk(t *testing.T) {
 
 	const (
 		identity    = "keel exec app -- md5sum /data/rows; keel get jails app -o yaml | grep ^pid"
-		restore     = "keel volume restore data $(keel volume backups data | awk 'END { print $1 }') --from-backup --yes"
-		recoverData = "keel volume recover data --secret backups --yes"
+		restore     = "keel volume restore data $(keel volume backups data | awk 'END { print $1 }') --yes"
+		recoverData = "keel volume restore data --secret backups --take-over --yes"
 		leftovers   = "find /var/db/keel/data/.tmp /var/db/keel/data/snapshots -mindepth 1"
 	)
 
@@ -97,7 +97,7 @@ func TestRestore_onAFullDisk(t *testing.T) {
 	node.fails(recoverData, "not enough space")
 	node.fails(apply, "is part of a move")
 
-	node.sh("rm /var/db/keel/filler; " + recoverData + "; keel volume recover spool --secret backups --yes")
+	node.sh("rm /var/db/keel/filler; " + recoverData + "; keel volume restore spool --secret backups --take-over --yes")
 	node.sh(apply + " --wait")
 	node.prints(identity, "^"+strings.Split(before, "\n")[0])
 	node.prints("keel exec app -- sh -c 'ls -A /data; ls -A /spool; stat -c %a /spool'", "^rows\n1770$")

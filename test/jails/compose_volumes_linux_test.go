@@ -113,14 +113,14 @@ func TestCompose_volumesWithFailovers(t *testing.T) {
 	c.nodes = []host{c.nodes[0], c.nodes[2]}
 
 	c.eventually(asOperator + "keel cluster declare-lost node-2")
-	c.sh(asOperator + "(keel volume recover notes-data --yes || true; touch recovered) >log 2>&1 &")
+	c.sh(asOperator + "(keel volume restore notes-data --yes || true; touch recovered) >log 2>&1 &")
 	c.nodes[1].sh(`timeout 60 sh -c 'until pgrep -f "restic.* restor[e]"; do sleep 0.05; done'`)
 	c.failOver()
 	c.eventually("test -e recovered")
 	t.Log(c.sh("cat log"))
 
-	c.eventually(asOperator + "keel get volumes notes-data | grep node-3 || keel volume recover notes-data --yes")
-	c.sh(asOperator + "keel volume recover notes-pages --yes")
+	c.eventually(asOperator + "keel get volumes notes-data | grep node-3 || keel volume restore notes-data --yes")
+	c.sh(asOperator + "keel volume restore notes-pages --yes")
 	expectNoLoss(3)
 
 	c.sh(asOperator + "keel cluster uncordon node-1; cd notes; keel compose up --wait")

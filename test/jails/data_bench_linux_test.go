@@ -107,7 +107,7 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 				latest := node.sh("keel volume backups data | awk 'END { print $1 }'")
 
 				measure("restore-restic", plain+"restic restore latest --target /var/db/keel/plain; sync -f /var/db/keel", "rm -r /var/db/keel/plain")
-				measure("restore-keel", "keel volume restore data --from-backup --yes "+latest, "rm -r /var/db/keel/data/snapshots/*")
+				measure("restore-keel", "keel volume restore data --yes "+latest, "rm -r /var/db/keel/data/snapshots/*")
 
 				// The repositories are in memory.
 				for _, name := range []string{"plain", "keel"} {

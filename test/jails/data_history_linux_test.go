@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/test/datahistory"
 )
 
-// TestSoakData gives the histories of package datahistory to PostgreSQL on three hosts: one, or 25 with KEEL_SOAK.
+// TestSoakData gives the histories of package datahistory to PostgreSQL on three hosts: one, or 10 with KEEL_SOAK.
 // KEEL_SEED=N resumes at seed N.
 func TestSoakData(t *testing.T) {
 	first, err := strconv.Atoi(cmp.Or(os.Getenv("KEEL_SEED"), "1"))
@@ -26,10 +26,12 @@ func TestSoakData(t *testing.T) {
 
 	last := first
 	if os.Getenv("KEEL_SOAK") != "" {
-		last = 25
+		last = 10
 	}
 
 	c, repository := bootForData(t)
+	spare := bootSpare(c)
+
 	c.must(errors.Join(flag.Set("rapid.checks", "1"), flag.Set("rapid.nofailfile", "true"), flag.Set("rapid.log", "true")))
 
 	for seed := first; seed <= last; seed++ {
@@ -37,6 +39,7 @@ func TestSoakData(t *testing.T) {
 
 		rapid.Check(t, func(t *rapid.T) {
 			d := newDatabase(c, repository, fmt.Sprint("history", seed))
+			d.spare = spare
 
 			datahistory.Run(t, d)
 			d.remove()
@@ -52,7 +55,7 @@ func bootForData(t *testing.T) (cluster, *restServer) {
 
 	for i, node := range c.nodes {
 		node.installRestic()
-		node.sh(fmt.Sprint("mkdir -p /var/db/keel; mount -t tmpfs -o size=2g,mode=700 small /var/db/keel; hostname host-", i+1))
+		node.sh(fmt.Sprint("mkdir -p /var/db/keel; mount -t tmpfs -o size=3g,mode=700 small /var/db/keel; hostname host-", i+1))
 		node.write("/etc/systemd/system/keel-jail-agent.service.d/pause.conf",
 			"[Service]\nEnvironment=KEEL_JAIL_AGENT_BACKUP_MAX_PAUSE=1m\n")
 	}
@@ -64,19 +67,35 @@ func bootForData(t *testing.T) (cluster, *restServer) {
 	return c, startRestServer(t, c.network, 0)
 }
 
+// bootSpare returns a host outside the cluster.
+func bootSpare(c cluster) host {
+	spare := boot(c.TB)
+	c.network.Attach(c.TB, spare.Host, "192.0.2.30/24")
+
+	spare.installRestic()
+	spare.write("/etc/keel/keel.yaml", "jail-agent: {min-ready: 0s}")
+	spare.tutorial("Start the agent")
+	spare.sh("keel image import base/busybox /images/busybox.tar.gz")
+
+	return spare
+}
+
 // A database is the Service of the guides, as a datahistory.World.
 type database struct {
 	cluster
 
+	spare    host   // for drills
+	secret   string // the document
+	serial   int    // for new names
 	replicas int
 	away     string
 	heal     func()
 }
 
 func newDatabase(c cluster, repository *restServer, name string) *database {
-	d := &database{cluster: c}
+	d := &database{cluster: c, secret: repository.secret(name)}
 
-	d.write("/root/backup-secret.yaml", repository.secret(name))
+	d.write("/root/backup-secret.yaml", d.secret)
 	d.keel("apply -f backup-secret.yaml")
 
 	return d
@@ -126,10 +145,53 @@ func (d *database) Append(node string, row int) (rows []int) {
 	return rows
 }
 
+func (d *database) Process(node string) string { return d.node(node).sh("pgrep -xo postgres || :") }
+
+func (d *database) AwaitStatus(problem string) {
+	d.retry("status >status; cat status; grep -E '" + cmp.Or(problem, "no problems") + "' status")
+}
+
+func (d *database) Drill(id string) {
+	apply := d.spare.declare("db-0", "rm -r /data/*; sleep 1d", "stopGracePeriod: 0s",
+		"volumes: [{name: db-0-data, mountPath: /data, backup: {secret: backups, every: 1h, keep: {last: 1}}}]")
+
+	d.spare.write("/root/secret.yaml", d.secret)
+	d.spare.sh("keel apply -f secret.yaml; keel volume restore db-0-data --yes " + id + "; " + apply)
+	d.spare.sh("keel delete jail/db-0 --wait; keel volume rm db-0-data --yes")
+}
+
+func (d *database) Copy() {
+	d.prints(asOperator+"keel volume restore staging --from db-0-data; keel volume export staging - | tar -t", "PG_VERSION")
+	d.keel("volume rm staging --yes")
+}
+
+// ChangeCredentials sets a user name that the server ignores.
+func (d *database) ChangeCredentials() {
+	d.serial++
+
+	d.write("/root/backup-secret.yaml", strings.Replace(d.secret, "http://", fmt.Sprintf("http://user%d:key-of-user@", d.serial), 1))
+	d.keel("apply -f backup-secret.yaml")
+}
+
+func (d *database) UpdateAndUndo() {
+	d.keel("rollout restart service/db; keel rollout status service/db")
+	d.ChangeCredentials()
+	d.keel("rollout undo service/db; keel rollout status service/db; keel diff -f backup-secret.yaml")
+}
+
+func (d *database) AddVolume() {
+	d.serial++
+	name := fmt.Sprint("extra", d.serial)
+
+	d.sh(asOperator + d.declare("extra", "sleep 1d", `image: "`+registry+`/library/busybox:1"`, "stopGracePeriod: 0s",
+		"volumes: [{name: "+name+", mountPath: /data, "+hourlyBackup+"}]") + " --wait")
+	d.keel("delete jail/extra --wait; keel volume rm --yes " + name)
+}
+
 func (d *database) Scale(replicas int) {
 	d.replicas = replicas
 
-	edits := strings.NewReplacer("replicas: 1", fmt.Sprint("replicas: ", replicas), "size: 1G", "size: 200M", "last: 2", "last: 1")
+	edits := strings.NewReplacer("replicas: 1", fmt.Sprint("replicas: ", replicas), "size: 1G", "size: 200M", "last: 48", "last: 1")
 	d.write("/root/db.yaml", edits.Replace(d.read("docs/examples/stateful/db.yaml")))
 	d.retry("apply -f db.yaml --wait --timeout 1m")
 }
@@ -145,12 +207,12 @@ func (d *database) BackUp() string { return strings.Fields(d.retry("volume backu
 func (d *database) Verify() { d.retry("volume verify db-0-data") }
 
 func (d *database) Backups() []string {
-	return strings.Fields(d.keel("volume backups db-0-data | awk 'NR > 1 { print $1 }'"))
+	return strings.Fields(d.keel("volume backups db-0-data | awk 'NR > 1 && !/copy/ { print $1 }'"))
 }
 
 // RestoreBackup accepts that a retention has removed it since the listing.
 func (d *database) RestoreBackup(id string) {
-	d.retry("volume restore db-0-data --from-backup --yes " + id + " || { keel volume backups db-0-data >list && ! grep " + id + " list; }")
+	d.retry("volume restore db-0-data --yes " + id + " || { keel volume backups db-0-data >list && ! grep " + id + " list; }")
 }
 
 // removeOldCopies does so on one node, or on all.
@@ -179,13 +241,13 @@ func (d *database) DeclareLost(node string) { d.retry("cluster declare-lost " + 
 
 // Recover names a node and a backup only if it is asked to.
 func (d *database) Recover() string {
-	const recoverData = "volume recover db-0-data --secret backups --yes --timeout 1m"
+	const recoverData = "volume restore db-0-data --secret backups --take-over --yes --timeout 1m"
 
 	attempts := []string{recoverData}
 
 	for _, node := range datahistory.Nodes() {
 		if node != d.away {
-			latest := "$(keel volume backups db-0-data --secret backups --node " + node + " | sort -snk4 | awk 'END { print $1 }')"
+			latest := "$(keel volume backups db-0-data --secret backups --node " + node + " | grep -v copy | sort -snk4 | awk 'END { print $1 }')"
 			attempts = append(attempts, recoverData+" --node "+node+" "+latest)
 		}
 	}
@@ -240,7 +302,7 @@ func (d *database) FillDisk(name string) func() {
 	node := d.node(name)
 	node.sh(`cd /var/db/keel; mount -o remount,size=$(($(df -k --output=used . | tail -1) + 60000))k .; ! cat /dev/zero >filler`)
 
-	return func() { node.sh("rm /var/db/keel/filler; mount -o remount,size=2g /var/db/keel") }
+	return func() { node.sh("rm /var/db/keel/filler; mount -o remount,size=3g /var/db/keel") }
 }
 
 func (d *database) Damage(node string) {

@@ -87,13 +87,13 @@ func testDump(node host, name, client string) {
 
 	backup := strings.Fields(node.sh("keel volume backup " + volume))[2]
 
-	node.sh(sql("insert into notes values (2)") + "keel volume restore --from-backup --yes " + volume + " " + backup + "; " + apply)
+	node.sh(sql("insert into notes values (2)") + "keel volume restore --yes " + volume + " " + backup + "; " + apply)
 	node.prints(sql("select n from notes"), "^1$")
 
 	node.Log("a new host")
 	node.sh("keel delete --wait jail/" + name + "; keel volume rm --yes " + volume)
 	node.fails(apply, "is new here, but has backups")
-	node.prints("keel volume recover --yes "+volume, "from backup "+backup+".*loaded when its jail starts")
+	node.prints("keel volume restore --yes "+volume, "from backup "+backup+".*loaded when its jail starts")
 	node.sh(apply)
 	node.prints(sql("select n from notes"), "^1$")
 
@@ -102,21 +102,23 @@ func testDump(node host, name, client string) {
 }
 
 func testBadDumps(node host, repository *restServer) {
-	declare := func(dump, restore string) {
-		node.sh(node.declare("app", "exec sleep 1d", `readinessProbe: {exec: {command: ["true"]}, timeoutSeconds: 9}`,
+	apply := func(dump, restore string) string {
+		return node.declare("app", "exec sleep 1d", `readinessProbe: {exec: {command: ["true"]}, timeoutSeconds: 9}`,
 			fmt.Sprintf("volumes: [{name: data, mountPath: /data, backup: {secret: backups, every: 1h, "+
-				"dump: {command: [sh, -c, %q], restore: [sh, -c, %q]}}}]", dump, restore)) + " --wait")
+				"dump: {command: [sh, -c, %q], restore: [sh, -c, %q]}}}]", dump, restore)) + " --wait"
 	}
+
+	declare := func(dump, restore string) { node.sh(apply(dump, restore)) }
 
 	node.sh("keel image import base/busybox /images/busybox.tar.gz")
 
-	declare("seq 100000; exit 3", "cat")
+	node.fails(apply("seq 100000; echo no such table >&2; exit 3", "cat"), "no such table")
 	node.fails("keel volume backup data", "dump of volume data has failed: sh exited with status 3")
 
-	declare("true", "cat")
-	node.fails("keel volume backup data", "has printed nothing")
+	node.fails(apply("true", "cat"), "has printed nothing")
 
-	declare("seq 100000; test -e /data/once && exit 1; touch /data/once; sleep 1000", "cat")
+	node.sh("touch " + volumeDirectory + "/once")
+	node.fails(apply("seq 100000; test -e /data/once && exit 1; touch /data/once; sleep 1000", "cat"), "status 1")
 
 	for _, fault := range []string{sigkillAgent, "keel restart app"} {
 		node.sh("rm -f " + volumeDirectory + "/once; keel volume backup data >/dev/null 2>&1 & " +
@@ -124,7 +126,7 @@ func testBadDumps(node host, repository *restServer) {
 		node.eventually("! pgrep -x restic && keel get jails app | grep Running")
 	}
 
-	node.prints("keel volume backups data | wc -l", "^1$")
+	node.prints("keel volume backups data", "^no backups yet$")
 
 	declare("seq 3000000", "head -1 >/data/rows")
 	backup := strings.Fields(node.sh("keel volume backup data"))[2]
@@ -133,6 +135,6 @@ func testBadDumps(node host, repository *restServer) {
 	node.prints("curl -s 127.0.0.1:7623/metrics", `verify_failing\{volume="data"\} 1`)
 
 	declare("seq 3000000", "cat >/data/rows; exit 4")
-	node.fails("keel volume restore data --from-backup --yes "+backup, "exited with status 4")
+	node.fails("keel volume restore data --yes "+backup, "exited with status 4")
 	node.prints("keel exec app -- ls /data", "^once$")
 }

@@ -45,6 +45,7 @@ func TestVolumeIdentity(t *testing.T) {
 
 	t.Log("a full disk")
 	node.sh("! cat /dev/zero >/var/db/keel/filler")
+	node.fails("keel status", "Disk full")
 	node.prints("keel volume export data - | tar -xO", "precious")
 	node.prints("keel stop app; keel volume backup data; rm /var/db/keel/filler; "+start, "created backup")
 
@@ -52,8 +53,8 @@ func TestVolumeIdentity(t *testing.T) {
 	node.sh("cp " + dataset + "/identity.json clone; keel volume backup data; systemctl stop keel-jail-agent")
 	node.sh("cp clone " + dataset + "/identity.json; systemctl start keel-jail-agent")
 	node.eventually("keel volume backup data")
-	node.eventually("keel get volumes | grep 'as a cloned disk would'")
-	node.fails("keel restart app", "cloned disk")
+	node.eventually("keel status | grep 'two writers'")
+	node.sh("keel restart app --wait")
 	node.prints(read, "precious")
 	node.sh("keel volume promote data --yes; keel volume backup data")
 
@@ -64,13 +65,13 @@ func TestVolumeIdentity(t *testing.T) {
 	node.sh(forget)
 	node.prints(`export RESTIC_REPOSITORY=/srv/backups/app RESTIC_PASSWORD=change-this-too
 		`+strings.ReplaceAll(node.commands(lostNodeGuide, "With only the repository"), "shop", "app"),
-		`(?s)\ndata +\w{8} +app .*\nlog .*recovered data .*recovered log`)
+		`(?s)\ndata +\w{8} +app .*\nlog .*restored data .*restored log`)
 	node.prints(apply+" >/dev/null 2>&1; "+read, "^precious$")
 
 	t.Log("an empty start")
 	node.sh(forget)
 	node.fails(apply, "is new here, but has backups")
-	node.sh("keel volume promote data --empty --yes; keel volume recover log --yes; " + apply)
+	node.sh("keel volume promote data --empty --yes; keel volume restore log --yes; " + apply)
 	node.prints("keel exec app -- ls /data", "^$")
 }
 
@@ -120,7 +121,7 @@ func TestVolumeCopies(t *testing.T) {
 	_, _ = d.try(asOperator + "keel apply -f db.yaml --timeout 5s")
 	d.retry("get jails | grep 'is new here, but has backups'")
 
-	d.keel("volume recover db-0-data --yes")
+	d.keel("volume restore db-0-data --yes")
 
 	if rows := d.Append(d.home(), 4); !slices.Equal(slices.Compact(rows), []int{1, 2, 3, 4}) {
 		t.Errorf("the rows are %v", rows)

@@ -125,7 +125,7 @@ func (n *fileNeighbour) round(seed int) {
 	// In each pair, the second command brings back what the first has stored.
 	ways := [][2]string{
 		{"keel volume snapshot hostile --max-pause 1m >made", "keel volume restore hostile --yes $(grep -Eo '[0-9-]+-manual' made)"},
-		{"keel volume backup hostile >made", "keel volume restore hostile --yes --from-backup $(cut -d' ' -f3 made)"},
+		{"keel volume backup hostile >made", "keel volume restore hostile --yes $(cut -d' ' -f3 made)"},
 		{"keel volume export hostile made --max-pause 1m", "keel volume import hostile made --replace"},
 		{fmt.Sprint("keel volume move --discard-snapshots hostile node-", 2-n.at), ""},
 	}

@@ -30,7 +30,7 @@ func TestBackups_insideAUserNamespace(t *testing.T) {
 	h.sh(`keel exec db -- sh -c 'echo saved >/data/row; chown 70 /data/row'
 		keel volume backup data
 		keel exec db -- rm /data/row
-		keel volume restore data "$(keel volume backups data | awk 'END { print $1 }')" --from-backup --yes`)
+		keel volume restore data "$(keel volume backups data | awk 'END { print $1 }')" --yes`)
 
 	h.prints("keel exec db -- sh -c 'cat /data/row; stat -c %u /data/row'", "^saved\n70$")
 }

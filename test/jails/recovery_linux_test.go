@@ -74,7 +74,7 @@ func TestLostNode(t *testing.T) {
 	// Only the rows of the backup, and those from now on, have to survive.
 	client.sh("cp backed-up rows.acknowledged")
 
-	c.prints(follow("Recover the volume"), `recovered db-0-data on node-2 from backup \w{8}, (?s:.*)db-0 is ready on node-2`)
+	c.prints(follow("Recover the volume"), `restored db-0-data on node-2 from backup \w{8}, (?s:.*)db-0 is ready on node-2`)
 	observer.check()
 	old.sh("pgrep -x postgres")
 
@@ -98,7 +98,7 @@ func TestLostNode(t *testing.T) {
 	client.sh("TOKEN=" + c.sh(asOperator+"keel cluster token") + "\n" + c.commands(clusterGuide, "Join with the new key"))
 	c.eventually(asOperator + "keel get nodes -o wide | grep 'Alive.* 0/8 '")
 
-	c.prints(follow("Recover in a new cluster"), "recovered db-0-data on node-1")
+	c.prints(follow("Recover in a new cluster"), "restored db-0-data on node-1")
 
 	server := observer.psql[:strings.LastIndex(observer.psql, " ")+1] + c.databaseAddress()
 	client.eventually(server + " -c 'table rows' >found")
@@ -107,7 +107,7 @@ func TestLostNode(t *testing.T) {
 
 // testFailedRecoveries leaves the volume on its lost node.
 func testFailedRecoveries(c cluster) {
-	const recoverVolume = asOperator + "keel volume recover db-0-data --yes"
+	const recoverVolume = asOperator + "keel volume restore db-0-data --yes"
 
 	destination := c.nodes[1]
 

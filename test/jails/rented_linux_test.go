@@ -96,7 +96,7 @@ func (r *rented) addNote(via int) {
 
 func TestRentedServers(t *testing.T) {
 	t.Parallel()
-	parts.Need(t, "pebble", "weed", "apps-root")
+	parts.Need(t, "pebble", "weed", "apps-root", "dumps-root")
 
 	r := &rented{}
 	r.cluster = cluster{host: host{TB: t}, network: rentedNetwork(t), nodes: make([]host, 3)}
@@ -128,6 +128,36 @@ func TestRentedServers(t *testing.T) {
 	}
 
 	r.prints(countOrders, "^"+orders+"$")
+
+	r.retireLeader()
+}
+
+// retireLeader takes the server of the control plane out of service, and with it the key of a site.
+func (r *rented) retireLeader() {
+	old := r.leader
+
+	r.awaitBackup()
+	r.nodes[old].sh(r.guide("Move the control plane"))
+
+	r.leader = (old + 1) % 3
+	r.point("keel", r.leader)
+	r.nodes[r.leader].sh(r.guide("Prepare the control plane's backup") + r.guide("If the control plane's server is lost"))
+	r.await("test $(keel get nodes | grep -c Alive) = 3")
+
+	r.operate(fmt.Sprintf("NODE=node-%d\n", old+1) + r.commands(routineGuide, "Retire a server"))
+	r.nodes[old].Off()
+	r.addNote(r.leader)
+
+	r.point("b", r.leader)
+	r.point("c", r.leader)
+
+	key := "openssl s_client -servername example.com -connect " + serverAddress((old+2)%3) + ":443 </dev/null | openssl x509 -noout -pubkey"
+	r.sh(key + " >old-key")
+
+	r.operate(`sed 's/node: .*/nodeSelector: {edge: "true"}\n  aliases: [b.example.com, c.example.com]/; s/^ *email:.*/&\n    keyVersion: 2/' \
+		/usr/share/keel/examples/cluster/ingress.yaml | keel apply -f - --wait`)
+	r.eventually(key + " >new-key; ! cmp old-key new-key")
+	r.await("keel status")
 }
 
 func (r *rented) startAsOneHost() {

@@ -128,7 +128,7 @@ func testManagedDirectory(node, _ host) {
 	node.sh("keel apply -f files.yaml; echo old >/srv/app/data/row; keel volume backup app-data")
 	node.sh("echo new >/srv/app/data/row; keel volume verify app-data; grep new /srv/app/data/row")
 
-	node.sh("keel volume restore app-data $(keel volume backups app-data | awk 'END { print $1 }') --from-backup --yes")
+	node.sh("keel volume restore app-data $(keel volume backups app-data | awk 'END { print $1 }') --yes")
 	node.eventually("keel exec files -- grep old /data/row")
 	node.sh("keel delete jail/files --wait; keel volume rm app-data --yes; grep old /srv/app/data/row")
 }

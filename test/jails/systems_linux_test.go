@@ -155,7 +155,8 @@ func (s system) boot(t *testing.T) stockServer {
 		node.sh(string(script))
 	}
 
-	internet := startRegistry(node, network, "postgres:15.8")
+	internet := startRegistry(node, network)
+	pushPostgresWithDumps(internet, network)
 	internet.install(parts.Path("weed"))
 	startS3(internet)
 	internet.eventually(request + "-X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u example-key:example-secret " + s3Server + "/backups")

@@ -154,7 +154,7 @@ func (w watchedCluster) watchBackup() {
 
 	db := w.database()
 	templateOf(db)["volumes"].([]any)[0].(object)["backup"] = object{"secret": "backup", "every": "1m"}
-	w.operate("keel apply -f secret.yaml; " + w.applying(db) + " --wait")
+	w.fails(asOperator+"keel apply -f secret.yaml; "+w.applying(db)+" --wait", "backup/db-0-data.*restic")
 	w.eventually(asOperator + "keel volume snapshot db-0-data") // it is busy during the first attempt of a backup
 
 	w.shows("#problems", "Backup overdue db-0-data It has no backup. .*restic")
@@ -176,7 +176,7 @@ func (w watchedCluster) watchOutage() {
 	w.browser.Screenshot(w.TB, "partition")
 
 	w.obey("declare-lost node-3", "node-3")
-	w.shows("#problems", "Service unavailable db .* Volume lost db-0-data, node-3 .* keel volume recover db-0-data")
+	w.shows("#problems", "Service unavailable db .* Volume lost db-0-data, node-3 .* keel volume restore db-0-data")
 	w.browser.Screenshot(w.TB, "lost")
 
 	w.sh("systemctl stop keel-controlplane")

@@ -70,7 +70,7 @@ func (w watchedCluster) watchMissingVolume() {
 	w.browser.Screenshot(w.TB, "missing")
 
 	w.obey("volume backups db-0-data", "node-3")
-	w.obey("volume recover db-0-data", "recovered db-0-data on node-2")
+	w.obey("volume restore db-0-data", "restored db-0-data on node-2")
 	w.shows("#problems", "No problems")
 	w.expectRecovered("node-2")
 }
@@ -91,7 +91,7 @@ func (w watchedCluster) watchRecovery() {
 	w.shows("body", "Live .* Volume lost db-0-data, node-2")
 	w.browser.Screenshot(w.TB, "lost")
 
-	w.obey("volume recover db-0-data", "recovered db-0-data")
+	w.obey("volume restore db-0-data", "restored db-0-data")
 	w.expectRecovered("node-[13]")
 
 	w.obey("remove-node node-2", "node-2")

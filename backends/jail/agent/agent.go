@@ -85,6 +85,7 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry := a.metrics.registry()
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
+	registry.MustRegister(newDiskMetrics(ctx, a.manager.Volumes.Catalog.Disk))
 
 	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
 		return a.manager.Volumes.Backups.Statuses()

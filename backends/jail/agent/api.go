@@ -93,6 +93,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.DiffIngress:   buffered(a.ingresses.diff),
 		jailapi.DeleteIngress: buffered(a.ingresses.remove),
 
+		jailapi.GetDisk:        buffered(volumes.disk),
 		jailapi.GetVolumes:     buffered(volumes.list),
 		jailapi.GetVolume:      buffered(volumes.get),
 		jailapi.DeleteVolume:   buffered(volumes.remove),
@@ -110,7 +111,6 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.VerifyBackup:  volumes.logged(volumes.verifyBackup),
 		jailapi.PromoteVolume: volumes.logged(volumes.promote),
 		jailapi.FindBackups:   volumes.logged(volumes.findBackups),
-		jailapi.RecoverVolume: volumes.logged(volumes.recoverVolume),
 	}
 }
 

@@ -26,10 +26,6 @@ func (h volumeHandlers) takeBackup(_ http.ResponseWriter, r *http.Request) (any,
 	return h.volumes.Backups.Take(r.Context(), r.PathValue("name"))
 }
 
-func (h volumeHandlers) restoreBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return h.volumes.Backups.Restore(r.Context(), r.PathValue("name"), r.URL.Query().Get("backup"))
-}
-
 func (h volumeHandlers) verifyBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
 	timeout, err := time.ParseDuration(r.URL.Query().Get("wait"))
 	if err != nil || timeout <= 0 {
@@ -48,18 +44,21 @@ func (h volumeHandlers) findBackups(w http.ResponseWriter, r *http.Request) (any
 	return h.volumes.Backups.Find(r.Context(), r.PathValue("name"), secret)
 }
 
-func (h volumeHandlers) recoverVolume(w http.ResponseWriter, r *http.Request) (any, error) {
+func (h volumeHandlers) restoreBackup(w http.ResponseWriter, r *http.Request) (any, error) {
 	secret, err := backupSecret(w, r)
 	if err != nil {
 		return nil, err
 	}
 
-	return h.volumes.Backups.Recover(r.Context(), volume.Recovery{
-		Volume: r.PathValue("name"),
-		Backup: r.URL.Query().Get("backup"),
-		Secret: secret,
-		Epoch:  lowestEpoch(r),
+	restored, err := h.volumes.Backups.Restore(r.Context(), volume.RestoreRequest{
+		RestoreOptions: jailapi.ParseRestoreOptions(r.URL.Query()),
+		Volume:         r.PathValue("name"),
+		Backup:         r.URL.Query().Get("backup"),
+		Secret:         secret,
+		Epoch:          lowestEpoch(r),
 	})
+
+	return jailapi.Recovered{Volumes: []jailapi.RecoveredVolume{restored}}, err
 }
 
 // backupSecret returns the Secret that a request names, with the values that a control plane has sent.
@@ -145,7 +144,7 @@ func (m *backupMetrics) Collect(out chan<- prometheus.Metric) {
 
 		gauge(m.last, last)
 		gauge(m.due, status.Due.Unix())
-		gauge(m.failing, oneIfSet(status.Error))
+		gauge(m.failing, oneIfSet(status.Error+status.OtherWriter))
 		gauge(m.verified, max(0, status.Verified.Unix()))
 		gauge(m.verifyFailing, oneIfSet(status.VerifyError))
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,7 +17,7 @@ import (
 )
 
 // The clock of promtool begins at 0.
-func TestBackupMetrics_anOverdueBackupFiresItsAlert(t *testing.T) {
+func TestBackupMetrics_fireTheirAlerts(t *testing.T) {
 	parts.Need(t, "prometheus")
 
 	h := testHostIn(t, t.TempDir())
@@ -24,6 +25,10 @@ func TestBackupMetrics_anOverdueBackupFiresItsAlert(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(newBackupMetrics(func() map[string]jailapi.BackupStatus {
 		return map[string]jailapi.BackupStatus{"data": {Due: time.Unix(3600, 0), VerifyDue: time.Unix(3600, 0)}}
+	}))
+
+	registry.MustRegister(newDiskMetrics(t.Context(), func(context.Context) (jailapi.Disk, error) {
+		return jailapi.Disk{Size: 40 << 30, Free: 3 << 30}, nil
 	}))
 
 	families, err := registry.Gather()
@@ -42,6 +47,7 @@ func TestBackupMetrics_anOverdueBackupFiresItsAlert(t *testing.T) {
 	h.must(err)
 
 	const test = `{rule_files: [%q], tests: [{interval: 1m, input_series: [%s], promql_expr_test: [
+  {expr: 'count(ALERTS{alertname="KeelDiskLow"})', eval_time: 20m, exp_samples: [{value: 1}]},
   {expr: 'count(ALERTS{alertname=~"KeelBackup.*"})', eval_time: 2h59m},
   {expr: 'count(ALERTS{alertname=~"KeelBackup.*"})', eval_time: 3h17m, exp_samples: [{value: 2}]}]}]}`
 

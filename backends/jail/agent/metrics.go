@@ -139,3 +139,19 @@ func (m *usageMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(m.volumes, usage.VolumeBytes)
 	}
 }
+
+// newDiskMetrics leaves out the space if it is unknown.
+func newDiskMetrics(ctx context.Context, measure func(context.Context) (jailapi.Disk, error)) prometheus.Collector {
+	size := prometheus.NewDesc("keel_disk_size_bytes", "Size of the disk for images, jails and volumes.", nil, nil)
+	free := prometheus.NewDesc("keel_disk_free_bytes", "Free space on that disk.", nil, nil)
+
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+		defer cancel()
+
+		if disk, err := measure(ctx); err == nil {
+			out <- prometheus.MustNewConstMetric(size, prometheus.GaugeValue, float64(disk.Size))
+			out <- prometheus.MustNewConstMetric(free, prometheus.GaugeValue, float64(disk.Free))
+		}
+	})
+}

@@ -23,6 +23,11 @@ func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
 	return http.StatusOK, all, err
 }
 
+func (h volumeHandlers) disk(ctx context.Context, _ request) (int, any, error) {
+	disk, err := h.volumes.Catalog.Disk(ctx)
+	return http.StatusOK, disk, err
+}
+
 func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {
 	all, err := h.volumes.Catalog.List(ctx)
 	if err != nil {

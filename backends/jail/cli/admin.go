@@ -25,6 +25,7 @@ type adminSettings struct {
 
 	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
 	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"discard the node's volumes; its stateful replicas start elsewhere with empty ones"`
+	AllowImageChange bool   `flag:"allow-image-change" for:"cluster-approve" usage:"let jails start the stored image on data that another image has written"`
 	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
 	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and those from before restores"`
 }
@@ -72,7 +73,7 @@ are AwaitingApproval and keep their jails. Once approved, a node runs only what
 is stored, and deletes the jails under LEAVING in keel get nodes -o wide. So apply
 your documents again first. Volumes stay.`,
 		Example: "  keel cluster approve node-1",
-		Run:     changeEach("node", jailapi.ApproveNode).run,
+		Run:     adminFunc(approveNodes).run,
 	}, {
 		Name:    "cluster revoke",
 		Args:    "NAME...",
@@ -84,7 +85,7 @@ your documents again first. Volumes stay.`,
 		Args:    "NODE...",
 		Summary: "fence dead nodes, so that their volumes can be recovered",
 		Long: `Make all other nodes drop their routes to dead nodes, and to the replicas there.
-Their volumes can then be recovered elsewhere with keel volume recover.
+Their volumes can then be recovered elsewhere with keel volume restore.
 
 If such a node returns, it stops the jails that run elsewhere by then, and keeps
 their volumes. It then gets its route back.`,
@@ -237,6 +238,14 @@ func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	}
 
 	return changeEach("node", jailapi.DeleteNode)(ctx, env, s)
+}
+
+func approveNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if s.AllowImageChange {
+		s.query = "?" + clusterapi.AllowImageChange + "=true"
+	}
+
+	return changeEach("node", jailapi.ApproveNode)(ctx, env, s)
 }
 
 func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {

@@ -59,7 +59,7 @@ is not affected.`,
 
 			return s.reportBackups(ctx, env, jailapi.VerifyBackup, "verified", query)
 		},
-	}, recoverCommand()}, copyCommands()...)
+	}, restoreCommand()}, copyCommands()...)
 }
 
 // requestBackups calls an endpoint for the volume in the arguments.
@@ -87,6 +87,10 @@ func (c *Client) reportBackups(ctx context.Context, env plugin.Env, pattern, ver
 func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*repositorySettings)
 
+	if err := s.findSecret(ctx, cmp.Or(env.Args...), len(env.Args) == 0); err != nil {
+		return err
+	}
+
 	if len(env.Args) == 0 {
 		return s.listVolumes(ctx, env)
 	}
@@ -102,6 +106,11 @@ func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 
 	backups, err := useRepository[[]jailapi.Backup](ctx, s, pattern, env.Args[0], url.Values{})
 	if err != nil {
+		return err
+	}
+
+	if len(backups) == 0 {
+		_, err = fmt.Fprintln(env.Out, "no backups yet")
 		return err
 	}
 
@@ -130,28 +139,15 @@ func kindOfBackup(backup jailapi.Backup) string {
 		kind += ",manual"
 	}
 
+	if backup.Origin != "" {
+		kind += ",copy"
+	}
+
 	if !backup.Ready {
 		kind += ",unready"
 	}
 
 	return kind
-}
-
-func restoreBackup(ctx context.Context, env plugin.Env, s *restoreSettings) error {
-	volume := env.Args[0]
-	if !s.Yes {
-		return usage(fmt.Sprintf("this would replace the content of %s, and stop its jails meanwhile: confirm with --yes",
-			volume))
-	}
-
-	query := url.Values{"backup": {env.Args[1]}}
-
-	restored, err := copyData[jailapi.Restored](ctx, &s.Client, jailapi.RestoreBackup, volume, query, nil)
-	if err != nil {
-		return err
-	}
-
-	return printRestored(env.Out, "restored", restored)
 }
 
 // backupColumns returns LAST BACKUP, DATA and ERROR. status may be nil.
@@ -163,5 +159,5 @@ func backupColumns(status *jailapi.BackupStatus) []string {
 		return []string{"never", "", status.Error}
 	}
 
-	return []string{status.Last.Format(time.RFC3339), mebibytes(&status.Bytes), cmp.Or(status.Error, status.VerifyError)}
+	return []string{status.Last.Format(time.RFC3339), mebibytes(&status.Bytes), cmp.Or(status.Error, status.VerifyError, status.OtherWriter)}
 }

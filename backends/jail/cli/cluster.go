@@ -216,7 +216,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 	}
 
 	listing.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES", "LABELS"}
-	heading := slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, listing.Wide, []string{"MESSAGE"})
+	heading := slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS", "DISK FREE"}, listing.Wide, []string{"MESSAGE"})
 	listing.Rows = [][]string{heading}
 
 	for _, node := range nodes {
@@ -233,6 +233,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			node.Status,
 			node.Subnet,
 			strconv.Itoa(len(node.Jails)),
+			node.Disk.FreeText(),
 			node.Address,
 			node.Platform,
 			fmt.Sprintf("%g/%g", float64(node.Committed.CPU)/100, float64(node.Capacity.CPU)/100),

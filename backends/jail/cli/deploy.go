@@ -284,6 +284,8 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 		storing = context.WithoutCancel(ctx)
 	}
 
+	backups := watchBackups(ctx, d)
+
 	var stored []storedObject
 
 	for _, o := range d.plan.Store {
@@ -310,6 +312,8 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 			d.failed = append(d.failed, o)
 		}
 	}
+
+	backups.report(ctx)
 
 	return true
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,12 +11,14 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
-	"github.com/tlspu/keel/backends/jail/volume/backup"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -27,6 +30,49 @@ type repositorySettings struct {
 }
 
 func (s *repositorySettings) namesRepository() bool { return s.Secret != "" || s.FromEnv }
+
+// findSecret lets --secret have the name from a Compose file. With mayDefault it can also be left out, if only one
+// repository is known. owner is a volume or an application, whose own project comes first.
+func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDefault bool) error {
+	if s.FromEnv || (s.Secret == "" && !mayDefault) {
+		return nil
+	}
+
+	secrets, _ := fetch[[]jailapi.SecretStatus](ctx, s.withoutNode(), jailapi.GetSecrets, "", nil) // the next request reports it
+
+	var candidates, own []string
+
+	for _, secret := range secrets {
+		if secret.Name == s.Secret {
+			return nil
+		}
+
+		project := secret.Labels[apijail.ApplicationLabel]
+
+		isMeant := s.Secret == "" || secret.Name == compose.NameIn(project, s.Secret)
+		if !isMeant || !slices.Contains(secret.Keys, apijail.RepositoryKey) {
+			continue
+		}
+
+		candidates = append(candidates, secret.Name)
+
+		if _, isInProject := compose.Rename(owner, project, project); project != "" && (isInProject || owner == project) {
+			own = append(own, secret.Name)
+		}
+	}
+
+	if len(own) > 0 {
+		candidates = own
+	}
+
+	if len(candidates) > 1 {
+		return usage("there are several repositories: give --secret one of " + strings.Join(candidates, ", "))
+	}
+
+	s.Secret = cmp.Or(append(candidates, s.Secret)...)
+
+	return nil
+}
 
 // useRepository is copyData with the repository that the flags name.
 func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, volume string, query url.Values) (result T, err error) {
@@ -101,28 +147,4 @@ func (s *repositorySettings) listVolumes(ctx context.Context, env plugin.Env) er
 	}
 
 	return report.WriteTable(env.Out, rows)
-}
-
-// chooseForApplication returns one backup for each volume of an application.
-func (s *repositorySettings) chooseForApplication(ctx context.Context, application string, ids []string) ([]jailapi.Backup, error) {
-	byVolume, err := s.allBackups(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	var wanted []backup.Volume
-
-	for _, volume := range slices.Sorted(maps.Keys(byVolume)) {
-		backups := byVolume[volume]
-
-		if last := backups[len(backups)-1]; last.Application == application {
-			wanted = append(wanted, backup.Volume{Name: volume, Schedule: last.Schedule})
-		}
-	}
-
-	if len(wanted) == 0 {
-		return nil, fmt.Errorf("the repository has no volume of application %q: keel volume backups lists what it has", application)
-	}
-
-	return backup.Select(wanted, byVolume, ids)
 }

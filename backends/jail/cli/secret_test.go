@@ -56,3 +56,40 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 		}
 	}
 }
+
+func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
+	doc := read(t, "s3.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: s3}, stringData: {RESTIC_REPOSITORY: /srv}}")
+
+	volumes := func(failure string, untried bool) []jailapi.Volume {
+		return []jailapi.Volume{{Name: "data", Backup: &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried}}}
+	}
+
+	for name, tt := range map[string]struct {
+		before     string
+		after      string
+		wantFailed int
+	}{
+		"it is repaired":       {"wrong key", "", 0},
+		"it breaks":            {"", "wrong key", 1},
+		"it has failed before": {"wrong key", "wrong key", 0},
+	} {
+		kinds := cli.Kinds()
+		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
+
+		s, _ := kind.Settings().(*cli.Client)
+		s.Socket = listen(t, handler(
+			respond(http.StatusOK, volumes(tt.before, false)),
+			respond(http.StatusOK, jailapi.SecretStatus{}),
+			respond(http.StatusOK, jailapi.SecretChange{}),
+			respond(http.StatusOK, volumes(tt.before, true)),
+			respond(http.StatusOK, volumes(tt.after, false)),
+		))
+
+		results := &report.Results{Out: io.Discard}
+		kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, []plugin.Doc{doc}, results)
+
+		if got := results.Count(report.Failed); got != tt.wantFailed {
+			t.Errorf("%s: %d have failed", name, got)
+		}
+	}
+}

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,13 +24,6 @@ import (
 type snapshotSettings struct {
 	Client
 	MaxPause time.Duration `flag:"max-pause" usage:"on Linux: how long jails may be paused, after which they resume and the command fails"`
-}
-
-type restoreSettings struct {
-	Client
-	FromBackup bool `flag:"from-backup" usage:"restore one volume from a backup, whose ID is given instead of a snapshot"`
-	SkipOthers bool `flag:"skip-others" usage:"leave the other volumes of the snapshot as they are"`
-	Yes        bool `flag:"yes" usage:"confirm the loss of data; what is replaced only remains as a snapshot"`
 }
 
 type exportSettings struct {
@@ -76,18 +68,6 @@ reflinks if the file system has them, and pauses the jails for the remainder.`,
 		Settings: kindSettings,
 		Complete: completeVolumes,
 		Run:      listSnapshots,
-	}, {
-		Name:    "volume restore",
-		Args:    "NAME SNAPSHOT",
-		Summary: "restore volumes from a snapshot or a backup",
-		Long: `Restore a volume, and the others that were captured with it. Their jails are
-stopped, and started again afterwards. The content that is replaced becomes a
-new snapshot.`,
-		Example: "  keel volume restore postgres-data 20261226-170102-manual --yes\n" +
-			"  keel volume restore postgres-data 4bba301e --from-backup --yes",
-		Settings: func() any { return &restoreSettings{Client: defaultClient()} },
-		Complete: completeVolumes,
-		Run:      restoreVolume,
 	}, {
 		Name:    "volume export",
 		Args:    "NAME FILE|-",
@@ -220,59 +200,6 @@ func (c *Client) volumesOf(ctx context.Context, volume, name string) ([]string, 
 	}
 
 	return snapshots[index].Volumes, nil
-}
-
-func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
-	s := settings.(*restoreSettings)
-
-	if len(env.Args) != 2 {
-		return usage("name a volume and one of its snapshots, as keel volume snapshots prints them")
-	}
-
-	if s.FromBackup {
-		return restoreBackup(ctx, env, s)
-	}
-
-	volume := env.Args[0]
-	snapshot := env.Args[1]
-
-	if !s.Yes {
-		volumes, err := s.volumesOf(ctx, volume, snapshot)
-		if err != nil {
-			return suggestBackup(err, snapshot)
-		}
-
-		if s.SkipOthers {
-			volumes = []string{volume}
-		}
-
-		return usage(fmt.Sprintf("this would replace the content of %s, and stop the jails meanwhile: confirm with --yes",
-			strings.Join(volumes, ", ")))
-	}
-
-	query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.SkipOthers)}}
-
-	restored, err := copyData[jailapi.Restored](ctx, &s.Client, jailapi.RestoreVolume, volume, query, nil)
-	if err != nil {
-		return suggestBackup(err, snapshot)
-	}
-
-	return printRestored(env.Out, "restored", restored)
-}
-
-// backupIDPattern matches the short and the full IDs of restic.
-var backupIDPattern = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
-
-// suggestBackup adds a remedy to err if the snapshot that was not found looks like a backup.
-func suggestBackup(err error, snapshot string) error {
-	exit, ok := errors.AsType[*report.ExitError](err)
-
-	notFound := ok && exit.Code == report.ExitNotFound
-	if !notFound || !backupIDPattern.MatchString(snapshot) {
-		return err
-	}
-
-	return report.Exitf(exit.Code, "%w; to restore a backup, add --from-backup", err)
 }
 
 func printRestored(out io.Writer, verb string, restored jailapi.Restored) error {

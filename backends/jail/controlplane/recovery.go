@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/url"
 	"strconv"
 	"time"
@@ -35,11 +34,12 @@ func recoveryRequest(r *request) (cluster.RecoveryRequest, error) {
 	}
 
 	return cluster.RecoveryRequest{
-		Volume:     r.name,
-		Node:       r.node,
-		Secret:     query.Get("secret"),
-		StartEmpty: query["startEmpty"],
-		Values:     values,
+		RestoreOptions: jailapi.ParseRestoreOptions(query),
+		Volume:         r.name,
+		Node:           r.node,
+		Secret:         query.Get("secret"),
+		StartEmpty:     query["startEmpty"],
+		Values:         values,
 	}, nil
 }
 
@@ -79,41 +79,83 @@ func (f forwarder) findBackups(r *request) (any, error) {
 	return askAboutVolume[[]jailapi.Backup](f, r, node, jailapi.FindBackups, source, url.Values{})
 }
 
-// recoverVolume changes the cluster only after the destination has all the data.
-func (f forwarder) recoverVolume(r *request) (any, error) {
-	plan, err := planRecovery(r)
+func (f forwarder) restoreBackup(r *request) (any, error) {
+	wanted, err := recoveryRequest(r)
 	if err != nil {
 		return nil, err
 	}
 
+	var node string
+	var source cluster.BackupSource
+
+	r.peek(func(c *cluster.Cluster) { node, source, err = c.Recoveries().InPlace(wanted) })
+
+	ids := r.URL.Query()["backup"]
+
+	switch {
+	case err != nil:
+		return nil, err
+	case node == "":
+		return f.recoverVolume(r, wanted, ids)
+	case len(ids) > 1 || len(wanted.StartEmpty) > 0:
+		return nil, jailapi.Invalid.Errorf("volume %s is not lost: give one backup, and leave out --start-empty", r.name)
+	}
+
+	result, err := askAboutVolume[jailapi.Recovered](f, r, node, jailapi.RestoreBackup, source, wanted.Query(ids...))
+	result.Node = node
+
+	return result, err
+}
+
+// chooseBackups returns one for each source of the plan.
+func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []string) (chosen []jailapi.Backup, err error) {
 	available := map[string][]jailapi.Backup{}
 
 	for _, source := range plan.Sources {
-		available[source.Volume], err = askAboutVolume[[]jailapi.Backup](
-			f, r, plan.Node, jailapi.FindBackups, source, url.Values{},
-		)
+		listed := source
+		listed.Volume = source.From
+
+		// An ID is enough to name the backup of any volume.
+		if len(plan.Sources) == 1 && len(ids) == 1 && source.From == source.Volume {
+			listed.Volume = jailapi.AllVolumes
+		}
+
+		available[source.From], err = askAboutVolume[[]jailapi.Backup](f, r, plan.Node, jailapi.FindBackups, listed, url.Values{})
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	chosen, err := plan.Choose(available, r.URL.Query()["backup"])
+	return plan.Choose(available, ids)
+}
+
+// recoverVolume changes the cluster only after the destination has all the data.
+func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids []string) (any, error) {
+	plan, err := planRecovery(r, wanted)
 	if err != nil {
 		return nil, err
 	}
 
-	result := jailapi.Recovered{Node: plan.Node, Backups: chosen, Identities: plan.Identities, Kept: map[string]string{}}
+	chosen, err := f.chooseBackups(r, &plan, ids)
+	if err != nil {
+		return nil, err
+	}
+
+	result := jailapi.Recovered{Node: plan.Node}
 
 	for i, source := range plan.Sources {
-		query := url.Values{"backup": {chosen[i].ID}, "epoch": {strconv.FormatUint(plan.Epoch, 10)}}
+		query := plan.Options(source, chosen[i]).Query(chosen[i].ID)
+		query.Set("epoch", strconv.FormatUint(plan.Epoch, 10))
 
-		one, err := askAboutVolume[jailapi.Recovered](f, r, plan.Node, jailapi.RecoverVolume, source, query)
+		one, err := askAboutVolume[jailapi.Recovered](f, r, plan.Node, jailapi.RestoreBackup, source, query)
 		if err != nil {
 			return nil, err
 		}
 
-		maps.Copy(result.Kept, one.Kept)
-		plan.Identities[source.Volume] = one.Identities[source.Volume]
+		for _, restored := range one.Volumes {
+			result.Volumes = append(result.Volumes, restored)
+			plan.Identities[source.Volume] = restored.Identity
+		}
 	}
 
 	err = r.do(func(c *cluster.Cluster) (err error) {
@@ -125,12 +167,7 @@ func (f forwarder) recoverVolume(r *request) (any, error) {
 }
 
 // planRecovery waits a while for a node that was only just declared lost.
-func planRecovery(r *request) (plan cluster.RecoveryPlan, err error) {
-	wanted, err := recoveryRequest(r)
-	if err != nil {
-		return plan, err
-	}
-
+func planRecovery(r *request, wanted cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
 	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationTimeout}
 
 	_ = poll.Until(r.Context(), func() (bool, error) { // err says what it has waited for

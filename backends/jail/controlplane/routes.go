@@ -76,7 +76,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.CordonNode:   change(nodes, cluster.Nodes.Cordon),
 		jailapi.UncordonNode: change(nodes, cluster.Nodes.Uncordon),
 		jailapi.DrainNode:    change(nodes, cluster.Nodes.Drain),
-		jailapi.ApproveNode:  change(nodes, cluster.Nodes.Approve),
+		jailapi.ApproveNode:  approveNode,
 		jailapi.DeclareLost:  change(nodes, cluster.Nodes.DeclareLost),
 		jailapi.LabelNode:    labelNode,
 		jailapi.DeleteNode:   removeNode,
@@ -98,7 +98,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.ImportVolume:  forwarder.importVolume,
 		jailapi.GetBackups:    forwarder.listBackups,
 		jailapi.FindBackups:   forwarder.findBackups,
-		jailapi.RecoverVolume: forwarder.recoverVolume,
+		jailapi.RestoreBackup: forwarder.restoreBackup,
 		jailapi.PromoteVolume: forwarder.promoteVolume,
 
 		jailapi.MoveVolume: moveVolume,
@@ -152,6 +152,18 @@ func removeNode(r *request) (any, error) {
 
 	return modify(r, func(c *cluster.Cluster) (bool, error) {
 		return c.Nodes().Remove(r.name, discardVolumes)
+	})
+}
+
+func approveNode(r *request) (any, error) {
+	allowImageChange := r.URL.Query().Get(clusterapi.AllowImageChange) == "true"
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) {
+		if err := c.Nodes().CheckImages(r.name); err != nil && !allowImageChange {
+			return false, err
+		}
+
+		return c.Nodes().Approve(r.name)
 	})
 }
 

@@ -284,6 +284,8 @@ type Datasets interface {
 	List(ctx context.Context) (map[string]Dataset, error)
 	// Free returns the number of bytes that can still be written to Keel's datasets.
 	Free(ctx context.Context) (int64, error)
+	// Used returns the number of bytes that are taken on their file system or pool, also by others.
+	Used(ctx context.Context) (int64, error)
 	// Path returns the mount point of a dataset on the host, whether it exists or not.
 	Path(name string) string
 	// Mount makes the content of a clone appear at its Path, where it may be missing after a reboot.
@@ -312,6 +314,9 @@ type Datasets interface {
 type Dataset struct {
 	Quota  int64  // in bytes; 0: none
 	Origin string // the image that it is a clone of; empty: none
+
+	// Encrypted is true if ZFS encrypts it.
+	Encrypted bool
 
 	// HostPath is the directory that it has adopted, if any. Its Path is then not used.
 	HostPath string

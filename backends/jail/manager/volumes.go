@@ -93,11 +93,33 @@ func (r Record) useOf(v apijail.Volume) volume.Use {
 	application := cmp.Or(meta.Application(), meta.Labels[clusterapi.ServiceLabel], r.name())
 
 	return volume.Use{HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
-		Plan:     metadata.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
-		Volume:   v.Name,
-		HostPath: v.HostPath,
-		Values:   r.Secrets.Values[v.Backup.Secret],
+		Plan:      metadata.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
+		Volume:    v.Name,
+		HostPath:  v.HostPath,
+		Values:    r.Secrets.Values[v.Backup.Secret],
+		Sensitive: r.sensitiveValues(),
 	}}
+}
+
+// sensitiveValues returns those of the jail's variables and files.
+func (r Record) sensitiveValues() (values []string) {
+	for _, ref := range r.Spec.Spec.SecretKeys() {
+		values = append(values, string(r.Secrets.Values[ref.Name][ref.Key]))
+	}
+
+	for _, variable := range r.Spec.Spec.Env {
+		if variable.Sensitive {
+			values = append(values, variable.Value)
+		}
+	}
+
+	for _, file := range r.Spec.Spec.Files {
+		if file.Sensitive {
+			values = append(values, file.Content)
+		}
+	}
+
+	return values
 }
 
 // admitVolume asks the volume.Admission. A comparison does not, because that would use the repository.

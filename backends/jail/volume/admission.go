@@ -38,34 +38,24 @@ func (u Use) CheckNotLost(exists bool) error {
 }
 
 // Admission decides whether a jail may start on a volume, and creates new volumes. For example, it refuses to create an
-// empty volume in place of one that had data and is missing. It never waits for a repository.
+// empty volume in place of one that had data and is missing. Only a new volume depends on its repository.
 type Admission struct {
 	store   *store
 	guard   *Guard
 	backups *Backups
-	since   time.Time // of this agent
 }
 
 // Admit returns why a jail must not start on an existing volume.
 func (a *Admission) Admit(ctx context.Context, use Use) error {
 	a.backups.backgroundJobs.chosen.Delete(use.Volume)
 
-	// Before the metadata is read, because a review may change that.
-	_, isReviewed := a.backups.scheduler.reviewed.Load(use.Volume)
-
 	current, err := a.store.identify(ctx, use.Volume)
 	if err == nil {
 		err = current.CheckCurrent(use.Volume)
 	}
 
-	mayBeOutdated := !isReviewed && !current.History.Last.IsZero() && current.Since.Before(a.since)
-
-	switch {
-	case err != nil, !use.IsSet():
-	case current.Unasked && !use.HadData:
+	if err == nil && use.IsSet() && current.Unasked && !use.HadData {
 		err = a.ask(use.DeclaredBackup, "")
-	case mayBeOutdated:
-		err = a.review(use.DeclaredBackup)
 	}
 
 	if err != nil {
@@ -88,27 +78,6 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	load := func(ctx context.Context) error { return a.backups.load(ctx, use.DeclaredBackup, current.Unloaded) }
 
 	return cmp.Or(a.backups.backgroundJobs.result(use.DeclaredBackup, activity, load), ErrPreparing.Withf("%s", activity))
-}
-
-// review gives the repository a moment to say that another host has taken over while this one was down. A repository that
-// is down must not keep a jail from its data.
-func (a *Admission) review(declared DeclaredBackup) error {
-	const timeout = 15 * time.Second
-
-	activity := "asking the repository for a newer copy of volume " + declared.Volume
-
-	_ = a.backups.backgroundJobs.result(declared, activity, func(ctx context.Context) error {
-		defer a.backups.scheduler.reviewed.Store(declared.Volume, true)
-
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-
-		source, err := a.backups.source(ctx, declared, "")
-
-		return errors.Join(err, a.store.noteConflict(ctx, declared.Volume, source.backups))
-	})
-
-	return ErrPreparing.Withf("%s", activity)
 }
 
 // ask fails until the repository has said that it has no backups. flags are those that keel volume promote would need.
@@ -170,7 +139,7 @@ func (a *Admission) metadataForNew(use Use) (metadata.Volume, error) {
 // errMissing says what to do about a volume that had data.
 func errMissing(volume string) error {
 	return jailapi.Conflict.Errorf("volume %s had data, and is missing: mount its disk or import its pool; "+
-		"or go back to its last backup with keel volume recover %[1]s; or discard its data with keel volume promote %[1]s --empty",
+		"or go back to its last backup with keel volume restore %[1]s; or discard its data with keel volume promote %[1]s --empty",
 		volume)
 }
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
 // After a failure, work is tried again after a pause that doubles between these limits.
@@ -19,18 +19,22 @@ const (
 type attempts struct{ failures sync.Map }
 
 type backupFailure struct {
-	err     error
-	secrets apijail.SecretData // a change of them ends the pause
-	pause   time.Duration
-	retry   time.Time
+	err      error
+	settings string // see backupPlan.settings
+	pause    time.Duration
+	retry    time.Time
 }
 
 // errRetention is wrapped by the failure of an attempt that has made its backup.
 var errRetention = errors.New("the backup is complete, but older ones were not removed")
 
-// reported leaves out a retention that other backups have postponed only a few times.
+// errPostponed is wrapped if another operation, such as a move, has the volume.
+var errPostponed = errors.New("the backup has to wait")
+
+// reported leaves out an attempt that other work has postponed only a few times.
 func (f backupFailure) reported() error {
-	if errors.Is(f.err, errUploading) && f.pause < maxBackupRetry {
+	isPostponed := errors.Is(f.err, errUploading) || errors.Is(f.err, errPostponed) || errors.Is(f.err, restic.ErrLocked)
+	if isPostponed && f.pause < maxBackupRetry {
 		return nil
 	}
 
@@ -68,5 +72,5 @@ func (a *attempts) record(plan backupPlan, err error, now time.Time) {
 
 	pause := min(max(2*previous.pause, minBackupRetry), maxBackupRetry)
 
-	a.failures.Store(plan.Volume, backupFailure{err: err, secrets: plan.Values, pause: pause, retry: now.Add(pause)})
+	a.failures.Store(plan.Volume, backupFailure{err: err, settings: plan.settings(), pause: pause, retry: now.Add(pause)})
 }

@@ -5,13 +5,13 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume/backup"
@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// firstBackupTimeout is how long the first backup of a volume waits for its jail to become ready.
-const firstBackupTimeout = 10 * time.Minute
+// readinessTimeout is how long a dump, or the first backup of a volume, waits for its jail to become ready.
+const readinessTimeout = 10 * time.Minute
 
 // A backupScheduler makes the backups that are due. Each jail's have their own goroutine, so a repository that
 // hangs delays no other.
@@ -33,7 +33,6 @@ type backupScheduler struct {
 
 	writer   string // see backup.History
 	attempts attempts
-	reviewed sync.Map // the volumes whose repository this agent has searched for conflicting copies
 	unsaved  sync.Map // the backup.History that a full disk has not taken, by jailapi.VolumeIdentity
 }
 
@@ -47,30 +46,57 @@ func newBackupScheduler(o *store, guard *Guard, snapshots *snapshotter) *backupS
 	}
 }
 
-// status describes the backups of a volume.
-func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
-	history := plan.meta.History
+func (b *backupScheduler) history(plan backupPlan) backup.History {
 	if unsaved, exists := b.unsaved.Load(plan.meta.VolumeIdentity); exists {
-		history = unsaved.(backup.History)
+		return unsaved.(backup.History)
 	}
 
-	status := jailapi.BackupStatus{Secret: plan.Secret, Every: plan.Every, Due: cmp.Or(history.Last, history.Since, plan.meta.Since)}
+	return plan.meta.History
+}
+
+// status describes the backups of a volume.
+func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
+	history := b.history(plan)
+
+	status := jailapi.BackupStatus{
+		Secret:  plan.Secret,
+		Every:   plan.Every,
+		Due:     cmp.Or(history.Since, plan.meta.Since),
+		Untried: b.isUntried(plan),
+		Error:   report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.meta.CheckCurrent(plan.Volume))),
+	}
+
+	if other := plan.meta.OtherWriter; other.Epoch != 0 {
+		status.OtherWriter = fmt.Sprintf("%q backed up another copy at %s, with epoch %d; this one has epoch %d",
+			other.Host, other.BackedUp.Format(time.RFC3339), other.Epoch, plan.meta.Epoch)
+	}
+
+	if history.Last.IsZero() {
+		return status
+	}
+
+	// A copy that was just restored from an old backup is not late.
+	every, _ := plan.Interval() // plans are valid
+	status.Due = slices.MaxFunc([]time.Time{history.Last.Add(every), plan.meta.Since}, time.Time.Compare)
 
 	// A backup in another repository is not the one that is declared.
 	config, _ := restic.ParseConfig(plan.Values) // the attempt reports the error
-	isSameRepository := plan.Values == nil || history.Repository == config.Fingerprint()
-
-	if !history.Last.IsZero() && isSameRepository {
-		every, _ := plan.Interval() // plans are valid
-
+	if plan.Values == nil || history.Repository == config.Fingerprint() {
 		status.Last = &history.Last
 		status.Bytes = history.Bytes
-		status.Due = history.Last.Add(every)
 	}
 
-	status.Error = report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.meta.CheckCurrent(plan.Volume)))
-
 	return status
+}
+
+// isUntried reports whether the settings differ from those of the last attempt. The first waits for its jail to run.
+func (b *backupScheduler) isUntried(plan backupPlan) bool {
+	tried := cmp.Or(b.attempts.failureOf(plan.Volume).settings, b.history(plan).Settings)
+	if tried == "" {
+		return plan.jail.Running
+	}
+
+	return plan.Values != nil && tried != plan.settings()
 }
 
 // isDue reports whether a backup should begin now.
@@ -78,15 +104,19 @@ func (b *backupScheduler) isDue(plan backupPlan) bool {
 	now := b.store.Now()
 	status := b.status(plan)
 	failure := b.attempts.failureOf(plan.Volume)
+	isStarting := plan.jail.Running && !plan.jail.Ready
 
-	isPausing := failure.isPausing(now) && !errors.Is(failure.err, errRetention)
-	if isPausing && secret.Equal(failure.secrets, plan.Values) {
+	switch {
+	case status.Untried && !isStarting:
+		return true
+	case failure.isPausing(now) && !errors.Is(failure.err, errRetention):
 		return false
-	}
-
-	// A database that is still being initialised is not worth a backup.
-	if status.Last == nil && now.Sub(status.Due).Abs() < firstBackupTimeout {
-		return plan.jail.Ready
+	case status.Last == nil && now.Sub(status.Due).Abs() < readinessTimeout:
+		return plan.jail.Ready // a database that is still being initialised is not worth a backup
+	case plan.dumps() && isStarting && now.Sub(status.Due) < readinessTimeout:
+		return false // it would fail
+	case failure.err != nil && !errors.Is(failure.err, errRetention):
+		return true // even a manual one, whose failure would otherwise be reported until the next is due
 	}
 
 	clockWentBack := status.Last != nil && status.Last.After(now.Add(time.Hour))

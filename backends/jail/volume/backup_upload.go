@@ -95,7 +95,7 @@ func (r *backupRun) conclude(ctx context.Context, u *upload) {
 func (r *backupRun) perform(ctx context.Context) error {
 	claim, err := r.guard.acquire(ctx, backingUp(), volumesOf(r.uploads)...)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errPostponed, err)
 	}
 	defer claim.release()
 
@@ -178,6 +178,7 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 		Volume:      u.Volume,
 		Series:      u.meta.ID,
 		Epoch:       u.meta.Epoch,
+		Origin:      u.meta.Origin,
 		Host:        r.store.Node,
 		Application: u.Application,
 		Schedule:    u.schedule(),
@@ -187,6 +188,7 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 		Ready:       u.jail.Ready,
 		Dump:        u.dumps(),
 		Directory:   u.HostPath != "",
+		Encrypted:   dataset.Encrypted,
 	}
 
 	return checkComplete(u.Volume, u.meta)
@@ -293,7 +295,14 @@ func (r *backupRun) storeDirectory(ctx context.Context, u *upload, dir string) (
 func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 	dump := func(ctx context.Context, out io.Writer) error {
 		err := r.store.keepingErrors(ctx, u.Volume, func(stderr io.Writer) error {
-			return r.store.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: stderr})
+			var said lastOutput
+
+			err := r.store.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: io.MultiWriter(stderr, &said)})
+			if cause := said.cause(u.Sensitive); err != nil && cause != "" {
+				return fmt.Errorf("%w: %s", err, cause)
+			}
+
+			return err
 		})
 		if err != nil {
 			return fmt.Errorf("the dump of volume %s has failed: %w", u.Volume, err)
@@ -341,6 +350,7 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 		h.Last = r.taken
 		h.Epoch = u.meta.Epoch
 		h.Bytes = u.size
+		h.Settings = u.settings()
 	}
 
 	r.unsaved.Delete(u.meta.VolumeIdentity)
@@ -376,11 +386,13 @@ func describeBackup(backup restic.Backup, own string) jailapi.Backup {
 		Host:        backup.Host,
 		Series:      backup.Series,
 		Epoch:       backup.Epoch,
+		Origin:      backup.Origin,
 		Own:         backup.Series == own && own != "",
 		Application: backup.Application,
 		Schedule:    backup.Schedule,
 		Manual:      backup.Manual,
 		Ready:       backup.Ready,
 		Dump:        backup.Dump,
+		Directory:   backup.Directory,
 	}
 }

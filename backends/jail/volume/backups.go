@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
@@ -26,6 +28,7 @@ type Backups struct {
 	backgroundJobs *backgroundJobs
 
 	verifications attempts
+	deferredFrom  sync.Map // the BackupSecret of a backup that has yet to be loaded, by volume
 }
 
 // Statuses returns the state of the backups by volume. It waits for neither the host nor a repository.
@@ -44,7 +47,7 @@ func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 	return statuses
 }
 
-// A backupSource is the repository of a volume, and what that has for the volume's name.
+// A backupSource is the repository of a volume, and backups in it.
 type backupSource struct {
 	store      *store
 	declared   DeclaredBackup
@@ -63,9 +66,44 @@ func (b *Backups) declared(volume string) (DeclaredBackup, error) {
 	return plan.DeclaredBackup, err
 }
 
-// source lists the backups of a volume. If only one is wanted, an earlier list that has it will do, because a backup
-// never changes.
-func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted string) (source backupSource, err error) {
+// A BackupSecret holds the location and the credentials of a restic repository. The zero value means the repository
+// that is declared for the volume.
+type BackupSecret struct {
+	Name string
+
+	// Values holds the Secret's values, if a control plane has sent them. If they are nil, the host's own Secret is used.
+	Values apijail.SecretData
+}
+
+// withRepository returns the backup of a volume that no jail has to declare. Its repository is that of the Secret, or
+// else that of the volume from, or else its own.
+func (b *Backups) withRepository(volume, from string, secret BackupSecret) (declared DeclaredBackup, err error) {
+	declared, _ = b.declared(volume) // it need not have a plan
+	declared.Volume = volume
+
+	original, _ := b.declared(from)
+
+	switch {
+	case secret.Values != nil:
+	case secret.Name != "":
+		secret.Values, err = b.store.Secrets(secret.Name)
+	case original.IsSet():
+		secret = original.secret()
+	case declared.IsSet():
+		secret = declared.secret()
+	default:
+		err = fmt.Errorf("the repository of volume %s is unknown: name its Secret with --secret", cmp.Or(from, volume))
+	}
+
+	if err != nil {
+		return declared, jailapi.Invalid.Errorf("%v", err)
+	}
+
+	return declared.withSecret(secret), nil
+}
+
+// source lists the backups of the volumes with a name, or of [jailapi.AllVolumes].
+func (b *Backups) source(ctx context.Context, declared DeclaredBackup, name string) (source backupSource, err error) {
 	source = backupSource{store: b.store, declared: declared}
 
 	source.repository, err = b.store.repository(declared.secret())
@@ -73,23 +111,36 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, wanted st
 		return source, err
 	}
 
-	if earlier := source.repository.lock.listed.Load(); earlier != nil {
-		source.backups = *earlier
+	source.backups, err = source.repository.List(ctx, name)
+	source.repository.lock.listed.Store(new(source.backups))
 
-		if _, err := source.find(wanted); err == nil {
-			return source, nil
+	return source, err
+}
+
+// lookUp finds a backup of any volume by its ID. With mayBeStale, an earlier list that has it will do, because a backup
+// never changes.
+func (b *Backups) lookUp(ctx context.Context, declared DeclaredBackup, id string, mayBeStale bool) (backupSource, restic.Backup, error) {
+	repository, err := b.store.repository(declared.secret())
+	if err != nil {
+		return backupSource{}, restic.Backup{}, err
+	}
+
+	if earlier := repository.lock.listed.Load(); earlier != nil && mayBeStale {
+		source := backupSource{store: b.store, declared: declared, repository: repository, backups: *earlier}
+
+		if found, err := source.find(id); err == nil {
+			return source, found, nil
 		}
 	}
 
-	source.backups, err = source.repository.List(ctx, declared.Volume)
-	source.repository.lock.listed.Store(new(source.backups))
+	source, listErr := b.source(ctx, declared, jailapi.AllVolumes)
 
-	// One damaged backup must not hide the others.
-	if _, findErr := source.find(wanted); findErr == nil {
-		return source, nil
+	found, err := source.find(id)
+	if err != nil {
+		return source, found, cmp.Or(listErr, err)
 	}
 
-	return source, err
+	return source, found, nil // one damaged backup must not hide the others
 }
 
 // describe takes the metadata of the volume that the host has, or the zero value.
@@ -104,16 +155,14 @@ func (s backupSource) describe(own metadata.Volume) []jailapi.Backup {
 
 // find returns the backup whose ID begins with id.
 func (s backupSource) find(id string) (restic.Backup, error) {
-	volume := s.declared.Volume
-
 	for _, backup := range s.backups {
-		if backup.Volume == volume && strings.HasPrefix(backup.ID, id) && strings.HasPrefix(id, backup.ShortID()) {
+		if strings.HasPrefix(backup.ID, id) && strings.HasPrefix(id, backup.ShortID()) {
 			return backup, nil
 		}
 	}
 
-	return restic.Backup{}, driver.ErrNotFound.Withf("volume %s has no backup %q: keel volume backups %[1]s lists them",
-		volume, id)
+	return restic.Backup{}, driver.ErrNotFound.Withf("the repository of secret %s has no backup %q: "+
+		"see keel volume backups, or name another with --secret", s.declared.Secret, id)
 }
 
 // extract fills a directory with a backup that needs at most budget bytes.
@@ -143,20 +192,45 @@ func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, er
 		return nil, err
 	}
 
-	source, err := b.source(ctx, declared, "")
+	own := b.store.metadata.Known()[volume]
+
+	source, err := b.source(ctx, declared, volume)
+	if errors.Is(err, restic.ErrMissing) && own.History.Repository != source.repository.fingerprint {
+		err = nil // the first backup creates it
+	}
+
+	return source.describe(own), err
+}
+
+// Find is like List, but needs no backup plan. It also takes [jailapi.AllVolumes].
+func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
+	if err := checkName(volume); err != nil && volume != jailapi.AllVolumes {
+		return nil, err
+	}
+
+	declared, err := b.withRepository(volume, "", secret)
+	if err != nil {
+		return nil, err
+	}
+
+	source, err := b.source(ctx, declared, volume)
+	if errors.Is(err, restic.ErrMissing) {
+		return nil, driver.ErrNotFound.Withf("no backups yet: there is no repository at the %s of secret %s",
+			apijail.RepositoryKey, declared.Secret)
+	}
 
 	return source.describe(b.store.metadata.Known()[volume]), err
 }
 
 // checkNone fails unless a repository answers that it has no backup with the name of a new volume.
 func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error {
-	source, err := b.source(ctx, declared, "")
+	source, err := b.source(ctx, declared, declared.Volume)
 
-	// restic says the same of one that it cannot reach, but then cannot create it either.
+	// A directory may only be unmounted, and then cannot be created either.
 	if errors.Is(err, restic.ErrMissing) {
 		err = b.store.createRepository(ctx, source.repository)
 		if err == nil {
-			source, err = b.source(ctx, declared, "")
+			source, err = b.source(ctx, declared, declared.Volume)
 		}
 	}
 
@@ -168,8 +242,11 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 		return nil
 	}
 
-	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s: restore it with keel volume recover %[1]s",
-		declared.Volume, source.backups[len(source.backups)-1].Created.Format(time.RFC3339))
+	last := source.backups[len(source.backups)-1]
+
+	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s, from %.64q: get a copy with "+
+		"keel volume restore %[1]s --yes, and add --take-over if the original is gone for good",
+		declared.Volume, last.Created.Format(time.RFC3339), last.Host)
 }
 
 // Take backs up a volume at once, with the other volumes of its jail that have a backup. No retention removes these.
@@ -206,66 +283,4 @@ func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backu
 	})
 
 	return made, err
-}
-
-// Restore is like Snapshots.Restore, for one of the volume's backups. Nothing changes until all of that has
-// been read.
-func (b *Backups) Restore(ctx context.Context, volume, id string) (jailapi.Restored, error) {
-	declared, err := b.declared(volume)
-	if err != nil {
-		return jailapi.Restored{}, err
-	}
-
-	exists, err := b.store.hasVolume(ctx, volume)
-	if err != nil {
-		return jailapi.Restored{}, err
-	}
-
-	if !exists {
-		return jailapi.Restored{}, driver.ErrNotFound.Withf("volume %s is missing: use keel volume recover %[1]s %s", volume, id)
-	}
-
-	return b.restore(ctx, replacing("a restore"), declared, id)
-}
-
-// load restores the backup that a recovery has left to the first start.
-func (b *Backups) load(ctx context.Context, declared DeclaredBackup, id string) error {
-	_, err := b.restore(ctx, loading(), declared, id)
-
-	return err
-}
-
-func (b *Backups) restore(ctx context.Context, op operation, declared DeclaredBackup, id string) (jailapi.Restored, error) {
-	restored := jailapi.Restored{Volumes: []string{declared.Volume}}
-
-	source, err := b.source(ctx, declared, id)
-	if err != nil {
-		return restored, err
-	}
-
-	backup, err := source.find(id)
-	if err != nil {
-		return restored, err
-	}
-
-	extract := func(ctx context.Context, dir string, budget int64) error {
-		return source.extract(ctx, backup, dir, budget)
-	}
-
-	err = b.snapshots.with(ctx, op, restored.Volumes, func(ctx context.Context, claim *volumeClaim) (err error) {
-		// An operator may have restored something else meanwhile.
-		if current, err := b.store.metadata.Get(declared.Volume); op == loading() && current.Unloaded != id {
-			return err
-		}
-
-		restored.Kept, err = b.snapshots.importVolume(ctx, claim, metadata.New(b.store.Now()), true, extract)
-
-		if err == nil && op == loading() {
-			b.snapshots.destroyIfEmpty(ctx, restored.Kept, declared.Volume)
-		}
-
-		return err
-	})
-
-	return restored, err
 }

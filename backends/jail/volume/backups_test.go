@@ -35,8 +35,13 @@ func (f *fixture) hasMade(want int, elapsed time.Duration) {
 	f.equal("backups made", len(f.repository.archives), want)
 }
 
-func (f *fixture) recover(id string) (jailapi.Recovered, error) {
-	return f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data", Backup: id, Secret: volume.BackupSecret{Name: "backups"}})
+func (f *fixture) recover(id string) (jailapi.RecoveredVolume, error) {
+	return f.Backups.Restore(f.ctx, volume.RestoreRequest{
+		RestoreOptions: options{TakeOver: true},
+		Volume:         "data",
+		Backup:         id,
+		Secret:         volume.BackupSecret{Name: "backups"},
+	})
 }
 
 func TestBackups_schedule(t *testing.T) {
@@ -152,14 +157,14 @@ func TestBackups(t *testing.T) {
 			f.declare("data")
 			f.write("data", "second")
 
-			f.is(errorOf(f.Backups.Restore(f.ctx, "data", "")), driver.ErrNotFound)
+			f.is(f.restore("data", "", options{}), driver.ErrExists)
 
 			f.repository.during = func() error { return errFault }
-			f.is(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)), errFault)
+			f.is(f.restore("data", firstBackup, options{}), errFault)
 			f.has("data", "second")
 
 			f.repository.during = nil
-			f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
+			f.do(f.restore("data", firstBackup, options{}))
 			f.has("data", "first")
 		},
 	}.run(t)
@@ -207,7 +212,7 @@ func TestBackups_Recover(t *testing.T) {
 			f.do(err)
 			f.has("data", "first")
 			f.isFenced(false)
-			f.equal("snapshots", f.snapshots(), []string{recovered.Kept["data"]})
+			f.equal("snapshots", f.snapshots(), []string{recovered.Kept})
 
 			f.backUpAndLeave()
 			f.equal("backups", len(f.repository.backups), 2)

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,18 @@ func (c *Catalog) List(ctx context.Context) ([]jailapi.Volume, error) {
 	return volumes, nil
 }
 
+// Disk measures the space for volumes, which images and jails share.
+func (c *Catalog) Disk(ctx context.Context) (jailapi.Disk, error) {
+	free, freeErr := c.store.Driver.Datasets.Free(ctx)
+	used, usedErr := c.store.Driver.Datasets.Used(ctx)
+
+	if err := cmp.Or(freeErr, usedErr); err != nil {
+		return jailapi.Disk{}, err
+	}
+
+	return jailapi.Disk{Size: used + free, Free: free}, nil
+}
+
 // Delete destroys a volume with its data and its snapshots. ErrNotFound: there is none.
 // ErrBusy: a jail declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
 // afterwards, the deletion continues, and the error reports it.
@@ -78,6 +91,7 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	}
 
 	c.parents.forget(name)
+	c.backups.deferredFrom.Delete(name)
 	c.backups.backgroundJobs.forget(name)
 	c.backups.verifications.forget(name)
 	c.backups.scheduler.attempts.forget(name)
@@ -111,6 +125,14 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 		return fmt.Errorf("volume %s is mounted, or a process uses it: end that first: %w", name, err)
 	case err != nil:
 		return fmt.Errorf("delete volume %s: %w", name, err)
+	}
+
+	return nil
+}
+
+func checkName(volume string) error {
+	if err := apijail.CheckName(volume); err != nil {
+		return jailapi.Invalid.Errorf("the name of volume %s %v", document.Quote(volume), err)
 	}
 
 	return nil

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
@@ -28,8 +31,8 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 	index := slices.IndexFunc(jails, func(jail Jail) bool { return jail.Name == declared.Jail })
 
 	if declared.Dump == nil || index < 0 {
-		return jailapi.Conflict.Errorf("backup %s is a dump, which takes a jail with backup.dump for volume %s: apply one, "+
-			"or use keel volume recover, which restores it at the next start", backup.ShortID(), declared.Volume)
+		return jailapi.Conflict.Errorf("backup %s is a dump, which takes a jail with backup.dump for volume %s: apply one",
+			backup.ShortID(), declared.Volume)
 	}
 
 	feed := func(temporary Copy) error {
@@ -112,6 +115,31 @@ func (l *lastOutput) Write(p []byte) (int, error) {
 	*l = (*l)[max(0, len(*l)-size):]
 
 	return len(p), nil
+}
+
+// urlPassword matches the password in a connection string, which may come from a file that Keel does not know.
+var urlPassword = regexp.MustCompile(`(?i)(://[^:/\s]*:)\S*@|(password=)\S+`)
+
+// cause returns the first line that names an error, or else the first of all, without the sensitive values. Other lines may
+// quote data.
+func (l *lastOutput) cause(sensitive []string) string {
+	const maxLength = 300
+
+	// A value may be a whole file of settings, and contain another.
+	words := strings.FieldsFunc(strings.Join(sensitive, " "), func(r rune) bool { return strings.ContainsRune(" \t\r\n=:\"'", r) })
+	slices.SortFunc(words, func(a, b string) int { return len(b) - len(a) })
+
+	lines := strings.Split(strings.TrimSpace(string(*l)), "\n")
+	namesError := func(line string) bool { return strings.Contains(strings.ToLower(line), "error") }
+	cause := lines[max(0, slices.IndexFunc(lines, namesError))]
+
+	for _, word := range words {
+		cause = strings.ReplaceAll(cause, word, "***")
+	}
+
+	cause = urlPassword.ReplaceAllString(strings.TrimSpace(cause), "$1$2***")
+
+	return document.Printable(document.Cut(cause, maxLength))
 }
 
 // CheckDump refuses a dump that may turn out not to load, because a copy of its jail cannot write to the host.

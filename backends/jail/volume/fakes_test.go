@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
@@ -177,7 +178,7 @@ func (r *fakeRepository) List(_ context.Context, name string) ([]restic.Backup, 
 		return nil, restic.ErrMissing
 	}
 
-	return slices.DeleteFunc(slices.Clone(r.backups), func(b restic.Backup) bool { return b.Volume != name }), nil
+	return slices.DeleteFunc(slices.Clone(r.backups), func(b restic.Backup) bool { return b.Volume != name && name != jailapi.AllVolumes }), nil
 }
 
 func (r *fakeRepository) Restore(ctx context.Context, b restic.Backup, dir string, budget int64) error {
@@ -204,7 +205,7 @@ func (r *fakeRepository) Forget(ctx context.Context, ids []string, prune bool) e
 
 func (j *fakeJails) Exec(_ context.Context, _ string, _ []string, streams command.Streams) error {
 	if j.dump == "" {
-		_, _ = io.WriteString(streams.Err, "hunter2")
+		_, _ = io.WriteString(streams.Err, "a row\nerror: hunter2 at db://me:other@host\nanother row")
 		return errFault
 	}
 

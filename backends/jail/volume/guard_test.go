@@ -98,7 +98,7 @@ var operations = []struct {
 		name:    "restore a backup",
 		despite: "declared unreadable",
 		prepare: obstacles["declared"],
-		try:     func(f *fixture) error { return errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)) },
+		try:     func(f *fixture) error { return f.restore("data", firstBackup, options{}) },
 	},
 	{
 		name:    "recover a lost volume",

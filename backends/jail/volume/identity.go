@@ -222,8 +222,9 @@ func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (ch
 			current = metadata.New(b.store.Now())
 		}
 
-		next := current.Successor(lowest, b.store.Now())
+		next := current.Successor(max(lowest, current.OtherWriter.Epoch+1), b.store.Now())
 		next.Unasked = false
+		next.Origin = ""
 
 		if b.store.hasContent(ctx, volume) {
 			next.Unloaded = ""

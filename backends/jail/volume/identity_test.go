@@ -109,9 +109,8 @@ func TestAdmission_newVolumes(t *testing.T) {
 			f.onNewHost()
 			f.fails(f.createDeclared(), "has backups")
 			f.fails(f.Admission.AdmitNew(plainUse("data")), "has backups")
-			f.is(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)), driver.ErrNotFound)
 
-			f.do(errorOf(f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data"})))
+			f.do(errorOf(f.Backups.Restore(f.ctx, volume.RestoreRequest{RestoreOptions: options{TakeOver: true}, Volume: "data"})))
 			f.has("data", "first")
 			f.equal("identity", f.copyOf("data").VolumeIdentity, jailapi.VolumeIdentity{ID: before.ID, Epoch: 2})
 		},
@@ -208,22 +207,6 @@ func TestAdmission_existingVolumes(t *testing.T) {
 			f.equal("epoch", f.copyOf("data").Epoch, uint64(6))
 		},
 
-		"a host that comes back asks first, but does not depend on an answer": func(f *fixture) {
-			f.backUpAndLeave()
-			f.declare("data")
-			f.repository.backups[0].Epoch = 2
-
-			for _, isUnreachable := range []bool{true, false} {
-				f.repository.unreachable = isUnreachable
-				f.offset += time.Minute
-				f.restart()
-
-				f.is(f.Admission.Admit(f.ctx, f.use()), volume.ErrPreparing)
-				synctest.Wait()
-				f.equal("it starts", f.Admission.Admit(f.ctx, f.use()) == nil, isUnreachable)
-			}
-		},
-
 		"it can be recovered once its jail is down": func(f *fixture) {
 			f.backUpAndLeave()
 			f.replace()
@@ -239,7 +222,7 @@ func TestAdmission_existingVolumes(t *testing.T) {
 		"a recovery in a cluster waits for its assignment": func(f *fixture) {
 			f.backUpAndLeave()
 			f.do(f.Catalog.Delete(f.ctx, "data"))
-			f.do(errorOf(f.Backups.Recover(f.ctx, volume.Recovery{Volume: "data", Epoch: 7, Secret: volume.BackupSecret{Name: "backups"}})))
+			f.do(errorOf(f.Backups.Restore(f.ctx, volume.RestoreRequest{RestoreOptions: options{TakeOver: true}, Volume: "data", Epoch: 7, Secret: volume.BackupSecret{Name: "backups"}})))
 			f.is(f.admit(), driver.ErrBusy)
 			f.hasMade(1, 2*time.Hour)
 
@@ -288,7 +271,7 @@ func TestAdmission_existingVolumes(t *testing.T) {
 			f.declare("data")
 			f.hasMade(1, 0)
 
-			f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
+			f.do(f.restore("data", firstBackup, options{}))
 
 			content, err := filepath.EvalSymlinks(f.path("data"))
 			f.do(errors.Join(err, os.Rename(content, f.TempDir()+"/old"), os.Mkdir(content, 0o700)))

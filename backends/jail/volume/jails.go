@@ -70,6 +70,9 @@ type DeclaredBackup struct {
 	Volume   string
 	HostPath string
 	Values   apijail.SecretData // of its Secret
+
+	// Sensitive has the secret values that the jail gets, which the error of a dump must not show.
+	Sensitive []string
 }
 
 // A Trial is an update of a jail that can be rolled back with its data.

@@ -63,7 +63,7 @@ func replacing(activity string) operation {
 	return operation{activity: activity, ignores: declared}
 }
 
-// recovering is the way out of a failed move, and serves a jail whose volume is lost. See checkRecoverable.
+// recovering is the way out of a failed move, and serves a jail whose volume is lost. See restoration.checkUnused.
 // A trial cannot need a volume that does not exist, but may wait for it.
 func recovering(exists bool) operation {
 	if !exists {

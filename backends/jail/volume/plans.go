@@ -2,10 +2,14 @@ package volume
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
@@ -22,6 +26,20 @@ func (d DeclaredBackup) secret() BackupSecret {
 	return BackupSecret{Name: d.Secret, Values: d.Values}
 }
 
+func (d DeclaredBackup) withSecret(secret BackupSecret) DeclaredBackup {
+	d.Secret = secret.Name
+	d.Values = secret.Values
+
+	return d
+}
+
+// settings returns a digest of what an operator could get wrong.
+func (p backupPlan) settings() string {
+	encoded, _ := json.Marshal([]any{p.Values, p.Dump}) // plain data
+
+	return fmt.Sprintf("%.4x", sha256.Sum256(encoded))
+}
+
 func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
 
 func (p backupPlan) sharesSchedule(other backupPlan) bool { return p.schedule() == other.schedule() }
@@ -31,7 +49,7 @@ func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
 
 // isActive is false for a copy that is not yet in use, or no longer.
 func (p backupPlan) isActive() bool {
-	isReplaced := p.meta.Conflict.Epoch > p.meta.Epoch && p.jail.Name == ""
+	isReplaced := p.meta.ReplacedBy.Epoch != 0 && p.jail.Name == ""
 
 	return !isReplaced && checkComplete(p.Volume, p.meta) == nil
 }
@@ -60,11 +78,6 @@ func (s *store) plans() (plans []backupPlan) {
 		}
 
 		plan := backupPlan{DeclaredBackup: DeclaredBackup{Plan: l.Plan, Volume: volume}, meta: l}
-		plan.Values = s.cluster.assignment(volume).Repository
-
-		if l.Plan.Local {
-			plan.Values, _ = s.Secrets(l.Plan.Secret) // the attempt says that it is missing
-		}
 
 		if jail := jails[l.Plan.Jail]; jail.declaresAny(volume) {
 			plan.jail = jail
@@ -74,10 +87,28 @@ func (s *store) plans() (plans []backupPlan) {
 	}
 
 	for _, volume := range slices.Sorted(maps.Keys(byVolume)) {
-		plans = append(plans, byVolume[volume])
+		plan := byVolume[volume]
+
+		// A jail that was rolled back has earlier values.
+		if current := s.currentValues(plan.DeclaredBackup); current != nil {
+			plan.Values = current
+		}
+
+		plans = append(plans, plan)
 	}
 
 	return plans
+}
+
+// currentValues returns those of the Secret of a backup, or nil if it is missing.
+func (s *store) currentValues(declared DeclaredBackup) apijail.SecretData {
+	if !declared.Local {
+		return s.cluster.assignment(declared.Volume).Repository
+	}
+
+	values, _ := s.Secrets(declared.Secret) // the attempt reports it
+
+	return values
 }
 
 func (s *store) activePlans() []backupPlan {

@@ -36,18 +36,17 @@ func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) er
 		return err
 	}
 
-	if err := b.store.noteConflict(ctx, plan.Volume, listed); err != nil {
+	if err := b.store.noteOtherWriter(ctx, plan.Volume, listed); err != nil {
 		return err
 	}
-
-	b.reviewed.Store(plan.Volume, true)
 
 	plan.meta, err = b.store.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) { l.History.Trim(listed) })
 	if err != nil {
 		return err
 	}
 
-	if plan.meta.Conflict.Epoch != 0 || len(plan.meta.History.Expired(plan.meta.ID, listed, plan.Keep)) == 0 {
+	isOnlyWriter := plan.meta.ReplacedBy.Epoch == 0 && plan.meta.OtherWriter.Epoch == 0
+	if !isOnlyWriter || len(plan.meta.History.Expired(plan.meta.ID, listed, plan.Keep)) == 0 {
 		return nil
 	}
 
@@ -84,13 +83,15 @@ func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repositor
 	return b.store.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
 }
 
-// noteConflict marks a copy if the backups of its volume show another.
-func (s *store) noteConflict(ctx context.Context, volume string, listed []restic.Backup) error {
+// noteOtherWriter records whether the backups of a volume show another copy in use.
+func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []restic.Backup) error {
 	const maxHostName = 100
 
 	_, err := s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
-		if conflict, found := l.History.Conflict(l.VolumeIdentity, listed); found && conflict.Epoch > l.Conflict.Epoch {
-			l.Conflict = metadata.ConflictingCopy{Epoch: conflict.Epoch, Host: document.Cut(conflict.Host, maxHostName)}
+		l.OtherWriter = metadata.OtherCopy{}
+
+		if other, found := l.History.OtherWriter(l.VolumeIdentity, listed); found {
+			l.OtherWriter = metadata.OtherCopy{Epoch: other.Epoch, Host: document.Cut(other.Host, maxHostName), BackedUp: other.Created}
 		}
 	})
 

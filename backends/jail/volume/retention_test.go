@@ -81,8 +81,8 @@ func TestRetention(t *testing.T) {
 			f.backUpAfter(time.Hour)
 			f.backUpAfter(time.Hour)
 			f.keeps(0, 99, 1, 2)
-			f.fails(f.admit(), "cloned disk")
-			f.equal("error", f.Backups.Statuses()["data"].Error, f.admit().Error())
+			f.do(f.admit())
+			f.equal("reported", f.Backups.Statuses()["data"].OtherWriter != "", true)
 		},
 
 		"it prunes once a day, also after a restart": func(f *fixture) {
@@ -174,6 +174,7 @@ func TestPlans(t *testing.T) {
 func (f *fixture) withDump() *volume.Jail {
 	db := f.declare("data")
 	db.Backups[0].Dump = &apijail.Dump{}
+	db.Backups[0].Sensitive = []string{"[client]\npass=hunter2"}
 	f.jails.dump = "dumped"
 	f.backUpAfter(0)
 
@@ -189,7 +190,7 @@ func TestDumps(t *testing.T) {
 			f.jails.dump = ""
 			f.hasMade(1, time.Hour)
 
-			f.equal("the status has its output", strings.Contains(f.Backups.Statuses()["data"].Error, "hunter2"), false)
+			f.fails(errors.New(f.Backups.Statuses()["data"].Error), "injected: error: *** at db://me:***host: see")
 
 			db.Running = false
 			f.hasMade(2, time.Hour)
@@ -200,14 +201,14 @@ func TestDumps(t *testing.T) {
 
 			for _, fault := range []*error{&f.copies.unready, &f.copies.loadErr, &f.copies.stopErr} {
 				*fault = errFault
-				f.is(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)), errFault)
+				f.is(f.restore("data", firstBackup, options{}), errFault)
 				f.has("data", "first")
 
 				*fault = nil
 			}
 
 			f.copies.starts = 0
-			f.do(errorOf(f.Backups.Restore(f.ctx, "data", firstBackup)))
+			f.do(f.restore("data", firstBackup, options{}))
 			f.has("data", "dumped")
 			f.equal("starts with another volume", f.copies.starts, 2)
 			f.equal("the copy exists", f.copies.exists, false)

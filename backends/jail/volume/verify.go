@@ -181,7 +181,7 @@ func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *
 
 	*ends = append(*ends, end)
 
-	source, listErr := v.backups.source(ctx, plan.DeclaredBackup, "")
+	source, listErr := v.backups.source(ctx, plan.DeclaredBackup, volume)
 	current, metadataErr := v.store.metadata.Get(volume)
 	free, freeErr := v.store.Driver.Datasets.Free(ctx)
 
@@ -241,6 +241,10 @@ func (v *Verifier) isDue(plan backupPlan) bool {
 
 	if due.IsZero() || plan.jail.Trial != nil || v.backups.verifications.failureOf(plan.Volume).isPausing(now) {
 		return false
+	}
+
+	if v.backups.scheduler.status(plan).Last == nil {
+		return false // a new repository has no backup yet
 	}
 
 	verified := plan.meta.History.Verified

@@ -118,7 +118,7 @@ func NewManager(o Options) *Manager {
 	m.Archives = &Archives{store: s, snapshots: snapshots, named: m.Snapshots}
 	m.Backups = &Backups{store: s, snapshots: snapshots, scheduler: scheduler}
 	m.Backups.backgroundJobs = &backgroundJobs{store: s, byVolume: map[string]*backgroundJob{}}
-	m.Admission = &Admission{store: s, guard: guard, backups: m.Backups, since: o.Now()}
+	m.Admission = &Admission{store: s, guard: guard, backups: m.Backups}
 	m.Catalog = &Catalog{store: s, guard: guard, snapshots: snapshots, backups: m.Backups, parents: scheduler.parents}
 	m.Verifier = &Verifier{store: s, backups: m.Backups}
 	m.Moves = &Moves{store: s, guard: guard, snapshots: snapshots, catalog: m.Catalog}

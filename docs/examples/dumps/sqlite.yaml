@@ -12,7 +12,7 @@ spec:
         secret: backups
         every: 1h
         verifyEvery: 24h
-        keep: {last: 2, daily: 7, monthly: 6}
+        keep: {last: 48, daily: 14, monthly: 6}
         dump:
           # sqlite3 exits with 0 after a damaged table, but its last line then is no COMMIT.
           command:

@@ -18,7 +18,7 @@ spec:
         backup:
           secret: backups
           every: 1h
-          keep: {last: 2, daily: 7, monthly: 6}
+          keep: {last: 48, daily: 14, monthly: 6}
     readinessProbe:
       exec: {command: [pg_isready, --host, 127.0.0.1]}
       timeoutSeconds: 5

@@ -202,6 +202,10 @@ func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	if status.Record.Spec != nil {
 		reported.Ports = status.Record.Spec.Spec.Ports
 
+		if len(status.Record.Spec.Spec.Volumes) > 0 {
+			reported.Image = status.Record.Spec.Spec.Image
+		}
+
 		if access := status.Record.Spec.Access(); !access.IsZero() {
 			reported.Access = &access
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/bits"
 	"net/netip"
 	"os"
 	"reflect"
@@ -84,7 +85,19 @@ func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report
 	inventory.Volumes = volumes
 	inventory.Images = usable(images)
 
+	disk, _ := m.Manager.Volumes.Catalog.Disk(ctx) // it is then shown as unknown
+	inventory.Disk = jailapi.Disk{Size: rounded(disk.Size), Free: rounded(disk.Free)}
+
 	return nil
+}
+
+// rounded rounds down by less than 1 %, so that not every write leads to a new report.
+func rounded(bytes int64) int64 {
+	const significantBits = 8
+
+	shift := max(0, bits.Len64(uint64(bytes))-significantBits)
+
+	return bytes >> shift << shift
 }
 
 // usable returns the images that new jails can use, which excludes those that have lost their tag.

@@ -54,6 +54,7 @@ type fleet struct {
 	volumes   []jailapi.Volume
 	moves     []clusterapi.Move
 	events    []clusterapi.Event
+	disk      jailapi.Disk // only on a single host
 
 	nodeByName map[string]*clusterapi.Node
 	jailByName map[string]*jailapi.JailStatus
@@ -74,6 +75,8 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 		lists[jailapi.GetServices] = &f.services
 		lists[jailapi.GetMoves] = &f.moves
 		lists[jailapi.GetEvents] = &f.events
+	} else {
+		lists[jailapi.GetDisk] = &f.disk
 	}
 
 	for pattern, into := range lists {

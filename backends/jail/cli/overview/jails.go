@@ -151,9 +151,15 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 func (d diagnosis) jailRemedy(j jailapi.JailStatus) ui.Remedy {
 	hasRun := j.Running || j.LastExit != nil
 
+	blocked := slices.IndexFunc(d.fleet.volumes, func(v jailapi.Volume) bool {
+		return v.Problem != "" && slices.Contains(v.Jails, j.Name)
+	})
+
 	switch {
 	case d.fleet.isUnreachable(j.Node):
-		return daemonStatus("On "+j.Node, "keel-jail-agent", d.fleet.nodeByName[j.Node].Platform)
+		return d.nodeRemedy(j.Node)
+	case blocked >= 0:
+		return d.blockedRemedies(d.fleet.volumes[blocked])[0]
 	case d.fleet.IsCluster && j.Node == "":
 		return d.fleet.keel("Find a node with room", "get", "nodes", "-o", "wide")
 	case hasRun && !j.PullFailed:

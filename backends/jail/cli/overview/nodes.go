@@ -53,7 +53,7 @@ func labels(n clusterapi.Node) string { return strings.Join(apijail.LabelPairs(n
 func (pg *pages) nodeTable() ui.Table {
 	t := ui.Table{
 		Title:   "Nodes",
-		Columns: []string{"Name", "Status", "Address", "Jails", "Reserved CPU", "Reserved memory", "Message"},
+		Columns: []string{"Name", "Status", "Address", "Jails", "Reserved CPU", "Reserved memory", "Disk free", "Message"},
 	}
 
 	for _, n := range pg.fleet.nodes {
@@ -64,6 +64,7 @@ func (pg *pages) nodeTable() ui.Table {
 			ui.Text(len(n.Jails)),
 			reservedCPU(n),
 			reservedMemory(n),
+			freeSpace(n.Disk),
 			ui.Text(n.Message),
 		}
 
@@ -101,6 +102,7 @@ func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
 			{Name: "Labels", Value: ui.Text(labels(n))},
 			{Name: "Reserved CPU", Value: reservedCPU(n)},
 			{Name: "Reserved memory", Value: reservedMemory(n)},
+			{Name: "Disk free", Value: freeSpace(n.Disk)},
 			{Name: "Ingresses", Value: ui.Link(ingressKind, n.Ingresses...)},
 			{Name: "Yet to leave", Value: ui.Text(strings.Join(n.Leaving, ", "))},
 			{Name: "Not the cluster's", Value: ui.Text(strings.Join(n.Unmanaged, ", "))},
@@ -141,6 +143,8 @@ func approvalCause(n clusterapi.Node) string {
 }
 
 func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
+	d.addDiskProblem(ps, n.Name, n.Disk)
+
 	p := ui.Problem{
 		State:    nodeStatus(n).State,
 		Cause:    n.Message,
@@ -170,7 +174,13 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 
 		p.Remedies = []ui.Remedy{
 			d.fleet.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
-			d.fleet.keel("Only after you have applied all your documents again", "cluster", "approve", n.Name),
+			d.fleet.keel("Apply each of your current documents again, or run keel compose up", "apply", "-f", "FILE"),
+		}
+
+		if n.ApprovalObstacle == "" {
+			p.Remedies = append(p.Remedies, d.fleet.keel("Only after that", "cluster", "approve", n.Name))
+		} else {
+			p.Cause += " It cannot be approved yet: " + n.ApprovalObstacle + "."
 		}
 	case n.Status == clusterapi.Unknown:
 		p.Title = "Node unknown"
@@ -198,4 +208,14 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	}
 
 	ps.Merge(p, ui.Ref{Kind: nodeKind, Name: n.Name})
+}
+
+// nodeRemedy is for the jails and volumes of a node that is not Alive.
+func (d diagnosis) nodeRemedy(name string) ui.Remedy {
+	node := d.fleet.nodeByName[name]
+	if node.Status == clusterapi.AwaitingApproval {
+		return d.fleet.keel("Its node keeps it as it is until it is approved. See what the store lacks", "get", "nodes", name, "-o", "wide")
+	}
+
+	return daemonStatus("On "+name, "keel-jail-agent", node.Platform)
 }

@@ -30,6 +30,7 @@ func (pg *pages) newOverview() ui.Page {
 	var ps ui.Problems
 
 	pg.diagnosis.addOutage(&ps)
+	pg.diagnosis.addDiskProblem(&ps, "", pg.fleet.disk)
 	pg.diagnosis.addStoreBackupProblem(&ps)
 	addEach(&ps, pg.fleet.nodes, pg.diagnosis.addNodeProblems)
 	addEach(&ps, pg.fleet.services, pg.diagnosis.addServiceProblems)
@@ -42,6 +43,10 @@ func (pg *pages) newOverview() ui.Page {
 		page.Tables = []ui.Table{pg.nodeTable(), pg.serviceTable(), pg.ingressTable()}
 	} else if len(pg.fleet.ingresses) > 0 {
 		page.Tables = []ui.Table{pg.ingressTable()}
+	}
+
+	if !pg.fleet.IsCluster {
+		page.Facts = []ui.Fact{{Name: "Disk free", Value: freeSpace(pg.fleet.disk)}}
 	}
 
 	if applications := pg.applicationTable(); len(applications.Rows) > 0 {

@@ -145,7 +145,7 @@ func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jai
 func (d diagnosis) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
 	return []ui.Remedy{
 		d.fleet.keel("List its backups", "volume", "backups", v.Name),
-		d.fleet.keel("Start from the latest, and discard what was written since", "volume", "recover", v.Name, "--yes"),
+		d.fleet.keel("Start from the latest, and discard what was written since", "volume", "restore", v.Name, "--yes"),
 	}
 }
 
@@ -192,6 +192,45 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	return p
 }
 
+// blockedRemedies offers to promote a copy only if it is the one in use, which changes nothing for its jails.
+func (d diagnosis) blockedRemedies(v jailapi.Volume) []ui.Remedy {
+	remedies := []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)}
+	if len(v.Copies) < 2 {
+		return remedies
+	}
+
+	for _, c := range filter(v.Copies, func(c jailapi.NodeCopy) bool { return !c.InUse }) {
+		remedies = append(remedies, d.fleet.keel("Look inside the one that is "+c.UseText(),
+			"volume", "export", v.Name, c.Node+".tar", "--node", c.Node))
+	}
+
+	for _, c := range filter(v.Copies, func(c jailapi.NodeCopy) bool { return c.InUse }) {
+		remedies = append(remedies, d.fleet.keel("Go on with the one that is "+c.UseText()+", which deletes no other",
+			"volume", "promote", v.Name, "--node", c.Node, "--yes"))
+	}
+
+	return remedies
+}
+
+func (d diagnosis) twoWritersProblem(v jailapi.Volume) ui.Problem {
+	promote := []string{"volume", "promote", v.Name, "--yes"}
+	if v.Node != "" {
+		promote = append(promote, "--node", v.Node)
+	}
+
+	return ui.Problem{
+		State:   ui.Warning,
+		Title:   "Volume has two writers",
+		Objects: []ui.Ref{{Kind: volumeKind, Name: v.Name}},
+		Cause: v.Backup.OtherWriter + ". That follows a takeover or a cloned disk. Both keep running: " +
+			"remove the one that is not production.",
+		Remedies: []ui.Remedy{
+			d.fleet.keel("See which host has backed it up when", "volume", "backups", v.Name),
+			d.fleet.keel("If this one is production, say so, which changes no data", promote...),
+		},
+	}
+}
+
 func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	if d.fleet.isLost(v.Node) {
 		ps.Add(d.lostVolumeProblem(v))
@@ -206,7 +245,7 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 			Title:    "Volume blocked",
 			Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}},
 			Cause:    v.Problem,
-			Remedies: []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)},
+			Remedies: d.blockedRemedies(v),
 		})
 
 		return
@@ -216,6 +255,10 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	if d.fleet.isMissing(v) && !isMoving(d.fleet.lastMove[v.Name]) {
 		ps.Add(d.missingVolumeProblem(v))
 		return
+	}
+
+	if v.Backup != nil && v.Backup.OtherWriter != "" {
+		ps.Add(d.twoWritersProblem(v))
 	}
 
 	status := d.fleet.backupStatus(v)
@@ -245,7 +288,7 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 
 	if d.fleet.isUnreachable(v.Node) {
 		cause += " That is as far as its unreachable node has reported."
-		remedy = daemonStatus("On "+v.Node, "keel-jail-agent", d.fleet.nodeByName[v.Node].Platform)
+		remedy = d.nodeRemedy(v.Node)
 	}
 
 	ps.Add(ui.Problem{

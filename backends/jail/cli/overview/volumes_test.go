@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -36,22 +37,46 @@ func TestVolumeProblems(t *testing.T) {
 	notBackedUp := declaring(`{"name": "v"}`)
 	failed := move(`"phase": "Failed", "failure": "no room"`)
 
+	disk := func(sizeGiB, freeMiB int64) []responses {
+		const node = `[{"name": "a", "status": "Alive", "disk": {"size": %d, "free": %d}}]`
+
+		return []responses{{jailapi.GetNodes: fmt.Sprintf(node, sizeGiB<<30, freeMiB<<20)}}
+	}
+
+	volume := func(fields string) []responses {
+		return []responses{{jailapi.GetVolumes: `[{"name": "v", "node": "a", ` + fields + `}]`}}
+	}
+
 	tests := []struct {
 		name    string
 		changes []responses
 		want    string // with the last remedy
 	}{
 		{"healthy", []responses{backedUp}, ""},
-		{"lost", []responses{lost, backedUp}, "Volume lost: keel volume recover v --yes"},
+		{"lost", []responses{lost, backedUp}, "Volume lost: keel volume restore v --yes"},
 		{"lost for good", []responses{lost, notBackedUp}, "Volume lost: keel cluster remove-node a --discard-volumes"},
 		{
 			"lost while its source has a copy that is newer than the backup",
 			[]responses{lost, backedUp, {jailapi.GetMoves: `[{"volumes": ["v"], "from": "b", "phase": "Starting"}]`}},
 			"Volume lost: keel cluster remove-node a --discard-volumes",
 		},
-		{"missing", []responses{missing, backedUp}, "Volume missing: keel volume recover v --yes"},
+		{"missing", []responses{missing, backedUp}, "Volume missing: keel volume restore v --yes"},
 		{"missing for good", []responses{missing, notBackedUp}, "Volume missing: keel get volumes --node a"},
 		{"a directory of the host", []responses{missing, declaring(`{"name": "v", "hostPath": "/srv"}`)}, ""},
+		{"a fifth of the disk is free", disk(40, 8000), ""},
+		{"a large disk", disk(4000, 100_000), ""},
+		{"little space", disk(40, 4000), "Disk almost full: keel volume snapshots VOLUME"},
+		{"no space", disk(40, 0), "Disk full: keel volume snapshots VOLUME"},
+		{
+			"two writers",
+			volume(`"backup": {"otherWriter": "x", "due": "2031-01-01T00:00:00Z"}`),
+			"Volume has two writers: keel volume promote v --yes --node a",
+		},
+		{
+			"a split brain",
+			volume(`"problem": "x", "copies": [{"node": "a", "inUse": true}, {"node": "b"}]`),
+			"Volume blocked: keel volume promote v --node a --yes",
+		},
 		{"moved", []responses{move(`"phase": "Done"`)}, ""},
 		{"moving", []responses{move(`"phase": "Copying"`)}, "Volume moving: keel volume move v --cancel"},
 		{

@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +21,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/overview"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume/backup"
@@ -38,6 +41,8 @@ type dataModel struct {
 	contents [][]int                    // a copy or a backup has an index of this
 	labels   map[string]metadata.Volume // by host
 	backups  []restic.Backup            // Data is the content
+	drills   []restic.Backup            // in the same repository
+	password string
 	made     int
 	store    map[string][]byte
 }
@@ -82,12 +87,17 @@ func (d *dataModel) act(h *mover) {
 	isRefused := (had && isUnusable) || (!had && len(d.backups) > 0)
 
 	jails := h.received.Jails
-	if len(jails) > 0 && isRefused {
+	if _, isAssigned := jails["db-0"]; isAssigned && isRefused {
 		h.received.Jails = map[string]clusterapi.Assignment{"db-0": {Withheld: "refused"}}
 	}
 
 	d.work(h)
 	h.received.Jails = jails
+
+	h.report.Disk = jailapi.Disk{Size: 1 << 40, Free: 1 << 39}
+	if h.full {
+		h.report.Disk.Free = 0
+	}
 
 	transfer, hasArrived := h.received.Transfers[h.fences[dbVolume]]
 
@@ -211,10 +221,10 @@ func (d *dataModel) backUp(h *mover, b restic.Backup) string {
 	l.History.Add(b.Writer, b.Created)
 	d.backups = append(d.backups, b)
 
-	if duplicate, found := l.History.Conflict(l.VolumeIdentity, d.backups); found {
-		l.Conflict = metadata.ConflictingCopy{Epoch: duplicate.Epoch, Host: duplicate.Host}
+	if duplicate, found := l.History.OtherWriter(l.VolumeIdentity, d.repository()); found {
+		l.OtherWriter = metadata.OtherCopy{Epoch: duplicate.Epoch, Host: duplicate.Host}
 	} else {
-		expired := l.History.Expired(l.ID, d.backups, apijail.Retention{Last: 1})
+		expired := l.History.Expired(l.ID, d.repository(), apijail.Retention{Last: 1})
 		d.backups = slices.DeleteFunc(d.backups, func(b restic.Backup) bool { return slices.Contains(expired, b) })
 	}
 
@@ -298,17 +308,12 @@ func (d *dataModel) Recover() string {
 		return err
 	})
 
-	var listed []jailapi.Backup
-	for _, b := range d.backups {
-		listed = append(listed, jailapi.Backup{ID: b.ID, Series: b.Series, Epoch: b.Epoch, Host: b.Host, Created: b.Created})
-	}
-
 	// If it is asked, the operator takes the last one of the highest epoch.
 	from := slices.MaxFunc(d.backups, func(a, b restic.Backup) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	identity := jailapi.VolumeIdentity{ID: from.Series, Epoch: max(plan.Epoch, from.Epoch+1)}
 
-	if chosen, err := plan.Choose(map[string][]jailapi.Backup{dbVolume: listed}, nil); err == nil {
-		from = d.backup(chosen[0].ID)
+	if chosen, err := plan.Choose(d.available(), nil); err == nil {
+		from = d.backup(chosen[0].ID) // it panics for that of a drill
 	}
 
 	h := d.movers[plan.Node]
@@ -355,6 +360,7 @@ func (d *dataModel) approve(node string) {
 	d.await("a heartbeat", func() bool {
 		return d.state.Nodes[node].Alive() || d.state.Nodes[node].Status == clusterapi.AwaitingApproval
 	})
+	must(0, d.Nodes().CheckImages(node))
 	d.until("approve "+node, func() error { return second(d.Nodes().Approve(node)) })
 }
 
@@ -394,6 +400,149 @@ func (d *dataModel) Damage(node string) {
 	if !slices.Contains(d.Backups(), ready) {
 		d.t.Fatal("the last backup of the ready jail is gone")
 	}
+}
+
+func (d *dataModel) repository() []restic.Backup {
+	all := slices.Concat(d.backups, d.drills)
+	slices.SortStableFunc(all, func(a, b restic.Backup) int { return a.Created.Compare(b.Created) })
+
+	return all
+}
+
+func (d *dataModel) available() map[string][]jailapi.Backup {
+	var listed []jailapi.Backup
+
+	for _, b := range d.repository() {
+		listed = append(listed, jailapi.Backup{
+			ID: b.ID, Volume: dbVolume, Series: b.Series, Origin: b.Origin, Epoch: b.Epoch, Host: b.Host, Created: b.Created, Ready: b.Ready,
+		})
+	}
+
+	return map[string][]jailapi.Backup{dbVolume: listed}
+}
+
+func (d *dataModel) Process(node string) string {
+	if p := d.movers[node].machine.processes["db-0"]; p != nil {
+		return fmt.Sprint(p.generation)
+	}
+
+	return ""
+}
+
+func (d *dataModel) AwaitStatus(problem string) {
+	get := func(_ context.Context, _, _ string, into any) error {
+		switch list := into.(type) {
+		case *[]jailapi.JailStatus:
+			*list = d.Jails().List()
+		case *[]jailapi.Volume:
+			*list = d.Volumes().List()
+		case *[]clusterapi.Node:
+			*list = d.Nodes().List()
+		case *[]clusterapi.Service:
+			*list = d.Services().List()
+		case *[]clusterapi.Move:
+			*list = d.Moves().List()
+		}
+
+		return nil
+	}
+
+	ctx := d.t.(interface{ Context() context.Context }).Context()
+	wanted := regexp.MustCompile(cmp.Or(problem, `^\[\]$`))
+
+	d.until("the status "+problem, func() error {
+		fleet := must(overview.Read(ctx, overview.Server{Get: get, IsCluster: true}, d.clock))
+
+		if problems := fmt.Sprint(fleet.Overview().Problems); !wanted.MatchString(problems) {
+			return errors.New(problems)
+		}
+
+		return nil
+	})
+}
+
+func (d *dataModel) Drill(id string) {
+	d.run(1)
+
+	name := fmt.Sprint("drill", len(d.drills))
+
+	d.drills = append(d.drills, restic.Backup{
+		ID: name, Series: name, Origin: d.backup(id).Series, Epoch: 1, Host: "spare", Writer: name, Created: d.clock, Ready: true,
+	})
+}
+
+func (d *dataModel) Copy() {
+	request := RecoveryRequest{Volume: "staging", RestoreOptions: jailapi.RestoreOptions{From: dbVolume}}
+	plan := must(d.Recoveries().Plan(request))
+
+	chosen, err := plan.Choose(d.available(), nil)
+	if err != nil && strings.Contains(err.Error(), "several copies") {
+		return // a partitioned node has gone on, so the question is needed
+	}
+
+	if latest := must(chosen, err)[0]; latest.Origin != "" || plan.Options(plan.Sources[0], latest).TakeOver {
+		d.t.Fatalf("the copy takes over, or is from a drill: %+v", latest)
+	}
+
+	plan.Identities["staging"] = metadata.New(d.clock).VolumeIdentity
+	must(d.Recoveries().Complete(plan))
+	d.run(2)
+	d.Volumes().Forget("staging", plan.Node)
+}
+
+func (d *dataModel) ChangeCredentials() {
+	d.password += "x"
+
+	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: d.password}
+	must(d.Secrets().Apply(secretDoc("backups", values)))
+
+	d.run(3)
+	d.checkCredentials()
+}
+
+func (d *dataModel) checkCredentials() {
+	received := d.home().received
+
+	values := received.Volumes[dbVolume].Repository
+	if d.replicas > 0 {
+		values = received.Jails["db-0"].Secrets.Values["backups"]
+	}
+
+	if got := string(values[apijail.PasswordKey]); got != d.password {
+		d.t.Fatalf("the node has the password %q, want %q", got, d.password)
+	}
+}
+
+func (d *dataModel) awaitUpdate() {
+	d.await("the update", func() bool { return must(d.Services().Get("db")).Converged })
+}
+
+func (d *dataModel) UpdateAndUndo() {
+	d.awaitUpdate()
+	must(0, d.applyService("db", 1, "v2", backedUp))
+	d.awaitUpdate()
+	d.ChangeCredentials()
+
+	must(d.Services().Undo("db", 0))
+	d.awaitUpdate()
+	d.checkCredentials()
+}
+
+func (d *dataModel) AddVolume() {
+	must(0, d.applyJail("extra", "", sharing("", "extra"), backedUp))
+
+	d.await("the assignment of a new volume", func() bool {
+		h := d.movers[d.state.Jails["extra"].Node]
+		return h != nil && h.received.Jails["extra"].Jail != nil
+	})
+
+	node := d.state.Jails["extra"].Node
+
+	d.state.ForgetJail(d.state.Jails["extra"])
+	d.run(3)
+	delete(d.movers[node].machine.volumes, "extra")
+	d.Volumes().Forget("extra", node)
+	d.run(2)
 }
 
 // promote does what keel volume promote does.

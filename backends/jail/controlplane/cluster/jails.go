@@ -246,7 +246,9 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	blockReason := cluster.Volumes.BlockReasonOf(jail)
 
 	if reported.Generation == jail.Generation {
-		reported.Status.Warning = cmp.Or(blockReason, reported.Status.Warning)
+		// A node can refuse new backup settings, which keep the generation.
+		reported.Status.Warning = cmp.Or(blockReason, reported.Status.Warning, node.Report.Errors[jail.Name()])
+
 		return reported.Status
 	}
 

@@ -137,7 +137,7 @@ func (m *machine) run(h *simulatedHost) {
 	}
 
 	for name, p := range m.processes {
-		report.Jails[name] = clusterapi.JailState{Generation: p.generation, Status: p.status()}
+		report.Jails[name] = clusterapi.JailState{Generation: p.generation, Status: p.status(), Image: p.image}
 	}
 
 	h.report = report

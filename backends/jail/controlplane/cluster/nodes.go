@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Nodes handles the API requests about nodes, such as cordon, drain and remove.
@@ -181,37 +182,6 @@ func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool
 	return changed, nil
 }
 
-// Approve lets an unapproved node converge to this store.
-func (n Nodes) Approve(name string) (changed bool, err error) {
-	node, err := n.find(name)
-	if err != nil || node.Alive() {
-		return false, err
-	}
-
-	if state.EraOf(node.Seen) > state.EraOf(n.state.Position()) {
-		return false, jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this one, "+
-			"or to go back to it, run keel cluster export here and import that file", name)
-	}
-
-	if node.Status != clusterapi.AwaitingApproval {
-		return false, jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
-	}
-
-	if node.Report.Encrypted && !n.state.Encrypted {
-		return false, jailapi.Conflict.Errorf("node %s would stop encrypting its traffic: "+
-			"first restart the control plane with network: wireguard", name)
-	}
-
-	// The node would stop the jail on the right copy, or send its clients to the wrong one.
-	if err := checkNoSplitBrain(n.state, state.SortedKeys(n.state.Volumes.Recorded)...); err != nil {
-		return false, err
-	}
-
-	return n.edit(name, func(record *state.NodeRecord) {
-		record.Approved = node.Seen
-	})
-}
-
 // DeclareLost fences a dead node until it has returned and stopped the jails that run elsewhere by then.
 func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	node, err := n.find(name)
@@ -251,7 +221,7 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 	if len(volumes) > 0 && !discardVolumes {
 		return false, jailapi.Conflict.Errorf(
 			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
-				"or run keel cluster declare-lost %[1]s and keel volume recover; "+
+				"or run keel cluster declare-lost %[1]s and keel volume restore; "+
 				"to discard their data, add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
@@ -325,6 +295,7 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 		Platform:   node.Report.Platform,
 		Capability: node.Capability,
 		Capacity:   node.Report.Capacity,
+		Disk:       node.Report.Disk,
 		Committed:  node.Committed(),
 		Jails:      state.SortedKeys(node.Jails),
 		Images:     node.Report.Images,
@@ -360,10 +331,11 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 
 	if node.Status == clusterapi.AwaitingApproval {
 		status.Message = heartbeat.ApprovalMessage(node.Name, node.Seen, n.state.Position())
+		status.ApprovalObstacle = report.OneLine(cmp.Or(n.checkApproval(node), n.CheckImages(node.Name)))
 	}
 
 	if node.Lost && node.Status == clusterapi.Dead {
-		status.Message = "declared lost: bring back its volumes with keel volume recover"
+		status.Message = "declared lost: bring back its volumes with keel volume restore"
 	}
 
 	if node.Revoked {

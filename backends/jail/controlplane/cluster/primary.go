@@ -119,7 +119,7 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	case home == nil:
 		err = clusterapi.Missing("volume", name)
 	case home.Lost:
-		err = jailapi.Conflict.Errorf("node %s is lost: use keel volume recover %s --start-empty %[2]s", home.Name, name)
+		err = jailapi.Conflict.Errorf("node %s is lost: use keel volume restore %s --start-empty %[2]s", home.Name, name)
 	case !home.Alive():
 		err = errMayWrite(home, name)
 	case home.Lists(name), !record.Empty && !v.Lost(name, home.Name):

@@ -75,7 +75,7 @@ func TestRestore_keepsTheNewestCopyRunning(t *testing.T) {
 }
 
 func TestRecovery_discardsNoOtherNewVolume(t *testing.T) {
-	plan := RecoveryPlan{Sources: []BackupSource{{Volume: "data"}, {Volume: "new", optional: true}, {Volume: "wal", optional: true}}}
+	plan := RecoveryPlan{Sources: []BackupSource{{Volume: "data", From: "data"}, {Volume: "new", From: "new", optional: true}, {Volume: "wal", From: "wal", optional: true}}}
 
 	chosen := must(plan.Choose(map[string][]jailapi.Backup{"data": {{ID: "1"}}, "wal": {{ID: "2"}}}, nil))
 	contains(t, fmt.Sprint(len(chosen), plan.Sources[1].Volume), "2wal")

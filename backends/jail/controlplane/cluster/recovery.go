@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/backup"
 )
 
-// Recoveries handles keel volume recover, which restores lost volumes from their backups. The caller gets a plan from
+// Recoveries restores the volumes that a cluster lacks, because they are lost or new. The caller gets a plan from
 // [Recoveries.Plan], tells the plan's node to restore the backups, and then calls [Recoveries.Complete]. Nothing is
 // stored in between, so an interrupted recovery is simply repeated.
 type Recoveries struct {
@@ -22,9 +22,11 @@ type Recoveries struct {
 	monitor *heartbeat.Monitor
 }
 
-// A RecoveryRequest holds the arguments of keel volume recover: the volume, and optionally the target node and the
+// A RecoveryRequest holds the arguments of keel volume restore: the volume, and optionally the target node and the
 // repository's Secret.
 type RecoveryRequest struct {
+	jailapi.RestoreOptions
+
 	Volume     string
 	Node       string             // the destination; empty to let the scheduler choose
 	Secret     string             // for the volumes whose jails declare no backup
@@ -50,6 +52,7 @@ type RecoveryPlan struct {
 // A BackupSource says in which restic repository the backups of one volume are.
 type BackupSource struct {
 	Volume string
+	From   string // the name of the volume in its backups
 	Secret string
 	Values apijail.SecretData
 
@@ -57,20 +60,71 @@ type BackupSource struct {
 	Schedule string
 
 	identity jailapi.VolumeIdentity // see backup.Volume
+	lostID   string                 // of the volume that the cluster had under this name
 	optional bool                   // it is new, and only recovered if it has backups
 }
 
 // Choose selects a backup for each of the Sources with [backup.Select]. It first drops the volumes that turn out to be
-// new, and so need no backup.
+// new, and so need no backup. available is keyed by From.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
-	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.Volume]) == 0 })
+	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.From]) == 0 })
 
 	var wanted []backup.Volume
 	for _, source := range p.Sources {
-		wanted = append(wanted, backup.Volume{Name: source.Volume, Identity: source.identity, Schedule: source.Schedule})
+		wanted = append(wanted, backup.Volume{Name: source.From, Identity: source.identity, Schedule: source.Schedule})
 	}
 
-	return backup.Select(wanted, available, ids)
+	chosen, err := backup.Select(wanted, available, ids)
+
+	for i, one := range chosen {
+		if source := p.Sources[i]; source.lostID != "" && one.Volume != source.Volume && !p.request.Replace {
+			return nil, backup.NameInUse(source.Volume, one)
+		}
+	}
+
+	return chosen, err
+}
+
+// Options returns those for the node. A volume that the cluster has lost continues from its own backup. Any other
+// result is a new volume, unless the operator has declared a takeover.
+func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jailapi.RestoreOptions {
+	return jailapi.RestoreOptions{
+		TakeOver:         p.request.TakeOver || chosen.Series == source.lostID,
+		AllowUnencrypted: p.request.AllowUnencrypted,
+	}
+}
+
+// InPlace returns the node that has a volume, and can replace its content without any change to the cluster. The node
+// is empty if the request needs a [Recoveries.Plan].
+func (r Recoveries) InPlace(request RecoveryRequest) (node string, source BackupSource, err error) {
+	volumes := Volumes{r.state}
+	name := request.Volume
+
+	node, _ = volumes.Locate(name, "") // Plan explains a refusal
+	home := r.state.Nodes[node]
+
+	switch {
+	case home == nil, !home.Alive(), request.TakeOver, cmp.Or(request.Node, node) != node:
+		return "", source, nil
+	case volumes.Lost(name, node), r.state.Volumes.Record(name).Empty, r.isLeftover(name):
+		return "", source, nil
+	}
+
+	source = BackupSource{Volume: name}
+
+	// Otherwise the node knows the repository.
+	if request.Secret != "" || request.From != "" {
+		source, err = r.sourceOf(name, r.state.UsersOf([]string{name}), request)
+	}
+
+	return node, source, cmp.Or(checkNoSplitBrain(r.state, name), err)
+}
+
+// isLeftover reports whether a volume only exists because an earlier restore was interrupted.
+func (r Recoveries) isLeftover(volume string) bool {
+	isComplete := func(c jailapi.NodeCopy) bool { return !c.Pending }
+
+	return r.state.Volumes.Recorded[volume] == "" && !slices.ContainsFunc(r.state.Volumes.Copies(volume), isComplete)
 }
 
 // tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
@@ -96,15 +150,38 @@ func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupS
 		return home.Name, source, nil
 	}
 
+	if len(jails) == 0 {
+		request.Node = cmp.Or(request.Node, r.nodeWithRepository(request))
+	}
+
 	node, err = r.destination(request, jails)
 
 	return node, source, err
+}
+
+// nodeWithRepository returns a live node that has the Secret of a request already, preferably that of the original. It
+// may be empty.
+func (r Recoveries) nodeWithRepository(request RecoveryRequest) string {
+	for _, volume := range append([]string{request.From}, state.SortedKeys(r.state.Volumes.Recorded)...) {
+		record := r.state.Volumes.Record(volume)
+		hasSecret := volume == request.From || (request.Secret != "" && record.Backup.Secret == request.Secret)
+
+		if node := r.state.Nodes[record.Node]; node != nil && node.Alive() && hasSecret {
+			return node.Name
+		}
+	}
+
+	return ""
 }
 
 // Plan works out what a recovery has to restore, and changes nothing. It refuses a recovery that could lead to two
 // copies in use, or to an empty volume that nobody has asked for.
 func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	volumes, jails := r.tiedTo(request.Volume)
+
+	if len(jails) == 0 && len(r.state.Volumes.Nodes(request.Volume)) == 0 {
+		request.Node = cmp.Or(request.Node, r.nodeWithRepository(request))
+	}
 
 	plan := RecoveryPlan{request: request, jails: jails, Identities: map[string]jailapi.VolumeIdentity{}}
 	plan.Epoch = primary.NextEpoch(r.state, volumes...)
@@ -188,7 +265,7 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 
 	if len(missing) == 0 {
 		return nil, jailapi.Conflict.Errorf(
-			"volume %s is on node %s, which is Alive: replace its content with keel volume restore --from-backup",
+			"volume %s is on node %s, which is Alive: to replace its content, leave out --take-over",
 			plan.request.Volume, plan.request.Node)
 	}
 
@@ -287,7 +364,7 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request Recover
 	record := r.state.Volumes.Record(volume)
 	record.Backup = state.BackupOf(r.state, volume)
 
-	source := BackupSource{Volume: volume, Secret: record.Backup.Secret, Values: request.Values}
+	source := BackupSource{Volume: volume, From: volume, Secret: record.Backup.Secret, Values: request.Values, lostID: record.ID}
 
 	if record.Backup.Secret != "" {
 		source.Schedule = record.Backup.Jail + "/" + record.Backup.Every
@@ -304,6 +381,13 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request Recover
 				source.Schedule = jail.Name() + "/" + declared.Backup.Every
 			}
 		}
+	}
+
+	if volume == request.Volume && cmp.Or(request.From, volume) != volume {
+		source.From = request.From
+		source.Secret = cmp.Or(state.BackupOf(r.state, request.From).Secret, source.Secret)
+		source.Schedule = ""
+		source.identity = r.state.Volumes.Record(request.From).VolumeIdentity
 	}
 
 	source.Secret = cmp.Or(request.Secret, source.Secret)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
@@ -15,7 +16,7 @@ import (
 
 // templateID depends only on content, so that a rollback keeps the replicas that were not updated.
 func templateID(record *state.ServiceRecord) uint64 {
-	content := []any{&record.Document.Spec.Template, record.Image}
+	content := []any{new(record.Document.Spec.Template.WithoutBackups()), record.Image}
 	if record.Restart != 0 {
 		content = append(content, record.Restart)
 	}
@@ -28,6 +29,9 @@ func templateID(record *state.ServiceRecord) uint64 {
 
 	return binary.BigEndian.Uint64(sum[:])
 }
+
+// sameTemplate ignores the backups, which belong to the volumes and not to a revision.
+func sameTemplate(a, b apijail.Template) bool { return same(a.WithoutBackups(), b.WithoutBackups()) }
 
 // beginUpdate stores a record with another template as the next revision of a service.
 func beginUpdate(cluster *state.State, service *state.Service, next state.ServiceRecord, why string) {
@@ -112,7 +116,7 @@ func describeFailure(rollout state.Rollout) string {
 }
 
 func withRevision(record state.ServiceRecord, revision state.RevisionRecord) state.ServiceRecord {
-	record.Document.Spec.Template = revision.Template
+	record.Document.Spec.Template = revision.Template.WithBackupsOf(record.Document.Spec.Template)
 	record.Image = revision.Image
 	record.Secrets = revision.Secrets
 	record.Template = revision.ID
@@ -206,6 +210,8 @@ func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (ch
 	if changed || next.Rollout != service.Rollout {
 		s.state.SaveService(next)
 	}
+
+	state.UpdateBackups(s.state, service) // an earlier leader may have stored only the service
 
 	return changed
 }

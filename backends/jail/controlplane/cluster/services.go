@@ -48,7 +48,7 @@ func (s Services) Warning(document *apijail.Service, image clusterapi.Image) str
 	name := document.Metadata.Name
 	stored, storedImage := s.Stored(name)
 
-	isUpdate := image != storedImage || !same(stored.Spec.Template, document.Spec.Template)
+	isUpdate := image != storedImage || !sameTemplate(stored.Spec.Template, document.Spec.Template)
 	if !isUpdate || document.Spec.Replicas != 1 {
 		return ""
 	}
@@ -114,7 +114,7 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	case movesPort, !apijail.SameVolumes(stored.Template.Volumes, spec.Template.Volumes):
 		return jailapi.Conflict.Errorf(
 			"the first TCP port and volumes of service %s cannot change: delete it and apply it again", old.Name())
-	case spec.UpdateStrategy != apijail.RollingUpdate && !same(stored.Template, spec.Template):
+	case spec.UpdateStrategy != apijail.RollingUpdate && !sameTemplate(stored.Template, spec.Template):
 		return jailapi.Conflict.Errorf(
 			"the template of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
 	default:
@@ -145,7 +145,7 @@ func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (chan
 	next.Document = *document
 
 	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest
-	if sameInputs && same(old.Document.Spec.Template, document.Spec.Template) {
+	if sameInputs && sameTemplate(old.Document.Spec.Template, document.Spec.Template) {
 		return s.tryAgain(old, next), nil
 	}
 

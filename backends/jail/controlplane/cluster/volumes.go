@@ -41,6 +41,12 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 		}
 	}
 
+	// The node may have yet to hear of new settings.
+	if volume.Backup != nil && node.Alive() && !v.state.Reached(node.Report.Synced, node.Changed) {
+		volume.Backup = new(*volume.Backup)
+		volume.Backup.Untried = true
+	}
+
 	// A node decides none of these.
 	volume.Node = node.Name
 	volume.Missing = v.Lost(name, node.Name)

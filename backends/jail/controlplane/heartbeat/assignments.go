@@ -130,7 +130,7 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 		assignment.Withheld = err.Error()
 	default:
 		assignment.Jail = m.documentForNode(jail)
-		assignment.Secrets.Values = values
+		assignment.Secrets.Values = m.state.Secrets.WithRepositories(&jail.Document.Spec, values)
 		assignment.Secrets.Logins = m.state.Secrets.Logins(&jail.Document.Spec, node)
 	}
 

@@ -1,14 +1,31 @@
 // Package primary elects the primary copy of a volume, the only one on which jails may start. Several nodes can have a
 // copy, for example after a move or after a lost node has returned. Its functions are pure.
 //
-// The stored record of a volume normally names the primary. After the control plane was restored from a backup, that
-// record may be outdated, so the copy with the highest epoch wins. If the copies conflict, the volume is blocked as a
-// split brain until an operator runs keel volume promote.
+// Nothing else makes that decision. A node only remembers the result, and a backup repository has no say. The first row
+// that applies decides:
+//
+//	record       evidence                                              result
+//	any          a copy is Pending and unrecorded, or its node revoked that copy is left out
+//	Unconfirmed  a node has not reported, and is not lost              wait
+//	Unconfirmed  each copy knows a Newer one, or is behind the record  missing
+//	Unconfirmed  several copies are at the highest epoch of their ID   split brain
+//	Unconfirmed  the newest is doubtful: see objectionTo               split brain
+//	Unconfirmed  one copy is the newest                                record it, and go on
+//	trusted      another copy has at least the recorded epoch          split brain
+//	trusted      the recorded node is lost, or has no copy             unchanged
+//	trusted      the recorded node reports a Problem                   blocked
+//	trusted      its copy is not the recorded one                      missing
+//	trusted      its copy is Fenced by an unknown move                 split brain
+//	trusted      anything else                                         it is the primary
+//
+// A record is Unconfirmed after the control plane was restored from a backup. No result stops a jail. An operator ends a
+// split brain with keel volume promote.
 package primary
 
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -85,13 +102,19 @@ func (e election) verdict(splitBrain bool, blockReason string) state.VolumeRecor
 }
 
 func (e election) splitBrain(format string, args ...any) state.VolumeRecord {
-	return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s: compare them with keel volume copies %[1]s, and run "+
-		"keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies", e.volume, fmt.Sprintf(format, args...)))
+	var uses []string
+	for _, c := range e.copies {
+		uses = append(uses, c.UseText())
+	}
+
+	return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s (%s): compare them with keel volume copies %[1]s, "+
+		"and run keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies",
+		e.volume, fmt.Sprintf(format, args...), strings.Join(uses, "; ")))
 }
 
 func (e election) missing() state.VolumeRecord {
 	return e.verdict(false, fmt.Sprintf("no node reports the newest copy of volume %s: bring back the node or the disk that has it, "+
-		"which loses nothing; or go back to its last backup with keel volume recover %[1]s; see keel volume copies %[1]s", e.volume))
+		"which loses nothing; or go back to its last backup with keel volume restore %[1]s; see keel volume copies %[1]s", e.volume))
 }
 
 // check compares the copies with a record that is trusted.

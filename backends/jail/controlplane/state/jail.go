@@ -98,11 +98,7 @@ func (s *State) Ready(jail *Jail) bool {
 // SaveJail stores a new generation of a jail, after the location of its volumes. The argument is
 // the result of NewJail, [Jail.Next] or [Service.Replica], and belongs to the state afterwards.
 func (s *State) SaveJail(jail *Jail) {
-	for _, volume := range jail.Document.Spec.Volumes {
-		if jail.Node != "" && jail.isBoundBy(volume) {
-			s.locateVolume(volume, jail)
-		}
-	}
+	s.locateVolumes(jail)
 
 	jail.Generation = s.journal.nextGeneration()
 	s.journal.Put(JailPrefix+jail.Name(), &jail.JailRecord)

@@ -50,9 +50,14 @@ func (s Secrets) Lookup(name string) (apijail.SecretData, error) {
 	}
 }
 
-// Bind returns the encrypted values that a spec gets from lookup. It is the zero value if there are none.
+// Bind returns the encrypted values that a spec gets from lookup. It is the zero value if there are none. The
+// Secrets of backups are only checked: see [Secrets.WithRepositories].
 func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, error) {
-	bound, err := secret.Bind(spec, lookup)
+	if _, err := secret.Bind(spec, lookup); err != nil {
+		return secret.Sealed{}, err
+	}
+
+	bound, err := secret.Bind(new(spec.WithoutBackups()), lookup)
 	if err != nil || len(bound.Values) == 0 {
 		return secret.Sealed{}, err
 	}

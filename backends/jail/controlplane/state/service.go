@@ -71,7 +71,7 @@ func (s *State) GoodReplica(service *Service, index int) *Jail {
 	}
 
 	record := ServiceRecord{Document: service.Document, Restart: good.Restart, PassedProbe: good.PassedProbe}
-	record.Document.Spec.Template = good.Template
+	record.Document.Spec.Template = good.Template.WithBackupsOf(service.Document.Spec.Template)
 	record.Document.Spec.Template = s.replicaTemplate(&record)
 
 	replica := service.Replica(index).JailRecord
@@ -98,6 +98,8 @@ func (s *State) SaveService(record ServiceRecord) {
 
 	service := s.Services[name]
 	service.Saved = s.journal.Revision()
+
+	UpdateBackups(s, service)
 
 	if service.Rollout != before.Rollout {
 		s.beginPhase(service)

@@ -179,6 +179,14 @@ func (s *State) ForgetVolume(name string) {
 	delete(s.Volumes.groups, name)
 }
 
+func (s *State) locateVolumes(jail *Jail) {
+	for _, volume := range jail.Document.Spec.Volumes {
+		if jail.Node != "" && jail.isBoundBy(volume) {
+			s.locateVolume(volume, jail)
+		}
+	}
+}
+
 // locateVolume records the node of a volume that a jail is about to use, its group and its backups.
 func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 	record := s.Volumes.records[volume.Name]

@@ -56,6 +56,7 @@ func (d datasets) describe(name string, has properties) driver.Dataset {
 
 	// A volume that also has a quota has that from an operator.
 	described := driver.Dataset{Origin: image, Quota: cmp.Or(has.bytes("refquota"), has.bytes("quota"))}
+	described.Encrypted = has["encryptionroot"] != ""
 
 	if err := pool(d).checkPlace(name, has); err != nil {
 		described.Unknown = err.Error()
@@ -67,17 +68,21 @@ func (d datasets) describe(name string, has properties) driver.Dataset {
 }
 
 func (d datasets) Free(ctx context.Context) (int64, error) {
-	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "available", d.Pool+"/keel")
+	return d.space(ctx, "available", d.Pool+"/keel")
+}
 
-	var free int64
+func (d datasets) Used(ctx context.Context) (int64, error) { return d.space(ctx, "used", d.Pool) }
+
+func (d datasets) space(ctx context.Context, property, dataset string) (bytes int64, err error) {
+	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-o", "value", property, dataset)
 	if err == nil {
-		free, err = strconv.ParseInt(strings.TrimSpace(out), 10, 64)
+		bytes, err = strconv.ParseInt(strings.TrimSpace(out), 10, 64)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("get the free space of pool %s: %w", d.Pool, err)
 	}
 
-	return free, nil
+	return bytes, nil
 }
 
 // Clone takes a new snapshot of the image, so that a jail gets its current content. The

@@ -99,6 +99,13 @@ func (d datasets) Free(context.Context) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, err
 }
 
+func (d datasets) Used(context.Context) (int64, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(d.DataDir, &st)
+
+	return int64(st.Blocks-st.Bfree) * st.Bsize, err
+}
+
 // create builds a dataset and then publishes it. It returns ErrExists if the name is taken.
 func (d datasets) create(ctx context.Context, name string, set datasetProperties, build func(dir string) error) error {
 	if err := checkAbsent(d.exists(name)); err != nil {

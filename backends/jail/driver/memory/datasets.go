@@ -33,6 +33,12 @@ func (d datasets) Free(ctx context.Context) (free int64, err error) {
 	return free, err
 }
 
+func (d datasets) Used(ctx context.Context) (int64, error) {
+	free, err := d.Free(ctx)
+
+	return max(0, diskSize-free), err
+}
+
 func (d datasets) Path(name string) string { return d.m.realPath("/" + name) }
 
 func (d datasets) Mount(ctx context.Context, name string) error {

@@ -63,6 +63,9 @@ type dataset struct {
 	Busy       bool      `json:"busy"`
 }
 
+// diskSize is the space of an empty machine, in bytes.
+const diskSize = 1 << 40
+
 // New returns an empty machine, which keeps the files of its volumes in a directory of its own. Commands that
 // end by the clock read it from now.
 func New(dir string, now func() time.Time) *Simulator {
@@ -71,7 +74,7 @@ func New(dir string, now func() time.Time) *Simulator {
 		now:    now,
 		failed: map[[2]string]error{},
 		state: state{
-			Space:     1 << 40,
+			Space:     diskSize,
 			Jails:     map[string]*jailState{},
 			Limits:    map[string]driver.Limits{},
 			Datasets:  map[string]*dataset{},

@@ -34,6 +34,7 @@ type History struct {
 	Last       time.Time `json:"last,omitzero"`
 	Epoch      uint64    `json:"epoch,omitempty"`
 	Bytes      int64     `json:"bytes,omitempty"`
+	Settings   string    `json:"settings,omitempty"` // a digest of the credentials and the dump command
 }
 
 // Inherit returns the history of a copy that is made from a backup. listed has all backups with its name.
@@ -89,18 +90,18 @@ func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 
 func (h *History) has(b restic.Backup) bool { return !b.Created.After(h.Writers[b.Writer]) }
 
-// Conflict returns a backup which shows that another copy with at least the same epoch has been in use.
-func (h *History) Conflict(own jailapi.VolumeIdentity, listed []restic.Backup) (conflict restic.Backup, found bool) {
+// OtherWriter returns a backup which shows that another copy with at least the same epoch has been in use.
+func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isClone := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
 		isNewer := jailapi.HigherEpoch(own.Epoch, b.Epoch) > own.Epoch
 
-		if b.Series == own.ID && (isClone || isNewer) && compare(b, conflict) > 0 {
-			conflict = b
+		if b.Series == own.ID && (isClone || isNewer) && compare(b, other) > 0 {
+			other = b
 		}
 	}
 
-	return conflict, conflict.ID != ""
+	return other, other.ID != ""
 }
 
 // Expired returns the backups of a volume that a retention removes. It neither counts nor removes manual ones, and

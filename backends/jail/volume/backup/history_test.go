@@ -85,7 +85,7 @@ func TestConflict(t *testing.T) {
 		backup.ID = "1"
 		backup.Created = start
 
-		if _, got := h.Conflict(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, []restic.Backup{backup}); got != want {
+		if _, got := h.OtherWriter(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, []restic.Backup{backup}); got != want {
 			t.Errorf("%+v: got %v", backup, got)
 		}
 	}

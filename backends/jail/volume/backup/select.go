@@ -2,7 +2,9 @@ package backup
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -21,10 +23,16 @@ type Volume struct {
 
 // Lineage filters the backups with a volume's name down to those of the volume itself. The last one is the backup to
 // recover. It fails if that is ambiguous, as when two copies were in use at once, or the name was reused for an empty
-// volume.
+// volume. The backups of a drill never win over those of its original.
 func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
+	outlived := outlivedCopies(backups)
+
 	line := slices.DeleteFunc(slices.Clone(backups), func(b jailapi.Backup) bool {
-		return v.Identity.ID != "" && b.Series != v.Identity.ID
+		if v.Identity.ID != "" {
+			return b.Series != v.Identity.ID
+		}
+
+		return outlived[b.Series]
 	})
 
 	slices.SortStableFunc(line, func(a, b jailapi.Backup) int {
@@ -32,7 +40,8 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	})
 
 	ambiguous := func(what string) error {
-		return jailapi.Invalid.Errorf("the repository has backups of %s %s: give an ID from keel volume backups %[2]s", what, v.Name)
+		return jailapi.Invalid.Errorf("the repository has backups of %s %s, whose latest are %s: "+
+			"give an ID after the name; keel volume backups %[2]s lists all", what, v.Name, describeLatest(backups))
 	}
 
 	if len(line) == 0 {
@@ -55,6 +64,58 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	}
 
 	return line, nil
+}
+
+// outlivedCopies returns the series that were restored from another, if a ready jail has backed that up since their
+// last backup. Any other copy may have become production without a takeover.
+func outlivedCopies(backups []jailapi.Backup) map[string]bool {
+	inUseUntil := map[string]time.Time{}
+
+	for _, b := range backups {
+		if b.Ready {
+			inUseUntil[b.Series] = b.Created
+		}
+	}
+
+	outlived := map[string]bool{}
+	for _, b := range backups {
+		outlived[b.Series] = b.Origin != "" && inUseUntil[b.Origin].After(b.Created)
+	}
+
+	return outlived
+}
+
+// describeLatest names the last backup from each of the most recent writers, with the originals first.
+func describeLatest(backups []jailapi.Backup) string {
+	const maxWriters = 5
+
+	var originals, copies []string
+
+	seen := map[[2]string]bool{}
+
+	for _, b := range slices.Backward(backups) {
+		writer := [2]string{b.Series, b.Host}
+		if seen[writer] || len(seen) == maxWriters {
+			continue
+		}
+
+		seen[writer] = true
+		text := fmt.Sprintf("%s from %.64q at %s", b.ID, b.Host, b.Created.Format(time.RFC3339))
+
+		if b.Origin == "" {
+			originals = append(originals, text)
+		} else {
+			copies = append(copies, text+" (a restored copy)")
+		}
+	}
+
+	return strings.Join(append(originals, copies...), ", ")
+}
+
+// NameInUse refuses to put the backup of one volume in place of another volume.
+func NameInUse(volume string, other jailapi.Backup) error {
+	return jailapi.Conflict.Errorf("volume %s has other data than backup %s, which is of %.64q on %.64q: "+
+		"choose another name, or replace that data with --replace", volume, other.ID, other.Volume, other.Host)
 }
 
 // Select returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
@@ -156,7 +217,9 @@ func (c backupChoice) complete(source Volume) error {
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {
-			return backup.Host != instant.Host || !backup.Created.After(instant.Created)
+			isSameWriter := backup.Host == instant.Host && (backup.Origin == "") == (instant.Origin == "")
+
+			return !isSameWriter || !backup.Created.After(instant.Created)
 		})
 
 		if len(later) > 1 {

@@ -100,3 +100,29 @@ func TestLineage_ofSeveralCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestLineage_passesOverACopyOnlyIfTheOriginalWentOn(t *testing.T) {
+	first := jailapi.Backup{ID: "first", Series: "a", Ready: true, Created: time.Unix(1, 0)}
+	drill := jailapi.Backup{ID: "drill", Series: "b", Origin: "a", Ready: true, Created: time.Unix(2, 0)}
+	idle := jailapi.Backup{ID: "idle", Series: "a", Created: time.Unix(3, 0)}
+	later := jailapi.Backup{ID: "later", Series: "a", Ready: true, Created: time.Unix(3, 0)}
+
+	for name, tt := range map[string]struct {
+		backups []jailapi.Backup
+		want    string // empty: it asks
+	}{
+		"production went on":         {[]jailapi.Backup{first, drill, later}, "later"},
+		"the copy is newer":          {[]jailapi.Backup{first, drill}, ""},
+		"the original is out of use": {[]jailapi.Backup{first, drill, idle}, ""},
+		"it has a name of its own":   {[]jailapi.Backup{drill}, "drill"},
+	} {
+		got := ""
+		if line, err := Lineage(Volume{Name: "data"}, tt.backups); err == nil {
+			got = line[len(line)-1].ID
+		}
+
+		if got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}

@@ -26,6 +26,7 @@ type Volume struct {
 	// See [jailapi.VolumeCopy].
 	Since   time.Time `json:"since"`
 	Used    time.Time `json:"used,omitzero"`
+	Origin  string    `json:"origin,omitempty"`
 	Pending bool      `json:"pending,omitempty"`
 
 	// Cluster is set once a control plane has assigned it. Its name then means the same on all nodes.
@@ -37,17 +38,22 @@ type Volume struct {
 	// Unasked is set if a jail without a backup has created it, so that no repository was asked for earlier data.
 	Unasked bool `json:"unasked,omitempty"`
 
-	Conflict ConflictingCopy `json:"conflict,omitzero"`
-	Place    volumefs.Place  `json:"place,omitzero"` // of the content, when it was last used
-	Plan     Plan            `json:"plan,omitzero"`
-	History  backup.History  `json:"history,omitzero"`
+	// ReplacedBy is the copy that a control plane has made the primary since. No jail starts on this one then.
+	ReplacedBy OtherCopy `json:"replacedBy,omitzero"`
+
+	// OtherWriter is a copy whose backups are in the repository. That is only reported, and suspends the retention.
+	OtherWriter OtherCopy `json:"otherWriter,omitzero"`
+
+	Place   volumefs.Place `json:"place,omitzero"` // of the content, when it was last used
+	Plan    Plan           `json:"plan,omitzero"`
+	History backup.History `json:"history,omitzero"`
 }
 
-// A ConflictingCopy is another copy of the same volume, whose epoch is at least as high. No jail starts on a copy that
-// knows of one.
-type ConflictingCopy struct {
-	Epoch uint64 `json:"epoch"`
-	Host  string `json:"host"`
+// An OtherCopy is another copy of the same volume, whose epoch is at least as high.
+type OtherCopy struct {
+	Epoch    uint64    `json:"epoch"`
+	Host     string    `json:"host"`
+	BackedUp time.Time `json:"backedUp,omitzero"` // the date of its last backup, if that is known
 }
 
 // A Plan holds the backup settings that a jail has last declared for a volume. It is stored with the volume, so backups
@@ -67,10 +73,11 @@ func New(now time.Time) Volume {
 
 // Successor returns the metadata of a copy that takes over from this one. Its epoch is at least lowest.
 func (v Volume) Successor(lowest uint64, now time.Time) Volume {
-	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.Conflict.Epoch)+1)
+	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.ReplacedBy.Epoch)+1)
 	v.Since = now.UTC()
 	v.Pending = false
-	v.Conflict = ConflictingCopy{}
+	v.ReplacedBy = OtherCopy{}
+	v.OtherWriter = OtherCopy{}
 	v.Place = volumefs.Place{}
 
 	return v
@@ -87,45 +94,37 @@ func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fen
 	case assigned.Node == node && current == v.VolumeIdentity:
 		v.Pending = false
 		v.Cluster = true
-	case isMeant && !fenced && current.Epoch > max(v.Epoch, v.Conflict.Epoch):
-		v.Conflict = ConflictingCopy{Epoch: current.Epoch, Host: assigned.Node}
+	case isMeant && !fenced && current.Epoch > max(v.Epoch, v.ReplacedBy.Epoch):
+		v.ReplacedBy = OtherCopy{Epoch: current.Epoch, Host: assigned.Node}
 	}
 
 	return v
 }
 
-// CheckCurrent fails if a [ConflictingCopy] is known.
+// CheckCurrent fails if a control plane has said that another copy has taken over.
 func (v Volume) CheckCurrent(volume string) error {
-	switch v.Conflict.Epoch {
-	case 0:
+	if v.ReplacedBy.Epoch == 0 {
 		return nil
-	case v.Epoch:
-		return jailapi.Conflict.Errorf("another copy of volume %s makes backups at the same epoch, on %q, as a cloned disk "+
-			"would: run keel volume promote %[1]s for the one to keep, which lacks what was written to the other",
-			volume, v.Conflict.Host)
-	default:
-		return jailapi.Conflict.Errorf("this copy of volume %s has epoch %d, and %q has had epoch %d: go to the latest backup "+
-			"with keel volume recover %[1]s, or discard what was written there with keel volume promote %[1]s",
-			volume, v.Epoch, v.Conflict.Host, v.Conflict.Epoch)
 	}
+
+	return jailapi.Conflict.Errorf("this copy of volume %s has epoch %d, and %q has had epoch %d: use that copy, which loses "+
+		"nothing; if it is gone, go to its last backup with keel volume restore %[1]s --take-over, "+
+		"or discard what was written there with keel volume promote %[1]s",
+		volume, v.Epoch, v.ReplacedBy.Host, v.ReplacedBy.Epoch)
 }
 
 // Describe returns what a heartbeat says about the copy, apart from its fence.
 func (v Volume) Describe(volume string) jailapi.VolumeCopy {
-	described := jailapi.VolumeCopy{
+	return jailapi.VolumeCopy{
 		VolumeIdentity: v.VolumeIdentity,
 		Since:          v.Since,
 		Used:           v.Used,
 		Cluster:        v.Cluster,
 		Pending:        v.Pending,
+		Origin:         v.Origin,
+		Newer:          v.ReplacedBy.Epoch,
 		Problem:        report.OneLine(v.CheckCurrent(volume)),
 	}
-
-	if v.Conflict.Epoch > v.Epoch {
-		described.Newer = v.Conflict.Epoch
-	}
-
-	return described
 }
 
 // validID also keeps a comma out of the tags of a backup.

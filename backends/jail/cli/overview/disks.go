@@ -1,0 +1,68 @@
+package overview
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage"
+	"github.com/tlspu/keel/core/ui"
+)
+
+func freeSpace(disk jailapi.Disk) ui.Cell {
+	cell := ui.Text(cmp.Or(disk.FreeText(), unknown))
+
+	switch {
+	case !disk.IsLow():
+	case disk.Free < storage.MinFreeSpace:
+		cell.State = ui.Failed
+	default:
+		cell.State = ui.Warning
+	}
+
+	return cell
+}
+
+// addDiskProblem says what can be freed on a node, whose name is empty on a single host.
+func (d diagnosis) addDiskProblem(ps *ui.Problems, node string, disk jailapi.Disk) {
+	if !disk.IsLow() || d.fleet.isUnreachable(node) {
+		return
+	}
+
+	p := ui.Problem{
+		State: freeSpace(disk).State,
+		Title: "Disk almost full",
+		Cause: "Only " + disk.FreeText() + " are free for images, jails and volumes.",
+	}
+
+	if p.State == ui.Failed {
+		p.Title = "Disk full"
+		p.Cause += " Pulls and snapshots are refused, and jails may fail to write."
+	}
+
+	prune := d.fleet.keel("Remove unused images", "image", "prune")
+	if node != "" {
+		p.Objects = []ui.Ref{{Kind: nodeKind, Name: node}}
+		prune = ui.Remedy{Purpose: "On " + node + ", remove unused images", Command: "KEEL_CONTEXT= keel image prune"}
+	}
+
+	p.Remedies = []ui.Remedy{
+		prune,
+		d.fleet.keel("See what each jail and its volumes take", "top"),
+		d.fleet.keel("Look for snapshots, which keel volume rm --snapshot removes", "volume", "snapshots", "VOLUME"),
+	}
+
+	var unused []string
+
+	for _, v := range d.fleet.volumes {
+		if v.Node == node && len(v.Jails) == 0 && !v.Missing {
+			unused = append(unused, v.Name)
+		}
+	}
+
+	if len(unused) > 0 {
+		p.Cause += " No jail uses the volumes " + strings.Join(unused, ", ") + "."
+	}
+
+	ps.Add(p)
+}

@@ -1,0 +1,247 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type restoreSettings struct {
+	repositorySettings
+	From             string   `flag:"from" usage:"volume or application whose backup or snapshot is restored, if that is not NAME"`
+	Application      bool     `flag:"application" usage:"NAME is an application: restore all its volumes that have backups"`
+	TakeOver         bool     `flag:"take-over" usage:"declare that the original is gone for good, and continue its backups"`
+	Replace          bool     `flag:"replace" usage:"replace the content of an existing volume, and keep that as a snapshot"`
+	SkipOthers       bool     `flag:"skip-others" usage:"leave the other volumes of the snapshot as they are"`
+	StartEmpty       []string `flag:"start-empty" usage:"in a cluster: lost volume whose data is discarded, because it has no backup"`
+	AllowUnencrypted bool     `flag:"allow-unencrypted" usage:"restore the backup of an encrypted dataset into one without encryption"`
+	Yes              bool     `flag:"yes" usage:"confirm the loss of data; NAME lacks what was written after the backup or snapshot"`
+}
+
+func restoreCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "volume restore",
+		Args:    "NAME [SNAPSHOT|BACKUP...]",
+		Summary: "restore a snapshot or a backup, under any name",
+		Long: `Fill the volume NAME from a snapshot, from the backup with an ID, or from the
+latest backup. The repository is only read.
+
+If NAME exists, its jails are stopped meanwhile, and its content becomes a
+snapshot. Unless you name one of its own snapshots or backups, add --replace.
+
+If this host or cluster has lost NAME, it continues from the backup. In a cluster,
+first declare its node lost. The other volumes of its jails come along.
+
+Otherwise NAME is a new volume with backups of its own, and nothing happens to the
+original. If that is gone for good, add --take-over.`,
+		Example: `  keel volume restore shop-data 20261226-170102-manual --yes
+  keel volume restore shop-data 4bba301e --yes
+  keel volume restore staging --application --from shop
+  keel volume restore shop --application --from-env --take-over --yes`,
+		Settings: func() any {
+			return &restoreSettings{repositorySettings: repositorySettings{Client: defaultClient()}}
+		},
+		Complete: completeVolumes,
+		Run:      restoreVolume,
+	}
+}
+
+// backupID matches the IDs of restic, and no name of a snapshot.
+var backupID = regexp.MustCompile(`^[0-9a-f]+$`)
+
+func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*restoreSettings)
+
+	if len(env.Args) == 0 {
+		return usage("name a volume, and optionally a snapshot or a backup")
+	}
+
+	name := env.Args[0]
+	ids := env.Args[1:]
+
+	if s.From == name {
+		s.From = ""
+	}
+
+	switch {
+	case s.TakeOver && s.From != "":
+		return usage("a volume can only take over under its own name: leave out --from or --take-over")
+	case len(ids) == 1 && !backupID.MatchString(ids[0]):
+		return s.restoreSnapshot(ctx, env, name, ids[0])
+	case s.Application && len(s.StartEmpty) > 0:
+		return usage("--start-empty is for one volume: use keel volume promote --empty for the others")
+	case s.Context == "" && !s.Application && (len(ids) > 1 || len(s.StartEmpty) > 0):
+		return usage("on a host, restore one volume at a time, from one backup")
+	case !s.isConfirmed():
+		return usage(name + " would lack what was written after the backup, and its jails stop meanwhile: confirm with --yes")
+	}
+
+	original := cmp.Or(s.From, name)
+	if err := s.findSecret(ctx, original, s.Application || s.isUnknown(ctx, original)); err != nil {
+		return err
+	}
+
+	if s.Application {
+		return restoreApplication(ctx, env, s)
+	}
+
+	recovered, err := s.restoreBackup(ctx, env, name, ids...)
+	if err != nil {
+		return err
+	}
+
+	return s.awaitRecovered(ctx, env, recovered)
+}
+
+// isConfirmed is also true for a copy under a new name, which can lose nothing.
+func (s *restoreSettings) isConfirmed() bool {
+	return s.Yes || (s.From != "" && !s.Replace && len(s.StartEmpty) == 0)
+}
+
+// isUnknown reports whether the server has neither a volume nor a jail that could tell its repository.
+func (s *restoreSettings) isUnknown(ctx context.Context, volume string) bool {
+	if _, err := s.withoutNode().call(ctx, jailapi.GetVolume, volume, nil); exitCode(err) != report.ExitNotFound {
+		return false
+	}
+
+	workloads, err := s.withoutNode().workloads(ctx)
+
+	return err == nil && !slices.ContainsFunc(workloads, func(o application.Object) bool {
+		return concernsBackups(o) && backsUp(o, jailapi.Volume{Name: volume})
+	})
+}
+
+func (s *restoreSettings) restoreSnapshot(ctx context.Context, env plugin.Env, name, snapshot string) error {
+	if s.Application || s.TakeOver || s.namesRepository() || len(s.StartEmpty) > 0 {
+		return usage(fmt.Sprintf("%q is not the ID of a backup, which these flags need: see keel volume backups", snapshot))
+	}
+
+	if !s.isConfirmed() {
+		volumes, err := s.volumesOf(ctx, cmp.Or(s.From, name), snapshot)
+		if err != nil {
+			return err
+		}
+
+		if s.SkipOthers || s.From != "" {
+			volumes = []string{name}
+		}
+
+		return usage(fmt.Sprintf("this would replace the content of %s, and stop the jails meanwhile: confirm with --yes",
+			strings.Join(volumes, ", ")))
+	}
+
+	var restored jailapi.Restored
+	var err error
+
+	if s.From != "" {
+		restored, err = s.copySnapshot(ctx, name, snapshot)
+	} else {
+		query := url.Values{"snapshot": {snapshot}, "only": {strconv.FormatBool(s.SkipOthers)}}
+		restored, err = copyData[jailapi.Restored](ctx, &s.Client, jailapi.RestoreVolume, name, query, nil)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return printRestored(env.Out, "restored", restored)
+}
+
+// copySnapshot pipes an export into an import, which also works between nodes. A new volume goes to the node of the
+// original by default.
+func (s *restoreSettings) copySnapshot(ctx context.Context, name, snapshot string) (jailapi.Restored, error) {
+	destination := s.Client
+
+	if !s.Replace && s.Node == "" {
+		original, _ := fetch[jailapi.Volume](ctx, &s.Client, jailapi.GetVolume, s.From, nil) // the export reports it
+		destination.Node = original.Node
+	}
+
+	archive, err := s.withoutNode().send(ctx, jailapi.ExportVolume, s.From, "?snapshot="+url.QueryEscape(snapshot), nil)
+	if err != nil {
+		return jailapi.Restored{}, err
+	}
+	defer archive.Body.Close() //nolint:errcheck // read-only
+
+	query := url.Values{"replace": {strconv.FormatBool(s.Replace)}}
+
+	return copyData[jailapi.Restored](ctx, &destination, jailapi.ImportVolume, name, query, archive.Body)
+}
+
+func (s *restoreSettings) restoreBackup(ctx context.Context, env plugin.Env, name string, ids ...string) (jailapi.Recovered, error) {
+	options := jailapi.RestoreOptions{From: s.From, TakeOver: s.TakeOver, Replace: s.Replace, AllowUnencrypted: s.AllowUnencrypted}
+
+	query := options.Query(ids...)
+	query["startEmpty"] = s.StartEmpty
+
+	recovered, err := useRepository[jailapi.Recovered](ctx, &s.repositorySettings, jailapi.RestoreBackup, name, query)
+	if err == nil {
+		printRecovered(env.Out, recovered)
+	}
+
+	return recovered, err
+}
+
+func (s *restoreSettings) awaitRecovered(ctx context.Context, env plugin.Env, recovered jailapi.Recovered) error {
+	for _, jail := range recovered.Jails {
+		if err := s.awaitRecoveredJail(ctx, env, jail, recovered.Node); err != nil {
+			return fmt.Errorf("the data is on %s, but jail %s is not ready: %w", recovered.Node, jail, err)
+		}
+
+		_, _ = fmt.Fprintf(env.Out, "jail %s is ready on %s\n", jail, recovered.Node)
+	}
+
+	return nil
+}
+
+func printRecovered(out io.Writer, recovered jailapi.Recovered) {
+	for _, volume := range recovered.Volumes {
+		text := "restored " + volume.Name
+		if recovered.Node != "" {
+			text += " on " + recovered.Node
+		}
+
+		text += fmt.Sprintf(" from backup %s, of %s", volume.Backup.ID, volume.Backup.Created.Format(time.RFC3339))
+
+		if volume.Identity.ID != volume.Backup.Series {
+			text += ", as an independent copy"
+		}
+
+		if volume.Deferred && len(recovered.Jails) == 0 {
+			text += "; it is loaded when its jail starts"
+		}
+
+		if volume.Kept != "" {
+			text += "; the previous content is in snapshot " + volume.Kept
+		}
+
+		_, _ = fmt.Fprintln(out, text)
+	}
+}
+
+// awaitRecoveredJail waits until a jail works on its new node, or has done its work.
+func (c *Client) awaitRecoveredJail(ctx context.Context, env plugin.Env, name, node string) error {
+	anyNode := *c
+	anyNode.Node = ""
+
+	return anyNode.poll(ctx, env, "jail/"+name, func(ctx context.Context) (string, bool, error) {
+		status, err := fetch[jailapi.JailStatus](ctx, &anyNode, jailapi.GetJail, name, nil)
+
+		state := cmp.Or(status.Message, string(status.Phase))
+		works := status.Ready || status.HasSucceeded()
+
+		return state, status.Node == node && works, err
+	})
+}

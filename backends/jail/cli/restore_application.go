@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/cli/compose"
+	"github.com/tlspu/keel/backends/jail/volume/backup"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// An applicationRestore restores all volumes of an application that have backups. Without --replace it leaves existing
+// ones alone, so it can be repeated after a failure.
+type applicationRestore struct {
+	settings *restoreSettings
+	env      plugin.Env
+
+	from     string // the application that was backed up
+	to       string
+	existing map[string]jailapi.Volume
+}
+
+func restoreApplication(ctx context.Context, env plugin.Env, s *restoreSettings) error {
+	a := applicationRestore{
+		settings: s,
+		env:      env,
+		from:     cmp.Or(s.From, env.Args[0]),
+		to:       env.Args[0],
+		existing: map[string]jailapi.Volume{},
+	}
+
+	volumes, err := fetch[[]jailapi.Volume](ctx, s.withoutNode(), jailapi.GetVolumes, "", nil)
+	if err != nil {
+		return err
+	}
+
+	for _, volume := range volumes {
+		a.existing[volume.Name] = volume
+	}
+
+	backups, err := a.choose(ctx, env.Args[1:])
+	if err != nil {
+		return err
+	}
+
+	planned, err := a.plan(ctx, backups)
+	if err != nil {
+		return err
+	}
+
+	return a.restore(ctx, planned)
+}
+
+// choose returns one backup for each volume.
+func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi.Backup, error) {
+	byVolume, err := a.settings.allBackups(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var wanted []backup.Volume
+
+	for _, name := range slices.Sorted(maps.Keys(byVolume)) {
+		backups := byVolume[name]
+
+		last := backups[len(backups)-1]
+		if last.Application != a.from {
+			continue
+		}
+
+		volume := backup.Volume{Name: name, Schedule: last.Schedule}
+
+		// A volume that is here tells its own backups from those of a drill.
+		here := a.existing[name].VolumeIdentity
+		if slices.ContainsFunc(backups, func(b jailapi.Backup) bool { return b.Series == here.ID }) {
+			volume.Identity = here
+		}
+
+		wanted = append(wanted, volume)
+	}
+
+	if len(wanted) == 0 {
+		return nil, fmt.Errorf("the repository has no volume of application %q: keel volume backups lists what it has", a.from)
+	}
+
+	return backup.Select(wanted, byVolume, ids)
+}
+
+// plan returns the backups to restore, by the name of their destination.
+func (a applicationRestore) plan(ctx context.Context, backups []jailapi.Backup) (map[string]jailapi.Backup, error) {
+	planned := map[string]jailapi.Backup{}
+
+	for _, chosen := range backups {
+		name, err := a.destinationOf(chosen)
+		if err != nil {
+			return nil, err
+		}
+
+		volume, exists := a.existing[name]
+		isSame := volume.ID == chosen.Series && volume.Epoch >= chosen.Epoch
+		isCopy := volume.Origin == chosen.Series && !a.settings.TakeOver
+
+		switch {
+		case !exists, a.settings.Replace, !a.isAvailable(ctx, volume):
+			planned[name] = chosen
+		case (isSame || isCopy) && volume.Problem == "":
+			_, _ = fmt.Fprintf(a.env.Out, "%s is there already, and stays as it is without --replace\n", name)
+		default:
+			return nil, &report.ExitError{Code: report.ExitConflict, Err: backup.NameInUse(name, chosen)}
+		}
+	}
+
+	return planned, nil
+}
+
+// destinationOf returns the name that a backed-up volume has in the restored application.
+func (a applicationRestore) destinationOf(b jailapi.Backup) (string, error) {
+	if a.from == a.to {
+		return b.Volume, nil
+	}
+
+	name, follows := compose.Rename(b.Volume, a.from, a.to)
+
+	// A Jail or a Service outside any project counts as an application of its own.
+	jail, _, _ := strings.Cut(b.Schedule, "/")
+	if service, _, _ := apijail.SplitReplicaName(jail); jail == a.from || service == a.from {
+		name, follows = strings.CutPrefix(b.Volume, a.from+"-")
+		name = a.to + "-" + name
+	}
+
+	if !follows || b.Directory {
+		return "", usage(fmt.Sprintf("the name of volume %q does not follow from that of its application: "+
+			"restore each volume with keel volume restore NEW --from OLD", b.Volume))
+	}
+
+	return name, nil
+}
+
+// isAvailable reports whether a listed volume has data on a host that is not known to be lost.
+func (a applicationRestore) isAvailable(ctx context.Context, volume jailapi.Volume) bool {
+	if volume.Node == "" {
+		return true
+	}
+
+	// After an error, the control plane decides.
+	node, _ := fetch[clusterapi.Node](ctx, a.settings.withoutNode(), jailapi.GetNode, volume.Node, nil)
+
+	return volume.ID != "" && !volume.Missing && node.Status == clusterapi.Alive
+}
+
+func (a applicationRestore) restore(ctx context.Context, planned map[string]jailapi.Backup) (failures error) {
+	for _, name := range slices.Sorted(maps.Keys(planned)) {
+		chosen, isLeft := planned[name]
+		if !isLeft {
+			continue
+		}
+
+		one := *a.settings
+		one.From = chosen.Volume
+
+		// The jails that wait for a volume decide on its node.
+		if a.existing[name].Node != "" {
+			one.Node = ""
+		}
+
+		recovered, err := one.restoreBackup(ctx, a.env, name, chosen.ID)
+		failures = errors.Join(failures, err)
+
+		for _, cameAlong := range recovered.Volumes {
+			delete(planned, cameAlong.Name)
+		}
+	}
+
+	return failures
+}

@@ -1,0 +1,59 @@
+package cli_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+func TestRestore_application(t *testing.T) {
+	secretOf := func(project string) jailapi.SecretStatus {
+		return jailapi.SecretStatus{
+			Name:   project + "-backups",
+			Labels: map[string]string{apijail.ApplicationLabel: project},
+			Keys:   []string{apijail.RepositoryKey},
+		}
+	}
+
+	requests := make(chan string, 10)
+
+	contextFile := fakeControlPlane(t, map[string]any{
+		jailapi.GetSecrets: []jailapi.SecretStatus{secretOf("blog"), secretOf("shop")},
+		jailapi.GetVolumes: []jailapi.Volume{{Name: "live-log"}, {Name: "half-log", VolumeCopy: jailapi.VolumeCopy{Origin: "l"}}},
+		jailapi.FindBackups: []jailapi.Backup{
+			{ID: "01", Volume: "shop-data", Series: "d", Application: "shop"},
+			{ID: "02", Volume: "shop-log", Series: "l", Application: "shop"},
+			{ID: "03", Volume: "pinned", Series: "p", Application: "blog"},
+			{ID: "04", Volume: "db-0-data", Series: "s", Application: "db", Schedule: "db-0/1h"},
+		},
+		jailapi.RestoreBackup: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			requests <- r.PathValue("name") + " " + r.FormValue("backup") + " " + r.FormValue("secret") + "; "
+			_, _ = io.WriteString(w, "{}")
+		}),
+	})
+
+	for args, want := range map[string]string{
+		"my-test --From=shop":                    "my-test--data 01 shop-backups; my-test--log 02 shop-backups; <nil>",
+		"half --From=shop --Secret=backups":      "half-data 01 shop-backups; <nil>",
+		"db-old --From=db --Secret=shop-backups": "db-old-0-data 04 shop-backups; <nil>",
+		"db-old --From=db":                       "there are several repositories",
+		"live --From=shop":                       "volume live-log has other data",
+		"test --From=blog":                       `the name of volume "pinned"`,
+	} {
+		err := runOn(t, contextFile, "volume restore --Application "+args)
+
+		got := ""
+		for len(requests) > 0 {
+			got += <-requests
+		}
+
+		if got += fmt.Sprint(err); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %s, want %s", args, got, want)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Approve lets an unapproved node converge to this store. See also [Nodes.CheckImages].
+func (n Nodes) Approve(name string) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil || node.Alive() {
+		return false, err
+	}
+
+	if err := n.checkApproval(node); err != nil {
+		return false, err
+	}
+
+	for _, jail := range state.SortedKeys(node.Jails) {
+		if next := n.afterApproval(node.Jails[jail]); next != node.Jails[jail] {
+			n.state.SaveJail(next)
+		}
+	}
+
+	return n.edit(name, func(record *state.NodeRecord) {
+		record.Approved = node.Seen
+	})
+}
+
+func (n Nodes) checkApproval(node *state.Node) error {
+	switch {
+	case state.EraOf(node.Seen) > state.EraOf(n.state.Position()):
+		return jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this one, "+
+			"or to go back to it, run keel cluster export here and import that file", node.Name)
+	case node.Status != clusterapi.AwaitingApproval:
+		return jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", node.Name, node.Status)
+	case node.Report.Encrypted && !n.state.Encrypted:
+		return jailapi.Conflict.Errorf("node %s would stop encrypting its traffic: "+
+			"first restart the control plane with network: wireguard", node.Name)
+	default:
+		// The node would stop the jail on the right copy, or send its clients to the wrong one.
+		return checkNoSplitBrain(n.state, state.SortedKeys(n.state.Volumes.Recorded)...)
+	}
+}
+
+// afterApproval returns the version of a jail that its unapproved node will get. A replica with data that already runs
+// the image of its service skips the stored version, which it would otherwise run until the update reaches it.
+func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
+	service := n.state.Services[jail.Service]
+	if service == nil || !service.Stateful() || jail.Deleting || jail.Image == service.Image {
+		return jail
+	}
+
+	if n.state.Nodes[jail.Node].Report.Jails[jail.Name()].Image != service.Image.Ref {
+		return jail
+	}
+
+	next := service.Replica(jail.Index)
+	next.Node = jail.Node
+
+	return next
+}
+
+// CheckImages fails if approving a node would start another image on existing data. The store may be from before an
+// upgrade, and an old version can damage what a new one has written.
+func (n Nodes) CheckImages(name string) error {
+	node := n.state.Nodes[name]
+	if node == nil || node.Status != clusterapi.AwaitingApproval {
+		return nil
+	}
+
+	var changes []string
+
+	for _, jailName := range state.SortedKeys(node.Jails) {
+		jail := n.afterApproval(node.Jails[jailName])
+		running := node.Report.Jails[jailName].Image
+
+		if running != "" && running != jail.Image.Ref && !jail.Deleting {
+			changes = append(changes, fmt.Sprintf("jail %s would go from %s to %s", jailName, running, jail.Image.Ref))
+		}
+	}
+
+	if len(changes) == 0 {
+		return nil
+	}
+
+	return jailapi.Conflict.Errorf("%s, on the same data: apply your current documents first, "+
+		"or approve node %s with --allow-image-change", report.ShortDigests(strings.Join(changes, ", and ")), name)
+}

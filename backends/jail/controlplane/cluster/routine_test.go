@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+func withOneReplica(t *testing.T) *dataModel {
+	d := newDataModel(t, simulate(3))
+	d.Scale(1)
+
+	return d
+}
+
+func TestBackupSettings_belongToNoRevision(t *testing.T) {
+	d := withOneReplica(t)
+	daily := func(spec *apijail.Spec) { spec.Volumes[0].Backup.Every = "24h" }
+	assigned := func() string { return d.home().received.Jails["db-0"].Jail.Spec.Volumes[0].Backup.Every }
+
+	must(0, d.applyService("db", 1, "v2", backedUp))
+	d.awaitUpdate()
+
+	generation := d.state.Jails["db-0"].Generation
+
+	must(0, d.applyService("db", 1, "v2", backedUp, daily))
+	d.ChangeCredentials()
+	contains(t, assigned(), "24h")
+	contains(t, d.state.Jails["db-0"].Generation == generation, "true")
+
+	must(d.Services().Undo("db", 0))
+	d.awaitUpdate()
+	d.checkCredentials()
+	contains(t, assigned(), "24h")
+	contains(t, d.state.Jails["db-0"].Image.Ref, "v1")
+}
+
+func TestApprove_startsNoOldImageOnNewData(t *testing.T) {
+	d := withOneReplica(t)
+	node := d.home().name
+
+	d.BackUpStore()
+	must(0, d.applyService("db", 1, "v2", backedUp))
+	d.awaitUpdate()
+
+	d.restore(d.store)
+	d.run(6)
+	contains(t, d.Nodes().CheckImages(node), "jail db-0 would go from")
+	contains(t, must(d.Nodes().Get(node)).ApprovalObstacle, "--allow-image-change")
+
+	must(0, d.applyService("db", 1, "v2", backedUp))
+	must(0, d.Nodes().CheckImages(node))
+	must(d.Nodes().Approve(node))
+	contains(t, d.state.Jails["db-0"].Image.Ref, "v2")
+}
+
+func TestRecoveries_onlyALostVolumeContinues(t *testing.T) {
+	d := withOneReplica(t)
+	node := d.home().name
+
+	inPlace := func(request RecoveryRequest) bool {
+		request.Volume = dbVolume
+		found, _, err := d.Recoveries().InPlace(request)
+
+		return must(found, err) == node
+	}
+
+	contains(t, []bool{inPlace(RecoveryRequest{}), inPlace(RecoveryRequest{Node: "other"})}, "[true false]")
+
+	d.Cut(node, true)
+	d.DeclareLost(node)
+	d.run(3)
+	contains(t, inPlace(RecoveryRequest{}), "false")
+
+	plan := must(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume}))
+	own := jailapi.Backup{Series: d.state.Volumes.Record(dbVolume).ID}
+	other := jailapi.Backup{ID: "01", Volume: "other", Series: "other"}
+
+	contains(t, plan.Options(plan.Sources[0], own).TakeOver, "true")
+	contains(t, plan.Options(plan.Sources[0], other).TakeOver, "false")
+	contains(t, second(plan.Choose(map[string][]jailapi.Backup{dbVolume: {other}}, []string{"01"})), "has other data")
+}
