@@ -265,7 +265,7 @@ x-keel: {secrets: {backups: {RESTIC_REPOSITORY: /srv/backups/shop, RESTIC_PASSWO
 
 	volume := s.sh("keel get volumes | grep -o '^shop-db-[0-9a-f]*'")
 	s.eventually("keel volume backup " + volume + " >backup")
-	s.sh("rm shop/db/row; keel volume restore " + volume + " $(grep -owE '[0-9a-f]{8}' backup) --from-backup --yes")
+	s.sh("rm shop/db/row; keel volume restore " + volume + " $(grep -owE '[0-9a-f]{8}' backup) --yes")
 	s.prints("cat shop/db/row", "^precious$")
 
 	s.underLoad(func() {

@@ -53,7 +53,7 @@ func (s Services) Warning(document *apijail.Service, image clusterapi.Image) str
 		return fmt.Sprintf("all replicas of service %s will run on one node, because they share volume %s", name, shared)
 	}
 
-	isUpdate := image != storedImage || !same(stored.Spec.Template, document.Spec.Template)
+	isUpdate := image != storedImage || !sameTemplate(stored.Spec.Template, document.Spec.Template)
 	if !isUpdate || document.Spec.Replicas != 1 {
 		return ""
 	}
@@ -134,7 +134,7 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	case movesPort(stored.MainPort(), spec.MainPort()):
 		return jailapi.Conflict.Errorf(
 			"the first TCP port of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
-	case !same(stored.Template, spec.Template):
+	case !sameTemplate(stored.Template, spec.Template):
 		return jailapi.Conflict.Errorf(
 			"the template of service %s cannot change: set spec.updateStrategy to RollingUpdate", old.Name())
 	default:
@@ -169,7 +169,7 @@ func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (chan
 	next.Port = document.Spec.MainPort()
 
 	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest && !movesPort(old.Port, next.Port)
-	if sameInputs && same(old.Document.Spec.Template, document.Spec.Template) {
+	if sameInputs && sameTemplate(old.Document.Spec.Template, document.Spec.Template) {
 		return s.tryAgain(old, next), nil
 	}
 

@@ -93,7 +93,7 @@ func (s *State) GoodReplica(service *Service, index int) *Jail {
 	}
 
 	record := ServiceRecord{Document: service.Document, Restart: good.Restart, Port: good.Port, PassedProbe: good.PassedProbe}
-	record.Document.Spec.Template = good.Template
+	record.Document.Spec.Template = good.Template.WithBackupsOf(service.Document.Spec.Template)
 	record.Document.Spec.Template = s.replicaTemplate(&record)
 
 	replica := service.Replica(index).JailRecord
@@ -119,6 +119,8 @@ func (s *State) SaveService(record ServiceRecord) {
 	s.indexService(record)
 
 	service := s.Services[name]
+	UpdateBackups(s, service)
+
 	if service.Rollout != before.Rollout {
 		s.beginPhase(service)
 	}
