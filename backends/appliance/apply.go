@@ -88,7 +88,7 @@ type applySettings struct {
 	SystemOnly    bool          `flag:"system-only" usage:"run only the system phase"`
 	DryRun        bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 	AllowLockout  bool          `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
-	ConfirmWithin string        `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; 0 never does; auto is 5m for changes to access over SSH on a terminal"`
+	ConfirmWithin string        `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m; 0 never does; by default, a change to access at an SSH terminal gets 5m"`
 	LockTimeout   time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output        string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
 }
@@ -117,7 +117,6 @@ unless --confirm-within or --allow-lockout is given.`,
 				specSettings:     defaultSpecSettings(),
 				convergeSettings: convergeSettings{StabilityWindow: systemd.DefaultWindow},
 				Conf:             "/etc/inithooks.conf",
-				ConfirmWithin:    autoConfirm,
 				LockTimeout:      defaultLockTimeout,
 				Output:           "text",
 			}
@@ -131,7 +130,7 @@ unless --confirm-within or --allow-lockout is given.`,
 func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 	changesSystem := s.System || s.SystemOnly
 	hasSystemFlags := s.DryRun || s.SkipNetwork || s.DeferCertificate
-	hasTimer := s.ConfirmWithin != autoConfirm && s.ConfirmWithin != ""
+	hasTimer := s.ConfirmWithin != ""
 
 	switch {
 	case s.System && s.SystemOnly:
@@ -147,10 +146,18 @@ func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 
 	needsSecrets := !s.DryRun && !s.SystemOnly
 
-	return s.withSpec(ctx, env, needsSecrets, func(spec *apispec.Spec, files *host.View) error {
-		apply := &applyRun{applySettings: s, env: env, spec: spec}
+	apply := &applyRun{applySettings: s, env: env}
+
+	err := s.withSpec(ctx, env, needsSecrets, func(spec *apispec.Spec, files *host.View) error {
+		apply.spec = spec
 		return apply.run(ctx, files)
 	})
+
+	if ranNothing := len(apply.report.Results) == 0 && apply.report.Number == 0; err != nil && ranNothing && changesSystem && !s.DryRun {
+		transaction.NoteRefusal(ctx, env.Root)
+	}
+
+	return err
 }
 
 // applyReport is the output of spec apply -o json.
@@ -227,8 +234,8 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 			return report.Exitf(report.ExitFailed, "%w", err)
 		}
 
-		if a.ConfirmWithin == autoConfirm && isRemoteTerminal(a.env, files) && converge.ChangesAccess(ctx, planners) {
-			a.change.ConfirmWithin = defaultConfirmWithin
+		for _, p := range planners {
+			a.change.Anticipate(ctx, p)
 		}
 	}
 
@@ -241,7 +248,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	}
 
 	if system {
-		convergeErr := a.converge(ctx, planners)
+		convergeErr := a.converge(report.WithProgress(ctx, a.env.Err), planners)
 		if err := errors.Join(convergeErr, a.finish(ctx)); err != nil {
 			return err
 		}
@@ -264,10 +271,7 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 
 // begin prepares the transaction of the system phase.
 func (a *applyRun) begin(files *host.View) (release func(), err error) {
-	settings := transaction.Settings{AllowLockout: a.AllowLockout}
-	if a.ConfirmWithin != autoConfirm {
-		settings.ConfirmWithin = a.ConfirmWithin
-	}
+	settings := transaction.Settings{AllowLockout: a.AllowLockout, ConfirmWithin: a.ConfirmWithin}
 
 	options, err := settings.Options(files, "keel spec apply", a.DryRun)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/notify"
 	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
@@ -81,6 +82,16 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 		Sandboxed:  transaction.Booted(files) && cannotGainPrivileges(),
 	}
 
+	isHidden := func(file string) bool {
+		_, err := files.Stat(file)
+		return err != nil
+	}
+
+	// If that fails, the other channels may still work from here.
+	if os.Getenv("MONIT_SERVICE") != "" && slices.ContainsFunc(to.SecretFiles(), isHidden) && repeatOutsideSandbox(ctx, env) == nil {
+		return nil
+	}
+
 	results := sender.Send(ctx, to, s.message(to))
 
 	accepted := false
@@ -99,6 +110,26 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	return nil
+}
+
+// repeatOutsideSandbox runs this command again as a unit of its own, because Monit's unit hides /root and /home on
+// Debian 13. That process does not get MONIT_SERVICE, so it does not repeat itself.
+func repeatOutsideSandbox(ctx context.Context, env plugin.Env) error {
+	c := command.Cmd{Argv: []string{
+		"systemd-run", "--quiet", "--pipe", "--collect", "--property=ExitType=cgroup", "--property=RuntimeMaxSec=30s",
+	}}
+
+	for _, name := range []string{"MONIT_DESCRIPTION", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"} {
+		c.Argv = append(c.Argv, "--setenv="+name)
+		c.Env = append(c.Env, name+"="+os.Getenv(name))
+	}
+
+	c.Argv = append(c.Argv, os.Args...)
+
+	out, err := env.Run.Run(ctx, c)
+	_, _ = env.Out.Write(out)
+
+	return err
 }
 
 // cannotGainPrivileges reports whether setuid and setgid programs have no effect for this process.

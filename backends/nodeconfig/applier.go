@@ -41,7 +41,8 @@ type Applier struct {
 
 	Restarted int // number of verified restarts
 
-	cli bool // opened by the CLI rather than an agent
+	forecast *forecast
+	cli      bool // opened by the CLI rather than an agent
 
 	// listed has the files of the inventory while a read-only command builds its targets. nil means unknown.
 	listed map[string]bool
@@ -63,6 +64,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		Tree:     tree,
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
+		forecast: &forecast{files: &tree.View},
 	}
 
 	h.Verifier.Sensitive = h.Claims.SensitiveUnit
@@ -138,6 +140,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 	}
 
 	pending := h.pending(id, FileName(c.Name), c.sensitive)
+	s.prunes = prunes
 	pending.Final = prunes // a unit may go with its file or its package
 
 	restarting := pending.After(change, units, files)
@@ -244,7 +247,11 @@ func (h *Applier) resource(
 			Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
 			Note:           s.note,
 			Tracker:        tracker,
-			Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
+			DryRun: func(context.Context) error {
+				h.forecast.add(described)
+				return nil
+			},
+			Settled: func() error { return h.Claims.Settled(h.env.Now()) },
 		})
 
 		if c.sensitive {
@@ -255,10 +262,12 @@ func (h *Applier) resource(
 	}
 
 	return &resource{
-		name:    r.Name,
-		target:  target,
-		watches: described.Watches,
-		plain:   handler.IsPlain(resourceHandler),
+		name:          r.Name,
+		target:        target,
+		watches:       described.Watches,
+		isNamed:       !hasDefaultName(r.Name, r.Type),
+		mayBeAffected: func() bool { return s.prunes || h.forecast.mayAffect(described) },
+		plain:         handler.IsPlain(resourceHandler),
 	}
 }
 
@@ -320,16 +329,17 @@ func (h *Applier) OrphanTarget(name string) drift.Planner {
 // that ID.
 func (h *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	return restart.Pending{
-		Verifier:   h.verifier(sensitive),
-		Name:       strings.TrimSuffix(file, Suffix),
-		Journal:    h.Journal(file),
-		Run:        h.env.Run,
-		Query:      h.Handlers.Query(),
-		View:       &h.Tree.View,
-		Root:       h.env.Root,
-		Forget:     h.Handlers.ForgetQueries,
-		OnVerified: func(units int) { h.Restarted += units },
-		Note:       func(note string) { h.env.Note(id, note) },
+		Verifier:       h.verifier(sensitive),
+		Name:           strings.TrimSuffix(file, Suffix),
+		Journal:        h.Journal(file),
+		Run:            h.env.Run,
+		Query:          h.Handlers.Query(),
+		View:           &h.Tree.View,
+		Root:           h.env.Root,
+		Forget:         h.Handlers.ForgetQueries,
+		UnitsMayChange: h.forecast.mayAffectUnits,
+		OnVerified:     func(units int) { h.Restarted += units },
+		Note:           func(note string) { h.env.Note(id, note) },
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/service/restart"
 )
@@ -242,7 +243,7 @@ func (l *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry)
 	}
 
 	condition, err := o.Condition(ctx)
-	if err != nil || condition == inventory.Intact {
+	if err != nil || condition == revert.Intact {
 		return err
 	}
 

@@ -24,6 +24,7 @@ func Kind() plugin.Kind {
 		ManagedBy: "in a cluster: use kubectl",
 		Data:      []string{v1alpha1.ConfigMapKind, v1alpha1.SecretKind},
 		Settings:  func() any { return &Settings{StabilityWindow: systemd.DefaultWindow} },
+		Itemized:  true,
 		Validate:  validate,
 		Targets:   targets,
 	}

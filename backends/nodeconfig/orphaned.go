@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -41,7 +42,7 @@ func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 			return !l.isStillKept(ctx, e)
 		}
 
-		return e.Pruned || (!l.prunes(e) && l.isGone(ctx, e, lists()))
+		return e.Pruned || l.wasNeverChanged(e) || (!l.prunes(e) && l.isGone(ctx, e, lists()))
 	})
 
 	// A command that follows other resources is worth mentioning only with them.
@@ -51,6 +52,12 @@ func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 	}
 
 	return entries
+}
+
+// wasNeverChanged reports whether an object already was as declared. Keel has left nothing there to report or to prune.
+func (l *inventorySync) wasNeverChanged(e inventory.Entry) bool {
+	o, err := l.open(e)
+	return err == nil && !o.Changed()
 }
 
 // successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs
@@ -125,12 +132,8 @@ func (l *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*
 		return true
 	}
 
-	if !o.Changed() {
-		return e.Claim.IsZero() // a command that has never run
-	}
-
 	condition, err := o.Condition(ctx)
-	return err == nil && condition == inventory.Reverted
+	return err == nil && condition == revert.Reverted
 }
 
 // keptField reports what pruning has kept. It is no drift, because no run would change it.

@@ -163,8 +163,6 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 		return result, err
 	case result.successor.name != "":
 		result.restoration = d.leave(e, o, result.successor)
-	case !o.Changed() && (e.Absent || e.IsScript()):
-		result.restoration = o.LeaveTo(e.Label, "") // there is nothing to keep
 	default:
 		result.restoration, err = o.Prepare(ctx, e.Label, func(files []string) ([]string, error) {
 			return d.unclaimedOrOwn(e, files)

@@ -43,11 +43,53 @@ func (w recipeHost) stored(t *testing.T, name string) (*Applier, *inventory.List
 	return h, list
 }
 
+const replacedFile = "{type: file, params: {path: /etc/kept, content: ours}}"
+
+func TestOrphaned_notWhatKeelNeverChanged(t *testing.T) {
+	for _, next := range []string{pruned("one"), strings.Replace(pruned("one"), "prune: true", "prune: false", 1)} {
+		w := newUsedHost(t)
+		w.converge(t, pruned("one", changes()["equal file"]))
+		w.expectOrphaned(t, next)
+
+		if notes := w.converge(t, next); notes != "" {
+			t.Error(notes)
+		}
+	}
+}
+
+func TestPrune_ignoresAnOlderVersionFromThePackage(t *testing.T) {
+	for offered, want := range map[string]string{"older": "kept", "newer": "ours"} {
+		w := newUsedHost(t)
+		contract.Files("etc/kept.dpkg-dist", "older")(t, w.Env.Root)
+		w.converge(t, pruned("one", replacedFile))
+
+		contract.Files("etc/kept.dpkg-dist", offered)(t, w.Env.Root)
+		w.converge(t, pruned("one"))
+		w.expect(t, "/etc/kept", want)
+	}
+}
+
+func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
+	for earlier, wantErr := range map[string]bool{
+		publicFile: true,
+		"{type: line, params: {path: /etc/new, line: first, create: 'true'}}": false,
+		"{type: command, params: {command: touch /etc/new, creates: /done}}":  false,
+	} {
+		w := newUsedHost(t)
+		doc := pruned("one", earlier, "{type: line, params: {path: /etc/new, line: a}}")
+
+		res := drift.Ensure(t.Context(), w.open(t).Target("one", w.resolve(doc, "")), drift.Options{DryRun: true})
+		if (res.Err != nil) != wantErr {
+			t.Errorf("after %s: got %v", earlier, res.Err)
+		}
+	}
+}
+
 func TestKept_isReportedUntilItIsAcknowledged(t *testing.T) {
 	w := newUsedHost(t)
 
-	w.converge(t, pruned("one", changes()["equal file"], publicFile))
-	contract.Files("motd", "theirs")(t, w.Env.Root)
+	w.converge(t, pruned("one", replacedFile, publicFile))
+	contract.Files("motd", "theirs", "etc/kept", "theirs")(t, w.Env.Root)
 
 	for range 2 {
 		w.converge(t, pruned("one"))
@@ -67,7 +109,8 @@ func TestKept_isReportedUntilItIsAcknowledged(t *testing.T) {
 
 func TestKept_outlivesItsNodeConfig(t *testing.T) {
 	w := newUsedHost(t)
-	w.converge(t, pruned("one", changes()["equal file"]))
+	w.converge(t, pruned("one", replacedFile))
+	contract.Files("etc/kept", "theirs")(t, w.Env.Root)
 
 	h, list := w.stored(t, "one")
 
@@ -86,7 +129,8 @@ func TestKept_outlivesItsNodeConfig(t *testing.T) {
 
 func TestKept_isFoundByAReadOnlyCommand(t *testing.T) {
 	w := newUsedHost(t)
-	w.converge(t, pruned("one", changes()["equal file"]))
+	w.converge(t, pruned("one", replacedFile))
+	contract.Files("etc/kept", "theirs")(t, w.Env.Root)
 	w.converge(t, pruned("one"))
 
 	w.Env.ReadOnly = true
@@ -281,7 +325,7 @@ func TestPlan_announcesEffectsToTheLockoutCheck(t *testing.T) {
 			effects = append(effects, drift.EffectsOf(t.Context(), []drift.Step{o.Step})...)
 		}
 
-		if len(effects) != 1 || effects[0].Path != "/motd" || effects[0].Absent != (doc == pruned("one")) {
+		if len(effects) != 2 || effects[0].Subject != "/motd" || effects[1].Path != "/motd" || effects[1].Absent != (doc == pruned("one")) {
 			t.Errorf("%s: got %+v", doc, effects)
 		}
 

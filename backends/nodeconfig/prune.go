@@ -239,6 +239,11 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 		writes = append(writes, drift.Path{OrphanedField, e.Label})
 	}
 
+	effects := make([]drift.Effect, len(labels))
+	for i, label := range labels {
+		effects[i].Subject = label
+	}
+
 	redacted := func(err error) error {
 		if !group[0].Sensitive {
 			return err
@@ -257,9 +262,9 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 		Text:         "prune " + handler.Listed(labels),
 		Detail:       strings.Join(preview.Actions, ", "),
 		Texts:        preview.Texts,
-		Effects:      func(context.Context) []drift.Effect { return preview.Effects },
+		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
 		Writes:       writes,
-		CauseFirst:   true,
+		OwnErrors:    true,
 		Irreversible: inventory.Irreversible(h, group[0]),
 		DryRun: func(context.Context) error {
 			p.noteKept(decisions)

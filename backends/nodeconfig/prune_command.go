@@ -93,10 +93,10 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 		})
 	}
 
-	pruneErr := h.Recording(change).pruneAll(ctx, change, list)
+	pruneErr := h.Recording(change).pruneAll(report.WithProgress(ctx, env.Err), change, list)
 
 	summary, err := change.Finish(ctx)
-	_, _ = io.WriteString(env.Out, summary.Notice())
+	_, _ = io.WriteString(env.Out, summary.Recorded()+summary.Notice())
 
 	return errors.Join(pruneErr, err)
 }
@@ -138,19 +138,8 @@ func (h *Applier) pruneAll(ctx context.Context, change *transaction.Transaction,
 	dryRun := change.DryRun
 	res := change.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)))
 
-	for _, o := range res.Steps {
-		if o.Step.Internal || o.Undone || (!dryRun && !o.Changed) {
-			continue
-		}
-
-		text := document.Printable(o.Step.Text) + "\n"
-		if dryRun {
-			text += report.StepTexts(o.Step)
-		}
-
-		if _, err := fmt.Fprint(h.env.Out, text); err != nil {
-			return err
-		}
+	if items := report.ItemsOf(res, dryRun, nil); items != nil {
+		_, _ = fmt.Fprintf(h.env.Out, "pruning %s\n%s", list.Name, report.PainterFor(h.env.Out).Items(items...))
 	}
 
 	if res.Err != nil || dryRun {

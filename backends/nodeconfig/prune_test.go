@@ -263,7 +263,7 @@ func TestPrune_keeps(t *testing.T) {
 		"a changed line":  {"replaced line", "etc/lines", "Port 2222\n", "someone has changed it"},
 		"a changed key":   {"replaced key", "etc/app.toml", "debug.level = 'mine'\n", "someone has changed it"},
 		"a changed word":  {"replaced word", "etc/grub", "ARGS=a=7\n", "someone has changed it"},
-		"an equal file":   {"equal file", "etc/kept", "kept", "it was there before"},
+		"an equal file":   {"equal file", "etc/kept", "kept", ""},
 		"data":            {"directory", "etc/made/below/data", "mine", "it is not empty"},
 		"a returned file": {"removed file", "etc/doomed", "mine", "someone has changed it"},
 	} {

@@ -34,6 +34,7 @@ type sequence struct {
 	resources []*resource
 	triggers  triggers
 	note      func(string)
+	prunes    bool // steps of pruning come between those of the resources
 
 	// Plan covers resources[first:end]. A restart in the list divides it into two sequences.
 	first int
@@ -44,6 +45,9 @@ type resource struct {
 	name    string
 	target  func(triggered bool) drift.Planner
 	watches []string
+	isNamed bool
+	// mayBeAffected reports whether the earlier steps of a dry run could change what the resource finds.
+	mayBeAffected func() bool
 	// A barrier is where the services restart.
 	barrier bool
 	// A plain handler cannot observe, so its success stands in for the next observation.
@@ -226,14 +230,14 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 		steps = append(steps, drift.Step{
 			Text:         "apply " + r.name,
 			Detail:       planned[0].Text,
+			Title:        r.title(planned[0]),
 			Irreversible: planned[0].Irreversible,
 			Effects:      effects,
 			Writes:       []drift.Path{{r.name}},
 			Recheck:      own.InSync(),
 			Do:           func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
 			DryRun: func(ctx context.Context) error {
-				s.warnProvisional(ctx, r)
-				return nil
+				return errors.Join(s.foreseeRefusal(ctx, r), planned[0].DryRun(ctx))
 			},
 		})
 	}
@@ -258,13 +262,23 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 	return steps, nil
 }
 
-// warnProvisional reports, for a dry run, what earlier resources have to provide.
-func (s *sequence) warnProvisional(ctx context.Context, r *resource) {
-	res := drift.Check(ctx, r.target(false))
-	refusal := res.Before.Refusal()
-	if err := cmp.Or(refusal, res.Err); err != nil && !r.plain {
-		s.note(fmt.Sprintf("%s will fail unless an earlier resource resolves this: %v", r.name, err))
+func (r *resource) title(planned drift.Step) string {
+	if r.isNamed {
+		return r.name + ": " + planned.Text
 	}
+
+	return planned.Text
+}
+
+// foreseeRefusal returns, for a dry run, an obstacle that no earlier step can remove.
+func (s *sequence) foreseeRefusal(ctx context.Context, r *resource) error {
+	if followsRestart := s.first > 0; followsRestart || r.plain || r.mayBeAffected() {
+		return nil
+	}
+
+	res := drift.Check(ctx, r.target(false))
+
+	return cmp.Or(res.Before.Refusal(), res.Err)
 }
 
 // sequenceRun is the state that the steps of one plan share.

@@ -141,7 +141,7 @@ func TestResources_failureBlocksTheRest(t *testing.T) {
 	w := newRecipeHost(t)
 	doc := recipe(cert, `{name: key, type: line, params: {path: /key, line: k}}`, bundle)
 	for range 2 {
-		w.apply(t, doc, "/key: it does not exist")
+		w.apply(t, doc, "/key does not exist")
 		w.expect(t, "/bundle", "")
 	}
 	contract.Files("key", "k")(t, w.Env.Root)

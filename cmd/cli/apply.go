@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -54,7 +55,8 @@ passed their checks, and --wait begins once all are stored.
 
 Each change to this host goes into keel history, and keel undo reverts it.
 One that would leave no administrator able to log in is refused. A NodeConfig
-with spec.rollout is rolled back unless it passes its health checks.
+with spec.rollout is rolled back unless it passes its health checks. At an SSH
+terminal, a change to sshd, a firewall or the network waits for keel confirm.
 
 A blocked document, for example one waiting for the package manager's lock, is
 retried until it succeeds or times out. It does not delay the others.
@@ -97,6 +99,10 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 
 	run.env.Note = run.warn
 	run.env.ReadErr = readErrors(docs)
+	if run.env.ReadErr != nil {
+		run.noteRefusal(ctx)
+	}
+
 	if slices.ContainsFunc(batches, batch.changesHost) {
 		if err := run.open(); err != nil {
 			return err
@@ -142,6 +148,7 @@ type applyRun struct {
 	tree          *host.Tree               // nil if this host is not changed
 	transaction   *transaction.Transaction // likewise
 	summary       transaction.Summary
+	itemized      bool   // see plugin.Kind
 	currentTarget string // labels warnings printed while waiting for the lock
 }
 
@@ -194,13 +201,22 @@ func (run *applyRun) batch(ctx context.Context, b batch) {
 	}
 
 	if err != nil {
+		run.noteRefusal(ctx)
+
 		for _, doc := range b.docs {
 			run.results.Add(drift.Result{Target: doc.Source, Err: err})
 		}
 		return
 	}
 
-	run.targets(ctx, targets, b.kind.Name)
+	run.itemized = run.itemized || b.kind.Itemized
+	run.targets(report.WithProgress(ctx, run.err), targets, b.kind)
+}
+
+func (run *applyRun) noteRefusal(ctx context.Context) {
+	if !run.DryRun {
+		transaction.NoteRefusal(ctx, run.env.Root)
+	}
 }
 
 // skip records documents that were not applied.
@@ -304,8 +320,15 @@ func (run *applyRun) finishTransaction(ctx context.Context) {
 
 	run.summary = summary
 
-	if run.results.Out != nil && summary.Notice() != "" {
-		_, _ = io.WriteString(run.out, summary.Notice())
+	text := summary.Recorded() + summary.Notice()
+	if run.DryRun && run.itemized {
+		count := run.results.Count
+		text = fmt.Sprintf("dry run: %d to change, %d unchanged, %d failed\n",
+			count(report.WouldChange), count(report.Unchanged), count(report.Failed))
+	}
+
+	if run.results.Out != nil && text != "" {
+		_, _ = io.WriteString(run.out, text)
 	}
 }
 

@@ -52,8 +52,9 @@ func (a *app) diffCommand() *cobra.Command {
 		Long: `Report drift between a host and its desired state. Nothing is modified,
 but the "unless" scripts of command resources are run.
 
-Each field is "same", "drift", "unknown" (it could not be read), "not compared"
-or "not declared". Text files that drifted are shown as a unified diff.
+For a NodeConfig, each resource that differs is listed with its text diff.
+For other kinds, and with --verbose, each field is "same", "drift", "unknown"
+(it could not be read), "not compared" or "not declared".
 
 Without -f, the appliance's instance spec is compared. A missing spec exits 0,
 or 2 with --require. A missing -f file always exits 2.`,
@@ -140,8 +141,14 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 
 		for i, result := range checkAll(ctx, targets) {
 			result = s.Apply(result)
-			comparison.Add(result)
-			comparison.AddText(result.Target, s.TextDiff(ctx, targets[i], result))
+			diffs := s.Diffs(ctx, targets[i], result)
+
+			if b.kind.Itemized && s.Output == output.FormatText && !s.Verbose {
+				comparison.AddItemized(ctx, targets[i], result, diffs)
+			} else {
+				comparison.Add(result)
+				comparison.AddText(result.Target, diffs.Text(result))
+			}
 		}
 	}
 

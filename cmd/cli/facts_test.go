@@ -64,11 +64,11 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 		{"validate -f docs", 0, "DIR/docs/a.yaml: ok\nDIR/docs/b.yaml: ok\nDIR/docs/c.yaml: ok\n"},
 		{"validate -f docs --facts", 0, "DIR/docs/a.yaml: ok\nDIR/docs/b.yaml: ok\nDIR/docs/c.yaml: ok\n"},
 		{"apply -f docs --root", 3, "error     motd: DIR/docs/b.yaml: spec.nodeSelector: .Node.Labels is not known: not provided: add it to the --facts file\n"},
-		{"diff -f docs --facts --root", 14, "motd.content: drift (declared " + withheld + ", observed nothing)\n"},
-		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  would ensure /etc/motd (content, mode, owner, group)\n"},
+		{"diff -f docs --facts --root", 14, "drift     motd\n  ensure /etc/motd (content, mode, owner, group)\n    content: nothing -> " + withheld + "\n"},
+		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  ensure /etc/motd (content, mode, owner, group)\n"},
 		{"apply -f docs --facts --root", 0, "changed   motd\n"},
 		{"apply -f docs --facts --root", 0, "unchanged motd\n"},
-		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found; spec.secrets[0]: Secret default/key not found\n"},
+		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found\n          spec.secrets[0]: Secret default/key not found\n"},
 		{"apply -f docs/a.yaml --root", 0, ""},
 	} {
 		var args []string
@@ -111,7 +111,7 @@ func TestFacts_whatIsNotForThisNode(t *testing.T) {
 		t.Errorf("exit %d, output (-want +got):\n%s", code, diff)
 	}
 	code, out, _ = b.runReal("diff", "-f", file, "--root="+root, "--facts="+facts)
-	if want := "motd.spec: not compared (nodeSelector does not match this node)\n"; code != 0 || !strings.HasPrefix(out, want) {
+	if want := "same      motd\n  spec: not compared (nodeSelector does not match this node)\n"; code != 0 || !strings.HasPrefix(out, want) {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
 }
@@ -143,7 +143,8 @@ func TestApply_dryRunShowsMode(t *testing.T) {
 	doc := b.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
 	step := `ensure /etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
 	code, out, errs := b.runReal("apply", "--dry-run", "--root", filepath.Join(b.dir, "root"), "-f", doc)
-	if want := "would change x\n  would " + step + "\n  text not shown: not every user may read /etc/x (mode 0440)\n"; code != 0 || out != want || errs != "" {
+	if want := "would change x\n  " + step + "\n    content: differs\n    text not shown: not every user may read /etc/x (mode 0440)\n" +
+		"dry run: 1 to change, 0 unchanged, 0 failed\n"; code != 0 || out != want || errs != "" {
 		t.Errorf("exit %d, output %q, want %q; err %q", code, out, want, errs)
 	}
 	var got appliedDocument
@@ -189,5 +190,42 @@ spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 	_, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
 	if want := "some NodeConfigs of this host are unknown"; !strings.Contains(out, want) {
 		t.Errorf("purge: got %q, want %q", out, want)
+	}
+}
+
+func TestDiff_showsOnlyWhatDiffers_asADryRunDoes(t *testing.T) {
+	b := newFixture(t)
+	b.write("root/etc/a", "same\n")
+	b.write("root/etc/b", "old\n")
+	b.write("root/etc/c", "")
+
+	for _, name := range []string{"", "/etc", "/etc/b", "/etc/c"} {
+		if err := os.Chmod(b.dir+"/root"+name, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	doc := b.write("x.yaml", `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: x}, spec: {resources: [
+  {type: file, params: {path: /etc/a, content: "same\n"}},
+  {type: file, params: {path: /etc/b, content: "new\n", mode: "0755"}},
+  {name: private, type: file, params: {path: /etc/c, mode: "0600"}}]}}`)
+
+	const items = `  ensure /etc/b (content)
+    @@ -1 +1 @@
+    -old
+    +new
+  private: ensure /etc/c (mode)
+    mode: 0755 -> 0600
+`
+
+	for _, step := range [][2]string{
+		{"diff", "drift     x\n" + items + "diff: 1 to change, 0 unchanged, 0 unknown; drift found\n"},
+		{"apply --dry-run", "would change x\n" + items + "dry run: 1 to change, 0 unchanged, 0 failed\n"},
+		{"apply", "changed   x\n  ensure /etc/b (content)\n  private: ensure /etc/c (mode)\nrecorded as change 1\n"},
+		{"diff", "diff: 0 to change, 1 unchanged, 0 unknown; no drift\n"},
+	} {
+		if _, out, _ := b.runReal(append(strings.Fields(step[0]), "--root", b.dir+"/root", "-f", doc)...); out != step[1] {
+			t.Errorf("%s prints:\n%s\nwant:\n%s", step[0], out, step[1])
+		}
 	}
 }

@@ -8,8 +8,11 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // never is longer than any run of apply.
@@ -18,7 +21,7 @@ const never = 1000 * time.Hour
 // A batchRun reconciles the targets of one kind of document.
 type batchRun struct {
 	*applyRun
-	kind      string
+	kind      plugin.Kind
 	loop      drift.Loop
 	ids       []string        // target IDs in input order
 	pending   map[string]bool // targets without a result
@@ -33,10 +36,12 @@ type batchRun struct {
 
 // targets reconciles targets in one pass. A target that returns drift.Wait is retried
 // until its deadline; the lock is released between attempts.
-func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind string) {
+func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind plugin.Kind) {
 	if run.allInSync(ctx, targets) {
 		return
 	}
+
+	run.transaction.Anticipate(ctx, targets...)
 
 	b := &batchRun{
 		applyRun: run,
@@ -130,6 +135,10 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 		return false
 	}
 
+	for _, t := range targets {
+		_ = run.transaction.Conclude(t, nil) // it returns that nil
+	}
+
 	run.results.Add(results...)
 	return true
 }
@@ -191,12 +200,17 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 		r = b.rejectReadOnly(r)
 	}
 
-	text := ""
+	var diffs output.Diffs
 	if b.results.DryRun {
-		text = b.TextDiff(ctx, t, r)
+		diffs = b.Diffs(ctx, t, r)
 	}
 
-	b.results.AddText(r, text)
+	if b.kind.Itemized {
+		b.results.AddItems(r, diffs.Text(r), report.ItemsOf(r, b.results.DryRun, diffs))
+	} else {
+		b.results.AddText(r, diffs.Text(r))
+	}
+
 	b.changed = b.changed || r.Changed
 
 	if r.Err == nil && r.Last().InSync() {
@@ -232,7 +246,7 @@ func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
 // an invalid document, takes precedence.
 func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	if r.Before != nil || r.Err == nil {
-		r.Err = fmt.Errorf("kind %s does not support apply: use keel diff", b.kind)
+		r.Err = fmt.Errorf("kind %s does not support apply: use keel diff", b.kind.Name)
 	}
 	return r
 }

@@ -155,7 +155,7 @@ func TestApply_managerLock(t *testing.T) {
 	docs := b.write("docs.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: nginx}\nspec: {type: manager, params: {package: nginx, root: "+b.dir+"}, services: []}\n---\n"+
 		"apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: motd}\nspec: {type: file, params: {path: /etc/motd, content: hello}}\n")
 	code, out, errs := b.runReal("apply", "--root", root, "-f", docs)
-	if want := "changed   motd\nchanged   nginx\n"; code != 0 || out != want {
+	if want := "changed   motd\n  ensure /etc/motd (content)\nchanged   nginx\n  ensure manager (package)\nrecorded as change 1\n"; code != 0 || out != want {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
 	if want := "Waiting: nginx: another program holds the manager's lock; retry after 1s, give up after 1m0s\n"; errs != want {

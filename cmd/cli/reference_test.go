@@ -29,8 +29,10 @@ func TestReference_isFresh(t *testing.T) {
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
 	}
-	for name, backend := range otherBackends {
-		want[name+"-"+backend+".md"] = page(commandOf(backend, name))
+	for name, backends := range otherBackends {
+		for _, backend := range backends {
+			want[name+"-"+backend+".md"] = page(commandOf(backend, name))
+		}
 	}
 	got := map[string]string{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.md"))
@@ -67,8 +69,8 @@ func TestReference_isFresh(t *testing.T) {
 	}
 }
 
-// otherBackends lists the commands that two backends have, with the one that is not the default.
-var otherBackends = map[string]string{"controlplane": "kubernetes", "status": "jail", "ui": "jail"}
+// otherBackends lists the commands that several backends have, with those that are not the default.
+var otherBackends = map[string][]string{"controlplane": {"kubernetes"}, "status": {"jail", "kubernetes"}, "ui": {"jail"}}
 
 func commandOf(backend, name string) *cobra.Command {
 	a := &app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}
@@ -119,7 +121,7 @@ func commandsPage(root *cobra.Command) string {
 	for _, cmd := range pages(root) {
 		fmt.Fprintf(&b, "| [%s](%s) | %s |\n", cmd.CommandPath(), pageName(cmd), cmd.Short)
 
-		if backend := otherBackends[cmd.Name()]; backend != "" && cmd.Parent() == root {
+		for _, backend := range otherBackends[strings.TrimPrefix(cmd.CommandPath(), "keel ")] {
 			fmt.Fprintf(&b, "| [keel %s --backend %s](%[1]s-%[2]s.md) | %s |\n", cmd.Name(), backend, commandOf(backend, cmd.Name()).Short)
 		}
 	}

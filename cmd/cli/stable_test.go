@@ -70,8 +70,10 @@ func commandNames() []string {
 		add(cmd.CommandPath(), cmd)
 	}
 
-	for name, backend := range otherBackends {
-		add(fmt.Sprintf("keel %s (%s)", name, backend), commandOf(backend, name))
+	for name, backends := range otherBackends {
+		for _, backend := range backends {
+			add(fmt.Sprintf("keel %s (%s)", name, backend), commandOf(backend, name))
+		}
 	}
 
 	return names

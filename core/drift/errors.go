@@ -1,6 +1,7 @@
 package drift
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -18,6 +19,15 @@ func (s multiError) Error() string {
 }
 
 func (s multiError) Unwrap() []error { return s }
+
+// Problems returns the separate problems in the error of a run, whose own text has them all on one line.
+func Problems(err error) []error {
+	if several, ok := err.(multiError); ok { //nolint:errorlint // what wraps them would be lost
+		return several
+	}
+
+	return []error{err}
+}
 
 // join is like errors.Join, but on one line.
 func join(errs []error) error {
@@ -122,8 +132,8 @@ func failures(outcomes []Outcome) []error {
 		switch {
 		case o.Refused != "" && o.Step.Internal: // its text would only distract from the cause
 			errs = append(errs, fmt.Errorf("refused: %s", o.Refused))
-		case o.Refused != "" && o.Step.CauseFirst:
-			errs = append(errs, fmt.Errorf("%s; refused to %s", o.Refused, o.Step.Text))
+		case o.Refused != "" && o.Step.OwnErrors:
+			errs = append(errs, errors.New(o.Refused))
 		case o.Refused != "":
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))
 		case o.Err != nil && o.Skipped:
@@ -134,8 +144,8 @@ func failures(outcomes []Outcome) []error {
 			cancelled = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):
 			errs = append(errs, o.Err) // it names the step itself
-		case o.Err != nil && o.Step.CauseFirst:
-			errs = append(errs, fmt.Errorf("%w; failed to %s", o.Err, o.Step.Text))
+		case o.Err != nil && o.Step.OwnErrors:
+			errs = append(errs, o.Err)
 		case o.Err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", o.Step.Text, o.Err))
 		}

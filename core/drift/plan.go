@@ -62,6 +62,8 @@ type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
 	Writes []Path
+	// Title, if set, replaces Text and Detail in the list of changes that a command prints.
+	Title string
 	// Detail is appended to Text in a dry run.
 	Detail string
 	// Texts are the files that the step changes, for a dry run. They hold no secret.
@@ -71,8 +73,8 @@ type Step struct {
 	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
 	Internal     bool
 	Irreversible bool
-	// CauseFirst puts Text after the cause in an error. Set it if causes name their object.
-	CauseFirst bool
+	// OwnErrors leaves Text out of an error. Set it if the errors of the step name their object.
+	OwnErrors bool
 	// Recheck marks a step that acts only if earlier steps had side effects. A dry run omits it.
 	Recheck bool
 	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it

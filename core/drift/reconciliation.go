@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // maxRounds is the maximum number of plans in a Reconciliation: the first, a second for
@@ -122,7 +124,10 @@ func (v *Reconciliation) verify(ctx context.Context) {
 	v.locked(ctx, func() {
 		for i, o := range v.unverified {
 			if needsVerify(o) {
+				done := wait.Announce(ctx, o.Step.Text+": checking that it stays up")
 				o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
+				done()
+
 				o.Changed = o.Changed && o.Err == nil
 				v.unverified[i] = o
 			}
@@ -157,7 +162,10 @@ func (v *Reconciliation) supervised(ctx context.Context, f func()) {
 		return
 	}
 
-	reverted, err := v.options.Supervisor.Supervise(ctx, v.target, f)
+	reverted, err := v.options.Supervisor.Supervise(ctx, v.target, func() error {
+		f()
+		return join(failures(v.outcomes))
+	})
 	if err == nil {
 		return
 	}

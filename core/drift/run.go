@@ -1,10 +1,13 @@
 package drift
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Run runs the steps in order. If a step fails, Run skips the rest of its field and
@@ -76,6 +79,8 @@ func (r *runner) step(i int, o *Outcome) {
 			}
 		}
 
+		defer wait.Announce(ctx, cmp.Or(o.Step.Title, o.Step.Text))()
+
 		o.Changed, err = o.Step.Do(ctx)
 		return err
 	})
@@ -108,6 +113,9 @@ func refusal(report Report, s Step) (refused string, err error) {
 	for _, f := range report {
 		if !touches(s, f.Path) {
 			continue
+		}
+		if f.Note != "" && s.OwnErrors {
+			return f.Note, nil
 		}
 		if f.Note != "" {
 			return fmt.Sprintf("cannot change %s: %s", f.Path, f.Note), nil

@@ -10,9 +10,10 @@ import (
 type Supervisor interface {
 	// Admit is called with each plan that acts, also in a dry run. After an error, no step runs.
 	Admit(ctx context.Context, t Target, steps []Step) error
-	// Supervise calls part, which is a part of a run that holds the lock. An error ends the run. reverted
+	// Supervise calls part, which is a part of a run that holds the lock, and returns the error of its failed
+	// steps. An error of Supervise ends the run. reverted
 	// reports that the Supervisor has then rolled back all changes of the run.
-	Supervise(ctx context.Context, t Target, part func()) (reverted bool, err error)
+	Supervise(ctx context.Context, t Target, part func() error) (reverted bool, err error)
 	// Conclude gets the error of a finished run, which may be nil, and returns the one to report.
 	Conclude(t Target, err error) error
 }
@@ -33,6 +34,8 @@ type Effect struct {
 	Base []byte
 
 	Command []string
+	// Subject is set instead of all other fields. It names what changes, as in "unit ssh.service", or is a script.
+	Subject string
 	// Package is the name of a package that becomes Absent.
 	Package string
 	// Unknown is set instead of all other fields for a step that can do anything, such as a script.

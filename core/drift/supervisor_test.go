@@ -29,8 +29,8 @@ func (s *strictSupervisor) verdict(point string) error {
 
 func (s *strictSupervisor) Admit(context.Context, Target, []Step) error { return s.verdict("the plan") }
 
-func (s *strictSupervisor) Supervise(_ context.Context, _ Target, part func()) (reverted bool, err error) {
-	part()
+func (s *strictSupervisor) Supervise(_ context.Context, _ Target, part func() error) (reverted bool, err error) {
+	_ = part()
 	s.parts++
 
 	return s.reverts, s.verdict(fmt.Sprint("part ", s.parts))

@@ -182,7 +182,7 @@ func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 	}
 	l.fail = errors.New("no current")
 	res := drift.Ensure(t.Context(), l.target(t, Adapt(simple{l}), nil), drift.Options{})
-	if want := "no current; failed to ensure lamp desk (applied)"; fmt.Sprint(res.Err) != want {
+	if want := "no current"; fmt.Sprint(res.Err) != want {
 		t.Errorf("got %v, want %s", res.Err, want)
 	}
 }

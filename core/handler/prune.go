@@ -59,10 +59,32 @@ type Finder interface {
 	Exists(ctx context.Context, l Request, id Claim) (bool, error)
 }
 
+// A Checker is a Handler of files that can validate their restored content.
+type Checker interface {
+	// Check returns an error if the command validator rejects the copy of a file at path.
+	Check(ctx context.Context, c Call, validator, path string) error
+}
+
+// An Editor is a Restorer whose objects are parts of a text, such as keys. Its methods are Capture and Restore for a
+// text in memory, so that an undo and a rollback revert a part exactly as pruning does. They are used for the files
+// that it writes with host.Attr.Reversal.
+type Editor interface {
+	// PartIn returns the state of a part in a text. part is one of host.Reversal.Objects, or an earlier result.
+	PartIn(part map[string]string, text []byte) (ObjectState, error)
+	// WithPart returns a text in which a part has that state, and all else is as it was.
+	WithPart(state ObjectState, text []byte) ([]byte, error)
+}
+
+// A Superseder is a Describer whose setting in the running system can also come from files that it does not manage.
+type Superseder interface {
+	// IsSuperseded reports whether such a file asks for what the parameters did. Pruning then leaves the running
+	// system alone. The object's own files are already restored.
+	IsSuperseded(l Request) (bool, error)
+}
+
 // A LineEditor is a Describer whose objects are lines of a shared file, which pruning restores.
 type LineEditor interface {
-	// Check returns an error if an Object.Validator rejects the restored copy of a file at path.
-	Check(ctx context.Context, c Call, validator, path string) error
+	Checker
 
 	// Overlaps reports whether other, a part of the same file, covers in other words the object own,
 	// which has added or removed lines.

@@ -57,6 +57,13 @@ func (c Call) Record(ctx context.Context, change host.Change) error {
 // effects returns what is known about the next Ensure.
 func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 	for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
+		subject := o.ID.String()
+		if o.Script != nil {
+			subject = o.Script.Text
+		}
+
+		effects = append(effects, drift.Effect{Subject: subject})
+
 		if o.Absent && o.ID.Kind == KindPackage {
 			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true})
 		} else if o.ID.Kind == KindPackage || o.Script != nil {

@@ -88,9 +88,13 @@ func (remover) Preview(context.Context, Request) (Preview, error) {
 func TestPlan_announcesWhatCouldRemoveAccess(t *testing.T) {
 	steps, err := newLamp().target(t, remover{}, nil).Plan(t.Context(), nil)
 	want := []drift.Effect{
+		{Subject: "package sudo"},
 		{Package: "sudo", Absent: true},
+		{Subject: "package vim"},
 		{Unknown: true},
+		{Subject: "true"},
 		{Unknown: true},
+		{Subject: "/a"},
 		{Command: []string{"userdel", "ann"}},
 		{Path: "/a", Absent: true},
 	}

@@ -72,9 +72,10 @@ type Spec struct {
 	Verifier       systemd.Verifier
 	Unclaimed      func(files []string) ([]string, error) // nil: other claims are unknown
 	Listed         func(files []string) (file, by string)
-	Settled        func() error          // nil: other claims do not change
-	Note           func(sentence string) // nil: notes are dropped
-	Tracker        Tracker               // nil: nothing is kept for pruning
+	Settled        func() error                // nil: other claims do not change
+	Note           func(sentence string)       // nil: notes are dropped
+	DryRun         func(context.Context) error // for drift.Step.DryRun; may be nil
+	Tracker        Tracker                     // nil: nothing is kept for pruning
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
@@ -168,7 +169,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler), CauseFirst: true}
+	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler), OwnErrors: true}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
 			step.Writes = append(step.Writes, f.Path)
@@ -179,6 +180,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
 
 	step.Effects = t.effects
+	step.DryRun = t.spec.DryRun
 	step.Do = func(ctx context.Context) (bool, error) {
 		return t.ensure(ctx, step.Irreversible)
 	}
@@ -284,6 +286,10 @@ func text(s Spec, r drift.Report) string {
 
 			fields = append(fields, field)
 		}
+	}
+
+	if len(fields) == 0 {
+		return verb + " " + subject(s)
 	}
 
 	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"

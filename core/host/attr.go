@@ -39,6 +39,10 @@ type Attr struct {
 	// Shared marks a file that others edit too, so that a rollback keeps their lines. Base
 	// implies it.
 	Shared bool
+	// Reversal, if set, goes into the undo record.
+	Reversal *Reversal
+	// WholeTree is set if Chattr gives all of a tree to the same owner, so that the names in it do not matter.
+	WholeTree bool
 
 	// KeepSpecial makes Chattr keep the set-id and sticky bits of a file whose owner stays.
 	KeepSpecial bool

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"golang.org/x/sys/unix"
 )
@@ -53,8 +54,8 @@ func (t *Tree) ownPrivate(p *dirEntry) error {
 	return setAccess(fd, nil, 0o700)
 }
 
-// check calls f with a private copy of an open file that has the same base name.
-func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx context.Context, path string) error) error {
+// Check calls f with the path of a private file that has the given base name and content, as for Attr.Check.
+func (t *Tree) Check(ctx context.Context, name string, content io.Reader, f func(ctx context.Context, path string) error) error {
 	p, err := t.privateDir()
 	if err != nil {
 		return err
@@ -73,7 +74,7 @@ func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx contex
 	defer empty(tmp.fd)                                   // removes what f created there
 	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // removes the copy even if no descriptor is left
 
-	if err := copyTo(ctx, tmp.fd, name, fd); err != nil {
+	if err := copyTo(ctx, tmp.fd, name, content); err != nil {
 		return fmt.Errorf("copy it to %s to be checked: %w", runtimeDir, err)
 	}
 
@@ -84,15 +85,15 @@ func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx contex
 	return nil
 }
 
-// copyTo copies an open file to name in the directory dir.
-func copyTo(ctx context.Context, dir int, name string, from int) error {
+// copyTo copies content to name in the directory dir.
+func copyTo(ctx context.Context, dir int, name string, content io.Reader) error {
 	to, err := openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
 	}
 
 	chmodErr := unix.Fchmod(to, 0o600) // the umask may have reduced it
-	copyErr := copyAll(ctx, to, all(from))
+	copyErr := copyAll(ctx, to, content)
 	closeErr := unix.Close(to)
 
 	return errors.Join(chmodErr, copyErr, closeErr)

@@ -2,8 +2,12 @@ package host
 
 import "context"
 
-// staleBindMounts returns "": FreeBSD cannot mount a single file.
-func staleBindMounts(context.Context, directory, string) string { return "" }
+// mountedNames is empty: FreeBSD cannot mount a single file.
+type mountedNames struct{}
+
+func (*mountedNames) forget() {}
+
+func (*mountedNames) stale(context.Context, directory, string) string { return "" }
 
 // ModelessFS returns "": on FreeBSD the file system is not checked.
 func (Info) ModelessFS() string { return "" }

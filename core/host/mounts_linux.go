@@ -4,12 +4,51 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
+
+// mountedNames caches the base names of what is mounted in any namespace. To read the mounts of every process for
+// each file would take longer than to write it.
+type mountedNames struct {
+	names atomic.Pointer[map[string]bool]
+}
+
+func (m *mountedNames) forget() { m.names.Store(nil) }
+
+// stale is staleBindMounts, for the names that were mounted at its first call since forget.
+func (m *mountedNames) stale(ctx context.Context, f directory, name string) string {
+	names := m.names.Load()
+	if names == nil {
+		names = new(readMountedNames(ctx))
+		m.names.Store(names)
+	}
+
+	if !(*names)[escaped(name)] {
+		return ""
+	}
+
+	return staleBindMounts(ctx, f, name)
+}
+
+func readMountedNames(ctx context.Context) map[string]bool {
+	names := map[string]bool{}
+
+	for _, mounts := range namespaces(ctx) {
+		for line := range strings.Lines(mounts) {
+			if mount, ok := parseMount(line); ok {
+				names[path.Base(strings.TrimSuffix(mount.root, "//deleted"))] = true
+			}
+		}
+	}
+
+	return names
+}
 
 // staleBindMounts describes mounts that still show the previous file after a rename replaced name
 // in a directory. Example: a container with the file as a bind mount still reads the

@@ -49,7 +49,7 @@ func (w *walk) notOwn(name string, there fileID) error {
 	}
 
 	for _, dir := range ownDirs() {
-		own, err := w.view.walk(dir+"/.", walkOptions{})
+		own, err := w.view.walk(dir, walkOptions{follow: true})
 		if IsMissing(err) || errors.Is(err, fs.ErrPermission) { // a directory that this user cannot enter is not Keel's
 			continue
 		}
@@ -57,8 +57,12 @@ func (w *walk) notOwn(name string, there fileID) error {
 			return err
 		}
 
-		id := own.dir.id
+		id := own.info.id
 		own.close()
+
+		if !own.there {
+			continue
+		}
 
 		if w.at.id == id || slices.Contains(w.above, id) || there == id {
 			return errOwn

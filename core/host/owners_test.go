@@ -19,7 +19,16 @@ func owners() []hostile {
 		s.directory("root/tmp", 0)
 		must(s.t, os.Chmod(filepath.Join(s.root(), "tmp"), os.ModeSticky|0o777))
 	}
+	// A user can move a directory of another owner into his own only if he may write to it.
+	movable := func(s *sandbox, name string, uid int) {
+		s.directory(name, uid)
+		must(s.t, os.Chmod(filepath.Join(s.dir, name), 0o777))
+	}
 	rows := []hostile{
+		{name: "a directory that root has made for another user", path: "/home/bob/s/f", read: "root/home/bob/s/f",
+			build: func(s *sandbox) { s.directory("root/home/bob/s", alice); s.file("root/home/bob/s/f", alice) }},
+		{name: "root's link in root's directory that a user can rename", path: "/home/bob/s/l/f", no: stray,
+			build: func(s *sandbox) { s.directory("root/home/bob/s", 0); s.link("/etc", "root/home/bob/s/l", 0) }},
 		{name: "a user's own directory", path: "/home/bob/f", read: "root/home/bob/f"},
 		{name: "a user's link to root's directory", path: "/home/bob/.config/f", no: stray,
 			build: func(s *sandbox) { s.link("/etc", "root/home/bob/.config", bob) }},
@@ -75,13 +84,13 @@ func owners() []hostile {
 		{name: "a user's link in root's directory", path: "/opt/l/f", no: stray,
 			build: func(s *sandbox) { s.link("/etc", "root/opt/l", bob) }},
 		{name: "root's directory in a user's", path: "/home/bob/d/f", no: stray,
-			build: func(s *sandbox) { s.directory("root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
+			build: func(s *sandbox) { movable(s, "root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
 		{name: "another user's directory in a user's", path: "/home/bob/d/f", no: stray,
-			build: func(s *sandbox) { s.directory("root/home/bob/d", alice); s.file("root/home/bob/d/f", alice) }},
+			build: func(s *sandbox) { movable(s, "root/home/bob/d", alice); s.file("root/home/bob/d/f", alice) }},
 		{name: "deep in a user's directory", path: "/home/bob/d/e/f", no: stray,
 			build: func(s *sandbox) {
 				s.directory("root/home/bob/d", bob)
-				s.directory("root/home/bob/d/e", 0)
+				movable(s, "root/home/bob/d/e", 0)
 				s.file("root/home/bob/d/e/f", 0)
 			}},
 		{name: "root's file in a user's directory", path: "/home/bob/r", read: "root/home/bob/r",
@@ -99,7 +108,7 @@ func owners() []hostile {
 			build: func(s *sandbox) {
 				tmp(s)
 				s.directory("root/tmp/b", bob)
-				s.directory("root/tmp/b/d", 0)
+				movable(s, "root/tmp/b/d", 0)
 				s.file("root/tmp/b/d/f", 0)
 			}},
 	}
@@ -256,21 +265,41 @@ func TestWalk_upFromADirectoryThatMoved(t *testing.T) {
 	}
 }
 
-func TestCrossingOwners_entersOnlyWhatCannotHaveBeenMoved(t *testing.T) {
-	for _, tt := range []struct {
-		below string
-		mode  fs.FileMode
-		want  bool
-	}{
-		{"/srv", 0o755, true},
-		{"/sr", 0o755, false},
-		{"/srv", 0o775, false},
-		{"/srv", 0o757, false},
-	} {
-		w := walk{view: new(View).CrossingOwners(tt.below), names: []string{"srv"}}
+func TestMayEnter_onlyWhatNotEveryoneCanHaveMoved(t *testing.T) {
+	for mode, want := range map[fs.FileMode]bool{0o700: true, 0o755: true, 0o775: true, 0o757: false, fs.ModeSticky | 0o777: false} {
+		w := walk{view: new(View)}
 
-		if err := w.mayEnter(directory{fd: -1, uid: 7}, Info{UID: 8, GID: 8, mode: tt.mode}, "a"); (err == nil) != tt.want {
-			t.Errorf("%+v: got %v", tt, err)
+		if err := w.mayEnter(directory{uid: 7}, Info{UID: 8, GID: 8, mode: mode}, "a"); (err == nil) != want {
+			t.Errorf("%v: got %v", mode, err)
+		}
+	}
+}
+
+func TestChattr_givesAUserNoPrivateDirectoryThatHeMayHaveRenamed(t *testing.T) {
+	parts.Need(t, "root")
+
+	for name, tt := range map[string]struct {
+		mode    fs.FileMode
+		attr    Attr
+		isEmpty bool
+		want    bool
+	}{
+		"private":          {mode: 0o750, attr: Attr{UID: id(bob)}},
+		"public":           {mode: 0o755, attr: Attr{UID: id(bob)}, want: true},
+		"empty":            {mode: 0o700, attr: Attr{UID: id(bob)}, isEmpty: true, want: true},
+		"for a third user": {mode: 0o700, attr: Attr{UID: id(alice)}, want: true},
+		"with all others":  {mode: 0o700, attr: Attr{UID: id(bob), WholeTree: true}, want: true},
+	} {
+		s := newSandbox(t)
+		s.directory("root/home/bob/d", 0)
+		must(t, os.Chmod(s.root()+"/home/bob/d", tt.mode))
+
+		if !tt.isEmpty {
+			s.file("root/home/bob/d/f", 0)
+		}
+
+		if changed, err := openTree(t, s.root()).Chattr("/home/bob/d", tt.attr); changed != tt.want || (err == nil) != tt.want {
+			t.Errorf("%s: got %t, %v", name, changed, err)
 		}
 	}
 }
@@ -296,28 +325,6 @@ func TestResolveAttr_takesASecretAwayFromTheOwner(t *testing.T) {
 	for private, want := range map[bool]int{false: 1000, true: 7} {
 		if got := v.resolveAttr(Attr{Private: private}, &file{info: Info{UID: 1000}}); got.uid != want {
 			t.Errorf("private: %t; got the owner %d", private, got.uid)
-		}
-	}
-}
-
-func TestMayEnter_fromTheDirectoryOfASystemAccount(t *testing.T) {
-	for name, tt := range map[string]struct {
-		top       string
-		parentUID int
-		child     Info
-		want      bool
-	}{
-		"only root writes":    {"etc", 999, Info{mode: 0o755}, true},
-		"a group writes":      {"etc", 999, Info{GID: 999, mode: 0o775}, false},
-		"everyone writes":     {"etc", 999, Info{mode: 0o757}, false},
-		"another user has it": {"etc", 999, Info{UID: 8, mode: 0o755}, false},
-		"a login account":     {"etc", 1000, Info{mode: 0o755}, false},
-		"outside /etc":        {"srv", 999, Info{mode: 0o755}, false},
-	} {
-		w := walk{view: new(View), names: []string{tt.top, "kubernetes"}}
-
-		if err := w.mayEnter(directory{fd: -1, uid: tt.parentUID}, tt.child, "ssl"); (err == nil) != tt.want {
-			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }
@@ -355,23 +362,6 @@ func TestResolvedAttr_givesNoSetIDToAnotherOwner(t *testing.T) {
 	} {
 		if attr.keepsSpecialBits(&file{}) != want {
 			t.Errorf("%+v: want %t", attr, want)
-		}
-	}
-}
-
-func TestMayEnter_keepsItsExceptionsNarrow(t *testing.T) {
-	for name, tt := range map[string]struct {
-		view     *View
-		childUID int
-		want     bool
-	}{
-		"root's, on request":       {&View{enterRootDirs: true}, 0, true},
-		"that of a third user":     {&View{enterRootDirs: true}, 8, false},
-		"a name that is like /etc": {&View{}, 0, false},
-	} {
-		w := walk{view: tt.view, names: []string{"etcd", "a"}}
-		if err := w.mayEnter(directory{fd: -1, uid: 7}, Info{UID: tt.childUID}, "b"); (err == nil) != tt.want {
-			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -86,6 +87,7 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 		Last:        a.Last,
 		NoLinks:     a.NoLinks,
 		KeepSpecial: a.KeepSpecial,
+		WholeTree:   a.WholeTree,
 		own:         a.own,
 		mounted:     true,
 	}
@@ -116,12 +118,28 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 		return nil, wanted, nil
 	}
 
-	if err := p.mayChattr(f); err != nil {
+	err = p.mayChattr(f)
+	if err == nil && !a.WholeTree {
+		err = p.mayGiveTo(wanted.uid, f)
+	}
+	if err != nil {
 		f.close()
 		return nil, wanted, err
 	}
 
 	return f, wanted, nil
+}
+
+// mayGiveTo keeps a user from getting the private directory of another owner by renaming it to one that is meant for
+// her.
+func (p *dirEntry) mayGiveTo(uid int, f *file) error {
+	isPrivate := f.info.IsDir() && f.info.UID != uid && f.info.mode&0o005 != 0o005
+	if !isPrivate || !slices.Contains(p.w.users, uid) || isEmptyDir(f.fd) {
+		return nil
+	}
+
+	return fmt.Errorf("it is a private directory of user %d, and user %d may have renamed it: refused; check its content, and chown it by hand",
+		f.info.UID, uid)
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.

@@ -269,7 +269,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 	}
 
 	if w.attr.Check != nil {
-		if err := t.check(ctx, tmp.fd, w.entry.name, w.attr.Check); err != nil {
+		if err := t.Check(ctx, w.entry.name, all(tmp.fd), w.attr.Check); err != nil {
 			return false, err
 		}
 	}
@@ -278,7 +278,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return false, err
 	}
 
-	c := change{next: tmp, shared: w.attr.Base != nil || w.attr.Shared}
+	c := change{next: tmp, shared: w.attr.Base != nil || w.attr.Shared, reversal: w.attr.Reversal}
 	if err := t.record(w.entry, c); err != nil {
 		return false, err
 	}
@@ -401,7 +401,7 @@ func (w *write) access() (acl, fs.FileMode) {
 	return w.old.acl.with(mode), mode
 }
 
-// noteLosses reports the attributes that were lost with the old file. It reads the mounts of every
+// noteLosses reports the attributes that were lost with the old file. It may read the mounts of every
 // container on the host, so it does nothing unless someone gets the notes.
 func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	if w.old == nil || t.notes == nil {
@@ -426,7 +426,7 @@ func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 		t.note("%s: the old content stays in %d other hard link(s)", w.entry.path, n)
 	}
 
-	if where := staleBindMounts(ctx, w.entry.dir, w.entry.name); where != "" {
+	if where := t.mounted.stale(ctx, w.entry.dir, w.entry.name); where != "" {
 		t.note("%s: %s, still show the previous content: restart what uses them", w.entry.path, where)
 	}
 }

@@ -35,11 +35,6 @@ func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error 
 	state := r.File
 	path := r.Path()
 
-	// While a tree returns to its owner, it has two.
-	if !state.Absent && state.SHA256 == "" && state.Link == nil {
-		tree = tree.CrossingOwners("/")
-	}
-
 	content := io.Reader(strings.NewReader(""))
 	if state.SHA256 != "" {
 		backup, closeBackup, err := l.open(r.Backup, state.SHA256)

@@ -5,7 +5,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,12 +23,14 @@ type route struct {
 //
 // It is for a command that reads many files, changes nothing and ends soon: it does not
 // notice that a directory on the way gets another owner. Call it before v is in use.
-func (v *View) RememberRoutes() { v.routes = new(sync.Map) }
+// The routes to Keel's own files are always remembered, until Forget.
+func (v *View) RememberRoutes() { v.routesEverywhere = true }
 
 // routeTo returns the directory of a file, relative to the root. It returns false unless the
 // view remembers routes and the path is clean, so that the directory is its last but one step.
 func (v *View) routeTo(file string) (dir string, ok bool) {
-	if v.routes == nil || !path.IsAbs(file) || path.Clean(file) != file {
+	remembers := v.routesEverywhere || OwnPath(file)
+	if !remembers || !path.IsAbs(file) || path.Clean(file) != file {
 		return "", false
 	}
 
@@ -75,7 +76,7 @@ func (w *walk) followRoute(file string) (rest string) {
 
 // rememberRoute records the route of a walk that has reached file.
 func (w *walk) rememberRoute(file string) {
-	if w.tookRoute || len(w.links) > 0 || w.enteredUserDir {
+	if w.tookRoute || len(w.links) > 0 || len(w.users) > 0 {
 		return
 	}
 
@@ -97,7 +98,7 @@ func (v *View) IsDirect(file string) bool {
 
 // probe returns the error of opening a path as a directory, without following any symlink.
 func (v *View) probe(file string) error {
-	if _, ok := v.routeTo(file); !ok {
+	if _, ok := v.routeTo(file); !ok || !v.routesEverywhere {
 		return errors.ErrUnsupported
 	}
 

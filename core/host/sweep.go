@@ -18,9 +18,12 @@ type sweeper struct {
 }
 
 // Forget drops the cache of directories without leftovers, so that the next call in
-// each directory checks again. Call it before each pass. Lock calls it if another
+// each directory checks again, and those of routes and mounts. Call it before each pass. Lock calls it if another
 // process had the lock in the meantime.
 func (v *View) Forget() {
+	v.routes.Clear()
+	v.mounted.forget()
+
 	v.sweeper.mu.Lock()
 	defer v.sweeper.mu.Unlock()
 	v.sweeper.swept = nil

@@ -182,7 +182,7 @@ func TestTemp_isNewAndPrivate(t *testing.T) {
 		}
 	}
 
-	if err := copyTo(t.Context(), tree.top().fd, ".keel-3030303030303030.tmp", file.fd); !errors.Is(err, fs.ErrExist) {
+	if err := copyTo(t.Context(), tree.top().fd, ".keel-3030303030303030.tmp", all(file.fd)); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a copy into the planted file: got %v", err)
 	}
 }

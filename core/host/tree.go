@@ -184,8 +184,8 @@ func (f directory) reopen() (int, error) {
 
 // Mkdir creates a directory and missing parents, all with this mode, and reports
 // whether it created any. An existing directory stays unchanged. A directory created in
-// a user's directory belongs to that user: otherwise the ownership rule would refuse paths
-// through it. After an error the new directories are removed again.
+// a user's directory belongs to that user.
+// After an error the new directories are removed again.
 func (t *Tree) Mkdir(path string, mode fs.FileMode) (changed bool, err error) {
 	changed, err = t.mkdir(path, mode)
 	return changed, pathError("make directory", path, err)
@@ -359,7 +359,7 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 }
 
 // Chattr sets owner and mode of an existing file or directory, and reports whether it
-// changed anything. It uses only Mode, UID, GID, Last, NoLinks and KeepSpecial of a. A directory may be
+// changed anything. It uses only Mode, UID, GID, Last, NoLinks, KeepSpecial and WholeTree of a. A directory may be
 // a mount point; what is mounted there changes.
 func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 	changed, err = t.chattr(path, a)
@@ -380,14 +380,6 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	}
 
 	return t.fixInPlace(f, m, path)
-}
-
-// CrossingOwners is View.CrossingOwners for writing.
-func (t *Tree) CrossingOwners(dir string) *Tree {
-	with := *t
-	with.View = *t.View.CrossingOwners(dir)
-
-	return &with
 }
 
 // WithNotes returns the same Tree with f for its notes. A note is one sentence that an

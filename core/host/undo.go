@@ -9,7 +9,7 @@ import (
 )
 
 // An UndoRecord describes one change to a host and how to revert it, such as the earlier state of a file. Exactly one
-// of File, Account, Command and Irreversible is set.
+// of File, Account, Command and Irreversible is set, or else only Reversal.
 type UndoRecord struct {
 	// Number is the position in its log, from 1.
 	Number int `json:"number"`
@@ -29,6 +29,8 @@ type UndoRecord struct {
 	Rerun bool `json:"rerun,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`
+	// Reversal is set if the handler that made the change has a part in reverting it.
+	Reversal *Reversal `json:"reversal,omitempty"`
 
 	// Document is the name of what asked for the change. Its first record describes it in Source.
 	Document string          `json:"document,omitempty"`
@@ -46,11 +48,26 @@ type UndoRecord struct {
 
 	// Done is set once the change is reverted.
 	Done bool `json:"done,omitempty"`
-	// Void is set if it never happened. A Change with Void withdraws the latest Irreversible one.
+	// Void is set if it never happened. A Change with Void withdraws the latest one that is Irreversible, or
+	// that only has a Reversal.
 	Void bool `json:"void,omitempty"`
 
 	log *UndoLog
 }
+
+// A Reversal holds what the handler that made a change needs to revert it.
+type Reversal struct {
+	// Handler is its name, such as "keys".
+	Handler string `json:"handler"`
+	// Objects are in a form that only the handler knows. For a file they identify the parts that have changed, such
+	// as keys, without their values. Otherwise they are the earlier states of objects such as packages.
+	Objects []map[string]string `json:"objects,omitempty"`
+	// Validator is the command that must accept the content of the file, or "".
+	Validator string `json:"validator,omitempty"`
+}
+
+// IsOfObjects reports whether r is about objects that only their handler can restore, such as packages.
+func (r *UndoRecord) IsOfObjects() bool { return r.File == nil && r.Reversal != nil }
 
 // Log returns the log from which r was read.
 func (r *UndoRecord) Log() *UndoLog { return r.log }
@@ -193,6 +210,7 @@ type change struct {
 	metadataOnly bool
 	removal      bool
 	shared       bool
+	reversal     *Reversal
 	next         *temp  // the new regular file
 	link         string // the text of the new symlink
 }
@@ -212,7 +230,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		Shared: c.shared,
 	}
 
-	recorded := Change{UndoRecord: UndoRecord{File: state}, Removal: c.removal}
+	recorded := Change{UndoRecord: UndoRecord{File: state, Reversal: c.reversal}, Removal: c.removal}
 
 	if err := c.predict(p, &recorded); err != nil {
 		return fmt.Errorf("save undo record: %w", err)

@@ -31,6 +31,9 @@ import (
 type UndoLog struct {
 	// Limits must be set before the first record.
 	Limits UndoLimits
+	// LazyOwn lets the records of Keel's own files wait for the next other record, or for Sync. They survive a kill,
+	// but a power cut may lose the last of them.
+	LazyOwn bool
 
 	tree *Tree
 	dir  string
@@ -39,9 +42,10 @@ type UndoLog struct {
 	last   int   // the highest record number
 	torn   int64 // the length of an incomplete last line
 	stored int64 // bytes of content
+	dirty  bool  // content that is needed to revert a change has not been synced
 
-	unsealed     map[string]*UndoRecord // by path
-	irreversible *UndoRecord            // the latest one
+	unsealed  map[string]*UndoRecord // by path
+	tentative []*UndoRecord          // those that withdraw may be asked for, oldest first
 }
 
 // UndoLimits bound the size of the file copies in an UndoLog, in bytes. A file that exceeds them is recorded without
@@ -152,7 +156,14 @@ func (l *UndoLog) record(ctx context.Context, c Change) error {
 		lines = append(lines, earlier)
 	}
 
-	if err := l.append(ctx, synced, lines...); err != nil {
+	sync := synced
+	if l.LazyOwn && r.IsOwn() && r.Subject == "" {
+		sync = unsynced
+	} else if err := l.syncContent(); err != nil {
+		return err
+	}
+
+	if err := l.append(ctx, sync, lines...); err != nil {
 		return err
 	}
 
@@ -162,8 +173,8 @@ func (l *UndoLog) record(ctx context.Context, c Change) error {
 	switch {
 	case r.File != nil && r.After == nil:
 		l.unsealed[r.Path()] = r
-	case r.Irreversible != "":
-		l.irreversible = r
+	case r.Irreversible != "", r.IsOfObjects():
+		l.tentative = append(l.tentative, r)
 	}
 
 	return nil
@@ -189,13 +200,16 @@ func (l *UndoLog) prepare(ctx context.Context) error {
 }
 
 func (l *UndoLog) withdraw(ctx context.Context) error {
-	if l.irreversible == nil {
+	last := len(l.tentative) - 1
+	if last < 0 {
 		return nil
 	}
 
-	l.irreversible.Void = true
+	r := l.tentative[last]
+	r.Void = true
+	l.tentative = l.tentative[:last]
 
-	return l.append(ctx, unsynced, l.irreversible)
+	return l.append(ctx, unsynced, r)
 }
 
 // storeAttachments writes the readers of c, and notes in r where they are.
@@ -222,11 +236,29 @@ func (l *UndoLog) storeAttachments(ctx context.Context, r *UndoRecord, c Change)
 	}
 
 	isNeeded := r.Backup != nil || (r.Result != nil && r.File.Shared)
-	if err != nil || !isNeeded {
-		return err
+	l.dirty = l.dirty || isNeeded
+
+	return err
+}
+
+func (l *UndoLog) syncContent() error {
+	if !l.dirty {
+		return nil
 	}
 
-	return l.update(contentFile, syncFD)
+	err := l.update(contentFile, syncFD)
+	l.dirty = err != nil
+
+	return err
+}
+
+// Sync makes all records so far survive a power cut.
+func (l *UndoLog) Sync() error {
+	if l.last == 0 {
+		return nil
+	}
+
+	return errors.Join(l.syncContent(), l.update(recordsFile, syncFD))
 }
 
 // resultLimit returns how much of the new content of a file is worth keeping.
@@ -404,7 +436,7 @@ func (l *UndoLog) decode(name string, line []byte) (*UndoRecord, error) {
 		return nil, err
 	}
 
-	if r.File == nil && r.Account == nil && len(r.Command) == 0 && r.Irreversible == "" {
+	if r.File == nil && r.Account == nil && len(r.Command) == 0 && r.Irreversible == "" && r.Reversal == nil {
 		return nil, &codec.CorruptError{Name: name, Reason: "it describes no change"}
 	}
 

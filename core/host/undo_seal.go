@@ -54,7 +54,7 @@ func (f Fingerprint) Is(s *FileState) bool {
 // Fingerprint returns the state of a path. It does not follow a symlink at its end. For a file of more
 // than 1 GiB, or a large one that is mostly holes, SHA256 has the size and the time of the last write.
 func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
-	p, err := v.CrossingOwners("/").walk(path, walkOptions{})
+	p, err := v.walk(path, walkOptions{})
 	if IsMissing(err) {
 		return Fingerprint{Absent: true}, nil
 	}
@@ -98,7 +98,7 @@ func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...st
 	tree := t.Foreign().WithUndo(ctx, to) // or nothing would be recorded
 
 	for _, path := range paths {
-		p, err := tree.CrossingOwners("/").walk(path, walkOptions{follow: last == Follow})
+		p, err := tree.walk(path, walkOptions{follow: last == Follow})
 		if err == nil {
 			err = tree.record(p, change{})
 			p.close()

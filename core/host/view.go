@@ -8,7 +8,6 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -26,17 +25,16 @@ import (
 // files. It trusts root, the user running Keel and the owner of the root directory. For
 // everyone else:
 //
-//   - A directory of a user does not lead to a directory of another owner: the user
-//     could have moved it there. Below /etc, a system account's directory may contain
-//     directories that only root can write to.
-//   - A symlink of a user leads only to what that user owns. A symlink in a user's
-//     directory leads only to what the owner of the directory owns. What counts is the
+//   - A directory of a user leads to a directory of another owner, unless everyone may
+//     write to that. rename(2) needs that permission to move it there from elsewhere.
+//   - A symlink of a user leads only to what that user owns. A symlink anywhere below a user's
+//     directory leads only to what the owner of that directory owns. What counts is the
 //     destination, not the directories on the way. If the destination is missing, the
 //     directory that would contain it counts.
 //
 // A trusted directory may lead anywhere, even if others can write to it: in a sticky
 // directory such as /tmp they can only add what they own. Files in a user's directory
-// may belong to anybody. On proc only the rule for symlinks applies.
+// may belong to anybody.
 //
 // The rule resembles CHASE_SAFE of systemd-tmpfiles and the kernel's
 // protected_symlinks. Unlike with CHASE_SAFE, a symlink's text may pass through
@@ -44,35 +42,16 @@ import (
 //
 // A View is safe for concurrent use.
 type View struct {
-	root          *os.File
-	id            fileID
-	mount         uint64 // mount ID of the root; 0 if unavailable
-	owner         int    // of the root
-	group         int    // of the root
-	uid           int    // of Keel
-	sweeper       *sweeper
-	enterRootDirs bool      // see EnteringRootDirs
-	crossBelow    string    // see CrossingOwners
-	routes        *sync.Map // of route, by directory; nil without RememberRoutes
-}
-
-// EnteringRootDirs returns a View that also reads root-owned directories inside a user's
-// directory, such as a root-owned ~/.ssh. The rules for symlinks still apply. Do not base a
-// write on the result. Closing v closes it.
-func (v *View) EnteringRootDirs() *View {
-	with := *v
-	with.enterRootDirs = true
-	return &with
-}
-
-// CrossingOwners returns a View for changing the owner of a whole tree. Below dir, it also goes from a user's
-// directory into that of another owner, unless the user could have moved it there from another directory. She
-// can still have renamed it. The rules for symlinks apply. Closing v closes it.
-func (v *View) CrossingOwners(dir string) *View {
-	with := *v
-	with.crossBelow = strings.TrimSuffix(dir, "/") + "/"
-
-	return &with
+	root             *os.File
+	id               fileID
+	mount            uint64 // mount ID of the root; 0 if unavailable
+	owner            int    // of the root
+	group            int    // of the root
+	uid              int    // of Keel
+	sweeper          *sweeper
+	mounted          *mountedNames
+	routes           *sync.Map // of route, by directory
+	routesEverywhere bool      // see RememberRoutes
 }
 
 // OpenView opens the machine at root. It follows symlinks in root itself.
@@ -101,6 +80,8 @@ func newView(fd int, root string) (*View, error) {
 		group:   info.GID,
 		uid:     os.Geteuid(),
 		sweeper: new(sweeper),
+		mounted: new(mountedNames),
+		routes:  new(sync.Map),
 	}, nil
 }
 

@@ -56,12 +56,6 @@ type followedLink struct {
 // checkOwner returns an error if the ownership rule forbids a path to end at info. After
 // opening the file, check again with the info of the open file.
 func (p *dirEntry) checkOwner(info Info) error {
-	if info.IsDir() && p.name != "." {
-		if err := p.w.mayEnter(p.dir, info, p.name); err != nil {
-			return err
-		}
-	}
-
 	for _, l := range p.followed {
 		if err := l.checkOwner(p.path, info.UID); err != nil {
 			return err
@@ -108,8 +102,8 @@ type walk struct {
 	links []string // symlinks on the way
 	steps int
 
-	enteredUserDir bool // a directory on the way belongs to a user who is not trusted
-	tookRoute      bool // see followRoute
+	users     []int // the owners of directories on the way who are not trusted, and can rename what is below
+	tookRoute bool  // see followRoute
 }
 
 // walk resolves a path. Only the last component may be missing. The caller closes the
@@ -296,7 +290,7 @@ func (w *walk) into(fd int, name string) error {
 	}
 
 	if !w.view.trusts(info.UID) {
-		w.enteredUserDir = true
+		w.users = append(w.users, info.UID)
 	}
 
 	w.above = append(w.above, w.at.id)
@@ -307,33 +301,16 @@ func (w *walk) into(fd int, name string) error {
 	return nil
 }
 
-// mayEnter is the ownership rule for directories: a user's directory must not lead to a
-// directory of another owner, because the user could have moved it there.
+// mayEnter is the ownership rule for directories. rename(2) moves a directory to another parent only with write
+// permission on that directory. So a user cannot have brought one of another owner from elsewhere, unless that owner
+// shares it with her through a group, or it is open to everyone.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
-	sameOwner := parent.uid == child.UID
-	enterableRootDir := w.view.enterRootDirs && child.UID == 0
-	if w.view.trusts(parent.uid) || sameOwner || enterableRootDir || onProc(parent) {
+	everyoneWrites := child.mode&0o002 != 0
+	if w.view.trusts(parent.uid) || parent.uid == child.UID || !everyoneWrites {
 		return nil
 	}
 
-	// Installers such as Kubespray give /etc/kubernetes to a system account and keep ssl/
-	// for root. rename(2) moves a directory to another parent only with write permission on
-	// that directory, so the account cannot have brought this one from elsewhere.
-	const firstLoginUID = 1000
-	inSystemAccountDir := parent.uid < firstLoginUID && strings.HasPrefix(w.path(), "/etc/")
-	onlyRootWrites := child.UID == 0 && child.mode&0o022 == 0
-	if inSystemAccountDir && onlyRootWrites {
-		return nil
-	}
-
-	mayCross := w.view.crossBelow != "" && strings.HasPrefix(w.join(name), w.view.crossBelow)
-	othersWrite := child.mode&0o002 != 0 || (child.mode&0o020 != 0 && child.GID != 0)
-	if mayCross && !othersWrite {
-		return nil
-	}
-
-	return fmt.Errorf(
-		"%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two",
+	return fmt.Errorf("everyone may write to %s of user %d, so user %d may have moved it there: refused; run chmod o-w on it",
 		w.join(name), child.UID, parent.uid)
 }
 
@@ -361,7 +338,7 @@ func (w *walk) link(name, text string, info Info) error {
 
 	w.links = append(w.links, path)
 	var owners []int
-	for _, uid := range []int{info.UID, w.at.uid} {
+	for _, uid := range append([]int{info.UID, w.at.uid}, w.users...) {
 		if !w.view.trusts(uid) {
 			owners = append(owners, uid)
 		}
@@ -378,6 +355,7 @@ func (w *walk) link(name, text string, info Info) error {
 		w.at = w.view.top()
 		w.above = nil
 		w.names = nil
+		w.users = nil
 	}
 
 	return nil

@@ -57,12 +57,6 @@ func magicLinks(f directory) (bool, error) {
 	return kind == "procfs" || kind == "linprocfs" || kind == "fdescfs", err
 }
 
-// onProc reports whether a directory is on proc, where users cannot create anything.
-func onProc(f directory) bool {
-	kind, err := fsType(f.fd)
-	return err == nil && (kind == "procfs" || kind == "linprocfs")
-}
-
 // kernelFS returns the name of the kernel file system that a directory is on, or "".
 func kernelFS(f directory) (string, error) {
 	kind, err := fsType(f.fd)

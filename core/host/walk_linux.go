@@ -54,12 +54,6 @@ func magicLinks(f directory) (bool, error) {
 	return kind == unix.PROC_SUPER_MAGIC && f.id.ino != procRoot, err
 }
 
-// onProc reports whether a directory is on proc, where users cannot create anything.
-func onProc(f directory) bool {
-	kind, err := fsType(f.fd)
-	return err == nil && kind == unix.PROC_SUPER_MAGIC
-}
-
 // kernelFS returns the name of the kernel file system that a directory is on, or "".
 func kernelFS(f directory) (string, error) {
 	kind, err := fsType(f.fd)

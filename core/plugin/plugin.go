@@ -53,6 +53,9 @@ type Kind struct {
 	// An invalid document becomes a target whose Observe returns the error, so that the
 	// others still run. An error means that no target could be created.
 	Targets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
+	// Itemized makes diff and apply list the resources that differ, as report.Item, instead of all fields. diff then
+	// calls Plan on the targets.
+	Itemized bool
 	// ApplyTargets, if set, replaces Targets in keel apply.
 	ApplyTargets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
 	// Apply, if set, sends valid documents to an agent or server, and this machine is not

@@ -23,6 +23,8 @@ const (
 	NotStarted  = "not started" // interrupted before the target was run
 )
 
+const irreversibleMark = " [cannot be undone]"
+
 // A Result is the outcome of one target as a command prints it, in JSON or as a line of text. Changed may be true
 // together with an error: something was changed before the error.
 type Result struct {
@@ -69,6 +71,35 @@ func (r *Results) AddText(res drift.Result, text string) {
 	result := r.result(res)
 	result.Text = text
 	r.add(result)
+}
+
+// AddItems is AddText for a target that prints items instead of its steps and the text, and a line for each problem.
+func (r *Results) AddItems(res drift.Result, text string, items []Item) {
+	result := r.result(res)
+	result.Text = text
+	r.List = append(r.List, result)
+
+	if r.Out == nil {
+		return
+	}
+
+	var problems []string
+	for _, err := range drift.Problems(res.Err) {
+		problems = append(problems, Lines(err)...)
+	}
+
+	more := ""
+
+	for i, line := range problems {
+		if i == 0 {
+			result.Error = line
+		} else {
+			more += fmt.Sprintf("%-9s %s\n", "", document.Printable(line))
+		}
+	}
+
+	p := PainterFor(r.Out)
+	_, _ = io.WriteString(r.Out, result.heading(p)+more+p.Items(items...)) // Env.Out records the error
 }
 
 // Revoke turns the last result of a target into an error, and prints its new line.
@@ -220,7 +251,7 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 		step.Result = WouldChange
 
 		if o.Step.Irreversible {
-			step.Text += " [cannot be undone]"
+			step.Text += irreversibleMark
 		}
 	case o.Skipped:
 		step.Result = "skipped"
@@ -235,9 +266,7 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 	return step
 }
 
-// lines formats the result as text: one line, one more for each note, and in a dry run for
-// each step.
-func (a Result) lines(p Painter) string {
+func (a Result) heading(p Painter) string {
 	colors := map[string]Color{
 		Unchanged:   Green,
 		Changed:     Yellow,
@@ -250,8 +279,14 @@ func (a Result) lines(p Painter) string {
 	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
 	verdict := p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result))
 
+	return fmt.Sprintf("%s %s\n", verdict, document.Printable(strings.Join(about, ": ")))
+}
+
+// lines formats the result as text: one line, one more for each note, and in a dry run for
+// each step.
+func (a Result) lines(p Painter) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s\n", verdict, document.Printable(strings.Join(about, ": ")))
+	b.WriteString(a.heading(p))
 
 	for _, s := range a.Steps {
 		switch {

@@ -3,6 +3,7 @@ package report
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -17,6 +18,9 @@ const (
 	maxDiffBytes = 256 << 10
 	maxDiffLines = 5000
 )
+
+// diffHeader matches the first two lines of a diff, and the name of its file.
+var diffHeader = regexp.MustCompile(`(?m)^--- (.*) \(\w+\)\n\+\+\+ .*\n`)
 
 // TextDiff returns the lines of a printable unified diff, or one line with the reason why there is none.
 func TextDiff(texts drift.Texts) []string {

@@ -38,7 +38,12 @@ func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) erro
 		return err
 	}
 
-	s := newStatus(site.Title, fleet.Overview().Problems)
+	return PrintProblems(env, o, site.Title, fleet.Overview().Problems)
+}
+
+// PrintProblems prints the output of keel status for a fleet or a host, and returns an error with its exit code.
+func PrintProblems(env plugin.Env, o Options, title string, problems []Problem) (err error) {
+	s := newStatus(title, problems)
 
 	if o.Output == "json" {
 		err = report.WriteJSON(env.Out, s)

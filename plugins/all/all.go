@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/crd"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/hoststatus"
 	"github.com/tlspu/keel/backends/kubernetes/overview"
 	"github.com/tlspu/keel/backends/kubernetes/rollout/rolloutcmd"
 	"github.com/tlspu/keel/backends/nodeconfig"
@@ -67,7 +68,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Name:     "host",
 		Title:    "Changes to this host",
 		Summary:  "show and undo the changes to a host",
-		Commands: append(historycmd.Commands(ofBackends), watchdog.Command()),
+		Commands: append(historycmd.Commands(ofBackends), watchdog.Command(), hoststatus.Command()),
 	})
 
 	r.Register("jail", plugin.Backend{

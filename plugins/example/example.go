@@ -12,8 +12,9 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Handler manages a symlink.
-type Handler struct{}
+// Handler manages a symlink. It makes all its changes through Call.Tree, which records them, so keel undo and a
+// rollback can revert them. A handler that runs commands must also call Call.OnRollback.
+type Handler struct{ handler.AlwaysReversible }
 
 // New returns the handler.
 func New() Handler { return Handler{} }

@@ -31,9 +31,10 @@ func TestHandler_contract(t *testing.T) {
 		}
 	}
 	contract.Handler(t, contract.Handlers{
-		Kind: nodeconfig.Kind(),
-		New:  func() handler.Handler { return New() },
-		Doc:  "page.md",
+		Kind:       nodeconfig.Kind(),
+		New:        func() handler.Handler { return New() },
+		Doc:        "page.md",
+		Reversible: true,
 		Good: []contract.Good{
 			{Name: "a new link", Params: zone, Setup: etc("", "")},
 			{Name: "another link", Replacement: map[string]string{"path": "/etc/other"},
@@ -47,5 +48,25 @@ func TestHandler_contract(t *testing.T) {
 			{Name: "a path that climbs", Key: "path", Params: map[string]string{"path": "/etc/../etc/localtime", "target": "x"}},
 			{Name: "no target", Key: "target", Params: map[string]string{"path": "/etc/localtime"}},
 		},
+	})
+}
+
+// timezone is the example with one fixed object.
+type timezone struct{ Handler }
+
+func (h timezone) Describe(map[string]string) handler.Resource {
+	return h.Handler.Describe(map[string]string{"path": "/etc/localtime"})
+}
+
+func TestHandler_withOneFixedObjectNeedsNoReplacement(t *testing.T) {
+	contract.Handler(t, contract.Handlers{
+		Kind:       nodeconfig.Kind(),
+		New:        func() handler.Handler { return timezone{} },
+		Doc:        "page.md",
+		Reversible: true,
+		Good: []contract.Good{
+			{Name: "UTC", Params: map[string]string{"path": "/etc/localtime", "target": "UTC"}, Setup: contract.Files("etc/localtime", "")},
+		},
+		Bad: []contract.Bad{{Name: "no target", Key: "target", Params: map[string]string{"path": "/etc/localtime"}}},
 	})
 }

@@ -145,6 +145,7 @@ func put(ctx context.Context, c handler.Call, want desired) (changed bool, err e
 	}
 	if want.validate != nil {
 		attr.Check = func(ctx context.Context, path string) error { return want.check(ctx, c, path) }
+		attr.Reversal = &host.Reversal{Handler: Handler{}.Name(), Validator: c.Params["validate"]}
 	}
 
 	changed, err = c.Tree.Put(ctx, want.path, strings.NewReader(want.content), attr)

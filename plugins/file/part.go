@@ -64,6 +64,8 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 
 	if !edit.same {
 		attr := p.writeAttr(edit)
+		attr.Reversal = p.reversal(c.Params)
+
 		if p.validate != nil {
 			attr.Check = func(ctx context.Context, path string) error { return p.check(ctx, c, path) }
 		}
@@ -106,8 +108,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	case host.IsMissing(err) && p.create:
 		// The edit starts from an empty text.
 	case host.IsMissing(err):
-		return &editResult{}, fmt.Errorf("change %s: it does not exist: set create to true, or manage the whole file",
-			p.path)
+		return &editResult{}, fmt.Errorf("%s does not exist: set create to true, or manage the whole file", p.path)
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():

@@ -177,7 +177,7 @@ func TestPart_refusals(t *testing.T) {
 		sensitive  bool
 		want       string
 	}{
-		{"a missing file", "/none", 0, false, "change /none: it does not exist"},
+		{"a missing file", "/none", 0, false, "/none does not exist"},
 		{"a directory", "/", 0, false, "path"},
 		{"a device", "/dir", 0, false, "change /dir: it is a directory, not a regular file"},
 		{"a file that is too large", "/large", 0, false, "change /large: it is larger than 16777216 bytes"},

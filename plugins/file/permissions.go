@@ -140,16 +140,6 @@ type survey struct {
 	corrections []correction
 	// unreachable says why some paths could not be examined.
 	unreachable []error
-	// tree is the directory of a pattern such as /srv/app/**, in which the owners may be mixed, or "".
-	tree string
-}
-
-func (s survey) view(files *host.View) *host.View {
-	if s.tree == "" {
-		return files
-	}
-
-	return files.CrossingOwners(s.tree)
 }
 
 // refusal returns an error if none of the corrections is possible.
@@ -157,7 +147,7 @@ func (s survey) refusal(files *host.View) error {
 	var failures []error
 
 	for _, c := range s.corrections {
-		err := s.view(files).CanChattr(c.path, c.attr)
+		err := files.CanChattr(c.path, c.attr)
 		if err == nil {
 			return nil
 		}
@@ -194,11 +184,9 @@ func (w permissions) survey(ctx context.Context, files *host.View) (s survey, er
 		return s, err
 	}
 
-	if names[0] == "**" {
-		s.tree = dir
-	}
+	declared.WholeTree = names[0] == "**"
 
-	walker := globWalker{files: s.view(files), seen: map[string]bool{}}
+	walker := globWalker{files: files, seen: map[string]bool{}}
 	walker.found = func(name string, info host.Info) {
 		if attr, differs := w.attrFor(info, declared); differs {
 			s.corrections = append(s.corrections, correction{path: name, info: info, attr: attr})
@@ -222,6 +210,8 @@ func (w permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr
 	}
 
 	attr = host.Attr{Mode: declared.Mode, UID: declared.UID, GID: declared.GID, Last: host.Refuse, NoLinks: true}
+	attr.WholeTree = declared.WholeTree
+
 	if w.change != nil {
 		attr.Mode = new(w.change.apply(info.Mode()))
 		attr.KeepSpecial = true
@@ -359,11 +349,6 @@ func (Permissions) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 		return false, err
 	}
 
-	tree := c.Tree
-	if found.tree != "" {
-		tree = tree.CrossingOwners(found.tree)
-	}
-
 	failures := found.unreachable
 
 	for _, one := range found.corrections {
@@ -371,7 +356,7 @@ func (Permissions) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 			return changed, err
 		}
 
-		corrected, err := tree.Chattr(one.path, one.attr)
+		corrected, err := c.Tree.Chattr(one.path, one.attr)
 		changed = changed || corrected
 
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,21 +18,86 @@ import (
 // Keys and words share their lines and tables with others, and blocks have lines such as "}" in common. So
 // restoring lines could break a file.
 
-// Capture implements handler.Restorer.
-func (Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
-	params := req.Params
-	key, _, _ := structured.CutKey(cmp.Or(params["key"], params["set"], params["remove"]))
+// reversal tells an undo which handler reverts a write of p, and which parts that concerns.
+func (p filePart) reversal(params map[string]string) *host.Reversal {
+	r := &host.Reversal{Handler: Line{}.Name(), Validator: params["validate"]}
 
-	text, err := req.Files.Read(params["path"], maxText)
+	add := func(h handler.Handler, identity map[string]string) {
+		maps.Copy(identity, pick(params, "path", "format", "match", "marker", "before", "after"))
+		r.Handler = h.Name()
+		r.Objects = append(r.Objects, identity)
+	}
+
+	switch part := p.part.(type) {
+	case settings:
+		for _, one := range part.list {
+			add(Keys{}, map[string]string{"key": one.key.String()})
+		}
+	case *earlierKeys:
+		for _, state := range part.states {
+			add(Keys{}, pick(state, "key"))
+		}
+	case block:
+		add(Block{}, map[string]string{})
+	case word, earlierWords:
+		add(Line{}, map[string]string{"word": cmp.Or(wordName(params["word"]), params["word"])})
+	}
+
+	return r
+}
+
+// capture returns the state of a part in its file. A missing file is empty.
+func capture(h handler.Editor, req handler.Request) (handler.ObjectState, error) {
+	content, err := req.Files.Read(req.Params["path"], maxText)
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
 
+	state, err := h.PartIn(req.Params, content)
+	if err != nil {
+		return nil, &handler.ParamError{Key: req.Params["path"], Err: err}
+	}
+
+	return state, nil
+}
+
+// readState returns the part that a state describes. Errors quote none of its values.
+func (read partHandler) readState(state map[string]string) (filePart, error) {
+	return read(&params{&handler.Values{Params: state, Sensitive: true}})
+}
+
+func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]byte, error) {
+	p, err := read.readState(state)
+	if err != nil {
+		return nil, err
+	}
+
+	edited, _, err := p.edit(split(content))
+
+	return edited.join(), err
+}
+
+// Capture implements handler.Restorer.
+func (h Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
+	return capture(h, req)
+}
+
+// WithPart implements handler.Editor.
+func (Keys) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
+	earlier := &earlierKeys{states: []handler.ObjectState{state}}
+	content, err := partHandler(earlier.read).withPart(state, content)
+
+	return content, cmp.Or(err, earlier.kept)
+}
+
+// PartIn implements handler.Editor.
+func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
+	key, _, _ := structured.CutKey(cmp.Or(params["key"], params["set"], params["remove"]))
 	format := cmp.Or(structured.Format(params["format"]), structured.FormatOf(params["path"]))
 
 	content, err := format.Parse(text)
 	if err != nil {
-		return nil, &handler.ParamError{Key: params["path"], Err: err}
+		return nil, err
 	}
 
 	state := pick(params, "path", "format", "validate")
@@ -131,6 +197,15 @@ func (read partHandler) previewRestore(req handler.Request, state handler.Object
 		return handler.Preview{}, err
 	}
 
+	restored := edit.next
+	if state.Absent() {
+		restored = nil
+	}
+
+	if err := structured.CheckMerge(p.path, restored, edit.content, edit.next); err != nil {
+		return handler.Preview{}, &handler.KeptError{Reason: err.Error()}
+	}
+
 	onlyRemoves := state["word"] != "" && state["words"] == ""
 	if !onlyRemoves && accounts.Grants(p.path, string(edit.content), string(edit.next)) {
 		return handler.Preview{}, &handler.KeptError{Reason: handler.WouldGrant}
@@ -152,20 +227,26 @@ func (read partHandler) restore(ctx context.Context, c handler.Call, state handl
 }
 
 // Capture implements handler.Restorer.
-func (Block) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
-	state := pick(req.Params, "path", "marker", "validate", "before", "after")
+func (h Block) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
+	return capture(h, req)
+}
+
+// WithPart implements handler.Editor.
+func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
+	return h.withPart(state, content)
+}
+
+// PartIn implements handler.Editor.
+func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
+	state := pick(params, "path", "marker", "validate", "before", "after")
 	state["ensure"] = "absent"
 
-	p, err := readBlock(&params{&handler.Values{Params: state}})
+	p, err := h.readState(state)
 	if err != nil {
 		return nil, err
 	}
 
-	t, err := readText(req, p.path)
-	if err != nil {
-		return nil, err
-	}
-
+	t := split(text)
 	_, at, err := p.edit(t)
 
 	switch {
@@ -195,23 +276,29 @@ func (h Block) PreviewPrune(_ context.Context, req handler.Request, states []han
 	return h.previewRestore(req, states[0])
 }
 
-// Capture implements handler.Restorer, for a word. Its "words" has a line for each line that matches, with
-// the words of the same name. If all are equal it has one, which stands for any number of lines.
-func (Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
+// Capture implements handler.Restorer.
+func (h Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
 	if req.Params["word"] == "" {
 		return nil, nil
 	}
 
-	p, err := readLine(&params{req.Values()})
+	return capture(h, req)
+}
+
+// WithPart implements handler.Editor, for a word.
+func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
+	return partHandler(readEarlierWords).withPart(state, content)
+}
+
+// PartIn implements handler.Editor, for a word. Its "words" has a line for each line that matches, with
+// the words of the same name. If all are equal it has one, which stands for any number of lines.
+func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
+	p, err := h.readState(params)
 	if err != nil {
 		return nil, err
 	}
 
-	t, err := readText(req, p.path)
-	if err != nil {
-		return nil, err
-	}
-
+	t := split(text)
 	w := p.part.(word)
 
 	var lists []string
@@ -223,7 +310,7 @@ func (Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState
 		lists = distinct
 	}
 
-	state := pick(req.Params, "path", "match", "validate", "word")
+	state := pick(params, "path", "match", "validate", "word")
 	state["words"] = strings.Join(lists, "\n")
 
 	return state, nil
@@ -316,11 +403,6 @@ func (w word) withSameName(line string) (found []string) {
 	})
 
 	return found
-}
-
-// Check implements handler.LineEditor.
-func (Line) Check(ctx context.Context, c handler.Call, validator, path string) error {
-	return desired{validate: strings.Fields(validator)}.check(ctx, c, path)
 }
 
 // Overlaps implements handler.LineEditor. A claim does not say whether it has a line or an expression.

@@ -16,7 +16,7 @@ func TestLine_rollbackOfACreatedFile(t *testing.T) {
 		records, _ := contract.Recorded(t, root, nil, handler.Spec{Handler: NewLine(), Params: map[string]string{"path": "/shared", "line": "ours", "create": "true"}})
 		contract.Files("shared", "ours\n"+later)(t, root)
 
-		plan := revert.New(revert.Options{Tree: contract.Open(t, root), Mode: revert.Rollback}, records)
+		plan := revert.New(t.Context(), revert.Options{Tree: contract.Open(t, root), Mode: revert.Rollback}, records)
 		if err := errors.Join(plan.Apply(t.Context(), nil)...); err != nil {
 			t.Fatal(err)
 		}

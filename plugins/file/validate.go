@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 )
@@ -46,6 +47,21 @@ func (p *params) validate(want *desired) {
 	want.validate = words
 }
 
+// Check implements handler.Checker.
+func (Handler) Check(ctx context.Context, c handler.Call, validator, path string) error {
+	return desired{validate: strings.Fields(validator)}.check(ctx, c, path)
+}
+
+// Check implements handler.Checker.
+func (partHandler) Check(ctx context.Context, c handler.Call, validator, path string) error {
+	return Handler{}.Check(ctx, c, validator, path)
+}
+
+// Check implements handler.Checker.
+func (Keys) Check(ctx context.Context, c handler.Call, validator, path string) error {
+	return Handler{}.Check(ctx, c, validator, path)
+}
+
 // check runs the validate command on a copy of the new content. Its error contains the
 // command's output, unless the call is sensitive.
 func (d desired) check(ctx context.Context, c handler.Call, path string) error {
@@ -54,7 +70,7 @@ func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 		argv[i] = strings.ReplaceAll(word, pathPlaceholder, path)
 	}
 
-	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Verbose: true})
+	out, err := access.WithPrivsepDir(c.Run).Run(ctx, command.Cmd{Argv: argv, Verbose: true})
 	exit, exited := errors.AsType[*command.ExitError](err)
 
 	switch {

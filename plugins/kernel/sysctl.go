@@ -398,6 +398,27 @@ func (s sysctl) override(files []configFile) (file, value string) {
 	return file, value
 }
 
+// IsSuperseded implements handler.Superseder: the files in sysctl.d give the key the same value at the next boot.
+func (Sysctl) IsSuperseded(req handler.Request) (bool, error) {
+	s, err := readSysctl(req.Values())
+	if err != nil {
+		return false, err
+	}
+
+	if freebsd, err := rcd.Installed(req.Files); err != nil || freebsd {
+		return false, err
+	}
+
+	atBoot := ""
+	err = eachConfigFile(req.Files, "sysctl", func(string) bool { return true }, func(_, text string) {
+		if value, ok := s.find(text); ok {
+			atBoot = value
+		}
+	})
+
+	return atBoot == s.value, err
+}
+
 // find returns the last value that a file gives the key.
 func (s sysctl) find(text string) (value string, ok bool) {
 	for line := range strings.Lines(text) {

@@ -141,3 +141,15 @@ func TestSysctl_rollsBackAfterCancellation(t *testing.T) {
 		t.Errorf("got %v, %v and the value %q, want an error and the old value", changed, err, live)
 	}
 }
+
+func TestSysctl_isSupersededByTheValueOfTheNextBoot(t *testing.T) {
+	for later, want := range map[string]bool{"": true, "vm.swappiness = 0": true, "net/ipv4/ip_forward=0": false} {
+		root := t.TempDir()
+		contract.Files("etc/sysctl.d/10.conf", "net.ipv4.ip_forward = 1", "etc/sysctl.d/20.conf", later)(t, root)
+
+		request := contract.Call(t, root, nil, map[string]string{"key": "net.ipv4.ip_forward", "value": "1"}).Request
+		if got, err := (Sysctl{}).IsSuperseded(request); got != want || err != nil {
+			t.Errorf("%q: got %t, %v", later, got, err)
+		}
+	}
+}

@@ -206,7 +206,7 @@ func failedFetch(out string) string {
 }
 
 // Do never prompts and never removes other packages.
-func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
+func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	do := func(argv ...string) error {
 		out, err := c.Run.Run(ctx, command.Cmd{
 			Argv: argv,
@@ -260,8 +260,7 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 		return do(change.specs("=", install...)...)
 	case Remove:
 		// A failed removal leaves a mark in dpkg's database, so try it without one first.
-		_, err := query(ctx, c.Request, change.names("dpkg", "--no-act", "--remove", "--")...)
-		if err != nil {
+		if err := a.checkRemoval(ctx, c.Request, change.names()); err != nil {
 			return err
 		}
 
@@ -269,6 +268,11 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	}
 
 	return do(change.names("apt-mark", string(change.Action), "--")...)
+}
+
+func (apt) checkRemoval(ctx context.Context, req handler.Request, names []string) error {
+	_, err := query(ctx, req, append([]string{"dpkg", "--no-act", "--remove", "--"}, names...)...)
+	return err
 }
 
 // conflict adds the names of the packages that an installation would remove to its error.

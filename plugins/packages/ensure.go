@@ -8,10 +8,12 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Ensure installs, changes or removes the packages. It inspects the result of each action.
@@ -28,11 +30,21 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
+	record := j.undoRecord()
+	if err := c.Record(ctx, record); err != nil {
+		return false, err
+	}
+
 	before := j.found
 	err = j.run(ctx)
 
 	sameState := func(a, b packageState) bool { return reflect.DeepEqual(a.State, b.State) }
 	changed = j.stateUnknown || !slices.EqualFunc(before, j.found, sameState)
+
+	if !changed {
+		record.Void = true
+		err = cmp.Or(err, c.Record(ctx, record))
+	}
 
 	return changed, err
 }
@@ -206,7 +218,9 @@ var downloadError = regexp.MustCompile(`(?i)failed to fetch|unable to fetch|erro
 
 func downloadFailed(err error) bool {
 	exit, ok := errors.AsType[*command.ExitError](err)
-	return ok && downloadError.MatchString(exit.Stderr)
+
+	// Without a name server, a refresh would only double the wait.
+	return ok && downloadError.MatchString(exit.Stderr) && !strings.Contains(exit.Stderr, "Temporary failure resolving")
 }
 
 // repair completes an interrupted run of the package manager.
@@ -290,6 +304,12 @@ func (j *job) do(ctx context.Context, change Change) error {
 }
 
 func (j *job) act(ctx context.Context, change Change) error {
+	activity := fmt.Sprintf("the package manager, to %s %s", change.Action, cmp.Or(handler.Listed(change.names()), "its index"))
+	if change.Action == Refresh || change.Action == Install {
+		activity += "; this needs DNS and the mirrors"
+	}
+	defer wait.Announce(ctx, activity)()
+
 	c := j.call
 	c.Run = retryingRunner{client: j.client, files: c.Files, next: c.Run, action: change.Action}
 	c.Query = c.Run

@@ -82,7 +82,8 @@ func (j *job) refresh(ctx context.Context) error {
 
 	j.refreshed = err == nil
 	record := refreshRecord{Time: j.now().UTC().Truncate(time.Second), Failure: failure, Pause: pause}
-	putErr := recordFormat().Save(ctx, j.call.Tree, listsFile, record, host.Attr{Parents: 0o755})
+	unrecorded := j.call.Tree.Own() // there is nothing to undo about it
+	putErr := recordFormat().Save(ctx, unrecorded, listsFile, record, host.Attr{Parents: 0o755})
 
 	err = joinErrors(err, putErr)
 	if err != nil {

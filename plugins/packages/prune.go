@@ -2,11 +2,15 @@ package packages
 
 import (
 	"context"
+	"errors"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 )
 
 // Capture implements handler.Restorer. The captured state does not include a package's version, so pruning never
@@ -25,52 +29,110 @@ func (h Handler) Capture(ctx context.Context, req handler.Request) (handler.Obje
 		return nil, err
 	}
 
-	state := handler.ObjectState(req.Params)
-	if found[0].Present {
-		state["hold"] = strconv.FormatBool(found[0].Held)
+	return found[0].captured(), nil
+}
+
+func (s packageState) captured() handler.ObjectState {
+	state := handler.Replace(nil, map[string]string{"name": s.pin.name, "manager": s.want.manager})
+
+	if s.Present {
+		state["hold"] = strconv.FormatBool(s.Held)
 	} else {
 		state["ensure"] = "absent"
 	}
 
-	return state, nil
+	return state
+}
+
+// Reversible implements handler.Reverter. Packages can be removed and installed again, but a version does not return.
+func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
+	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
+		wanted, _ := f.Declared.(string)
+		found, _ := f.Observed.(string)
+		version, _, _ := strings.Cut(found, " ") // a remark may follow
+
+		return f.Verdict == drift.Drift && wanted != "" && found != "" && version != wanted
+	})
+}
+
+// undoRecord returns the record with the states of the packages that are about to change.
+func (j *job) undoRecord() host.Change {
+	reversal := &host.Reversal{Handler: j.Handler.Name()}
+
+	for _, found := range j.found {
+		if changesHold := j.want.hold != nil && *j.want.hold != found.Held; changesHold || !found.met() {
+			reversal.Objects = append(reversal.Objects, found.captured())
+		}
+	}
+
+	return host.Change{UndoRecord: host.UndoRecord{Reversal: reversal}}
 }
 
 // neededByOthers matches how the package managers refuse to remove a dependency.
 var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by`)
 
-// Restore implements handler.Restorer. Packages are removed together, because they may need each other.
-func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	var added []string
+// keptIfNeeded turns the refusal to remove a dependency into a *handler.KeptError.
+func keptIfNeeded(err error) error {
+	if err != nil && !mustWait(err) && neededByOthers.MatchString(err.Error()) {
+		return &handler.KeptError{Reason: "other packages need it"}
+	}
 
+	return err
+}
+
+// A removalChecker is a Tool that can try the removal of packages without making it.
+type removalChecker interface {
+	checkRemoval(ctx context.Context, req handler.Request, names []string) error
+}
+
+// added returns the names of the packages that were not installed.
+func added(states []handler.ObjectState) (names []string) {
 	for _, state := range states {
 		if state.Absent() {
-			added = append(added, state["name"])
-			continue
+			names = append(names, state["name"])
 		}
+	}
 
+	return names
+}
+
+// PreviewPrune implements handler.PrunePreviewer.
+func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
+	req.Params = states[0]
+	c, err := h.client(ctx, req)
+
+	if checker, ok := c.Tool.(removalChecker); ok && added(states) != nil {
+		// Restore deals with other obstacles, such as a hold.
+		if kept, ok := errors.AsType[*handler.KeptError](keptIfNeeded(checker.checkRemoval(ctx, req, added(states)))); ok {
+			return handler.Preview{}, kept
+		}
+	}
+
+	return handler.Preview{}, err
+}
+
+// Restore implements handler.Restorer. Packages are removed together, because they may need each other, and first,
+// because they may conflict with those that return.
+func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) (removalErr error) {
+	if names := added(states); names != nil {
+		c.Params = handler.Replace(nil, map[string]string{
+			"names":   strings.Join(names, " "),
+			"ensure":  "absent",
+			"hold":    releaseHold(ctx, h, c.Request, states),
+			"manager": states[0]["manager"],
+		})
+
+		_, removalErr = h.Ensure(ctx, c)
+	}
+
+	for _, state := range slices.DeleteFunc(slices.Clone(states), handler.ObjectState.Absent) {
 		c.Params = state
 		if _, err := h.Ensure(ctx, c); err != nil {
 			return err
 		}
 	}
 
-	if len(added) == 0 {
-		return nil
-	}
-
-	c.Params = handler.Replace(nil, map[string]string{
-		"names":   strings.Join(added, " "),
-		"ensure":  "absent",
-		"hold":    releaseHold(ctx, h, c.Request, states),
-		"manager": states[0]["manager"],
-	})
-
-	_, err := h.Ensure(ctx, c)
-	if err != nil && !mustWait(err) && neededByOthers.MatchString(err.Error()) {
-		return &handler.KeptError{Reason: "other packages need it"}
-	}
-
-	return err
+	return keptIfNeeded(removalErr)
 }
 
 // releaseHold returns "false" if one of the packages is held, and otherwise "": not every manager has holds.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -64,5 +65,13 @@ func TestCapture_unknownIsNotAbsent(t *testing.T) {
 	c := contract.Call(t, root, newFakeMachine(root), map[string]string{"name": "keel-tool", "manager": "fake"})
 	if state, err := withFake().Capture(t.Context(), c.Request); err == nil {
 		t.Errorf("got %v", state)
+	}
+}
+
+func TestReversible_unlessAVersionChanges(t *testing.T) {
+	for found, want := range map[any]bool{nil: true, Package{Version: "2", Broken: dependency}.String(): true, "1": false} {
+		if got := (Handler{}).Reversible(nil, drift.Report{{Verdict: drift.Drift, Declared: "2", Observed: found}}); got != want {
+			t.Errorf("from %v: got %t", found, got)
+		}
 	}
 }

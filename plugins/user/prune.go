@@ -3,6 +3,7 @@ package user
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 )
 
@@ -70,6 +72,7 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 // A pruning is the declaration that reverts the changes to an account.
 type pruning struct {
 	params map[string]string // nil: there is nothing to do
+	ifBusy map[string]string // instead of params, if the user has processes
 	kept   error             // a *handler.KeptError, or nil
 	loss   string            // see handler.Preview
 }
@@ -82,7 +85,23 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 		_, err = h.Ensure(ctx, c)
 	}
 
+	// She may be the one who prunes. A failure would keep sshd from reading the files that are already restored.
+	if p.ifBusy != nil && isBusy(err) {
+		c.Params = p.ifBusy
+		p.kept = &handler.KeptError{Reason: "it has running processes, so it is only locked"}
+		_, err = h.Ensure(ctx, c)
+	}
+
 	return cmp.Or(err, p.kept)
+}
+
+// isBusy reports whether userdel has refused to remove a user who has processes.
+func isBusy(err error) bool {
+	const loggedIn = 8 // see userdel(8)
+
+	exit, exited := errors.AsType[*command.ExitError](err)
+
+	return exited && exit.Code == loggedIn
 }
 
 // PreviewPrune implements handler.PrunePreviewer.
@@ -159,7 +178,13 @@ func planReturn(req handler.Request, entry []string, before handler.ObjectState)
 func planRemoval(ctx context.Context, req handler.Request, entry []string) pruning {
 	name := entry[0]
 	uid := entry[uidField]
-	removal := pruning{params: map[string]string{"name": name, "ensure": "absent"}}
+
+	locked := map[string]string{"name": name, "passwordLocked": "true", "groups": ""}
+	if mayHaveKeys(req.Files, entry) {
+		locked["authorizedKeys"] = ""
+	}
+
+	removal := pruning{params: map[string]string{"name": name, "ensure": "absent"}, ifBusy: locked}
 
 	if hash, err := passwordHash(req.Files, entry); err != nil || accounts.WithoutLock(hash) != "" {
 		removal.loss = "its password is lost"
@@ -175,11 +200,6 @@ func planRemoval(ctx context.Context, req handler.Request, entry []string) pruni
 	reason := tools.FindOwned(ctx, req.Query, "-user", uid)
 	if reason == "" {
 		return removal
-	}
-
-	locked := map[string]string{"name": name, "passwordLocked": "true", "groups": ""}
-	if mayHaveKeys(req.Files, entry) {
-		locked["authorizedKeys"] = ""
 	}
 
 	return pruning{params: locked, kept: &handler.KeptError{Reason: reason + ", so it is only locked"}}

@@ -56,7 +56,7 @@ type Good struct {
 	// Sensitive marks the calls as sensitive.
 	Sensitive bool
 	// Replacement has the parameters to override so that the resource manages other objects. One case
-	// needs it, unless the handler manages none.
+	// needs it, unless the handler always manages the same, or none.
 	Replacement map[string]string
 	// Kept names the fields that pruning does not restore, such as "live".
 	Kept []string

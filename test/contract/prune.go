@@ -19,10 +19,15 @@ import (
 )
 
 func (s *handlers) replaceable(t *testing.T) {
-	managesObjects := func(g Good) bool { return len(s.make(t).Describe(g.Params).Objects) > 0 }
+	// A handler whose objects do not depend on its parameters, such as the time zone, has no others.
+	choosesObjects := func(g Good) bool {
+		return !slices.EqualFunc(s.make(t).Describe(g.Params).Objects, s.make(t).Describe(nil).Objects, func(a, b handler.Object) bool {
+			return a.ID == b.ID && a.Script == nil
+		})
+	}
 	hasReplacement := func(g Good) bool { return g.Replacement != nil && !g.Met }
 
-	if slices.ContainsFunc(s.Good, managesObjects) && !slices.ContainsFunc(s.Good, hasReplacement) {
+	if slices.ContainsFunc(s.Good, choosesObjects) && !slices.ContainsFunc(s.Good, hasReplacement) {
 		t.Error("no good case that changes the machine has a Replacement")
 	}
 }

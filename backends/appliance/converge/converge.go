@@ -159,19 +159,6 @@ func (o *Options) selects(fields ...drift.Path) bool {
 	return o.Only == nil || slices.ContainsFunc(fields, func(p drift.Path) bool { return covers(o.Only, p) })
 }
 
-// ChangesAccess reports whether one of the targets would make a change that can end remote access.
-func ChangesAccess(ctx context.Context, targets []drift.Planner) bool {
-	return slices.ContainsFunc(targets, func(target drift.Planner) bool {
-		t, isTask := target.(*task)
-		if !isTask || !t.affectsAccess {
-			return false
-		}
-
-		r := drift.Check(ctx, t)
-		return r.Before == nil || drift.Acts(t.steps)
-	})
-}
-
 func covers(prefixes []drift.Path, p drift.Path) bool {
 	return slices.ContainsFunc(prefixes, func(prefix drift.Path) bool { return prefix.Covers(p) })
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/test/appliancetest"
 )
 
-func TestChangesAccess_onlyForTasksThatCanLockOut(t *testing.T) {
+func TestDocument_affectsAccessOnlyForTasksThatCanLockOut(t *testing.T) {
 	o := options(t, withFirewall+"\n"+renamed+"\nusers: {ops: {shell: /bin/sh}}", nil, nil)
 	want := map[string]bool{"instance.hostname": false, "users.ops": true, "derived.firewall": true, "overlays.cache": true}
 	o.Selection.States["cache"] = "disabled"
@@ -28,11 +28,7 @@ func TestChangesAccess_onlyForTasksThatCanLockOut(t *testing.T) {
 
 		delete(want, task.id)
 
-		task.plan = func(_ context.Context, p *plan) error {
-			p.changes = []drift.Step{action("change", nil)}
-			return nil
-		}
-		if got := ChangesAccess(t.Context(), []drift.Planner{task}); got != affects {
+		if got := task.Document().AffectsAccess; got != affects {
 			t.Errorf("%s: got %t", task.id, got)
 		}
 	}

@@ -50,7 +50,13 @@ func checkRestoredFirewall(ctx context.Context, now, after observe.Inspector) er
 
 // Document implements transaction.Documented.
 func (t *task) Document() *history.Document {
-	return &history.Document{Source: t.Source, Digest: t.Host.Spec.Digest(), Redacted: true, AllowLockout: t.Env.AllowLockout}
+	return &history.Document{
+		Source:        t.Source,
+		Digest:        t.Host.Spec.Digest(),
+		Redacted:      true,
+		AllowLockout:  t.Env.AllowLockout,
+		AffectsAccess: t.affectsAccess,
+	}
 }
 
 // Record implements host.Recorder. A file that Keel does not generate belongs to other programs too.

@@ -68,9 +68,14 @@ func admits(rule, protocol string, port int) bool {
 
 	return slices.ContainsFunc(strings.Split(ports, ","), func(span string) bool {
 		from, to, _ := strings.Cut(span, ":")
-		first, _ := strconv.Atoi(from) // iptables prints numbers
-		last, _ := strconv.Atoi(cmp.Or(to, from))
-
-		return first <= port && port <= last
+		return inRange(port, from, to)
 	})
+}
+
+// inRange reports whether a port is between two numbers. If to is empty, it must be from.
+func inRange(port int, from, to string) bool {
+	first, _ := strconv.Atoi(from) // the firewalls print numbers
+	last, _ := strconv.Atoi(cmp.Or(to, from))
+
+	return first <= port && port <= last
 }

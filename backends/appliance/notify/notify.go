@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -47,6 +48,17 @@ type Channel struct {
 	TokenFile string `json:"token_file,omitempty"`
 	URL       string `json:"url,omitempty"`
 	URLFile   string `json:"url_file,omitempty"`
+}
+
+// SecretFiles returns the paths of the tokens and URLs that the channels read.
+func (s Settings) SecretFiles() (files []string) {
+	for _, c := range []*Channel{s.Ntfy, s.Telegram, s.Webhook} {
+		if c != nil {
+			files = append(files, c.TokenFile, c.URLFile)
+		}
+	}
+
+	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
 // Render returns the content of SettingsFile.

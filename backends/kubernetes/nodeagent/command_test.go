@@ -78,13 +78,13 @@ func TestCommand_once(t *testing.T) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			*w.Handler.Fail = errors.New("disk\non fire")
 		},
-			"error     a: disk; on fire; failed to ensure /etc/a (value)\n", 16},
+			"error     a: disk; on fire\n", 16},
 		{"all of it", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", "a: [")
 			w.write(t, "c.yaml", strings.Replace(nodetest.Doc("c", "one"), "path: /", "path: ", 1))
 			*w.Handler.Fail = errors.New("disk on fire")
-		}, "error     a: disk on fire; failed to ensure /etc/a (value)\nerror     c: DIR/c.yaml: line 5, column 38: spec.params.path: must be absolute\n" +
+		}, "error     a: disk on fire\nerror     c: DIR/c.yaml: line 5, column 38: spec.params.path: must be absolute\n" +
 			"error     DIR/b.yaml: not valid YAML: line 1: did not find expected node content\n", 2},
 		{"no directory", func(w *dirFixture) { w.settings.ConfigDir = "/nowhere" }, "", 2},
 		{"no address", func(w *dirFixture) { w.settings.Once, w.settings.MetricsAddr = false, "8080" }, "", 3},

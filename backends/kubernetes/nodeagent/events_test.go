@@ -46,7 +46,7 @@ func TestAgent_emitsEvents(t *testing.T) {
 		{"a handler that fails", func() {
 			*w.Handler.Fail = errors.New("disk on fire")
 			w.write(t, "x.yaml", strings.Replace(nodetest.Doc("x", "one"), "type: setting", "type: write-only", 1))
-		}, time.Hour, []string{"x Normal Changed configuration applied; first run: /etc/x", "x Warning Failed disk on fire; failed to ensure /etc/x (applied)"}},
+		}, time.Hour, []string{"x Normal Changed configuration applied; first run: /etc/x", "x Warning Failed disk on fire"}},
 		{"it works again", func() { *w.Handler.Fail = nil }, time.Hour, []string{"x Normal Recovered recovered"}},
 		{"another that wants the same", func() { w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "/etc/b", "/etc/a", 1)) }, time.Hour,
 			[]string{"b Warning Conflict "}},

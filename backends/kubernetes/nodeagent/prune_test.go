@@ -246,7 +246,6 @@ func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 	w.write(t, "b.yaml", pruningDoc("b"))
 	w.pass(t)
 
-	edit("/etc/a", "one")
 	w.write(t, "a.yaml", pruningDoc("a"))
 	w.later(t, time.Minute)
 
@@ -255,6 +254,7 @@ func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 
 	w.remove(t, "a.yaml")
 	w.later(t, 20*time.Second)
+	edit("/etc/a", "theirs")
 	w.later(t, time.Minute)
 
 	for _, step := range []struct {

@@ -405,7 +405,8 @@ func TestValidate_withFacts(t *testing.T) {
 		nodetest.Document("g.yaml", with("g", "x", "  services: ['{{ .OS.ID }} ']\n")),
 		nodetest.Document("h.yaml", strings.Replace(configMap, "VALUE", "7", 1)),
 	}
-	const uper = `line 7, column 33: spec.params.value: line 1: function "uper" not defined`
+	const uper = `line 7, column 33: spec.params.value: line 1: function "uper" not defined` +
+		`: if this is meant for another program, write {{ "{{" }} for each {{`
 	for _, tt := range []struct {
 		facts string
 		want  []string

@@ -29,7 +29,7 @@ type settings struct {
 func Commands() []plugin.Command {
 	defaults := func() any { return &settings{Options: ui.Options{Output: "text"}} }
 
-	return ui.Backend{Settings: defaults, Open: open}.Commands()
+	return ui.Backend{Settings: defaults, IsInUse: kubeclient.IsConfigured, Open: open}.Commands()
 }
 
 func open(ctx context.Context, env plugin.Env, flags any, show ui.Show) error {
@@ -39,7 +39,7 @@ func open(ctx context.Context, env plugin.Env, flags any, show ui.Show) error {
 	if err != nil {
 		return &report.ExitError{
 			Code: report.ExitUnreadable,
-			Err:  fmt.Errorf("%w; for jails, start the agent or set KEEL_CONTEXT; for one server, use keel diff -f FILE", err),
+			Err:  fmt.Errorf("%w; for jails, start the agent or set KEEL_CONTEXT; for one server, use keel status --backend host", err),
 		}
 	}
 

@@ -6,39 +6,26 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Condition says whether an object that Keel changed is still as Keel left it, is back in its original state, or
-// was modified by someone else.
-type Condition int
-
-// The conditions. That of an object is the highest among its parts.
-const (
-	// Reverted objects are as they were before.
-	Reverted Condition = iota
-	// Intact objects are as Keel left them.
-	Intact
-	// Modified objects have a later change, which pruning would destroy.
-	Modified
-)
-
 // Condition compares the object with its history.
-func (o *Object) Condition(ctx context.Context) (Condition, error) {
+func (o *Object) Condition(ctx context.Context) (revert.Condition, error) {
 	files, err := o.fileConditions()
 	if err != nil {
-		return Modified, err
+		return revert.Modified, err
 	}
 
 	for _, file := range o.Lost {
-		files[string(file)] = Intact
+		files[string(file)] = revert.Intact
 	}
 
 	rest, err := o.restCondition(ctx)
 
-	return slices.Max(slices.AppendSeq([]Condition{rest}, maps.Values(files))), err
+	return slices.Max(slices.AppendSeq([]revert.Condition{rest}, maps.Values(files))), err
 }
 
 // OwnsFiles reports whether Keel has created a file for the object.
@@ -47,8 +34,8 @@ func (o *Object) OwnsFiles() bool {
 }
 
 // fileConditions returns the condition of each file that the log has.
-func (o *Object) fileConditions() (map[string]Condition, error) {
-	conditions := map[string]Condition{}
+func (o *Object) fileConditions() (map[string]revert.Condition, error) {
+	conditions := map[string]revert.Condition{}
 	byPath, _ := o.fileRecords()
 	sealed := o.sealed()
 
@@ -64,7 +51,7 @@ func (o *Object) fileConditions() (map[string]Condition, error) {
 	return conditions, nil
 }
 
-func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) Condition {
+func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) revert.Condition {
 	original := records[0].File
 	newest := records[len(records)-1]
 
@@ -72,34 +59,26 @@ func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) Cond
 
 	switch {
 	case now.Is(original) && hasEarlierContent:
-		return Reverted
-	case now.Equal(after), now.Is(newest.File): // the latter is halfway restored
-		return Intact
-	case onlyMetadata(newest) && now.SameMetadata(after) && onlyRestricts(original, now):
-		return Intact
+		return revert.Reverted
+	case revert.IsIntact(newest.File, after, now), now.Is(newest.File): // the latter is halfway restored
+		return revert.Intact
 	default:
-		return Modified
+		return revert.Modified
 	}
-}
-
-// onlyRestricts reports whether the original attributes are safe for any content. Another owner would vouch
-// for what is in the file now, and a wider mode would expose it.
-func onlyRestricts(original *host.FileState, now host.Fingerprint) bool {
-	return original.UID == now.UID && original.GID == now.GID && original.Mode&^now.Mode == 0
 }
 
 // restCondition returns the condition of all but the files in the log.
-func (o *Object) restCondition(ctx context.Context) (Condition, error) {
+func (o *Object) restCondition(ctx context.Context) (revert.Condition, error) {
 	edits, err := o.editCondition()
 	if err != nil {
-		return Modified, err
+		return revert.Modified, err
 	}
 
-	state := Reverted
+	state := revert.Reverted
 
 	switch {
 	case o.Ran:
-		state = Intact
+		state = revert.Intact
 	case o.Before != nil:
 		state, err = o.stateCondition(ctx)
 	case o.hasCommands():
@@ -107,47 +86,48 @@ func (o *Object) restCondition(ctx context.Context) (Condition, error) {
 	}
 
 	if o.Pruning {
-		state = Intact
+		state = revert.Intact
 	}
 
 	return max(edits, state), err
 }
 
-func (o *Object) editCondition() (worst Condition, err error) {
+func (o *Object) editCondition() (worst revert.Condition, err error) {
 	if err := o.compact(); err != nil {
-		return Modified, err
+		return revert.Modified, err
 	}
 
 	for _, e := range o.Edits {
 		current, err := o.text(e.Path)
+		if err != nil {
+			return revert.Modified, err
+		}
 
-		switch {
-		case err != nil:
-			return Modified, err
+		switch reversal, err := e.revert(current); {
 		case len(current) == 0 && len(e.After) > 0: // the file is gone
-		case bytes.Equal(e.revertedIn(current), current):
-		case e.isIn(current):
-			worst = max(worst, Intact)
+		case bytes.Equal(reversal.Forced, current):
+		case err != nil:
+			worst = revert.Modified
 		default:
-			worst = Modified
+			worst = max(worst, reversal.Condition)
 		}
 	}
 
 	return worst, nil
 }
 
-func (o *Object) stateCondition(ctx context.Context) (Condition, error) {
+func (o *Object) stateCondition(ctx context.Context) (revert.Condition, error) {
 	now, err := o.capture(ctx, o.Before)
 
 	switch {
 	case err != nil:
-		return Modified, err
+		return revert.Modified, err
 	case maps.Equal(now, o.Before):
-		return Reverted, nil
+		return revert.Reverted, nil
 	case digest(now) == o.After:
-		return Intact, nil
+		return revert.Intact, nil
 	default:
-		return Modified, nil
+		return revert.Modified, nil
 	}
 }
 
@@ -156,9 +136,9 @@ func (o *Object) hasCommands() bool {
 }
 
 // liveCondition asks the handler about a change to the running system.
-func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
+func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	if o.Params == nil {
-		return Intact, nil
+		return revert.Intact, nil
 	}
 
 	request := o.request
@@ -166,7 +146,7 @@ func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
 
 	declared, observed, err := o.handler.Observe(ctx, request)
 	if err != nil {
-		return Modified, err
+		return revert.Modified, err
 	}
 
 	var same, other int
@@ -182,11 +162,11 @@ func (o *Object) liveCondition(ctx context.Context) (Condition, error) {
 
 	switch {
 	case other == 0:
-		return Intact, nil
+		return revert.Intact, nil
 	case same == 0:
-		return Reverted, nil
+		return revert.Reverted, nil
 	default:
-		return Modified, nil
+		return revert.Modified, nil
 	}
 }
 

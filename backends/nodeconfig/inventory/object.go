@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -39,6 +40,8 @@ type history struct {
 	Lost [][]byte `json:"lost,omitempty"`
 	// Obsolete are the files whose original someone has superseded, before Keel wrote to them again.
 	Obsolete [][]byte `json:"obsolete,omitempty"`
+	// Offered has the checksums of the files such as .dpkg-dist that lay beside an original when Keel replaced it.
+	Offered []string `json:"offered,omitempty"`
 	// Superseded is the same for a part of a file.
 	Superseded bool `json:"superseded,omitempty"`
 
@@ -57,6 +60,8 @@ type history struct {
 type sealedFile struct {
 	Path  []byte           `json:"path"`
 	State host.Fingerprint `json:"state"`
+	// Previous is set if State was stored before the file got it. After a crash the file may still be like this.
+	Previous *host.Fingerprint `json:"previous,omitempty"`
 }
 
 // An edit is a change to a file that others edit too.
@@ -76,7 +81,7 @@ type Object struct {
 	id      string
 	log     *host.UndoLog
 	records []*host.UndoRecord
-	// saved is the encoded history as it is on disk, from the start of a Change until it is written.
+	// saved is the encoded history as it is on disk, or nil if that is unknown.
 	saved  []byte
 	stored bool
 
@@ -128,7 +133,13 @@ func (o *Object) save(ctx context.Context) error {
 	o.stored = true
 	o.saved = nil
 
-	return o.store.save(ctx, o.file(), &o.history)
+	if err := o.store.save(ctx, o.file(), &o.history); err != nil {
+		return err
+	}
+
+	o.saved = encoded
+
+	return nil
 }
 
 // Forget removes the history, with all copies of files.
@@ -253,6 +264,13 @@ func (o *Object) sealed() map[string]host.Fingerprint {
 	states := map[string]host.Fingerprint{}
 	for _, f := range o.Files {
 		states[string(f.Path)] = f.State
+
+		if f.Previous == nil {
+			continue
+		}
+		if now, err := o.store.tree.Fingerprint(string(f.Path)); err == nil && now.Equal(*f.Previous) {
+			states[string(f.Path)] = now
+		}
 	}
 
 	return states
@@ -300,22 +318,21 @@ func (o *Object) compact() error {
 // then returns the edit that has the effects of both.
 func (e edit) then(next edit) edit {
 	next.Created = next.Created || e.Created
-
-	if e.isIn(next.Before) {
-		next.Before = e.revertedIn(next.Before)
-	}
+	next.Before = e.revertedIn(next.Before)
 
 	return next
 }
 
-func (e edit) isIn(text []byte) bool {
-	return host.HasEdit(string(e.Before), string(e.After), string(text))
+func (e edit) revert(text []byte) (revert.EditReversal, error) {
+	return revert.Edit{Path: string(e.Path), Before: e.Before, After: e.After}.Revert(text)
 }
 
+// revertedIn returns a text without the edit. It leaves the text as it is if someone has modified the edit.
 func (e edit) revertedIn(text []byte) []byte {
-	if len(e.After) > 0 && bytes.Equal(text, e.After) {
-		return e.Before // also restores a missing newline at the end
+	reversal, err := e.revert(text)
+	if err != nil {
+		return text
 	}
 
-	return []byte(host.RevertEdit(string(e.Before), string(e.After), string(text)))
+	return reversal.Text
 }

@@ -1,6 +1,8 @@
 package inventory
 
 import (
+	"slices"
+
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -42,10 +44,9 @@ func (o *Object) objection(original *host.UndoRecord) (string, error) {
 		return "its original is obsolete, because someone has written to it since", nil
 	}
 
-	// Package managers put a new version beside a configuration file that was changed.
-	for _, suffix := range []string{".dpkg-dist", ".ucf-dist", ".rpmnew", ".pacnew", ".apk-new", ".pkgnew"} {
-		if _, err := o.store.tree.Lstat(file + suffix); err == nil {
-			return "its original is obsolete: see " + file + suffix, nil
+	for offered, checksum := range o.offeredVersions(file) {
+		if !slices.Contains(o.Offered, checksum) {
+			return "its original is obsolete: see " + offered, nil
 		}
 	}
 
@@ -61,6 +62,20 @@ func (o *Object) objection(original *host.UndoRecord) (string, error) {
 	}
 
 	return "", err
+}
+
+// offeredVersions returns the checksums of the new versions that package managers have put beside a configuration
+// file that was changed, by their paths.
+func (o *Object) offeredVersions(file string) map[string]string {
+	checksums := map[string]string{}
+
+	for _, suffix := range []string{".dpkg-dist", ".ucf-dist", ".rpmnew", ".pacnew", ".apk-new", ".pkgnew"} {
+		if state, err := o.store.tree.Fingerprint(file + suffix); err == nil && !state.Absent {
+			checksums[file+suffix] = state.SHA256
+		}
+	}
+
+	return checksums
 }
 
 // objectionToRemoval keeps a new file that revokes someone's access.

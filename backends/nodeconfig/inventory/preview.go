@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/tlspu/keel/core/command"
@@ -151,6 +152,10 @@ func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
 	request.Params = first.Params
 
 	preview, err := previewer.PreviewPrune(ctx, request, states)
+
+	if err == nil && len(states) > 0 && reflect.ValueOf(preview).IsZero() {
+		p.addStates(all)
+	}
 
 	p.Loss = preview.Loss
 	p.Effects = append(p.Effects, preview.AllEffects()...)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -40,7 +41,6 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	r := &Restoration{Object: o, label: label}
 
 	if !o.Changed() {
-		r.keep(label, "it was there before")
 		return r, nil
 	}
 
@@ -66,10 +66,10 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	}
 
 	_, paths := o.fileRecords()
-	modified := slices.DeleteFunc(slices.Clone(paths), func(file string) bool { return conditions[file] != Modified })
+	modified := slices.DeleteFunc(slices.Clone(paths), func(file string) bool { return conditions[file] != revert.Modified })
 
 	// The files of a setting belong together. Those of an archive or a glob do not.
-	if rest == Modified || o.Superseded || (len(modified) > 0 && o.hasCommands()) {
+	if rest == revert.Modified || o.Superseded || (len(modified) > 0 && o.hasCommands()) {
 		r.keep(label, "someone has changed it")
 		return r, nil
 	}
@@ -86,7 +86,7 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		r.keep(string(file)+" as it is", "there is no copy of its earlier content")
 	}
 
-	free, err := unclaimed(slices.DeleteFunc(paths, func(file string) bool { return conditions[file] != Intact }))
+	free, err := unclaimed(slices.DeleteFunc(paths, func(file string) bool { return conditions[file] != revert.Intact }))
 	if err != nil {
 		return nil, err
 	}
@@ -239,6 +239,14 @@ func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *h
 }
 
 func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
+	if superseder, ok := r.handler.(handler.Superseder); ok && r.Params != nil {
+		c.Params = r.Params
+
+		if superseded, err := superseder.IsSuperseded(c.Request); superseded || err != nil {
+			return err
+		}
+	}
+
 	err := rcd.Replay(ctx, c.Run, command.Cmd{
 		Argv:    argv,
 		Env:     []string{handler.PruneVariable + "=1"},

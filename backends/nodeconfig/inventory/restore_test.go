@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -165,7 +166,7 @@ func TestRestore_files(t *testing.T) {
 		want    string
 		kept    string
 	}{
-		"untouched": {func(*fixture) {}, "old\n", "it was there before"},
+		"untouched": {func(*fixture) {}, "old\n", ""},
 		"replaced twice": {func(f *fixture) {
 			f.put("new")
 			f.put("newer")
@@ -194,7 +195,7 @@ func TestRestore_files(t *testing.T) {
 		"drift does not return": {func(f *fixture) {
 			f.options.Repair = true
 			f.put("declared")
-		}, "declared", "it was there before"},
+		}, "declared", ""},
 		"removed without prune": {(*fixture).remove, "", noCopy},
 		"removed with it": {func(f *fixture) {
 			f.options.KeepAll = true
@@ -497,7 +498,7 @@ func TestRestore_canBeRolledBack(t *testing.T) {
 		must(t, log.Restore(t.Context(), record))
 	}
 
-	if condition, err := f.object().Condition(t.Context()); f.read() != "new" || condition != Intact {
+	if condition, err := f.object().Condition(t.Context()); f.read() != "new" || condition != revert.Intact {
 		t.Errorf("got %q in condition %d, %v", f.read(), condition, err)
 	}
 }
@@ -562,12 +563,12 @@ func TestFileCondition_attributesOfOtherContent(t *testing.T) {
 	now := after
 	now.SHA256 = "hers"
 
-	for original, want := range map[*host.FileState]Condition{
-		{Mode: 0o600, UID: 1, GID: 1}: Intact,
-		{Mode: 0o644, UID: 1, GID: 1}: Modified,
-		{Mode: 0o604, UID: 1, GID: 1}: Modified,
-		{Mode: 0o640, UID: 0, GID: 1}: Modified,
-		{Mode: 0o640, UID: 1, GID: 0}: Modified,
+	for original, want := range map[*host.FileState]revert.Condition{
+		{Mode: 0o600, UID: 1, GID: 1}: revert.Intact,
+		{Mode: 0o644, UID: 1, GID: 1}: revert.Modified,
+		{Mode: 0o604, UID: 1, GID: 1}: revert.Modified,
+		{Mode: 0o640, UID: 0, GID: 1}: revert.Modified,
+		{Mode: 0o640, UID: 1, GID: 0}: revert.Modified,
 	} {
 		if got := fileCondition([]*host.UndoRecord{{File: original}}, after, now); got != want {
 			t.Errorf("%+v: got %d, want %d", original, got, want)

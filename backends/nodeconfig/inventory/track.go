@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
@@ -19,6 +20,7 @@ type Change struct {
 	Options
 
 	captured  bool
+	announced bool // see announceRewrite
 	touched   map[string]bool
 	rewritten map[string]bool // those of touched whose content changes
 	hadEffect bool            // before this call
@@ -93,7 +95,7 @@ func (c *Change) noteSupersededPart(ctx context.Context) error {
 	}
 
 	condition, err := c.restCondition(ctx)
-	if err != nil || condition != Modified {
+	if err != nil || condition != revert.Modified {
 		return err
 	}
 
@@ -157,7 +159,7 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile)
 
 	switch {
-	case c.Repair, c.Declared.Script != nil, isOfSibling:
+	case c.Repair, c.Declared.Script != nil, isOfSibling, change.IsOfObjects():
 		return nil
 	case change.Uncopied != "":
 		return c.recordLoss(ctx, change.Uncopied)
@@ -224,9 +226,7 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 	}
 
 	if c.rewritten[file] && len(earlier) > 0 && !c.Rewriting {
-		c.Rewriting = true
-
-		if err := c.save(ctx); err != nil {
+		if err := c.announceRewrite(ctx, change); err != nil {
 			return err
 		}
 	}
@@ -239,9 +239,29 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 		return c.recordLoss(ctx, file)
 	}
 
+	if change.Old != nil {
+		c.Offered = slices.AppendSeq(c.Offered, maps.Values(c.offeredVersions(file)))
+	}
+
 	c.byPath[file] = append(earlier, &change.UndoRecord)
 
 	return c.append(ctx, change)
+}
+
+// announceRewrite keeps the next content of a file from passing for someone else's after a crash. If the outcome is
+// known, it stores that at once, and Seal has nothing left to write.
+func (c *Change) announceRewrite(ctx context.Context, change host.Change) error {
+	at := slices.IndexFunc(c.Files, func(f sealedFile) bool { return string(f.Path) == change.Path() })
+
+	if isFirst := len(c.rewritten) == 1 && !c.announced; isFirst && at >= 0 && change.After != nil {
+		c.Files[at].Previous = new(c.sealedAs[change.Path()])
+		c.Files[at].State = *change.After
+		c.announced = true
+	} else {
+		c.Rewriting = true
+	}
+
+	return c.save(ctx)
 }
 
 func (c *Change) recordLoss(ctx context.Context, file string) error {
@@ -384,9 +404,10 @@ func (c *Change) sealFiles(all bool) error {
 	states := c.sealed()
 	_, paths := c.fileRecords()
 
+	stored := c.Files
 	c.Files = nil
 
-	for _, file := range paths {
+	for i, file := range paths {
 		state, known := states[file]
 		if !known || all || c.touched[file] {
 			now, err := c.store.tree.Fingerprint(file)
@@ -403,7 +424,12 @@ func (c *Change) sealFiles(all bool) error {
 			state = now
 		}
 
-		c.Files = append(c.Files, sealedFile{Path: []byte(file), State: state})
+		sealed := sealedFile{Path: []byte(file), State: state}
+		if i < len(stored) && string(stored[i].Path) == file && stored[i].State.Equal(state) {
+			sealed = stored[i]
+		}
+
+		c.Files = append(c.Files, sealed)
 	}
 
 	return nil

@@ -27,6 +27,8 @@ func failure(function, format string, args ...any) error {
 	return &funcError{function: function, text: fmt.Sprintf(format, args...)}
 }
 
+const escapeHint = `: if this is meant for another program, write {{ "{{" }} for each {{`
+
 const withheld = "details are withheld, because this NodeConfig reads Secrets"
 
 var (
@@ -34,6 +36,8 @@ var (
 	// executing "NAME" at <NODE>: REASON
 	position = regexp.MustCompile(`^template: ` + mainName +
 		`:(\d+)(?::(\d+))?: (?:executing ".*?" at <(?s:.*?)>: )?(?:error calling (\w+): )?`)
+	// foreign matches the errors for the templates of other programs, such as Prometheus or Jinja.
+	foreign = regexp.MustCompile(`^(undefined variable |function ".*" not defined$)`)
 	// harmless matches the text/template errors that contain no values.
 	harmless = regexp.MustCompile(`^(wrong number of args for \w+: want (at least )?\d+ got \d+|wrong type for value; expected \S+; got \S+)$`)
 )
@@ -67,6 +71,8 @@ func explain(err error, withhold bool) error {
 		text = function + withheld
 	case strings.HasPrefix(text, "bad character "):
 		text += `: a key with other signs than letters, digits and _ is read by index, as in index .Node.Labels "example.com/pool"`
+	case foreign.MatchString(text):
+		text += escapeHint
 	}
 
 	return errors.New(where + text)

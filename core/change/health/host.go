@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/service/systemd"
 )
@@ -36,7 +37,7 @@ func Units(runner command.Runner, units []string, verifier systemd.Verifier) (ch
 
 // runScript runs one of spec.rollout.healthChecks. If sensitive is set, the error omits its output.
 func runScript(ctx context.Context, runner command.Runner, script string, sensitive bool) error {
-	_, err := runner.Run(ctx, command.Cmd{
+	_, err := access.WithPrivsepDir(runner).Run(ctx, command.Cmd{
 		Argv:  []string{"sh", "-c", "exec >/dev/null\n" + script},
 		Query: true,
 	})

@@ -50,6 +50,8 @@ type Document struct {
 	Redacted bool `json:"redacted,omitempty"`
 	// AllowLockout is set if it may end the administrators' access.
 	AllowLockout bool `json:"allowLockout,omitempty"`
+	// AffectsAccess is set if any change of it could keep them out, whichever files that concerns.
+	AffectsAccess bool `json:"affectsAccess,omitempty"`
 
 	// Units read its files, and are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
@@ -109,6 +111,12 @@ func (r Result) InEffect() bool { return r != RolledBack && r != Undone }
 
 // Unfinished reports whether the change has stopped halfway.
 func (r Result) Unfinished() bool { return r == Failed || r == Interrupted }
+
+// WentWrong reports whether the change has failed, was rolled back, or could not be undone completely.
+func (r Result) WentWrong() bool { return r.Unfinished() || r == RolledBack || r == PartlyUndone }
+
+// UndoneByHand is the cause of a rollback that keel undo has asked for.
+const UndoneByHand = "keel undo was run"
 
 // HidesOutput reports whether errors must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }

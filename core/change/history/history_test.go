@@ -282,7 +282,8 @@ func TestDocumentsOf_takesAnUnreadableOneForSensitive(t *testing.T) {
 }
 
 func TestStore_storedFormat(t *testing.T) {
-	statetest.Check(t, "node-agent", indexFile, format(), index{Last: 2, Secrets: []string{"/etc/token"}})
+	statetest.Check(t, "node-agent", indexFile, format(), index{Last: 2, Secrets: []string{"/etc/token"},
+		Attempt: Attempt{After: 2, Continues: 1}, Unresolved: []string{"motd"}})
 	statetest.Check(t, "node-agent", dirOf(2)+entryFile, format(), Entry{
 		Number:  2,
 		Time:    time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
@@ -294,21 +295,22 @@ func TestStore_storedFormat(t *testing.T) {
 		Undoes:  1,
 		Retries: 3,
 		Documents: []*Document{{
-			Name:         "motd",
-			Source:       "motd.yaml",
-			Digest:       "0f",
-			Sensitive:    true,
-			Redacted:     true,
-			AllowLockout: true,
-			Units:        restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
-			Running:      []string{"a.service"},
-			QuietUnits:   true,
-			Journals:     []string{"/var/lib/keel/restart/motd.json"},
-			Result:       Failed,
-			Error:        "a.service failed",
-			Watchdog:     "motd",
-			Repair:       true,
-			RetryOf:      1,
+			Name:          "motd",
+			Source:        "motd.yaml",
+			Digest:        "0f",
+			Sensitive:     true,
+			Redacted:      true,
+			AllowLockout:  true,
+			AffectsAccess: true,
+			Units:         restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
+			Running:       []string{"a.service"},
+			QuietUnits:    true,
+			Journals:      []string{"/var/lib/keel/restart/motd.json"},
+			Result:        Failed,
+			Error:         "a.service failed",
+			Watchdog:      "motd",
+			Repair:        true,
+			RetryOf:       1,
 			HealthChecks: &HealthChecks{
 				Checks:           []string{"true"},
 				Required:         []string{"a.service"},

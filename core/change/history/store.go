@@ -36,6 +36,9 @@ type index struct {
 	Last int `json:"last"`
 	// Secrets are the paths to which Keel has written the data of a Secret.
 	Secrets []string `json:"secrets,omitempty"`
+	// Attempt and Unresolved are the results of LastAttempt and Unresolved.
+	Attempt    Attempt  `json:"attempt,omitzero"`
+	Unresolved []string `json:"unresolved,omitempty"`
 }
 
 // A Store is the history of one host. Its methods do not need the host lock.
@@ -56,6 +59,7 @@ func dirOf(number int) string { return fmt.Sprintf("%s/%08d", Dir, number) }
 func (s *Store) Log(number int) *host.UndoLog {
 	log := s.tree.UndoLog(dirOf(number))
 	log.Limits = host.UndoLimits{Backup: MaxBackup, Total: s.Limits.Bytes / 2, Result: 256 << 10}
+	log.LazyOwn = true // with a newer inventory, pruning only keeps more
 
 	return log
 }
@@ -107,6 +111,12 @@ func (s *Store) numbers() (numbers []int, err error) {
 	slices.Reverse(numbers)
 
 	return slices.Compact(numbers), err
+}
+
+// Newest returns the number of the newest entry. It is 0 if there is none, or if the history is unreadable.
+func (s *Store) Newest() int {
+	numbers, _ := s.numbers()
+	return slices.Max(append(numbers, 0))
 }
 
 // All yields the entries, newest first. One that is unreadable comes with its error, and has only its Number.
@@ -183,7 +193,11 @@ func (s *Store) locked(ctx context.Context, f func() error) error {
 }
 
 func (s *Store) save(ctx context.Context, e *Entry) error {
-	return format().Save(ctx, s.tree, dirOf(e.Number)+entryFile, e, host.Attr{})
+	if err := format().Save(ctx, s.tree, dirOf(e.Number)+entryFile, e, host.Attr{}); err != nil {
+		return err
+	}
+
+	return s.noteUnresolved(ctx, e)
 }
 
 // update calls edit for each readable entry, newest first, and stores those for which it returns true.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/tlspu/keel/core/host"
@@ -99,7 +100,7 @@ func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	}
 	defer w.unlock()
 
-	sealErr := w.Seal(ctx)
+	sealErr := errors.Join(w.Seal(ctx), w.log.Sync())
 
 	records, err := w.store.Records(w.Number)
 	if err != nil && w.log.Len() > 0 {
@@ -168,7 +169,8 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 
 	isNew := func(r *host.UndoRecord) bool {
 		return r.File != nil || r.Account != nil || !slices.ContainsFunc(earlier, func(other *host.UndoRecord) bool {
-			return !other.Void && other.Irreversible == r.Irreversible && slices.Equal(other.Command, r.Command)
+			isAlike := other.Irreversible == r.Irreversible && reflect.DeepEqual(other.Reversal, r.Reversal)
+			return !other.Void && isAlike && slices.Equal(other.Command, r.Command)
 		})
 	}
 

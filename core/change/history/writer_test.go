@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/hosttest"
 )
 
 func (f *fixture) recording(r host.UndoRecord) func(host.Recorder) error {
@@ -156,5 +157,20 @@ func TestDocument_withoutADigestIsNoRepair(t *testing.T) {
 	var d Document
 	if d.Follow(&Document{Result: Applied}, 1); d.Repair {
 		t.Error("it would be trimmed as routine")
+	}
+}
+
+func TestResolve_completesAnInterruptedChange(t *testing.T) {
+	h := hosttest.New(t)
+	store := Open(h.Tree)
+
+	w := store.Write(Entry{})
+	h.Must(w.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Irreversible: "x", Source: []byte(`{"name":"a"}`)}}))
+	w.unlock() // as a kill does
+
+	for _, step := range []Document{{Name: "other", Result: Interrupted}, {Name: "a", Result: Applied}} {
+		if h.Must(store.Resolve(t.Context(), []string{step.Name})); store.Latest()["a"].Result != step.Result {
+			t.Errorf("after %s: got %s", step.Name, store.Latest()["a"].Result)
+		}
 	}
 }

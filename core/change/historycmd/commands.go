@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"time"
 
@@ -68,6 +69,10 @@ func printf(env plugin.Env, format string, args ...any) {
 	_, _ = fmt.Fprintln(env.Out, document.Printable(fmt.Sprintf(format, args...)))
 }
 
+func printItems(env plugin.Env, items ...report.Item) {
+	_, _ = io.WriteString(env.Out, report.PainterFor(env.Out).Items(items...))
+}
+
 func warn(env plugin.Env, text string) {
 	_, _ = fmt.Fprintln(env.Err, "Warning: "+document.Printable(text))
 }
@@ -82,7 +87,7 @@ func (*confirmSettings) Host() (root, execMode string) { return "/", "" }
 func confirmCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "confirm",
-		Summary: "keep a change that was made with --confirm-within",
+		Summary: "keep a change that waits for its confirmation",
 		Long: `Keep the last change, and stop the watchdog that would revert it.
 
 A connection that was already open proves nothing. Run this command on a

@@ -99,19 +99,41 @@ var (
 	trusted = undoSettings{RunRootTools: true}
 )
 
-func TestUndo_goesBackStepByStep(t *testing.T) {
+func TestUndo_goesFurtherBackOnlyByNumber(t *testing.T) {
 	f := newFixture(t)
 	f.add(history.Document{Name: "a", Result: history.Failed}, "/etc/a", "1")
 	f.add(history.Document{Name: "a", Result: history.Applied, RetryOf: 1}, "/etc/a", "2")
 	f.add(applied, "/etc/a", "3")
 
 	f.undo(undoSettings{DryRun: true}, "")
-	f.undo(undoSettings{Only: []string{"other"}}, "")
+	f.undo(undoSettings{Only: []string{"other"}}, "no document other")
 	f.undo(undoSettings{Only: []string{"other"}}, "no document other", "3")
 
-	for _, step := range [][2]string{{"", "2"}, {"4", "3"}, {"", "2"}, {"", "0"}, {"", "0"}} {
+	for _, step := range [][2]string{{"", "2"}, {"4", "3"}, {"", "3"}, {"3", "2"}, {"", "2"}, {"1", "0"}} {
 		f.undo(undoSettings{}, "", strings.Fields(step[0])...)
 		f.Expect("/etc/a", step[1])
+	}
+}
+
+func TestUndo_staysWithTheNewestAttempt(t *testing.T) {
+	for name, attempt := range map[string]func(*fixture){
+		"refused":     func(f *fixture) { f.Must(history.Open(f.Tree).NoteAttempt(t.Context(), 0)) },
+		"rolled back": func(f *fixture) { f.add(history.Document{Name: "b", Result: history.RolledBack}, "/etc/b", "2") },
+		"an undo that kept all": func(f *fixture) {
+			f.Write("/etc/b", "by hand")
+			f.undo(undoSettings{}, "kept", "1")
+			f.undo(undoSettings{Force: true}, "")
+			f.Expect("/etc/b", "missing")
+		},
+	} {
+		f := newFixture(t)
+		f.add(applied, "/etc/b", "1")
+		f.add(applied, "/etc/a", "1")
+		attempt(f)
+
+		if out := f.undo(undoSettings{Force: true}, ""); !strings.Contains(out, "keel undo 2") || f.Read("/etc/a") != "1" {
+			t.Errorf("%s: %s", name, out)
+		}
 	}
 }
 
@@ -196,7 +218,7 @@ func TestUndo_runsOnlyCommandsThatAreSafe(t *testing.T) {
 
 	timed := trusted
 	timed.ConfirmWithin = "1h"
-	f.undo(timed, "--confirm-within could not revert run")
+	f.undo(timed, "--confirm-within could not revert run", "2")
 
 	running := f.begin(applied, "", "")
 	f.undo(trusted, "still in progress")
@@ -311,7 +333,7 @@ func TestUndo_ofAnUndoMakesTheChangeAgain(t *testing.T) {
 	}
 }
 
-func TestUndo_passesOverTheRepairOfAnAgent(t *testing.T) {
+func TestUndo_leavesTheRepairOfAnAgent(t *testing.T) {
 	f := newFixture(t)
 	f.add(applied, "/etc/b", "")
 
@@ -320,5 +342,5 @@ func TestUndo_passesOverTheRepairOfAnAgent(t *testing.T) {
 
 	f.undo(undoSettings{}, "")
 	f.Expect("/etc/a", "repaired")
-	f.Expect("/etc/b", "missing")
+	f.Expect("/etc/b", "")
 }

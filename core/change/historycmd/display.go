@@ -11,7 +11,9 @@ import (
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -23,9 +25,10 @@ type displaySettings struct {
 // A display describes changes without their secrets.
 type display struct {
 	displaySettings
-	files   *host.View
-	secrets []string
-	redact  func(path, text string) []byte
+	files    *host.View
+	secrets  []string
+	handlers *plugin.Registry[handler.Handler]
+	redact   func(path, text string) []byte
 }
 
 func (s displaySettings) newDisplay(b Backends, tree *host.Tree) (display, error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"path"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -127,6 +127,8 @@ func (s *historySettings) run(ctx context.Context, env plugin.Env, b Backends, t
 		return unreadable(err)
 	}
 
+	d.handlers = env.Handlers
+
 	changes, err := q.find(ctx, history.Open(tree), d)
 	if err != nil && len(changes) == 0 {
 		return unreadable(err)
@@ -142,6 +144,10 @@ func (s *historySettings) run(ctx context.Context, env plugin.Env, b Backends, t
 	default:
 		for _, c := range changes {
 			printChange(env, c)
+		}
+
+		if q.number != 0 && slices.ContainsFunc(changes[0].Documents, func(d shownDocument) bool { return d.Result.InEffect() }) {
+			printf(env, "to undo it, run %s", transaction.UndoCommand(env, q.number))
 		}
 	}
 
@@ -227,6 +233,8 @@ func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps
 			steps = append(steps, d.fileStep(doc, r))
 		case r.Irreversible != "":
 			steps = append(steps, shownStep{Text: r.Irreversible + " (cannot be undone)"})
+		case r.IsOfObjects():
+			steps = append(steps, d.objectSteps(r)...)
 		case r.Account == nil:
 			steps = append(steps, shownStep{Text: "change " + cmp.Or(r.Subject, "the running system")})
 		case accounts[object][0] == r.Account:
@@ -237,6 +245,24 @@ func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps
 	}
 
 	return slices.Compact(steps)
+}
+
+// objectSteps names the objects that a handler has changed, such as packages.
+func (d display) objectSteps(r *host.UndoRecord) (steps []shownStep) {
+	h, _ := d.handlers.Lookup(r.Reversal.Handler) // an unknown one describes nothing
+
+	for _, earlier := range r.Reversal.Objects {
+		for _, o := range handler.Describe(h, earlier).Objects {
+			text := "change " + o.ID.String()
+			if o.Absent {
+				text = "add " + o.ID.String()
+			}
+
+			steps = append(steps, shownStep{Text: text})
+		}
+	}
+
+	return steps
 }
 
 func (d display) fileStep(doc *history.Document, r *host.UndoRecord) shownStep {
@@ -319,8 +345,7 @@ func printChange(env plugin.Env, c shownChange) {
 		printf(env, "%s: %s", name, report.JoinMessages(d.outcome(), d.Error))
 
 		for _, step := range d.Steps {
-			printf(env, "  %s", step.Text)
-			_, _ = io.WriteString(env.Out, report.PainterFor(env.Out).Diff(step.Diff))
+			printItems(env, report.Item{Title: step.Text, Details: step.Diff})
 		}
 	}
 }

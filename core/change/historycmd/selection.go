@@ -11,40 +11,55 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// lastChange returns the newest change that is in effect, and is neither an undo nor the repair of an agent, or 0.
-// For a retry it returns the first attempt, unless other changes lie in between.
-// It never passes over an unreadable entry.
-func lastChange(store *history.Store, only []string) (newest int, _ error) {
+// newestAttempt returns the number of the change that the newest attempt made, continued or began to undo. For a
+// retry it returns the first attempt, unless other changes lie in between. If that leaves nothing to undo, it
+// returns 0 and the reason.
+func newestAttempt(store *history.Store) (number int, reason string, _ error) {
+	attempt, _ := store.LastAttempt() // All reports the error
 	firstAttempt := 0
 
 	for e, err := range store.All() {
 		if err != nil {
-			return 0, report.Exitf(report.ExitUnreadable, "%w; to undo an earlier change, name its number", err)
+			return 0, "", report.Exitf(report.ExitUnreadable, "%w; to undo an earlier change, name its number", err)
 		}
 
-		documents := inEffect(e, only)
-		isRepair := !slices.ContainsFunc(documents, func(d *history.Document) bool { return !d.Repair })
+		isRepair := !slices.ContainsFunc(e.Documents, func(d *history.Document) bool { return !d.Repair })
 
-		if e.Undoes != 0 || len(documents) == 0 || (e.Agent && isRepair) {
-			continue
-		}
-
-		if e.Number == firstAttempt {
-			return e.Number, nil
-		}
-
-		if newest == 0 {
-			newest = e.Number
-			firstAttempt = documents[0].RetryOf
+		switch {
+		case e.Number == firstAttempt:
+			return e.Number, "", nil
+		case number != 0:
+		case attempt.After >= e.Number:
+			return attempt.Continues, "the last attempt changed nothing", nil
+		case e.Undoes != 0:
+			return e.Undoes, "", nil
+		case len(inEffect(e, nil)) == 0:
+			return e.Number, "", nil
+		case e.Agent && isRepair:
+			return 0, fmt.Sprintf("change %d is a repair by an agent", e.Number), nil
+		default:
+			number = e.Number
+			firstAttempt = e.Documents[0].RetryOf
 		}
 
 		isOther := func(d *history.Document) bool { return d.RetryOf != firstAttempt }
-		if firstAttempt == 0 || slices.ContainsFunc(documents, isOther) {
+		if firstAttempt == 0 || slices.ContainsFunc(e.Documents, isOther) {
 			break
 		}
 	}
 
-	return newest, nil
+	return number, "the history is empty", nil
+}
+
+// newestInEffect returns the newest change that could be undone and is no undo itself, or nil.
+func newestInEffect(store *history.Store) *history.Entry {
+	for e := range store.All() {
+		if e.Undoes == 0 && len(inEffect(e, nil)) > 0 {
+			return e
+		}
+	}
+
+	return nil
 }
 
 // inEffect returns the documents of an entry that can be undone. only, unless it is empty, limits their names.

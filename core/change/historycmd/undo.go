@@ -1,6 +1,7 @@
 package historycmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -39,8 +41,9 @@ func undoCommand(b Backends) plugin.Command {
 		Args:    "[NUMBER]",
 		Summary: "undo a change to this host",
 		Long: `Undo a change from keel history, together with its retries. The default is
-the newest one that is still in effect, so repeating the command goes further
-back. An undo, and a repair by an agent, are undone only by number.
+the newest attempt and no other: if that was refused, rolled back or undone,
+nothing happens. An older change, an undo, and a repair by an agent are undone
+only by number.
 
 The plan starts from the host as it is now. What someone has changed since is
 kept and named, as is what cannot be undone; the exit code is then 16.
@@ -57,6 +60,7 @@ change.`,
 }
 
 func (s *undoSettings) run(ctx context.Context, env plugin.Env, b Backends, tree *host.Tree) error {
+	ctx = report.WithProgress(ctx, env.Err)
 	env.LockTimeout = s.LockTimeout
 	env.Note = func(_, text string) { warn(env, text) }
 
@@ -76,18 +80,19 @@ func (s *undoSettings) run(ctx context.Context, env plugin.Env, b Backends, tree
 	}
 
 	if !s.DryRun && s.meansUndecided(env, tree, number) {
+		if e, err := store.Load(cmp.Or(number, store.Newest())); err == nil {
+			printf(env, "undoing %s", headline(e, env.Now()))
+		}
+
 		return abort(ctx, env, tree)
 	}
 
-	selected, err := s.selectChange(store, number)
-	if err != nil {
+	selected, err := s.selectChange(env, store, number)
+	if selected == nil {
 		return err
 	}
 
-	if selected == nil || len(selected.versions) == 0 {
-		printf(env, "nothing to undo")
-		return nil
-	}
+	printf(env, "undoing %s", headline(selected.entry, env.Now()))
 
 	options.Undoes = selected.entry.Number
 	u := &undo{undoSettings: s, selection: selected, backends: b, env: env, tree: tree}
@@ -125,7 +130,7 @@ func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number in
 func (s *undoSettings) mayRunPrograms(env plugin.Env) bool { return s.RunRootTools || env.Root == "/" }
 
 func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
-	result, err := transaction.Abort(ctx, env, tree, "keel undo was run")
+	result, err := transaction.Abort(ctx, env, tree, history.UndoneByHand)
 
 	switch {
 	case err != nil:
@@ -139,16 +144,55 @@ func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 	return nil
 }
 
-// selectChange returns nil if no number is given, and no change is left.
-func (s *undoSettings) selectChange(store *history.Store, number int) (_ *selection, err error) {
+// selectChange returns nil if there is nothing to undo, and prints why.
+func (s *undoSettings) selectChange(env plugin.Env, store *history.Store, number int) (selected *selection, err error) {
+	var reason string
+
 	if number == 0 {
-		number, err = lastChange(store, s.Only)
+		number, reason, err = newestAttempt(store)
 	}
-	if number == 0 {
-		return nil, err
+	if number != 0 {
+		selected, err = selectChange(store, number, s.Only, s.Rerun)
+		reason = fmt.Sprintf("change %d is already undone or rolled back", number)
 	}
 
-	return selectChange(store, number, s.Only, s.Rerun)
+	if err != nil || (selected != nil && len(selected.versions) > 0) {
+		return selected, err
+	}
+
+	printf(env, "nothing to undo: %s", reason)
+
+	if e := newestInEffect(store); e != nil {
+		printf(env, "still in effect is %s", headline(e, env.Now()))
+		printf(env, "to undo that, run %s", transaction.UndoCommand(env, e.Number))
+	}
+
+	return nil, nil
+}
+
+// headline returns a text such as "change 3: keel apply of motd, by root, 5 minutes ago".
+func headline(e *history.Entry, now time.Time) string {
+	var names []string
+	for _, d := range e.Documents {
+		names = append(names, d.Name)
+	}
+
+	return fmt.Sprintf("change %d: %s of %s, by %s, %s ago", e.Number, e.Command, handler.Listed(names), e.User, age(now.Sub(e.Time)))
+}
+
+func age(d time.Duration) string {
+	const day = 24 * time.Hour
+
+	switch {
+	case d >= 2*day:
+		return fmt.Sprintf("%d days", d/day)
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%d hours", d/time.Hour)
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%d minutes", d/time.Minute)
+	default:
+		return "a moment"
+	}
 }
 
 func (u *undo) run(ctx context.Context) error {
@@ -169,7 +213,7 @@ func (u *undo) run(ctx context.Context) error {
 		res.Err = fmt.Errorf("%w; to return to the state before, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
 	}
 
-	_, _ = io.WriteString(u.env.Out, summary.Notice())
+	defer func() { _, _ = io.WriteString(u.env.Out, summary.Notice()) }() // as the last lines
 
 	if err := errors.Join(res.Err, err); err != nil {
 		return report.Exitf(report.ExitFailed, "%s is not undone: %w", u.ID(), err)
@@ -213,7 +257,7 @@ func (u *undo) summarize() error {
 	case problems != nil && u.DryRun:
 		return report.Exitf(report.ExitFailed, "%s would not be undone completely", u.ID())
 	case problems != nil && u.mayForce():
-		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely; --force overwrites what has changed since", problems, u.ID())
+		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely; --force also reverts what was kept", problems, u.ID())
 	case problems != nil:
 		return report.Exitf(report.ExitFailed, "%w\n%s is not undone completely", problems, u.ID())
 	case u.DryRun:

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -50,7 +50,7 @@ func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 		return nil, fmt.Errorf("%w; --force reverts the readable part, if there is one", err)
 	}
 
-	u.prepare(records)
+	u.prepare(ctx, records)
 
 	if err := u.show(); err != nil {
 		return nil, err
@@ -61,18 +61,22 @@ func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	}
 
 	return []drift.Step{{
-		Text:    "undo it",
-		Writes:  []drift.Path{r[0].Path},
-		Effects: u.effects,
-		Do:      func(ctx context.Context) (bool, error) { return true, errors.Join(u.do(ctx), err) },
+		Text:      "undo " + u.ID(),
+		OwnErrors: true,
+		Writes:    []drift.Path{r[0].Path},
+		Effects:   u.effects,
+		Do:        func(ctx context.Context) (bool, error) { return true, errors.Join(u.do(ctx), err) },
 	}}, nil
 }
 
-func (u *undo) prepare(records []*host.UndoRecord) {
+func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {
 	doc := u.Document()
 	options := revert.Options{
 		Tree:       u.tree,
 		Run:        u.env.Run,
+		Handlers:   u.env.Handlers,
+		Root:       u.env.Root,
+		HasUnits:   len(doc.Units.All()) > 0,
 		Recorder:   u.transaction,
 		Offline:    u.entry.Live && !transaction.Live(u.env, &u.tree.View),
 		Sensitive:  doc.HidesOutput(),
@@ -81,6 +85,11 @@ func (u *undo) prepare(records []*host.UndoRecord) {
 	}
 	if u.Force {
 		options.Mode = revert.Overwrite
+	}
+
+	// Even the plan asks the package manager, and a file may have a validate command.
+	if !u.mayRunPrograms(u.env) {
+		options.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, errUntrusted(u.env.Root) })
 	}
 
 	if u.backends.Needed != nil && u.entry.Undoes == 0 {
@@ -97,7 +106,7 @@ func (u *undo) prepare(records []*host.UndoRecord) {
 			transaction.UndoCommand(u.env, u.entry.Number) + " --rerun"
 	}
 
-	u.plan = revert.New(options, records)
+	u.plan = revert.New(ctx, options, records)
 
 	// If nothing is left to do, an earlier undo may have been killed before its restarts.
 	onlyKeeps := len(u.plan.Problems()) > 0 && !slices.ContainsFunc(u.plan.Actions(), (*revert.Action).Acts)
@@ -115,35 +124,30 @@ func (u *undo) prepare(records []*host.UndoRecord) {
 	}
 }
 
-// show prints the plan. A dry run adds the details.
+// show prints the plan.
 func (u *undo) show() error {
 	d, err := u.newDisplay(u.backends, u.tree)
 	if err != nil {
 		return err
 	}
 
-	would := ""
-	if u.DryRun {
-		would = "would "
-	}
+	var items []report.Item
 
 	for _, a := range u.plan.Actions() {
-		printf(u.env, "%s", describe(a, would))
-
-		if u.DryRun && a.Acts() {
-			_, _ = io.WriteString(u.env.Out, report.PainterFor(u.env.Out).Diff(u.details(d, a)))
-		}
+		items = append(items, report.Item{Title: describe(a), Details: u.details(d, a)})
 	}
 
 	if u.units != nil && len(u.units.Listed.All()) > 0 {
-		printf(u.env, "%s%s", would, u.units.Listed)
+		items = append(items, report.Item{Title: u.units.Listed.String()})
 	}
+
+	printItems(u.env, items...)
 
 	return nil
 }
 
-func describe(a *revert.Action, would string) string {
-	text := would + string(a.Verb) + " " + a.Object
+func describe(a *revert.Action) string {
+	text := string(a.Verb) + " " + a.Object
 	if a.Verb == revert.Impossible || a.Err != nil {
 		text = "cannot undo " + a.Object
 	}
@@ -164,6 +168,8 @@ func describe(a *revert.Action, would string) string {
 
 func (u *undo) details(d display, a *revert.Action) string {
 	switch f := a.File; {
+	case !a.Acts():
+		return ""
 	case f != nil:
 		doc := cmp.Or(u.entry.Document(a.Record.Document), u.Document())
 		return d.file(doc, a.Record, version{f.Now, f.NowText}, version{f.Want, f.WantText})
@@ -174,12 +180,16 @@ func (u *undo) details(d display, a *revert.Action) string {
 	}
 }
 
+func errUntrusted(root string) error {
+	return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
+}
+
 // checkPrograms refuses commands that must not run, or that could not be undone as promised.
 func (u *undo) checkPrograms() error {
 	runsPrograms := u.units != nil
 
 	for _, a := range u.plan.Actions() {
-		runsPrograms = runsPrograms || (a.Acts() && a.File == nil)
+		runsPrograms = runsPrograms || (a.Acts() && a.File == nil) || a.Record.IsOfObjects()
 
 		isFinal := a.Verb == revert.Run && !a.Record.Rerun && a.Record.Redo == nil
 		if isFinal && u.transaction.ConfirmWithin > 0 {
@@ -188,7 +198,7 @@ func (u *undo) checkPrograms() error {
 	}
 
 	if runsPrograms && !u.DryRun && !u.mayRunPrograms(u.env) {
-		return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", u.env.Root)
+		return errUntrusted(u.env.Root)
 	}
 
 	hasOtherInit := u.env.Root == "/" && !transaction.RunsServices(u.env, &u.tree.View)
@@ -219,6 +229,9 @@ func (u *undo) checkAccess(ctx context.Context) error {
 
 func (u *undo) effects(context.Context) (effects []drift.Effect) {
 	for _, a := range u.plan.Actions() {
+		if a.Acts() {
+			effects = append(effects, drift.Effect{Subject: a.Object})
+		}
 		if a.Verb == revert.Run {
 			effects = append(effects, drift.Effect{Command: a.Record.Command})
 		}
@@ -242,7 +255,7 @@ func (u *undo) do(ctx context.Context) error {
 }
 
 func (u *undo) mayForce() bool {
-	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil })
+	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil && !a.Record.IsOfObjects() })
 }
 
 // recordOutcome tells the history what is left of the change. number is that of the undo.

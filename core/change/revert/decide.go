@@ -3,6 +3,7 @@ package revert
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -31,7 +33,7 @@ type FileReversal struct {
 }
 
 // decide sets the verb of an action, for the given files.
-func (p *Plan) decide(a *Action, files *host.Draft) {
+func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
 	switch r := a.Record; {
@@ -39,6 +41,8 @@ func (p *Plan) decide(a *Action, files *host.Draft) {
 		a.Err = p.decideFile(a, files)
 	case r.Account != nil:
 		p.decideAccount(a, files)
+	case r.IsOfObjects():
+		a.Err = p.decideObjects(ctx, a)
 	case r.Irreversible != "":
 		a.Verb = Impossible
 		a.Object = r.Irreversible
@@ -46,7 +50,8 @@ func (p *Plan) decide(a *Action, files *host.Draft) {
 		p.decideCommand(a)
 	}
 
-	if destroys := a.Verb == Remove || a.Verb == Run; destroys && p.Needed != nil && p.Mode == KeepLater {
+	destroys := (a.Verb == Remove || a.Verb == Run) && !a.Record.IsOfObjects() // which are asked about one by one
+	if destroys && p.Needed != nil && p.Mode == KeepLater {
 		a.blocked = cmp.Or(a.blocked, p.Needed(a.Record))
 	}
 
@@ -107,6 +112,9 @@ func (p *Plan) decideFile(a *Action, files *host.Draft) error {
 		a.decline(Impossible, err.Error())
 		return nil
 	}
+	if err != nil && r.IsOwn() && r.Log().LazyOwn {
+		return nil // a power cut has lost the copy
+	}
 	if err != nil {
 		return err
 	}
@@ -132,16 +140,11 @@ func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
 		return true
 	case r.After == nil:
 		return now.Absent && r.File.Mode.IsDir()
-	case r.After.SHA256 == "", r.File.OnlyMetadata() && !exposes(r.File, now):
+	case r.After.SHA256 == "":
 		return now.SameMetadata(*r.After)
 	default:
-		return now.Equal(*r.After)
+		return IsIntact(r.File, *r.After, now)
 	}
-}
-
-// exposes reports whether restoring a mode or an owner would open later content to others, or vouch for it.
-func exposes(earlier *host.FileState, now host.Fingerprint) bool {
-	return earlier.Mode&^now.Mode != 0 || earlier.UID != now.UID || earlier.GID != now.GID
 }
 
 func decideNewDirectory(a *Action, files *host.Draft) error {
@@ -177,26 +180,75 @@ func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
 // decideChangedFile deals with a path that is neither as the change found it nor as it left it.
 func (p *Plan) decideChangedFile(a *Action) {
 	r := a.Record
+
+	reversal, err := p.revertEdit(a)
+	hasParts := r.Reversal != nil && len(r.Reversal.Objects) > 0
+
+	switch {
+	case err != nil:
+		p.decideConflict(a, err.Error())
+	case reversal.Condition == Reverted:
+		a.Verb = Nothing
+	case reversal.Condition == Intact:
+		a.merge(reversal.Text)
+	case p.Mode == Rollback, p.Mode == Overwrite && hasParts:
+		a.merge(reversal.Forced)
+		a.Overwrites = hasParts
+	case !bytes.Equal(reversal.Text, a.File.NowText):
+		a.merge(reversal.Text)
+		a.Partial = true
+		a.Reason = "some of Keel's values have changed since"
+	default:
+		p.decideConflict(a, changedSince)
+	}
+}
+
+// decideConflict deals with a path that can only stay, or return as a whole.
+func (p *Plan) decideConflict(a *Action, reason string) {
+	r := a.Record
+
+	if p.Mode == KeepLater || (p.Mode == Overwrite && r.IsOwn()) {
+		a.decline(Keep, reason)
+		return
+	}
+
+	a.Overwrites = !r.IsOwn() && (p.Mode == Overwrite || !r.File.OnlyMetadata())
+}
+
+// revertEdit fails unless Keel's part of a file can be told from the rest.
+func (p *Plan) revertEdit(a *Action) (EditReversal, error) {
+	r := a.Record
 	f := a.File
 
 	written, err := r.Log().TextAfter(r)
 	hasTexts := err == nil && written != nil && f.NowText != nil && (f.WantText != nil || r.File.Absent)
-	hasLines := r.File.Shared && hasTexts && f.Now.Link == nil && !bytes.ContainsRune(f.NowText, 0)
 
-	hasOurEdit := hasLines && host.HasEdit(string(f.WantText), string(written), string(f.NowText))
-
-	switch {
-	case hasOurEdit, hasLines && p.Mode == Rollback:
-		a.Verb = Restore
-		a.Reason = "the lines that have changed since stay"
-		f.merges = true
-		f.Want = f.Now
-		f.WantText = []byte(host.RevertEdit(string(f.WantText), string(written), string(f.NowText)))
-	case p.Mode == KeepLater, p.Mode == Overwrite && r.IsOwn():
-		a.decline(Keep, changedSince)
-	default:
-		a.Overwrites = !r.IsOwn() && (p.Mode == Overwrite || !r.File.OnlyMetadata())
+	if !r.File.Shared || !hasTexts || f.Now.Link != nil || bytes.ContainsRune(f.NowText, 0) {
+		return EditReversal{}, errors.New(changedSince)
 	}
+
+	edit := Edit{Path: a.Object, Before: f.WantText, After: written}
+
+	if r.Reversal != nil && len(r.Reversal.Objects) > 0 {
+		edit.Parts = r.Reversal.Objects
+
+		edit.Editor, err = handlerOf[handler.Editor](p, r)
+		if err != nil {
+			return EditReversal{}, err
+		}
+	}
+
+	return edit.Revert(f.NowText)
+}
+
+// merge makes the action write a text that has the later changes of others.
+func (a *Action) merge(text []byte) {
+	a.Verb = Restore
+	a.Reason = "the lines that have changed since stay"
+
+	a.File.merges = true
+	a.File.Want = a.File.Now
+	a.File.WantText = append([]byte{}, text...) // nil would mean that the content stays
 }
 
 func (p *Plan) decideAccount(a *Action, files *host.Draft) {

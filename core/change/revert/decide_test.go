@@ -277,9 +277,9 @@ func TestUnits_readTheRestoredFiles(t *testing.T) {
 	})
 }
 
-func TestExposes_byAnyBit(t *testing.T) {
+func TestIsIntact_notIfAnyBitWouldExposeLaterContent(t *testing.T) {
 	for _, bit := range []fs.FileMode{0, 0o100, 0o040, 0o020, 0o004, 0o002, fs.ModeSetuid, fs.ModeSetgid} {
-		if got := exposes(&host.FileState{Mode: 0o600 | bit}, host.Fingerprint{Mode: 0o600}); got != (bit != 0) {
+		if got := IsIntact(&host.FileState{Mode: 0o600 | bit}, host.Fingerprint{Mode: 0o600}, host.Fingerprint{Mode: 0o600, SHA256: "later"}); got != (bit == 0) {
 			t.Errorf("%v: got %t", bit, got)
 		}
 	}

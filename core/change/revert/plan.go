@@ -4,11 +4,15 @@
 package revert
 
 import (
+	"context"
 	"slices"
 
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
 )
 
 // A Mode says whether a Plan keeps or overwrites a file or account that someone else has edited since Keel's change.
@@ -30,11 +34,17 @@ type Options struct {
 	Run  command.Runner
 	Mode Mode
 
+	// Handlers revert the records that have a host.Reversal. Root is the path of Tree.
+	Handlers *plugin.Registry[handler.Handler]
+	Root     string
+
 	// Recorder, if set, is told about each change. With OnlyOverwritten it gets only those that overwrite a
 	// later one, and its errors do not stop them.
 	Recorder        host.Recorder
 	OnlyOverwritten bool
 
+	// HasUnits is set if the changes came with units to restart or reload.
+	HasUnits bool
 	// Offline is set for a root that was running when the changes were made, and no longer is.
 	Offline bool
 	// Sensitive withholds commands and their output.
@@ -85,8 +95,10 @@ type Action struct {
 	Account *tools.Reversal
 	File    *FileReversal
 
-	// later are the other records of an account.
+	// later are the other records of an account, or of the objects of a handler.
 	later []*host.UndoRecord
+	// objects are those of a handler that go back.
+	objects []object
 	// older are the earlier records of a path.
 	older []*host.UndoRecord
 	// blocked is the reason why it must not be made, because of another action.
@@ -112,12 +124,12 @@ type Plan struct {
 
 // New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
 // must hold the host lock until the plan has run.
-func New(o Options, records []*host.UndoRecord) *Plan {
+func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 	p := &Plan{Options: o, actions: actionsFor(records)}
 
-	p.simulate()
+	p.simulate(ctx)
 	if p.holdDependents() {
-		p.simulate()
+		p.simulate(ctx)
 	}
 
 	return p
@@ -128,7 +140,7 @@ func New(o Options, records []*host.UndoRecord) *Plan {
 func actionsFor(records []*host.UndoRecord) []*Action {
 	var immediate, deferred, repeated []*Action
 
-	byAccount := map[tools.Account]*Action{}
+	byGroup := map[string]*Action{}
 	byPath := map[string][]*host.UndoRecord{}
 
 	for _, r := range records {
@@ -140,14 +152,14 @@ func actionsFor(records []*host.UndoRecord) []*Action {
 			repeated = append(repeated, a)
 		case r.Deferred:
 			deferred = append(deferred, a)
-		case r.Account == nil:
+		case groupOf(r) == "":
 			immediate = append(immediate, a)
 			byPath[r.Path()] = append(a.older, r)
-		case byAccount[tools.AccountOf(r.Account)] == nil:
+		case byGroup[groupOf(r)] == nil:
 			immediate = append(immediate, a)
-			byAccount[tools.AccountOf(r.Account)] = a
+			byGroup[groupOf(r)] = a
 		default:
-			first := byAccount[tools.AccountOf(r.Account)]
+			first := byGroup[groupOf(r)]
 			first.later = append(first.later, r)
 		}
 	}
@@ -161,12 +173,24 @@ func actionsFor(records []*host.UndoRecord) []*Action {
 	return slices.Concat(immediate, slices.CompactFunc(deferred, isRepetition), slices.CompactFunc(repeated, isRepetition))
 }
 
+// groupOf returns the same text for the records that one action reverts together, and "" for the others.
+func groupOf(r *host.UndoRecord) string {
+	switch {
+	case r.Account != nil:
+		return r.Account.Kind + " " + r.Account.Name
+	case r.IsOfObjects(): // packages may need each other
+		return r.Reversal.Handler
+	default:
+		return ""
+	}
+}
+
 // simulate decides each action on the files as the earlier ones would leave them.
-func (p *Plan) simulate() {
+func (p *Plan) simulate(ctx context.Context) {
 	p.draft = host.NewDraft(&p.Tree.View)
 
 	for _, a := range p.actions {
-		p.decide(a, p.draft)
+		p.decide(ctx, a, p.draft)
 
 		switch {
 		case !a.Acts():
@@ -175,30 +199,47 @@ func (p *Plan) simulate() {
 		case a.Account != nil:
 			a.Err = a.Account.Stage(p.draft, a.Account.Want)
 		}
+
+		for _, name := range a.RemovedPackages() {
+			if program := access.ProgramOf(p.draft, name); program != "" {
+				p.draft.Stage(program, host.Fingerprint{Absent: true}, nil)
+			}
+		}
 	}
 }
 
 // holdDependents keeps together what belongs together, and reports whether there is such a thing. The commands
-// of a setting stay with its file, a new home with its user, and Keel's records with what they describe.
+// of a setting stay with its file, a new home with its user, configuration with its package,
+// and Keel's records with what they describe.
 func (p *Plan) holdDependents() (found bool) {
 	if p.Mode == Rollback {
 		return false
 	}
 
-	for _, kept := range p.actions {
+	for keptAt, kept := range p.actions {
 		if !kept.Stays() && kept.Verb != Impossible {
 			continue
 		}
 
-		for _, a := range p.actions {
-			if a.Acts() && a.dependsOn(kept) {
+		for at, a := range p.actions {
+			switch cameLater := at < keptAt; {
+			case !a.Acts():
+			case a.dependsOn(kept):
 				a.blocked = kept.Object + " stays"
+				found = true
+			case cameLater && kept.Record.IsOfObjects() && p.mayProtect(a):
+				a.blocked = "a package stays, and would run without this"
 				found = true
 			}
 		}
 	}
 
 	return found
+}
+
+// mayProtect reports whether an action could take away the configuration of a service, such as its password.
+func (p *Plan) mayProtect(a *Action) bool {
+	return p.Mode == KeepLater && (p.HasUnits || a.Verb == Restore)
 }
 
 func (a *Action) dependsOn(kept *Action) bool {

@@ -60,7 +60,7 @@ func (f *fixture) plan(o Options) *Plan {
 	o.Tree = f.Tree
 	o.Run = f
 
-	return New(o, records)
+	return New(f.T.Context(), o, records)
 }
 
 // revert returns the problems.

@@ -6,16 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Timeout bounds one recorded command, and one job of systemd.
 const Timeout = 90 * time.Second
+
+// ErrUnconfigured is among the errors of Plan.Apply if a package could not be removed after its configuration was. No
+// unit has then been restarted.
+var ErrUnconfigured = errors.New("its services would run without their configuration")
 
 // ApplyEarly restores only files and accounts, which is possible early in a boot.
 func (p *Plan) ApplyEarly(ctx context.Context) {
@@ -33,6 +39,10 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	}
 
 	p.pass(ctx, func(*Action) bool { return true }) // also retries failures
+
+	if p.Mode == KeepLater && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.Err != nil && a.RemovedPackages() != nil }) {
+		return append(errs, errors.Join(append(p.Problems(), ErrUnconfigured)...))
+	}
 
 	if units != nil {
 		errs = append(errs, units.restore(ctx)...)
@@ -69,26 +79,31 @@ func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 
 // attempt decides an action once more, because a command may have changed its object, and makes it.
 func (p *Plan) attempt(ctx context.Context, a *Action) {
-	p.decide(a, host.NewDraft(&p.Tree.View))
+	p.decide(ctx, a, host.NewDraft(&p.Tree.View))
 
 	r := a.Record
 	if a.Err != nil || !a.Acts() {
 		return
 	}
 
+	defer wait.Announce(ctx, string(a.Verb)+" "+a.Object)()
+
 	switch {
 	case a.File != nil:
 		a.Err = p.restoreFile(ctx, a)
 	case a.Account != nil:
 		a.Err = p.restoreAccount(ctx, a)
+	case r.IsOfObjects():
+		a.Err = p.restoreObjects(ctx, a)
 	default:
 		a.Err = p.runCommand(ctx, a)
 	}
 
 	a.finished = a.Err == nil
 
-	// An account shows by itself that it is restored. A rerun is due after each attempt.
-	if a.finished && a.Account == nil && !r.Rerun && (a.File == nil || a.File.merged == nil) {
+	// An account or a package shows by itself that it is restored. A rerun is due after each attempt.
+	isComplete := a.finished && !a.Partial && (a.File == nil || a.File.merged == nil)
+	if isComplete && groupOf(r) == "" && !r.Rerun {
 		_ = r.Log().SetDone(context.WithoutCancel(ctx), true, r) // on a full disk, the next plan may repeat it
 	}
 }
@@ -103,6 +118,10 @@ func (p *Plan) recorder(a *Action) host.Recorder {
 		c.Document = a.Record.Document
 		c.Subject = a.Record.Subject
 		c.Secret = a.Record.Secret
+
+		if a.File != nil && c.File != nil {
+			c.Reversal = a.Record.Reversal
+		}
 
 		if err := p.Recorder.Record(ctx, c); !p.OnlyOverwritten {
 			return err
@@ -119,6 +138,10 @@ func (p *Plan) restoreFile(ctx context.Context, a *Action) error {
 			_, err = p.Tree.Own().Put(ctx, a.Object, bytes.NewReader(a.File.merged), host.Attr{Private: true})
 		}
 
+		return err
+	}
+
+	if err := p.validate(ctx, a); err != nil {
 		return err
 	}
 

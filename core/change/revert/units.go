@@ -1,6 +1,7 @@
 package revert
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/tlspu/keel/core/service/rcd"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Units are the systemd units or rc.d services that depend on the restored files.
@@ -51,6 +53,8 @@ func (u *Units) note(err error) {
 // restore makes the listed units read the restored files, and then starts those that
 // went down with them.
 func (u *Units) restore(ctx context.Context) []error {
+	defer wait.Announce(ctx, cmp.Or(u.Listed.String(), "start the units again"))()
+
 	if u.BeforeRestart != nil {
 		u.note(u.BeforeRestart(ctx))
 	}

@@ -21,19 +21,20 @@ type baseline struct {
 	who     access.LoginPolicy
 	server  servers
 	hadSudo bool
-	// checkpoint is nil if nobody could.
+	// checkpoint is nil if nobody could, and no SSH server ran.
 	checkpoint *revert.Checkpoint
 }
 
 func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who access.LoginPolicy, consulted *host.Draft) *baseline {
 	b := &baseline{env: env, tree: tree, who: who}
 
+	b.server = readServers(ctx, env, tree)
+
 	administrators := who.Administrators()
-	if len(administrators) == 0 {
+	if len(administrators) == 0 && len(b.server.active) == 0 {
 		return b
 	}
 
-	b.server = readServers(ctx, env, tree)
 	b.hadSudo = len(b.server.active) > 0 && b.sudoAgrees(ctx, who)
 
 	b.checkpoint = revert.NewCheckpoint(ctx, tree, administrators, consulted)
@@ -54,8 +55,13 @@ func (b *baseline) servers() []string {
 
 // check compares the host with the baseline.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
-	if len(b.who.Administrators()) == 0 {
+	if b.checkpoint == nil {
 		return nil
+	}
+
+	// Someone may log in by means that the files do not show. sshd can still check its own configuration.
+	if len(b.who.Administrators()) == 0 {
+		return b.server.checkBecoming(servers{invalid: readServers(ctx, b.env, b.tree).invalid}, sensitive)
 	}
 
 	if err := b.checkFiles(); err != nil || len(b.server.active) == 0 {

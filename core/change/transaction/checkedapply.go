@@ -256,6 +256,8 @@ func (r *checkedApply) verify(ctx context.Context) error {
 	if len(checks) > 0 {
 		r.env.Log.Info("checking the change", "target", r.change.Name, "for", spec.MinReady)
 
+		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", r.change.Name, spec.MinReady))()
+
 		watch := health.Watch{Watchdog: r.Watchdog, MinReady: spec.MinReady, Now: r.env.Now, Pause: r.pause}
 		if err := watch.Until(ctx, checks); err != nil {
 			return err
@@ -286,6 +288,8 @@ func (r *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), caus
 		_, err := r.rollBack(ctx, c, nil, cause)
 		return err
 	}
+
+	defer wait.Announce(ctx, "the rollback of "+c.Name)()
 
 	unlock()
 	r.guard.forget()

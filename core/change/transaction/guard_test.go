@@ -128,7 +128,10 @@ func TestSupervise_reviewsTheRestarts(t *testing.T) {
 	target.do = func() error { return f.Put(f.tx, "/etc/motd", "new") }
 	f.Must(f.tx.Ensure(t.Context(), target).Err)
 
-	_, err := f.tx.Supervise(t.Context(), target, f.crashServer)
+	_, err := f.tx.Supervise(t.Context(), target, func() error {
+		f.crashServer()
+		return nil
+	})
 	f.ExpectError(err, "rolled back: no administrator")
 	f.Expect("/etc/motd", "old")
 

@@ -18,7 +18,7 @@ func onFreeBSD(t *testing.T) (fixture, *hosttest.FreeBSD) {
 
 func TestAdmit_onFreeBSD(t *testing.T) {
 	for line, want := range map[string]string{
-		"service sshd onestop":    "without sshd.service; to go ahead, use --allow-lockout",
+		"service sshd onestop":    "without sshd.service\nto go ahead, use --allow-lockout",
 		"service sshd disable":    "after a boot",
 		"service cron onestop":    "",
 		"usermod -G staff -- ops": lockout,

@@ -102,6 +102,7 @@ func (t *Transaction) record(ctx context.Context, change host.Change) (err error
 
 	c := t.current
 	c.touched = c.touched || !change.IsOwn()
+	c.touchedAccess = c.touchedAccess || touchesAccess(change)
 	change.Document = c.Name
 
 	if change.Uncopied != "" {

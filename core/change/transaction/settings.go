@@ -12,7 +12,7 @@ import (
 // Settings are the flags of the commands that change a host.
 type Settings struct {
 	AllowLockout  bool   `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
-	ConfirmWithin string `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m"`
+	ConfirmWithin string `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m; 0 never does; by default, a change to sshd, a firewall or the network at an SSH terminal gets 5m"`
 	SkipRollout   bool   `flag:"skip-rollout" usage:"ignore spec.rollout, with its health checks and its rollback; for the first boot"`
 }
 
@@ -38,6 +38,7 @@ func (s Settings) Options(files *host.View, command string, dryRun bool) (o Opti
 		AllowLockout:      s.AllowLockout || within > 0, // the watchdog can restore access
 		OnlyUntilReverted: !s.AllowLockout,
 		ConfirmWithin:     within,
+		ConfirmAtTerminal: s.ConfirmWithin == "",
 		SkipRollout:       s.SkipRollout,
 	}, nil
 }

@@ -3,6 +3,7 @@ package transaction
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -37,8 +38,17 @@ type servers struct {
 	invalid string
 }
 
+// errRejected marks a lockout that sshd -t has found.
+var errRejected = &access.LockoutError{Reason: "sshd rejects its configuration"}
+
+// hasServer reports whether sshd is installed on a running host.
+func hasServer(env plugin.Env, tree *host.Tree) bool {
+	_, err := tree.Stat(access.SSHDProgram)
+	return err == nil && RunsServices(env, &tree.View)
+}
+
 func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s servers) {
-	if _, err := tree.Stat(access.SSHDProgram); err != nil || !RunsServices(env, &tree.View) {
+	if !hasServer(env, tree) {
 		return s
 	}
 
@@ -48,8 +58,8 @@ func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s server
 		s = readServerUnits(ctx, env.Run)
 	}
 
-	// systemd creates the directory for privilege separation when it starts the service.
-	_, err := env.Run.Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t"}, Query: true})
+	// A dry run cannot create the directory for privilege separation. sshd misses it only after all other checks.
+	_, err := access.WithPrivsepDir(env.Run).Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t"}, Query: true})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && !strings.Contains(exit.Stderr, "privilege separation directory") {
 		s.invalid = command.Diagnosed(err, exit.Stderr, "sshd -t").Error()
 	}
@@ -85,9 +95,9 @@ func (s servers) checkBecoming(after servers, sensitive bool) error {
 	case len(s.active) == 0:
 		return nil
 	case rejects && sensitive:
-		return &access.LockoutError{Reason: "no administrator could log in, because sshd rejects its configuration"}
+		return errRejected
 	case rejects:
-		return &access.LockoutError{Reason: "no administrator could log in, because sshd rejects its configuration: " + after.invalid}
+		return fmt.Errorf("%w: %s", errRejected, after.invalid)
 	case !after.known:
 		return nil
 	case len(after.active) == 0:

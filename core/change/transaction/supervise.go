@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/accounts/access"
@@ -14,8 +15,10 @@ import (
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
@@ -32,6 +35,9 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	}
 
 	effects := drift.EffectsOf(ctx, steps)
+	t.anticipateEffects(c.Document, effects)
+	t.warnIfBlind(c, effects)
+
 	err := t.guard.foresee(ctx, effects, t.DryRun)
 
 	switch {
@@ -40,7 +46,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 			t.env.Note(c.Name, err.Error())
 		}
 	case errors.Is(err, errForGood) && t.OnlyUntilReverted && !c.AllowLockout:
-		return fmt.Errorf("%w; to go ahead, use --allow-lockout", err)
+		return fmt.Errorf("%w\nto go ahead, use --allow-lockout", err)
 	case err != nil && t.guards(c):
 		return t.WithRemedy(err)
 	case err != nil:
@@ -52,9 +58,31 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	if !t.DryRun {
 		t.current = c
 		t.noteRunning(ctx, c)
+		c.restarted = c.restarted || slices.ContainsFunc(steps, restartsAtOnce)
 	}
 
 	return nil
+}
+
+// restartsAtOnce reports whether a step restarts units between the resources, and not after all of them.
+func restartsAtOnce(s drift.Step) bool {
+	return !s.Deferred && !s.Internal && slices.ContainsFunc(s.Writes, drift.Path{restart.Field}.Covers)
+}
+
+// warnIfBlind says that the guard cannot protect a change to a running sshd, if it knows no administrator.
+func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
+	isOfLogins := func(e drift.Effect) bool { return strings.Contains(e.Path, "/sshd_config") }
+
+	if c.touched || !slices.ContainsFunc(effects, isOfLogins) || !hasServer(t.env, t.tree) {
+		return
+	}
+
+	defer t.guard.forget()
+
+	if len(t.guard.read(host.NewDraft(&t.tree.View)).Administrators()) == 0 {
+		t.env.Note(c.Name, "cannot check whether an administrator can still log in, because none has a local key or password, "+
+			"as with SSH certificates: try a new login before you close this one")
+	}
 }
 
 // warnOfFinalSteps says beforehand what cannot be undone.
@@ -66,6 +94,10 @@ func (t *Transaction) warnOfFinalSteps(c *change, steps []drift.Step, effects []
 	}
 
 	for _, e := range effects {
+		if t.ConfirmWithin > 0 && e.Package != "" {
+			t.env.Note(c.Name, "--confirm-within cannot revert this step: remove package "+e.Package)
+		}
+
 		losesContent := e.Absent || e.Content != nil || e.Link != ""
 		if !t.DryRun || !losesContent {
 			continue
@@ -95,7 +127,9 @@ func (t *Transaction) warnOfSize(c *change, path string, size int64) {
 // CheckIdle keeps a command from building on a change that may yet be rolled back.
 func (t *Transaction) CheckIdle() error {
 	switch {
-	case t.Agent, t.DryRun, !Booted(&t.tree.View): // no watchdog runs in an image
+	case t.DryRun && (t.Undoes != 0 || t.env.UID != 0): // only root can see a watchdog
+		return nil
+	case t.Agent, !Booted(&t.tree.View): // no watchdog runs in an image
 		return nil
 	case t.confirmation != nil:
 		return t.confirmation.checkPending()
@@ -109,12 +143,14 @@ func (t *Transaction) CheckIdle() error {
 // WithRemedy adds a hint on how to override the lockout guard to an error from that guard.
 func (t *Transaction) WithRemedy(lockout error) error {
 	switch {
+	case errors.Is(lockout, errRejected): // nobody wants to go ahead with a typo
+		return lockout
 	case t.Agent:
 		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)
 	case runsRC(t.env, &t.tree.View): // it has no watchdog
-		return fmt.Errorf("%w; to go ahead, use --allow-lockout", lockout)
+		return fmt.Errorf("%w\nto go ahead, use --allow-lockout", lockout)
 	default:
-		return fmt.Errorf("%w; to go ahead, use --confirm-within or --allow-lockout", lockout)
+		return fmt.Errorf("%w\nto go ahead, use --confirm-within or --allow-lockout", lockout)
 	}
 }
 
@@ -122,8 +158,9 @@ func (t *Transaction) WithRemedy(lockout error) error {
 func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
 
 // Supervise implements drift.Supervisor. If part has ended the administrators' access in a way that could not be
-// foreseen, such as by a command, it rolls back all changes of the document.
-func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func()) (reverted bool, err error) {
+// foreseen, such as by a command, it rolls back all changes of the document. So it does if part fails after a change
+// to access, whose other half may be missing.
+func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func() error) (reverted bool, err error) {
 	t.current = t.changes[target.ID()]
 	defer func() { t.current = nil }()
 
@@ -132,7 +169,7 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 		t.guard.remember(ctx)
 	}
 
-	part()
+	failure := part()
 
 	c := t.current
 	if c == nil {
@@ -159,6 +196,10 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	clear(c.preserved)
 
 	if lockout == nil || !t.guards(c) {
+		if t.mustNotStayHalfway(c, failure) {
+			return t.rollBack(ctx, c, before.servers(), errors.Join(failure, err))
+		}
+
 		return false, err
 	}
 
@@ -173,6 +214,19 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	}
 
 	return reverted, err
+}
+
+// mustNotStayHalfway reports whether a failure has to be rolled back here, although the document does not ask for that.
+func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
+	waits := errors.As(failure, new(*drift.Wait)) || errors.As(failure, new(*handler.RebootRequiredError))
+	resumes := t.Agent && errors.Is(failure, context.Canceled)
+
+	if failure == nil || waits || resumes || t.Watchdog != nil {
+		return false
+	}
+
+	// To roll back a repair would bring back the drift, such as a key that someone has planted.
+	return (c.touchedAccess && !c.Repair) || errors.Is(failure, revert.ErrUnconfigured)
 }
 
 // rollBack reverts the changes of a document in this process, and adds the outcome to their cause. active are
@@ -193,13 +247,15 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	options := revert.Options{
 		Tree:            t.tree,
 		Run:             t.env.Run,
+		Handlers:        t.env.Handlers,
+		Root:            t.env.Root,
 		Mode:            revert.Rollback,
 		Recorder:        t.writer,
 		OnlyOverwritten: true,
 		Sensitive:       c.HidesOutput(),
 	}
 
-	plan := revert.New(options, records)
+	plan := revert.New(ctx, options, records)
 
 	// A script may have retired the administrators that the rollback would fall back on.
 	if err := access.CheckDraft(&t.tree.View, plan.Draft(), t.env.Now()); IsLockout(err) {
@@ -237,6 +293,10 @@ func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 
 // Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the undo command.
 func (t *Transaction) Conclude(target drift.Target, err error) error {
+	if err == nil && !t.Agent && !t.DryRun {
+		t.succeeded = append(t.succeeded, target.ID())
+	}
+
 	c := t.changes[target.ID()]
 	if err != nil && !t.Agent {
 		c = t.changeOf(target)
@@ -264,7 +324,7 @@ func (t *Transaction) Conclude(target drift.Target, err error) error {
 	}
 
 	if hint := t.undoHint(c.Document); hint != "" {
-		return fmt.Errorf("%w; %s", err, hint)
+		return fmt.Errorf("%w\n%s", err, hint)
 	}
 
 	return err

@@ -14,6 +14,7 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/tlspu/keel/core/change/history"
@@ -45,6 +46,8 @@ type Options struct {
 	OnlyUntilReverted bool
 	// ConfirmWithin, unless it is 0, has all changes reverted if keel confirm does not follow in that time.
 	ConfirmWithin time.Duration
+	// ConfirmAtTerminal sets ConfirmWithin for a change to remote access at an SSH terminal.
+	ConfirmAtTerminal bool
 	// SkipRollout applies a document without its health checks.
 	SkipRollout bool
 }
@@ -58,6 +61,8 @@ type Transaction struct {
 	env   plugin.Env
 	tree  *host.Tree
 	store *history.Store
+
+	atRemoteTerminal func() bool
 
 	pass
 	watchdogLog *host.UndoLog
@@ -75,6 +80,7 @@ type pass struct {
 	documents []*history.Document
 	current   *change // nil outside Supervise, and before Admit
 	latest    map[string]history.Version
+	succeeded []string // the names of documents, with or without a change
 }
 
 // A change is the part of one document in a Transaction.
@@ -90,6 +96,8 @@ type change struct {
 	// touched is set after a change that is not to Keel's own files, and restarted once its units may have read it.
 	touched   bool
 	restarted bool
+	// touchedAccess is set after a change to sshd, a firewall, the network, SSH keys or the rules of sudo.
+	touchedAccess bool
 }
 
 // A pausedChange had ended the administrators' access.
@@ -106,6 +114,7 @@ func New(env plugin.Env, tree *host.Tree, o Options) *Transaction {
 	}
 
 	t := &Transaction{Options: o, env: env, tree: tree, store: history.Open(tree), paused: map[string]pausedChange{}}
+	t.atRemoteTerminal = sync.OnceValue(t.isRemoteTerminal)
 	t.watchWith(o.Watchdog)
 
 	return t
@@ -152,7 +161,9 @@ func (t *Transaction) begin() {
 		Undoes:  t.Undoes,
 	}
 
-	t.pass = pass{writer: t.store.Write(entry), guard: newGuard(t.env, t.tree), changes: map[string]*change{}}
+	t.writer = t.store.Write(entry)
+	t.guard = newGuard(t.env, t.tree)
+	t.changes = map[string]*change{}
 
 	if !t.DryRun {
 		t.latest = t.store.Latest()
@@ -250,6 +261,15 @@ type Summary struct {
 	ConfirmWithin string `json:"confirm_within,omitempty"`
 }
 
+// Recorded returns the line that names the change, or "".
+func (s Summary) Recorded() string {
+	if s.Number == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("recorded as change %d\n", s.Number)
+}
+
 // Notice returns the lines that ask for a confirmation, or "".
 func (s Summary) Notice() string {
 	if s.ConfirmWithin == "" {
@@ -265,11 +285,15 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	finished := t.pass
 	t.pass = pass{}
 
+	ctx = context.WithoutCancel(ctx)
+
+	if len(finished.succeeded) > 0 {
+		defer func() { _ = t.store.Resolve(ctx, finished.succeeded) }() // keel status would only report too much
+	}
+
 	if finished.writer == nil {
 		return s, nil
 	}
-
-	ctx = context.WithoutCancel(ctx)
 
 	for _, d := range finished.documents {
 		d.Result = cmp.Or(d.Result, history.Interrupted)
@@ -281,6 +305,9 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	}
 
 	s.Number = finished.writer.Number
+	if s.Number == 0 && !t.Agent && !t.DryRun {
+		t.noteAttempt(ctx, finished.documents)
+	}
 
 	if finished.confirmation == nil {
 		return s, err
@@ -294,6 +321,23 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	s.ConfirmWithin = t.ConfirmWithin.String()
 
 	return s, errors.Join(err, finished.confirmation.start(ctx))
+}
+
+// noteAttempt tells the history about an undo or a failed command that has left no entry.
+func (t *Transaction) noteAttempt(ctx context.Context, documents []*history.Document) {
+	at := slices.IndexFunc(documents, func(d *history.Document) bool { return d.Result != history.Applied || t.Undoes != 0 })
+	if at >= 0 {
+		_ = t.store.NoteAttempt(ctx, cmp.Or(t.Undoes, documents[at].RetryOf)) // without a history, keel undo fails too
+	}
+}
+
+// NoteRefusal tells the history of the host at root about a command that has failed before it had a target to run,
+// as with an invalid document. keel undo then does not take the change before it for the newest attempt.
+func NoteRefusal(ctx context.Context, root string) {
+	if tree, err := host.OpenTree(root); err == nil {
+		_ = history.Open(tree).NoteAttempt(ctx, 0) // who cannot write the history cannot undo either
+		_ = tree.Close()                           // all writes are synced
+	}
 }
 
 // FinishPass is Finish for an agent, which logs the outcome.

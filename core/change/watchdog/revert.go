@@ -218,6 +218,9 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	options := revert.Options{
 		Tree:            r.tree,
 		Run:             r.run,
+		Handlers:        r.handlers,
+		Root:            r.root,
+		HasUnits:        len(r.update.Units.All()) > 0,
 		Mode:            revert.Rollback,
 		Recorder:        entry,
 		OnlyOverwritten: !r.update.Late,
@@ -227,7 +230,7 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 		options.Mode = revert.KeepLater
 	}
 
-	plan := revert.New(options, records)
+	plan := revert.New(ctx, options, records)
 
 	switch err := r.guard(plan); {
 	case err != nil:

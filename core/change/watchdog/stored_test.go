@@ -96,6 +96,7 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Deferred:     true,
 		Irreversible: "a command",
 		Account:      &account,
+		Reversal:     &host.Reversal{Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
 
 		Number:   1,
 		Document: "motd",

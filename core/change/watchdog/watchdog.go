@@ -27,6 +27,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/service/rcd"
@@ -154,11 +155,14 @@ type Watchdog struct {
 	run  command.Runner
 	now  func() time.Time
 	name string
+
+	root     string
+	handlers *plugin.Registry[handler.Handler]
 }
 
 // Open returns Apply, Confirm, or the watchdog in the subdirectory name of Dir.
 func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
-	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name}
+	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name, root: env.Root, handlers: env.Handlers}
 }
 
 // Name returns the name that was passed to Open.

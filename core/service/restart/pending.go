@@ -28,6 +28,9 @@ const (
 // Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
 // edited its configuration. It survives SIGKILL between any two steps, because the next run resumes from the journal.
 type Pending struct {
+	// UnitsMayChange, if set, reports whether an earlier step of a dry run could add or start a unit.
+	UnitsMayChange func() bool
+
 	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
 	Journal    Journal
 	Run        command.Runner
@@ -284,6 +287,7 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 
 		reload := i >= len(units.Restart)
 		switch {
+		case p.UnitsMayChange != nil && p.UnitsMayChange():
 		case s.LoadState == "masked" && !s.Down():
 			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
 		case s.LoadState == "not-found":

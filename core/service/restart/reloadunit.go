@@ -89,7 +89,7 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	}
 
 	if errors.As(err, new(*command.ExitError)) {
-		return errors.Join(err, p.checkDown(ctx, name))
+		return errors.Join(p.Verifier.ExplainReload(ctx, p.manager(), name, err), p.checkDown(ctx, name))
 	}
 	if err != nil {
 		return err

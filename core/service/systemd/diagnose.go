@@ -90,6 +90,45 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 	return failure
 }
 
+// ExplainReload replaces the error of a failed reload with what the unit has logged since that began, if anything.
+func (v Verifier) ExplainReload(ctx context.Context, m Manager, unit string, failure error) error {
+	c, hasJournal := m.(Client)
+	if !hasJournal || (v.Sensitive != nil && v.Sensitive(unit)) {
+		return failure
+	}
+
+	_ = (Verifier{}).Pause(ctx)        // journald may lag behind
+	entries, _ := c.journal(ctx, unit) // the journal is optional
+
+	var log []string
+
+	for _, entry := range entries {
+		if len(log) == maxLogLines || (entry.Unit != "" && strings.HasPrefix(entry.Message, "Reloading")) {
+			break
+		}
+
+		if entry.Unit == "" {
+			log = append(log, logLine(entry.Message))
+		}
+	}
+
+	if log == nil {
+		return failure
+	}
+
+	return &reloadError{log: log, failure: failure}
+}
+
+// A reloadError has the log of a unit, newest first, in the place of systemctl's "Job failed".
+type reloadError struct {
+	log     []string
+	failure error
+}
+
+func (e *reloadError) Error() string { return "reload failed: " + strings.Join(e.log, "; earlier: ") }
+
+func (e *reloadError) Unwrap() error { return e.failure }
+
 // journalEntry is one record of journalctl --output=json; see systemd.journal-fields(7).
 type journalEntry struct {
 	Message    string `json:"MESSAGE"`

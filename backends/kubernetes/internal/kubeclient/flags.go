@@ -29,6 +29,12 @@ func (f Flags) Config() (*rest.Config, error) {
 	return config, err
 }
 
+// IsConfigured reports whether the environment points to a cluster without any flag, even if that is of no use.
+func IsConfigured() bool {
+	_, err := Flags{}.loader().ClientConfig()
+	return !clientcmd.IsEmptyConfig(err) || os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != ""
+}
+
 // Pinned returns flags that select the same cluster in another shell, and after kubectl config use-context.
 // A $KUBECONFIG with several files has no flag.
 func (f Flags) Pinned() Flags {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	apidoc "github.com/tlspu/keel/api/document"
@@ -21,6 +22,7 @@ type Comparison struct {
 	Quiet    bool
 	fields   []*field
 	texts    []sectionText
+	itemized []itemized
 	codes    []int // exit codes of failed documents
 	errors   []string
 	Warnings *WarningList
@@ -39,6 +41,8 @@ type field struct {
 	Note     string        `json:"note"`
 	Hint     string        `json:"hint,omitempty"`
 	Kind     string        `json:"kind,omitempty"` // why it is unknown: "permission"
+
+	isItemized bool
 }
 
 // sectionText is the text diff of one target. fields is the number of report lines that
@@ -240,7 +244,19 @@ func (c *Comparison) text(w io.Writer) error {
 	b := bufio.NewWriterSize(w, 32<<10) // Flush reports any error
 	texts := c.texts
 
+	n := c.counts()
+	summary := c.printItemized(b, p, colors)
+
+	if c.itemized == nil || slices.ContainsFunc(c.fields, func(f *field) bool { return !f.isItemized }) {
+		summary = fmt.Sprintf("%d same, %d drift, %d unknown, %d not declared, %d not compared",
+			n.Same, n.Drift, n.Unknown, n.NotDeclared, n.NotCompared)
+	}
+
 	for i, f := range c.fields {
+		if f.isItemized {
+			continue
+		}
+
 		status := p.Paint(colors[f.Status], string(f.Status))
 		_, _ = b.WriteString(apidoc.Printable(f.Field) + ": " + status + " (" + apidoc.Printable(f.detail()) + ")\n")
 
@@ -250,7 +266,6 @@ func (c *Comparison) text(w io.Writer) error {
 		}
 	}
 
-	n := c.counts()
 	state := "no drift"
 	switch {
 	case n.Drift > 0:
@@ -261,8 +276,7 @@ func (c *Comparison) text(w io.Writer) error {
 		state = "no drift, but not every document could be compared"
 	}
 
-	_, _ = fmt.Fprintf(b, "diff: %d same, %d drift, %d unknown, %d not declared, %d not compared; %s\n",
-		n.Same, n.Drift, n.Unknown, n.NotDeclared, n.NotCompared, state)
+	_, _ = fmt.Fprintf(b, "diff: %s; %s\n", summary, state)
 
 	return b.Flush()
 }

@@ -13,39 +13,52 @@ const maxShownLines = 40 // without --verbose
 
 // TextSettings holds the flags that control text diffs.
 type TextSettings struct {
-	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines"`
+	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines; diff also lists equal fields and hashes"`
 }
 
-// TextDiff returns a unified diff for each resource whose first field drifted, or the reason
-// why the diff is withheld. It returns "" for other targets.
-func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Result) string {
+// Diffs has unified diffs, or the reasons why they are withheld, by the path of the field that they stand for.
+type Diffs map[string]string
+
+// Diffs returns a diff for each resource of a target whose first field has drifted.
+func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result) Diffs {
 	if r.Before.Count(drift.Drift) == 0 {
-		return ""
+		return nil
 	}
 
-	return s.declaredTexts(ctx, t, r) + report.PlannedTexts(r)
-}
-
-func (s TextSettings) declaredTexts(ctx context.Context, t drift.Target, r drift.Result) string {
 	texts := drift.TextsOf(ctx, t)
-	if texts.Parts == nil && r.Before[0].Verdict == drift.Drift {
-		return s.format(texts)
+	if first := r.Before[0]; texts.Parts == nil && first.Verdict == drift.Drift {
+		return Diffs{first.Path.String(): s.format(texts)}
 	}
 
-	var all strings.Builder
+	diffs := Diffs{}
+
 	for _, f := range r.Before {
 		if len(f.Path) == 0 {
 			continue
 		}
 
 		if part, ok := texts.Parts[f.Path[0]]; ok && f.Verdict == drift.Drift {
-			all.WriteString(s.format(part))
+			diffs[f.Path.String()] = s.format(part)
 		}
 
 		delete(texts.Parts, f.Path[0])
 	}
 
-	return all.String()
+	return diffs
+}
+
+// Text returns the diffs in the order of their fields, and then those of the planned steps.
+func (d Diffs) Text(r drift.Result) string {
+	if d == nil {
+		return ""
+	}
+
+	var all strings.Builder
+	for _, f := range r.Before {
+		all.WriteString(d[f.Path.String()])
+	}
+
+	return all.String() + report.PlannedTexts(r)
 }
 
 func (s TextSettings) format(texts drift.Texts) string {

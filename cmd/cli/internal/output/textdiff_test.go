@@ -39,10 +39,10 @@ func TestText_differences(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := textTarget{texts: drift.Texts{Name: "/f", Observed: []byte(tt.observed), Declared: []byte(tt.declared)}}
-			if diff := cmp.Diff(tt.want, TextSettings{}.TextDiff(t.Context(), p, drifted)); diff != "" {
+			if diff := cmp.Diff(tt.want, TextSettings{}.Diffs(t.Context(), p, drifted).Text(drifted)); diff != "" {
 				t.Error(diff)
 			}
-			if got := (TextSettings{}).TextDiff(t.Context(), p, drift.Result{Before: drift.Report{{Verdict: drift.Same}}}); got != "" {
+			if got := (TextSettings{}).Diffs(t.Context(), p, drift.Result{Before: drift.Report{{Verdict: drift.Same}}}).Text(drift.Result{Before: drift.Report{{Verdict: drift.Same}}}); got != "" {
 				t.Errorf("without drift it shows %q", got)
 			}
 		})
@@ -55,7 +55,7 @@ func TestText_ofAnIgnoredField(t *testing.T) {
 		{Path: drift.Path{"content"}, Verdict: drift.Drift}, {Path: drift.Path{"mode"}, Verdict: drift.Drift},
 	}})
 	p := textTarget{texts: drift.Texts{Name: "/f", Declared: []byte("a\n")}}
-	if got := (TextSettings{}).TextDiff(t.Context(), p, r); got != "" {
+	if got := (TextSettings{}).Diffs(t.Context(), p, r).Text(r); got != "" {
 		t.Errorf("it shows %q", got)
 	}
 }
@@ -63,7 +63,7 @@ func TestText_ofAnIgnoredField(t *testing.T) {
 func TestText_isShortUnlessVerbose(t *testing.T) {
 	drifted := drift.Result{Before: drift.Report{{Verdict: drift.Drift}}}
 	p := textTarget{texts: drift.Texts{Name: "/f", Declared: bytes.Repeat([]byte("x\n"), 100)}}
-	short, whole := TextSettings{}.TextDiff(t.Context(), p, drifted), TextSettings{Verbose: true}.TextDiff(t.Context(), p, drifted)
+	short, whole := TextSettings{}.Diffs(t.Context(), p, drifted).Text(drifted), TextSettings{Verbose: true}.Diffs(t.Context(), p, drifted).Text(drifted)
 	if n := strings.Count(whole, "\n"); n != 103 {
 		t.Errorf("%d lines with --verbose, want 103", n)
 	}

@@ -102,4 +102,4 @@ spec:
   reload: ['{{ if eq .OS.ID "debian" "ubuntu" }}ssh{{ else }}sshd{{ end }}.service']
   rollout:
     healthChecks:
-      - mkdir -p -m 755 /run/sshd; sshd -t
+      - sshd -t

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// publicPorts is the target that reports the public ports which ufw closes. It has no field if there are none.
+// publicPorts is the target that reports the public ports which ufw or firewalld closes. It has no field if
+// there are none.
 type publicPorts struct {
 	host      observe.Inspector
 	selection *manifest.Selection
@@ -27,6 +28,7 @@ func (t publicPorts) Observe(ctx context.Context) (declared, observed drift.Stat
 
 	ruleset, _ := firewall.Render(h.Spec, t.selection, nil)
 	closed, problem := ruleset.ClosedByUFW(ctx, h)
+	closedInZone, zone, zoneProblem := ruleset.ClosedByFirewalld(ctx, h)
 	field := drift.Field{Path: drift.Path{"firewall", "public_ports"}}
 
 	switch {
@@ -35,6 +37,12 @@ func (t publicPorts) Observe(ctx context.Context) (declared, observed drift.Stat
 	case len(closed) > 0:
 		field.Value = "closed by ufw"
 		field.Note = "run ufw allow " + strings.Join(closed, "; ufw allow ")
+	case zoneProblem != nil:
+		field.Value = *zoneProblem
+	case len(closedInZone) > 0:
+		field.Value = "closed by firewalld"
+		field.Note = "run firewall-cmd --permanent --zone=" + zone + " --add-port=" + strings.Join(closedInZone, " --add-port=") +
+			"; firewall-cmd --reload"
 	default:
 		return nil, nil, ctx.Err()
 	}

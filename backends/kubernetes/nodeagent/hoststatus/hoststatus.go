@@ -1,0 +1,200 @@
+// Package hoststatus implements keel status for one server. It reads what commands and the directory agent have
+// recorded there, and compares nothing: keel diff does that.
+package hoststatus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/ui"
+)
+
+type settings struct {
+	Root     string `flag:"root" usage:"root directory of the host"`
+	AgentDir string `flag:"agent-state-dir" usage:"the node agent's --state-dir, inside the root"`
+	ui.Options
+}
+
+// Host implements plugin.HostSettings.
+func (s *settings) Host() (root, execMode string) { return s.Root, "" }
+
+// Command returns keel status for one server.
+func Command() plugin.Command {
+	c := ui.StatusCommand()
+
+	c.Settings = func() any {
+		return &settings{Root: "/", AgentDir: nodeconfig.AgentState, Options: ui.Options{Output: "text"}}
+	}
+	c.Run = func(ctx context.Context, env plugin.Env, flags any) error { return run(ctx, env, flags.(*settings)) }
+
+	return c
+}
+
+func run(ctx context.Context, env plugin.Env, s *settings) error {
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return report.Exitf(report.ExitUnreadable, "%w", err)
+	}
+	defer tree.Close() //nolint:errcheck // nothing was written
+
+	found := survey{env: env, tree: tree}
+
+	switch err := errors.Join(found.changes(), found.restarts(ctx), found.reboot(), found.agent(s.AgentDir)); {
+	case errors.Is(err, fs.ErrPermission):
+		return report.Exitf(report.ExitNeedsRoot, "only root can read the state of this host: run keel as root")
+	case err != nil:
+		return report.Exitf(report.ExitUnreadable, "%w", err)
+	}
+
+	return ui.PrintProblems(env, s.Options, "this host", found.problems)
+}
+
+// A survey collects the problems of a host.
+type survey struct {
+	env      plugin.Env
+	tree     *host.Tree
+	problems []ui.Problem
+}
+
+func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy) {
+	s.problems = append(s.problems, ui.Problem{State: state, Title: title, Cause: cause, Remedies: remedies})
+}
+
+// keel returns a remedy that runs a command of Keel on the same root.
+func (s *survey) keel(purpose string, args ...string) ui.Remedy {
+	if s.env.Root != "/" {
+		args = append(args, "--root", s.env.Root)
+	}
+
+	return ui.Remedy{Purpose: purpose, Command: "keel " + ui.Shell(args...)}
+}
+
+// changes looks at the latest change of each document.
+func (s *survey) changes() error {
+	store := history.Open(s.tree)
+
+	unresolved, err := store.Unresolved()
+	if err != nil {
+		return err
+	}
+
+	seen := map[string]bool{}
+
+	for e, err := range store.All() {
+		if err != nil {
+			return err
+		}
+
+		isNewest := len(seen) == 0
+
+		for _, d := range e.Documents {
+			// After a rollback the host is in order, so the next change ends the report.
+			isOver := d.Result == history.RolledBack && (!isNewest || strings.HasPrefix(d.Error, history.UndoneByHand))
+
+			if !seen[d.Name] && !isOver && !e.Agent {
+				s.change(e.Number, d, slices.Contains(unresolved, d.Name))
+			}
+
+			seen[d.Name] = true
+		}
+	}
+
+	return nil
+}
+
+func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
+	title := fmt.Sprintf("Change %d of %s: %s", number, d.Name, d.State())
+	show := s.keel("See what it did", "history", strconv.Itoa(number))
+	undo := s.keel("Undo it", "undo", strconv.Itoa(number))
+
+	switch {
+	case d.Watchdog == watchdog.Confirm && d.Result.InEffect():
+		confirm := ui.Remedy{Purpose: "Keep it, from a new SSH connection", Command: "keel confirm"}
+		s.add(ui.Pending, title, "It is reverted unless it is confirmed in time.", confirm, undo)
+	case d.Result == history.Running, d.State() == history.Unconfirmed:
+		s.add(ui.Pending, title, "", show)
+	case d.Result == history.Interrupted:
+		s.add(ui.Failed, title, "Apply the document again to complete it.", show, undo)
+	case isUnresolved && d.Result == history.RolledBack:
+		s.add(ui.Warning, title, d.Error, show)
+	case isUnresolved && d.Result.WentWrong():
+		s.add(ui.Failed, title, d.Error, show, undo)
+	}
+}
+
+func (s *survey) restarts(ctx context.Context) error {
+	journals, err := restart.List(ctx, s.tree, nodeconfig.JournalDir, nodeconfig.Suffix)
+
+	for _, journal := range journals {
+		err = errors.Join(err, journal.Err)
+
+		units := cmp.Or(strings.Join(journal.Record.Names(), ", "), "systemd")
+		cause := units + " may not have read the change. The next apply takes care of that."
+		s.add(ui.Pending, "Restart pending for "+journal.Name, cause, s.keel("List the restarts", "node", "restarts"))
+	}
+
+	return err
+}
+
+func (s *survey) reboot() error {
+	const sentinel = "/run/reboot-required"
+
+	_, err := s.tree.Lstat(sentinel)
+	if host.IsMissing(err) {
+		return nil
+	}
+
+	s.add(ui.Pending, "Reboot required", "A package has created "+sentinel+".", ui.Remedy{Purpose: "Reboot", Command: "reboot"})
+
+	return err
+}
+
+// agent looks at the status files of keel node-agent --source=dir.
+func (s *survey) agent(dir string) error {
+	files, err := s.tree.List(dir)
+	if host.IsMissing(err) {
+		return nil
+	}
+
+	for _, base := range files {
+		name, isStatus := strings.CutSuffix(base, nodeconfig.Suffix)
+		if !isStatus {
+			continue
+		}
+
+		var status v1alpha1.NodeStatus
+		if err := file.Format().Load(s.tree, path.Join(dir, base), &status); err != nil {
+			return err
+		}
+
+		title := fmt.Sprintf("Agent's run of %s: %s", name, status.Reason)
+		log := ui.Remedy{Purpose: "Read the agent's log", Command: "journalctl -u keel-node-agent"}
+
+		switch {
+		case status.Reason == v1alpha1.ReasonWaiting, status.Reason == v1alpha1.ReasonRebootRequired:
+			s.add(ui.Pending, title, status.Message, log)
+		case status.Reason == v1alpha1.ReasonDrifted:
+			s.add(ui.Warning, title, status.Message, log)
+		case status.LastResult == v1alpha1.Error:
+			s.add(ui.Failed, title, status.Message, log)
+		}
+	}
+
+	return err
+}

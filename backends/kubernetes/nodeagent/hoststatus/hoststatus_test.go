@@ -1,0 +1,70 @@
+package hoststatus
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/watchdog"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+func TestStatus(t *testing.T) {
+	const agentFile = nodeconfig.AgentState + "/a.json"
+
+	var (
+		failed     = history.Document{Name: "a", Result: history.Failed, Error: "typo"}
+		rolledBack = history.Document{Name: "a", Result: history.RolledBack}
+		other      = history.Document{Name: "b", Result: history.Applied}
+	)
+
+	for name, tt := range map[string]struct {
+		changes       []history.Document
+		resolved      []string
+		file, content string
+		want          string
+		wantCode      int
+	}{
+		"a new host":        {want: "no problems"},
+		"failed":            {changes: []history.Document{failed, other}, want: "keel undo 1", wantCode: 14},
+		"in sync since":     {changes: []history.Document{failed}, resolved: []string{"a"}},
+		"rolled back":       {changes: []history.Document{rolledBack}, want: "rolled back", wantCode: 14},
+		"an older rollback": {changes: []history.Document{rolledBack, other}},
+		"unconfirmed": {
+			changes: []history.Document{{Name: "a", Result: history.Applied, Watchdog: watchdog.Confirm}},
+			want:    "keel confirm", wantCode: 13,
+		},
+		"a reboot":            {file: "/run/reboot-required", want: "Reboot", wantCode: 13},
+		"the agent fails":     {file: agentFile, content: `{"formatVersion":1,"lastResult":"error","message":"typo"}`, want: "typo", wantCode: 14},
+		"an unreadable state": {file: agentFile, content: "{", wantCode: 2},
+	} {
+		h := hosttest.New(t)
+		store := history.Open(h.Tree)
+
+		for _, d := range tt.changes {
+			w := store.Write(history.Entry{})
+			h.Must(w.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Document: d.Name, Irreversible: "x"}}))
+			h.Must(w.Close(t.Context(), &d))
+		}
+
+		if h.Must(store.Resolve(t.Context(), tt.resolved)); tt.file != "" {
+			h.Write(tt.file, tt.content)
+		}
+
+		var out strings.Builder
+
+		env := h.Env()
+		env.Out = &out
+
+		exit := new(report.ExitError)
+		err := Command().Run(t.Context(), env, Command().Settings())
+
+		if errors.As(err, &exit); exit.Code != tt.wantCode || !strings.Contains(out.String(), tt.want) {
+			t.Errorf("%s: got %v and:\n%s", name, err, &out)
+		}
+	}
+}

@@ -1,0 +1,205 @@
+package revert
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// handlerOf returns the handler that a record names, as the interface T.
+func handlerOf[T any](p *Plan, r *host.UndoRecord) (T, error) {
+	h, _ := p.Handlers.Lookup(r.Reversal.Handler) // nil is no T
+
+	capable, ok := h.(T)
+	if !ok {
+		return capable, fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
+	}
+
+	return capable, nil
+}
+
+// call returns a handler's access to the host for an action.
+func (p *Plan) call(ctx context.Context, a *Action) handler.Call {
+	spec := handler.Spec{ID: a.Record.Document, Subject: a.Object, WithholdOutput: p.Sensitive || a.Record.Secret}
+
+	return handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
+}
+
+// validate runs the validate command of a file on the text that it is about to get. A rollback must not depend on a
+// program, and the original configuration of a package that goes away does not have to work.
+func (p *Plan) validate(ctx context.Context, a *Action) error {
+	r := a.Record
+
+	hasValidator := r.Reversal != nil && r.Reversal.Validator != "" && a.File.WantText != nil
+	losesProgram := !a.File.merges && slices.ContainsFunc(p.actions, func(other *Action) bool {
+		return other.Record.Document == r.Document && other.Verb == Remove && other.objects != nil
+	})
+
+	if !hasValidator || losesProgram || p.Mode != KeepLater {
+		return nil
+	}
+
+	checker, err := handlerOf[handler.Checker](p, r)
+	if err != nil {
+		return err
+	}
+
+	err = p.Tree.Check(ctx, path.Base(a.Object), bytes.NewReader(a.File.WantText), func(ctx context.Context, copied string) error {
+		return checker.Check(ctx, p.call(ctx, a), r.Reversal.Validator, copied)
+	})
+	if err != nil {
+		return fmt.Errorf("restore %s: %w; keel undo --force skips this check", a.Object, err)
+	}
+
+	return nil
+}
+
+// A restorer returns objects that are not files, such as packages, to an earlier state.
+type restorer interface {
+	handler.Handler
+	handler.Restorer
+}
+
+// An object is one of those, with the state to which it returns.
+type object struct {
+	id    handler.Claim
+	state handler.ObjectState
+	// isMissing is set if it does not exist now.
+	isMissing bool
+}
+
+func statesOf(objects []object) (states []handler.ObjectState) {
+	for _, o := range objects {
+		states = append(states, o.state)
+	}
+
+	return states
+}
+
+func labelOf(objects []object) string {
+	var labels []string
+	for _, o := range objects {
+		labels = append(labels, o.id.String())
+	}
+
+	return handler.Listed(labels)
+}
+
+// decideObjects asks a handler which of its objects can go back, as pruning does.
+func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
+	a.Object = a.Record.Subject
+
+	h, err := handlerOf[restorer](p, a.Record)
+	if err != nil {
+		return err
+	}
+
+	request := p.call(ctx, a).Request
+
+	changed, err := a.changedObjects(ctx, h, request)
+	if err != nil || len(changed) == 0 {
+		return err
+	}
+
+	for _, o := range changed {
+		if reason := p.objection(o); reason != "" {
+			a.Reason = o.id.String() + " stays as it is, because " + reason
+		} else {
+			a.objects = append(a.objects, o)
+		}
+	}
+
+	if a.objects == nil {
+		a.Object = labelOf(changed)
+		a.decline(Keep, p.objection(changed[0]))
+
+		return nil
+	}
+
+	a.Object = labelOf(a.objects)
+	a.Partial = a.Reason != ""
+	a.Verb = Restore
+
+	if !slices.ContainsFunc(a.objects, func(o object) bool { return !o.state.Absent() }) {
+		a.Verb = Remove
+	}
+
+	if previewer, ok := h.(handler.PrunePreviewer); ok {
+		_, err = previewer.PreviewPrune(ctx, request, statesOf(a.objects))
+	}
+
+	if kept, ok := errors.AsType[*handler.KeptError](err); ok {
+		a.decline(Keep, kept.Reason)
+		return nil
+	}
+
+	return err
+}
+
+// objection returns why an object must not go back, or "".
+func (p *Plan) objection(o object) string {
+	switch {
+	case o.isMissing && p.Mode == Rollback:
+		return "a rollback installs nothing"
+	case o.state.Absent() && p.Mode == KeepLater && p.Needed != nil:
+		return p.Needed(&host.UndoRecord{Subject: o.id.String()})
+	default:
+		return ""
+	}
+}
+
+// changedObjects returns the objects of an action that differ from their oldest recorded state.
+func (a *Action) changedObjects(ctx context.Context, h restorer, request handler.Request) (changed []object, _ error) {
+	seen := map[handler.Claim]bool{}
+
+	for _, r := range append([]*host.UndoRecord{a.Record}, a.later...) {
+		for _, state := range r.Reversal.Objects {
+			request.Params = state
+
+			now, err := h.Capture(ctx, request)
+			if err != nil {
+				return nil, err
+			}
+
+			for _, described := range handler.Describe(h, state).Objects {
+				if !seen[described.ID] && !maps.Equal(now, state) {
+					changed = append(changed, object{id: described.ID, state: state, isMissing: now.Absent()})
+				}
+
+				seen[described.ID] = true
+			}
+		}
+	}
+
+	return changed, nil
+}
+
+func (p *Plan) restoreObjects(ctx context.Context, a *Action) error {
+	h, err := handlerOf[restorer](p, a.Record)
+	if err == nil {
+		err = h.Restore(ctx, p.call(ctx, a), statesOf(a.objects))
+	}
+	if err != nil {
+		return fmt.Errorf("%s %s: %w", a.Verb, a.Object, err)
+	}
+
+	return nil
+}
+
+// RemovedPackages returns the names of the packages that the action removes.
+func (a *Action) RemovedPackages() (names []string) {
+	for _, o := range a.objects {
+		if a.Acts() && o.id.Kind == handler.KindPackage && o.state.Absent() {
+			names = append(names, o.id.Name)
+		}
+	}
+
+	return names
+}

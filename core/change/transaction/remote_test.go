@@ -1,0 +1,127 @@
+package transaction
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/test/hosttest"
+)
+
+const dropIn = "/etc/ssh/sshd_config.d/a.conf"
+
+func TestRemoteAccess(t *testing.T) {
+	for want, subjects := range map[bool][]string{
+		true: {
+			dropIn, "line ^Port in /etc/ssh/sshd_config", "/etc/ssh/user_ca.pub", "/etc/nftables.conf", "/etc/nftables.d/a.nft",
+			"/etc/default/ufw", "/etc/iptables/rules.v4", "/etc/netplan/50.yaml", "/etc/network/interfaces", "/etc/hosts.deny",
+			"/etc/systemd/network/a.network", "/etc/systemd/system/ssh.socket.d/port.conf", "unit wg-quick@wg0.service",
+			"package firewalld", "ufw --force enable", "true && /usr/sbin/nft -f /a", "ip -6 route del default",
+			"systemctl restart ssh", "service networking restart", "sysctl net.ipv6.conf.all.disable_ipv6",
+		},
+		false: {
+			"/etc/motd", "/etc/hosts", "/etc/networks", "/etc/ssh/ssh_config", "/etc/ssh/ssh_known_hosts", "/etc/nginx/ssh.conf",
+			"/etc/ssh/ssh_config.d/local.conf", "/etc/systemd/system/ssh-tunnel.service", "package openssh-client",
+			"unit nginx.service", "ssh backup true", "ip addr show", "systemctl restart app-network", "sysctl vm.swappiness",
+		},
+	} {
+		for _, subject := range subjects {
+			if isRemoteEffect(drift.Effect{Subject: subject}) != want {
+				t.Errorf("%s: want %t", subject, want)
+			}
+		}
+	}
+}
+
+func TestAnticipate_asksOnlyAPersonAndOnlyForAccess(t *testing.T) {
+	ofSSHD := fake{effects: []drift.Effect{{Path: dropIn}}}
+
+	for name, tt := range map[string]struct {
+		target   fake
+		flag     string
+		inScript bool
+		want     bool
+	}{
+		"sshd":            {target: ofSSHD, want: true},
+		"a listed unit":   {target: fake{doc: history.Document{Units: restart.Units{Reload: []string{"nftables"}}}}, want: true},
+		"of an appliance": {target: fake{doc: history.Document{AffectsAccess: true}}, want: true},
+		"another file":    {target: fake{effects: []drift.Effect{{Path: "/etc/motd"}}}},
+		"no drift":        {target: fake{effects: ofSSHD.effects, done: true}},
+		"turned off":      {target: ofSSHD, flag: "0"},
+		"a script":        {target: ofSSHD, inScript: true},
+	} {
+		options, _ := Settings{ConfirmWithin: tt.flag}.Options(nil, "", false)
+
+		f := newFixture(t, options)
+		f.tx.atRemoteTerminal = func() bool { return !tt.inScript }
+
+		if f.tx.Anticipate(t.Context(), &tt.target); (f.tx.ConfirmWithin > 0) != tt.want || f.tx.AllowLockout {
+			t.Errorf("%s: got %+v", name, f.tx.Options)
+		}
+	}
+}
+
+func TestSupervise_leavesNoChangeToAccessHalfDone(t *testing.T) {
+	failed := errors.New("failed")
+
+	for name, tt := range map[string]struct {
+		file    string
+		failure error
+		repair  bool
+		want    string
+	}{
+		"sshd":            {file: dropIn, failure: failed, want: "old"},
+		"sudo":            {file: "/etc/sudoers.d/a", failure: failed, want: "old"},
+		"a package stays": {file: "/a", failure: revert.ErrUnconfigured, want: "old"},
+		"another file":    {file: "/a", failure: failed, want: "new"},
+		"it only waits":   {file: dropIn, failure: &drift.Wait{}, want: "new"},
+		"for a reboot":    {file: dropIn, failure: &handler.RebootRequiredError{}, want: "new"},
+		"a repair":        {file: dropIn, failure: failed, repair: true, want: "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Options{})
+			do := func() error { return errors.Join(f.Put(f.tx, tt.file, ""), tt.failure) }
+
+			f.ExpectError(f.run(fake{doc: history.Document{Repair: tt.repair}, do: do}), tt.failure.Error())
+			f.Expect("/etc/motd", tt.want)
+		})
+	}
+}
+
+func TestGuard_withoutAKnownAdministrator(t *testing.T) {
+	f := serving(t, Options{})
+	f.Write(hosttest.Keys, "")
+
+	notes := ""
+	f.tx.env.Note = func(_, text string) { notes += text }
+	f.OnCommand = func(command.Cmd) ([]byte, error) {
+		if f.Read(dropIn) == "missing" {
+			return nil, nil
+		}
+
+		return nil, &command.ExitError{Stderr: "typo"}
+	}
+
+	err := f.run(fake{effects: []drift.Effect{{Path: dropIn}}, do: func() error { return f.Put(f.tx, dropIn, "") }})
+	f.ExpectError(err, "rolled back: sshd rejects its configuration: typo")
+
+	if !strings.Contains(notes, "cannot check") || (err != nil && strings.Contains(err.Error(), "lockout")) {
+		t.Errorf("got %q and %v", notes, err)
+	}
+}
+
+func TestFinish_notesARefusal(t *testing.T) {
+	f := newFixture(t, Options{})
+	f.Must(f.run(fake{}))
+	f.ExpectError(f.run(fake{effects: []drift.Effect{{Path: hosttest.Keys, Absent: true}}}), lockout)
+
+	if got, err := history.Open(f.Tree).LastAttempt(); got != (history.Attempt{After: 1}) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}

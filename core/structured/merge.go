@@ -1,0 +1,50 @@
+package structured
+
+import (
+	"errors"
+	"fmt"
+)
+
+// CheckMerge returns an error if merging lines of the earlier text of a file into its current text has damaged it:
+// the result does not parse, or has a key that neither had, as when a key has lost the heading of its table.
+// It accepts any result if the name of the file has no Format, or if its current text is not valid in that.
+func CheckMerge(file string, earlier, current, merged []byte) error {
+	format := FormatOf(file)
+	if format == "" {
+		return nil
+	}
+
+	now, err := format.Parse(current)
+	if err != nil {
+		return nil //nolint:nilerr // such as a list or a template, about which this package knows nothing
+	}
+
+	result, err := format.Parse(merged)
+	if err != nil {
+		return fmt.Errorf("without Keel's lines, %w", err)
+	}
+
+	if before, err := format.Parse(earlier); err == nil && result.hasKeyBeyond(before, now) {
+		return errors.New("without Keel's lines, a key that was added since would move to another table")
+	}
+
+	return nil
+}
+
+// hasKeyBeyond reports whether t has a key, at any depth, that both other tables lack.
+func (t Table) hasKeyBeyond(a, b Table) bool {
+	for name, value := range t {
+		_, inA := a[name]
+		_, inB := b[name]
+
+		below, _ := value.(Table)
+		belowA, _ := a[name].(Table)
+		belowB, _ := b[name].(Table)
+
+		if (!inA && !inB) || below.hasKeyBeyond(belowA, belowB) {
+			return true
+		}
+	}
+
+	return false
+}
