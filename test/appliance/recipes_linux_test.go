@@ -60,6 +60,15 @@ func TestRecipe_sshHardeningLocksNobodyOut(t *testing.T) {
 	expectRoot("ops")
 	h.expect(applyRecipe, 0, "unchanged")
 
+	// ops removes it again, over SSH.
+	if out, err := h.observer.Run(t.Context(), "ops", "sudo keel node prune ssh-hardening"); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+
+	expectRoot("admin")
+	h.expect("keel undo", 0)
+	expectRoot("ops")
+
 	h.expect("sed -i '1i PasswordAuthentication yes' /etc/ssh/sshd_config; ! keel diff -f /root/recipe.yaml", 0, "a line above the block")
 }
 

@@ -139,6 +139,20 @@ func TestMonit_sendsMail(t *testing.T) {
 	h.must(h.observer.AwaitRelayed(t.Context(), "ops@example.org", "is failing"))
 }
 
+func TestMonit_readsASecretThatItsSandboxHides(t *testing.T) {
+	t.Parallel()
+	h := boot(t, usedhost.Admin)
+
+	h.expect(`echo 'set daemon 1' >/etc/monit/conf.d/fast; umask 077; echo http://127.0.0.1:8080/ >/root/hook
+		systemd-run -q socat -u TCP-LISTEN:8080,fork,reuseaddr OPEN:/run/alerts,creat,append`, 0)
+	h.declare(coreAppliance + strings.Replace(monitored, `"https://alerts.example.org/hunter2"`, "{file: /root/hook}", 1) +
+		"overlays: {cache: enabled}")
+	h.converge()
+
+	h.expect("systemctl mask --now redis-server", 0)
+	h.await("grep 'is failing' /run/alerts")
+}
+
 func TestFirewall_reportsPortsThatUFWCloses(t *testing.T) {
 	t.Parallel()
 	h := bootRoot(t, "server-root", "touch usr/lib/systemd/system/redis-server.service") // for the overlay cache
@@ -157,6 +171,31 @@ func TestFirewall_reportsPortsThatUFWCloses(t *testing.T) {
 
 	h.expect("keel diff", 14, "closed by ufw", remedy)
 	h.expect(apply, 16, remedy)
+	h.expect(remedy+"; keel diff", 0)
+
+	conn, err := h.observer.Dial(t.Context(), 22)
+	h.must(err)
+	h.must(conn.Close())
+}
+
+func TestFirewall_reportsPortsThatFirewalldCloses(t *testing.T) {
+	t.Parallel()
+	h := bootRoot(t, "server-root", "touch usr/lib/systemd/system/redis-server.service") // for the overlay cache
+
+	h.declare(coreAppliance + "firewall: {enabled: true}")
+	h.expect("apt-get install -y firewalld; systemctl stop firewalld", 0)
+	h.converge()
+
+	h.expect("systemctl start firewalld; firewall-cmd --permanent --add-port=25/tcp --add-port=2000-4000/tcp; firewall-cmd --reload; keel diff", 0)
+	h.expect("firewall-cmd --permanent --remove-service=ssh; firewall-cmd --reload", 0)
+
+	if _, err := h.observer.Dial(t.Context(), 22); err == nil {
+		t.Fatal("port 22 is open")
+	}
+
+	const remedy = "firewall-cmd --permanent --zone=public --add-port=22/tcp; firewall-cmd --reload"
+
+	h.expect("keel diff", 14, "closed by firewalld", remedy)
 	h.expect(remedy+"; keel diff", 0)
 
 	conn, err := h.observer.Dial(t.Context(), 22)
@@ -216,8 +255,17 @@ func TestCheck_reportsNewDriftOnce(t *testing.T) {
 
 	h.declare("security: {alerts: ops@example.org}\nlocale: {timezone: Asia/Tokyo}\nmonitor: {enabled: true, notify: {email: true}}")
 	h.converge()
-	h.expect("mkdir -p /var/lib/prometheus/node-exporter; systemctl enable --now keel-spec-check.timer; systemctl list-timers",
-		0, "keel-spec-check.service")
+
+	// With seconds for its minutes, the timer runs the service, and then again.
+	h.expect(`mkdir -p /var/lib/prometheus/node-exporter
+		sed -i 's/=[0-9]*min$/=1s/; /^.Timer/a AccuracySec=100ms' /etc/systemd/system/keel-spec-check.timer
+		systemctl enable --now keel-spec-check.timer`, 0)
+
+	for range 2 {
+		h.await("rm /var/lib/prometheus/node-exporter/keel.prom")
+	}
+
+	h.expect("systemctl disable --now keel-spec-check.timer; systemctl start keel-spec-check.service; systemctl reset-failed", 0)
 	h.expect(check, 0, `keel_spec_fields{status="drift"} 0`, "keel_spec_check_success 1")
 
 	h.expect("ln -sf /usr/share/zoneinfo/Europe/Lisbon /etc/localtime; "+check, 0, `keel_spec_fields{status="drift"} 1`)

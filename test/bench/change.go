@@ -30,7 +30,7 @@ func benchChange(ctx context.Context, keel, dir string, runs int) error {
 		return err
 	}
 
-	for i, aim := range []string{"≤ 1.5×", "≤ 1×"} {
+	for i, aim := range []string{"≤ 0.6×", "≤ 1×"} {
 		ours := all[i]
 		theirs := all[i+2]
 

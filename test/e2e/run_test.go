@@ -83,6 +83,8 @@ func timeless(text string) string {
 	text = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)`).ReplaceAllString(text, "TIME")
 	text = regexp.MustCompile(`\b\d+(\.\d+)?(µs|ms|s)\b`).ReplaceAllString(text, "TOOK")
 	text = regexp.MustCompile(`(TIME) +\S+ +(apply|COMMAND)`).ReplaceAllString(text, "$1 USER $2")
+	text = regexp.MustCompile(`, by \S+, `).ReplaceAllString(text, ", by USER, ")
+	text = regexp.MustCompile(`(?m)^Waiting: .*\n`).ReplaceAllString(text, "")
 
 	return strings.TrimSpace(text)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -105,9 +106,10 @@ func TestApply_stabilityWindow(t *testing.T) {
 
 	t.Run("retries leave a crash loop to systemd", func(t *testing.T) {
 		u := startScripted(t, h, "storm", "Restart=always\nRestartSec=1h\n")
+		errorLine := regexp.MustCompile(`(?m)^error .*`)
 		first := u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError)
 		invocation := u.property("InvocationID")
-		if again := u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError); again != first {
+		if again := u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError); errorLine.FindString(again) != errorLine.FindString(first) {
 			t.Errorf("the error changed from\n%s\nto\n%s", first, again)
 		}
 		if u.property("InvocationID") != invocation {
@@ -124,7 +126,7 @@ func TestApply_stabilityWindow(t *testing.T) {
 			h.Exec(t, "systemctl", "restart", state)
 			kubetest.Await(t, "the crash", func() bool { return u.property("Result") == "exit-code" })
 			invocation := u.property("InvocationID")
-			u.keel(diffFailing, other, report.ExitDrift, "observed "+state)
+			u.keel(diffFailing, other, report.ExitDrift, state+" -> active")
 			u.keel(applyFailing, other, report.ExitFailed, crashError)
 			if u.property("InvocationID") != invocation {
 				t.Error("the unit was restarted without a change")

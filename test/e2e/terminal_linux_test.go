@@ -18,7 +18,7 @@ func TestTerminal_color(t *testing.T) {
 	}
 	path, args := keel(t)+":"+os.Getenv("PATH"), " -f "+dir+" --root "+t.TempDir()
 	for command, want := range map[string]string{
-		"keel diff" + args:                 "\x1b[31mdrift\x1b[0m",
+		"keel diff" + args:                 "\x1b[31mdrift    \x1b[0m",
 		"keel apply --dry-run" + args:      "\x1b[36mwould change\x1b[0m",
 		"keel nonsense":                    "\x1b[31mError\x1b[0m",
 		"keel diff -o json" + args:         "",

@@ -130,7 +130,7 @@ func TestUndo_bringsAServiceBack(t *testing.T) {
 	)
 
 	h.declare(`type: service, params: {unit: greeter, enabled: "true", active: "true"}`)
-	h.run(apply)
+	h.run(apply + " >applied")
 
 	for _, spec := range []string{
 		file + "exec /root/workload serve second}",
@@ -143,7 +143,7 @@ func TestUndo_bringsAServiceBack(t *testing.T) {
 		h.eventually(first)
 	}
 
-	h.run("keel undo")
+	h.run("keel undo $(sed -n 's/^recorded as change //p' applied)")
 	h.fails("service greeter enabled || service greeter onestatus", "not running")
 }
 

@@ -91,6 +91,8 @@ var (
 	users = []string{"admin", "dana"}
 	// excuses are the reasons for which an undo may leave something.
 	excuses = regexp.MustCompile("cannot be undone: command|last administrator|declares it")
+	// unforeseeable are the failures that only the real run can meet.
+	unforeseeable = regexp.MustCompile("currently used by process|only if it owns no other files")
 	// edited are the files that people edit by hand.
 	edited = []string{"/etc/motd", "/etc/hosts", "/etc/app/app.conf"}
 )
@@ -111,6 +113,7 @@ type story struct {
 
 func newStory(r *rapid.T, h *host) *story {
 	h.write(program, "version 0\n")
+	h.writeSharedFiles()
 
 	return &story{
 		host:      h,
@@ -130,6 +133,7 @@ func (s *story) run() {
 	}
 	ofTheWorld := map[string]func(){
 		"passwd": s.passwd, "useradd": s.useradd, "rotate a key": s.rotateKey, "upgrade": s.upgrade, "by hand": s.editByHand,
+		"beside a part": s.editBesideParts, "beside a part again": s.editBesideParts,
 	}
 
 	if s.booted != nil {
@@ -184,9 +188,14 @@ func (s *story) newResource() (name, text string) {
 		return fmt.Sprintf("file, params: {path: %s, content: %q}", path, content)
 	}
 
-	name = s.pick("resource", "motd", "app", "hosts", "program", "admin", "admin", "dana", "dana", "sudoers", "sshd", "group", "script")
+	name = s.pick("resource", "motd", "app", "hosts", "program", "admin", "admin", "dana", "dana", "sudoers", "sshd", "group", "script",
+		"part", "part", "part", "part", "part")
 
 	switch name {
+	case "part":
+		shared := s.pickKey("shared file", maps.Keys(sharedFiles))
+		name = filepath.Ext(shared)[1:]
+		text = partOf(shared, s.next())
 	case "motd":
 		text = file("/etc/motd", fmt.Sprintln("motd", s.next()))
 	case "app":
@@ -357,7 +366,13 @@ func (s *story) apply(line string) {
 	before := s.state()
 	known := s.changes()
 
-	_, code := s.command(line)
+	promised := line != agent && s.pick("first", "a dry run", "nothing", "nothing") != "nothing" && s.passesDryRun(line)
+
+	out, code := s.command(line)
+	if promised && code != 0 && !unforeseeable.MatchString(out) {
+		s.r.Fatalf("the dry run has passed")
+	}
+
 	if code != 0 {
 		defer s.discardRefusable()
 	}
@@ -374,12 +389,18 @@ func (s *story) apply(line string) {
 		return
 	}
 
-	out, code := s.command(fmt.Sprint("undo ", known+1))
+	out, code = s.command(fmt.Sprint("undo ", known+1))
 	isExcused := excuses.MatchString(out)
 
 	if diff := gocmp.Diff(before, s.state()); (code != 0 || diff != "") && !isExcused {
 		s.r.Fatalf("an immediate undo exits %d, and leaves (-before +after):\n%s", code, diff)
 	}
+}
+
+// passesDryRun reports whether a dry run succeeds, and has no script whose outcome is open.
+func (s *story) passesDryRun(line string) bool {
+	out, code := s.command(line + " --dry-run")
+	return code == 0 && !strings.Contains(out, "script")
 }
 
 // discardRefusable sometimes drops the resources that may be refused. They would hold up the others for the rest of
@@ -405,11 +426,14 @@ func (s *story) undoOlder() {
 	line := fmt.Sprint("undo ", rapid.IntRange(1, max(s.changes(), 1)).Draw(s.r, "number"), s.pick("flag", "", "", " --force"))
 	before := s.state()
 
-	if s.command(line + " --dry-run"); s.state() != before {
+	_, planned := s.command(line + " --dry-run")
+	if s.state() != before {
 		s.r.Fatalf("a dry run has changed the host")
 	}
 
-	s.command(line)
+	if out, code := s.command(line); planned == 0 && code != 0 && !unforeseeable.MatchString(out) {
+		s.r.Fatalf("the dry run has passed")
+	}
 }
 
 // kill interrupts a command. What a script does cannot be foreseen, so none may end access then.
@@ -493,4 +517,13 @@ func (s *story) editByHand() {
 
 	s.write(file, s.read(file)+line)
 	s.edits[line] = file
+}
+
+func (s *story) editBesideParts() {
+	name := fmt.Sprint("other", s.next())
+	s.parts = append(s.parts, name)
+
+	for file := range sharedFiles {
+		s.addPart(file, name)
+	}
 }

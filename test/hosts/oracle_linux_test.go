@@ -3,6 +3,7 @@ package hosts
 import (
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -20,6 +21,7 @@ type oracle struct {
 	edits     map[string]string
 	passwords map[string]string
 	guests    map[string]string // the accounts that Keel was never told about
+	parts     []string          // what others have added to each of sharedFiles
 	version   string            // of the package
 
 	checked  string // the state that was checked last
@@ -78,6 +80,10 @@ func (j *oracle) state() string {
 		}
 	}
 
+	for _, file := range slices.Sorted(maps.Keys(sharedFiles)) {
+		state += j.h.read(file)
+	}
+
 	return state
 }
 
@@ -96,6 +102,7 @@ func (j *oracle) check(e event) {
 		j.checked = state
 		j.checkKeys(e)
 		j.checkEdits(e)
+		j.checkParts()
 	}
 }
 
@@ -160,6 +167,19 @@ func (j *oracle) checkAccounts(e event) {
 			delete(j.passwords, user)
 		case strings.TrimPrefix(entry[1], "!") != want:
 			j.h.t.Fatalf("%s has lost her password", user)
+		}
+	}
+}
+
+// checkParts allows no loss at all, not even by force.
+func (j *oracle) checkParts() {
+	for file := range sharedFiles {
+		gates := j.h.settings(file).Gates
+
+		for _, name := range j.parts {
+			if !gates[name] {
+				j.h.t.Fatalf("%s has lost %s:\n%s", file, name, j.h.read(file))
+			}
 		}
 	}
 }

@@ -19,10 +19,10 @@ accounts() {
 	  {name: settings, type: file, params: {path: /etc/app.conf, content: hello, owner: app}},
 	  {type: file, params: {path: /usr/bin/chfn, mode: "0755"}}'
 	apply --dry-run >output
-	grep 'would apply settings: ensure /etc/app.conf' output
+	grep 'settings: ensure /etc/app.conf' output
 	grep +hello output
 	fails keel diff -f .
-	grep 'a.settings.owner: drift' output
+	grep 'owner: nothing -> app' output
 	fails id app
 	apply
 	test "$(id -u app)" -lt 1000
@@ -97,7 +97,7 @@ commands() {
 	config a '{type: command, params: {command: "touch /killed; kill 0", creates: /killed}}'
 	rejected 'exit status 143'
 	config a '{type: command, params: {command: exit 3, creates: /never}}'
-	rejected 'command failed with exit status 3; failed to run "exit 3"$'
+	rejected 'command failed with exit status 3$'
 	# shellcheck disable=SC2016 # neither this shell nor systemd may expand it
 	config a '{type: command, params: {command: "x=1; echo ${x}%n >/literal", creates: /literal}}'
 	apply

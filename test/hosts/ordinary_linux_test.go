@@ -1,0 +1,190 @@
+package hosts
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/usedhost"
+)
+
+// offerPackages makes apt's only repository one with a service, vault, and a package that needs it.
+func (h *host) offerPackages() {
+	const control = "Package: %s\nVersion: 1\nArchitecture: all\nMaintainer: nobody\nDescription: test\n"
+
+	h.write("/repo/plugin/DEBIAN/control", fmt.Sprintf(control, "plugin")+"Depends: vault\n")
+	h.write("/repo/vault/DEBIAN/control", fmt.Sprintf(control, "vault"))
+	h.write("/repo/vault/DEBIAN/conffiles", "/etc/vault.conf\n")
+	h.write("/repo/vault/DEBIAN/postinst", "#!/bin/sh\ntest ! -d /run/systemd/system || systemctl start vault\n")
+	h.write("/repo/vault/DEBIAN/prerm", "#!/bin/sh\ntest ! -d /run/systemd/system || systemctl stop vault\n")
+	h.write("/repo/vault/etc/vault.conf", "PORT=1\n")
+	h.write("/repo/vault/usr/lib/systemd/system/vault.service", "[Service]\nExecStart=sleep infinity\nExecReload=sh /etc/vault.conf\n")
+
+	h.must(`cd /repo; chmod 755 vault/DEBIAN/p*
+		for name in vault plugin; do
+			dpkg-deb -Znone -b $name >&2
+			cat $name/DEBIAN/control
+			printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' $name.deb $(stat -c %s $name.deb) "$(sha256sum $name.deb)"
+		done >Packages
+		rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] file:/repo ./' >/etc/apt/sources.list`)
+}
+
+func TestUndo_ofAnInstallation(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.offerPackages()
+
+	const spec = "{reload: [vault], resources: [{type: package, params: {name: vault}}, {type: line, params: {path: /etc/vault.conf, line: %s}}]}"
+
+	line := "apply -f " + h.declare("x", fmt.Sprintf(spec, "PASSWORD=1"))
+
+	if out := h.expect(line+" --dry-run", 0); strings.Contains(out, "Warning") || strings.Contains(out, "cannot be undone") {
+		t.Error(out)
+	}
+
+	t.Log(h.expect(line, 0, "package vault", "reload vault", "change 1"))
+	h.must("dpkg -i /repo/plugin.deb")
+
+	t.Log(h.expect("undo", 16, "package vault: other packages need it"))
+	h.must("grep PASSWORD /etc/vault.conf; dpkg -r plugin")
+
+	t.Log(h.expect("undo", 0, "remove package vault"))
+	h.must("! systemctl is-active vault && ! grep PASSWORD /etc/vault.conf")
+	h.expect("undo --force", 0, "nothing to undo")
+	h.expect("status", 0, "no problems")
+
+	// The watchdog does the same.
+	h.expect(line+" --confirm-within 1s", 0)
+	h.awaitWatchdogs()
+	h.must("test ! -e /usr/lib/systemd/system/vault.service")
+
+	t.Log(h.expect("apply -f "+h.declare("x", fmt.Sprintf(spec, "typo")), 16, "typo: not found"))
+	t.Log(h.expect("status", 14, "typo: not found", "Restart pending for x"))
+
+	h.expect("undo", 0)
+	h.expect("status", 0)
+}
+
+// atTerminal runs a command of Keel as a person does who has logged in over SSH.
+func (h *host) atTerminal(l login, line string, want ...string) string {
+	h.t.Helper()
+
+	if !h.administers(l) { // which waits for sshd
+		h.t.Fatalf("%s cannot administer the host", l.user)
+	}
+
+	session, err := h.observer.With(hosttest.Signer(l.key)).Connect(h.t.Context(), l.user)
+	if err != nil {
+		h.t.Fatalf("%v", err)
+	}
+	defer func() { _ = session.Close() }()
+
+	out, _ := session.Run("sudo keel "+line, true)
+	h.t.Log(out)
+
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			h.t.Fatalf("keel %s does not print %q", line, text)
+		}
+	}
+
+	return out
+}
+
+func TestConfirm_isTheDefaultForAccessAtATerminal(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	admin := login{user: "admin"}
+
+	if out := h.atTerminal(admin, "apply -f "+h.declare("x", "{"+file("/etc/motd", "")+"}"), "changed"); strings.Contains(out, "confirm") {
+		t.Error("a change to the motd waits for a confirmation")
+	}
+
+	const closed = "flush ruleset\ntable inet site {\nchain in {\ntype filter hook input priority 0\ntcp dport 22 tcp flags & (syn | ack) == syn reject\n}\n}\n"
+
+	h.must("systemctl start nftables")
+
+	for _, spec := range []string{
+		file(allowUsers, "Port 2222\n") + ", services: [ssh]",
+		file("/etc/nftables.conf", closed) + ", reload: [nftables]",
+	} {
+		line := "apply -f " + h.declare("x", "{"+spec+"}")
+		h.atTerminal(admin, line, "reverted in 5m0s")
+
+		if _, err := h.observer.Dial(t.Context(), 22); err == nil {
+			t.Fatalf("port 22 is open after %s", spec)
+		}
+
+		h.expect("status", 13, "keel confirm")
+		h.expect("apply --dry-run -f "+h.declare("z", "{"+file("/etc/motd", "y")+"}"), 16, "not confirmed yet")
+		h.expect("undo", 0, "rolled back") // instead of waiting
+		h.expectAdministrator()
+	}
+
+	h.atTerminal(admin, "apply -f "+h.declare("x", "{reload: [ssh], "+file(allowUsers, "MaxAuthTries 5\n")+"}"), "reverted in 5m0s")
+	h.atTerminal(admin, "confirm", "the changes stay")
+	h.atTerminal(admin, "undo", "reverted in 5m0s")
+	h.atTerminal(admin, "confirm", "the changes stay")
+	h.expect("status", 0)
+}
+
+func TestPrune_byTheUserThatItRemoves(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	ops := login{user: "ops", key: 1}
+
+	h.expect("apply -f "+h.declare("x", fmt.Sprintf("{reload: [ssh], resources: [{type: user, params: {name: ops, authorizedKeys: %q}}, {%s}, {%s}]}",
+		hosttest.Key(1), file("/etc/sudoers.d/ops", "ops ALL=(ALL) NOPASSWD: ALL\n"), file(allowUsers, "AllowUsers ops\n"))), 0)
+
+	h.atTerminal(ops, "node prune x", "only locked", "reverted in 5m0s")
+	h.atTerminal(login{user: "admin"}, "confirm", "the changes stay")
+
+	if h.admits(ops) {
+		t.Error("ops still logs in")
+	}
+
+	const fails = "type: command, params: {command: 'false', unless: 'false'}"
+
+	h.expect("apply -f "+h.declare("z", "{reload: [ssh], resources: [{"+file(allowUsers, "Port 2222\n")+"}, {"+fails+"}]}"), 16, "roll")
+	h.must("test ! -e " + allowUsers)
+	h.expectAdministrator()
+}
+
+func TestGuard_behindASocketAndWithoutLocalKeys(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t, usedhost.SSHSocket)
+
+	const beforeTheFirstConnection = "systemctl stop ssh.service; rm -rf /run/sshd"
+
+	for _, script := range []string{":", "rm " + keysOf("admin")} {
+		for _, typo := range []string{"MaxAuthTries 1O\n", "PermitRootLogn no\n", "PermitRootLogin maybe\n"} {
+			h.must(beforeTheFirstConnection + "; " + script + " || true")
+
+			if out := h.expect("apply -f "+h.declare("x", "{"+file(allowUsers, typo)+"}"), 16, "allow.conf"); strings.Contains(out, "lockout") {
+				t.Error(out)
+			}
+		}
+	}
+
+	h.must(beforeTheFirstConnection)
+	h.expect("apply -f "+h.declare("x", "{type: file, params: {path: "+allowUsers+", content: MaxAuthTries 5, validate: sshd -t -f %s}}"),
+		0, "cannot check whether an administrator")
+}
+
+func TestPrune_ofASettingThatHasMovedToAFile(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.must("sysctl net.ipv4.ip_forward=0")
+
+	for _, step := range [][2]string{{"", "0"}, {"net.ipv4.ip_forward = 1\n", "1"}} {
+		h.expect("apply -f "+h.declare("x", "{type: sysctl, params: {key: net.ipv4.ip_forward, value: '1'}}"), 0)
+		h.expect("apply -f "+h.declare("x", "{prune: true, "+file("/etc/sysctl.d/50-site.conf", step[0])+"}"), 0)
+		h.must("grep " + step[1] + " /proc/sys/net/ipv4/ip_forward")
+	}
+}
