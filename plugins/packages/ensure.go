@@ -43,7 +43,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 
 	if !changed {
 		record.Void = true
-		err = cmp.Or(err, c.Record(ctx, record))
+		err = joinErrors(err, c.Record(ctx, record))
 	}
 
 	return changed, err
