@@ -10,7 +10,7 @@ login() { ssh -i key -o StrictHostKeyChecking=no -o BatchMode=yes "$@"; }
 
 # listing prints each entry of /etc with its type, mode, owner and content.
 listing() {
-	find /etc -printf '%p %y %m %u:%g %l\n' | sort
+	find /etc -printf '%p %y %m %u:%g %l\n' | sed 's, /usr/lib/, /lib/,' | sort
 	find /etc -type f -exec cksum {} + | sort -k 3
 }
 
