@@ -10,7 +10,7 @@ login() { ssh -i key -o StrictHostKeyChecking=no -o BatchMode=yes "$@"; }
 
 # listing prints each entry of /etc with its type, mode, owner and content.
 listing() {
-	find /etc -printf '%p %y %m %u:%g %l\n' | sort
+	find /etc -printf '%p %y %m %u:%g %l\n' | sed 's, /usr/lib/, /lib/,' | sort
 	find /etc -type f -exec cksum {} + | sort -k 3
 }
 
@@ -95,7 +95,7 @@ by_prune() {
 	done
 }
 
-# An undo removes no package, so those are pruned afterwards.
+# An undo changes no version of a package, and pruning then finds little left.
 by_undo() {
 	keel undo --rerun 2>errors || true
 	grep '^Error' errors | fails grep -vE 'cannot be undone: package|not undone completely$'
