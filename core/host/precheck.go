@@ -247,6 +247,11 @@ func (p *dirEntry) changeable(a Attr) error {
 		return errors.New("is a symlink, which is not allowed here")
 	}
 
+	if p.isInRenamableRootDir() && !a.WholeTree {
+		return fmt.Errorf("its directory is root's, and user %d may have renamed that: refused; give the directory to a user",
+			p.w.users[0])
+	}
+
 	kind, err := kernelFS(p.dir)
 	if err != nil {
 		return err
@@ -271,6 +276,16 @@ func (p *dirEntry) changeable(a Attr) error {
 	}
 
 	return nil
+}
+
+// isInRenamableRootDir reports whether a user could have put a directory of root in the place of the entry's. System
+// accounts below /etc do not count: installers such as Kubespray give /etc/kubernetes to one, and keep ssl/ for root.
+func (p *dirEntry) isInRenamableRootDir() bool {
+	const firstLoginUID = 1000
+
+	counts := func(uid int) bool { return uid >= firstLoginUID || !strings.HasPrefix(p.path, "/etc/") }
+
+	return p.dir.uid == 0 && slices.ContainsFunc(p.w.users, counts)
 }
 
 // mayFix returns the reason why a changeable file cannot be changed in place.
