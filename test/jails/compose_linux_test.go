@@ -211,7 +211,7 @@ func TestCompose_cluster(t *testing.T) {
 	c.prints("curl -sS --cacert notes/cert --resolve notes.example.net:443:192.0.2.11 https://notes.example.net", "^note ")
 
 	p.sh(p.prelude + `sed 's/port: 80/port: 81/' compose.override.yaml >moved.yaml`)
-	p.prints(p.prelude+"CERT=$(cat cert) KEY=$(cat key) keel compose -f compose.yaml -f moved.yaml diff || echo $?", "(?s)delete it.*14$")
+	p.prints(p.prelude+"CERT=$(cat cert) KEY=$(cat key) keel compose -f compose.yaml -f moved.yaml diff || echo $?", "(?s)would change service.*14$")
 
 	p.compose("-f compose.yaml up -d", "deleted +ingress/notes-notes-example-net")
 }

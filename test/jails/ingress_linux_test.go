@@ -181,7 +181,10 @@ func (w website) badInput() {
 	w.edge.fails(applyIngress("other", "Example.com", "web"), "host example.com belongs to ingress site")
 	w.edge.fails(applyIngress("other", "a.example.com; return 200", "web"), "spec.host: .* may only contain")
 	w.edge.fails(applyIngress("other", "a.example.com", "wbe"), `no service "wbe"`)
-	w.edge.fails(w.edge.declare("thief", "true", "volumes: [{name: keys, mountPath: /keys, hostPath: /var/db/keel/ingress}]"), "is not allowed")
+
+	thief := w.edge.declare("thief", "true", "image: "+registry+"/library/busybox:1", "volumes: [{name: keys, mountPath: /keys, hostPath: /var/db/keel/ingress}]")
+	w.edge.fails(asOperator+thief+" --wait", "is not allowed")
+	w.edge.sh(asOperator + "keel delete jail thief --wait || true") // it may not have been stored
 }
 
 func (w website) killDuringOrder() {
