@@ -55,7 +55,7 @@ func IsDirectory(image, name string) bool {
 func FindProgram(image, program, workDir string, env, mounted []string) error {
 	mounted = resolveAll(image, mounted)
 
-	dirs := []string{"."}
+	dirs := []string{""}
 	if !strings.Contains(program, "/") {
 		dirs = searchPath(env)
 	}

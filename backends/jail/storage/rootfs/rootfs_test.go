@@ -93,8 +93,8 @@ func TestFindChanged(t *testing.T) {
 func TestFindProgram(t *testing.T) {
 	image := scratch(t, "mkdir -p bin/dir; touch bin/app bin/text; chmod +x bin/app; ln -s /bin/sh bin/host")
 
-	for program, want := range map[string]bool{"app": true, "/data/run": true, "text": false, "dir": false, "host": false} {
-		err := rootfs.FindProgram(image, program, "", []string{"PATH=/usr/local/bin:/usr/bin:/bin"}, []string{"/data"})
+	for program, want := range map[string]bool{"app": true, "/bin/app": true, "../bin/app": true, "/data/run": true, "text": false, "dir": false, "host": false} {
+		err := rootfs.FindProgram(image, program, "/srv", []string{"PATH=/usr/local/bin:/usr/bin:/bin"}, []string{"/data"})
 		if (err == nil) != want {
 			t.Errorf("%s: got %v", program, err)
 		}
