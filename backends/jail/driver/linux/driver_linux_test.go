@@ -251,6 +251,27 @@ func TestDriver(t *testing.T) {
 			}
 			shell(t, "! pgrep -f 'sleep [4]321'")
 		})
+		t.Run("a cancelled exec leaves no orphan to a command that is PID 1", func(t *testing.T) {
+			const root = "local/keel/test/ka"
+
+			d := openClean(t)
+			must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
+
+			config := driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root), Sandbox: driver.Sandbox{NoInit: true}}
+			must(t, d.Jails.Create(t.Context(), config))
+			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
+
+			ctx, cancel := context.WithCancel(t.Context())
+			r, w := io.Pipe()
+			go func() { _, _ = r.Read(make([]byte, 8)); cancel() }()
+
+			dump := driver.Command{Argv: []string{"sh", "-c", "(echo; exec sleep 4321) | cat; true"}}
+			if _, err := d.Jails.Exec(ctx, "ka", dump, command.Streams{Out: w, Err: io.Discard}); !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v", err)
+			}
+
+			must(t, runScript(t, d, "! grep -x 'PPid:.1' /proc/[0-9]*/status"))
+		})
 		t.Run("destroying a jail ends a session that has no container yet", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")

@@ -493,6 +493,10 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	unregister := context.AfterFunc(ctx, func() {
 		defer stop(nil)
 
+		if group := readPID(dir); group != 0 && b.Sandbox.NoInit {
+			j.killChildrenFirst(context.WithoutCancel(ctx), name, group)
+		}
+
 		_ = startStopPoll().Until(running, func() (bool, error) {
 			return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL)
 		})
