@@ -26,7 +26,7 @@ var volatile = []struct {
 }
 
 // progress is a line that a command prints while it waits. Which ones it sees depends on timing.
-var progress = regexp.MustCompile(`(?m)^(Waiting: |\d+ of \d+ nodes are ).*\n`)
+var progress = regexp.MustCompile(`(?m)^(Waiting: |Pulling the image |\d+ of \d+ nodes are ).*\n`)
 
 // matches reports whether a page that shows one text is truthful about another that was printed.
 func matches(shown, printed string) bool {

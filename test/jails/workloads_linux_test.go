@@ -14,6 +14,10 @@ func TestWorkloads(t *testing.T) {
 	node, network := boot(t), machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
 	peer := startRegistry(node, network, "postgres:15.7", "postgres:15.8")
+
+	large := node.layerOf(program("large", strings.Repeat("#", 12<<20)))
+	pushLayers(peer, network, "library/postgres:larger", images["postgres"].config, node.baseLayer("postgres"), large)
+
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, restrict: all, allow-host-path: [/srv]}")
 	node.fails("mv /usr/sbin/runc /usr/bin/crun .; keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin; mv crun /usr/bin")
@@ -141,7 +145,7 @@ func testLifecycle(node, _ host) {
 }
 
 func testImages(node, peer host) {
-	const image = registry + "/library/postgres:15.8"
+	const image = registry + "/library/postgres:larger"
 	node.fails(node.declare("missing", "true", `image: "`+registry+`/none"`), "MANIFEST_UNKNOWN")
 	node.fails("keel image rm "+registry+"/library/nginx:1.27", "in use.*nginx")
 	node.fails("sed s/1.27/0.0/ /usr/share/keel/examples/jails/nginx.yaml | keel apply -f - --recreate", "MANIFEST_UNKNOWN")
@@ -151,20 +155,20 @@ func testImages(node, peer host) {
 
 	// Both tags have the same layer, which is far larger than that.
 	peer.sh(stall)
-	node.prints("keel image pull "+image+" >/dev/null 2>&1; keel image prune; keel image prune",
+	node.prints("keel image pull "+registry+"/library/postgres:15.8 >/dev/null 2>&1; keel image prune; keel image prune",
 		`(?s)deleted +image/\S+/postgres:15.8.*\nnothing to delete$`)
-	node.sh("keel image pull " + registry + "/library/busybox:1; rm /var/db/keel/images/layers/*")
+	node.sh("keel image pull " + registry + "/library/busybox:1")
 
-	// Stall the download halfway, and kill the agent.
+	// Stall the download of a new layer halfway, and kill the agent. Without a login, the client leaves the pull to it.
 	peer.sh("nft delete table stall; " + stall)
-	node.fails("sed s/15.7/15.8/ /usr/share/keel/examples/jails/postgres.yaml | keel apply -f - --recreate --timeout 3s", "pulling .* MiB")
-	node.eventually("ls /var/db/keel/data/.tmp/*/fs/*")
+	node.fails("sed s/15.7/larger/ /usr/share/keel/examples/jails/postgres.yaml | HOME=/ keel apply -f - --recreate --timeout 3s", "pulling .* MiB")
+	node.eventually("ls /var/db/keel/data/.tmp/*/large")
 	node.sh(node.declare("meanwhile", "sleep 1d") + "; keel apply -f /usr/share/keel/examples/jails/postgres.yaml")
 	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; systemctl restart keel-jail-agent")
 	peer.sh("nft delete table stall")
 	node.eventually("! ls /var/db/keel/data/.tmp | grep .")
 	node.prints("keel image list | grep -c sha256", "^3$")
-	node.sh("find /var/db/keel/images/layers -type f -size +0 | grep .")
+	node.sh("find /var/db/keel/images/blobs -type f -size +0 | grep .")
 
 	node.sh("mount -t tmpfs -o size=1m full /var/db/keel/data/.tmp")
 	node.fails("keel image pull "+image, "no space left")
