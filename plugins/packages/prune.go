@@ -57,7 +57,7 @@ func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 
 // undoRecord returns the record with the states of the packages that are about to change.
 func (j *job) undoRecord() host.Change {
-	reversal := &host.Reversal{Handler: j.Handler.Name()}
+	reversal := &host.Reversal{Handler: j.Name()}
 
 	for _, found := range j.found {
 		if changesHold := j.want.hold != nil && *j.want.hold != found.Held; changesHold || !found.met() {

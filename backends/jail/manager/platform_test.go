@@ -79,13 +79,6 @@ func TestProbe_waitsForACommandThatItsLimitHasPaused(t *testing.T) {
 	})
 }
 
-// unlimited is a kernel on which limits are not enabled.
-type unlimited struct{ driver.Jails }
-
-func (unlimited) Limits(context.Context) (map[string]driver.Limits, error) {
-	return nil, driver.ErrUnsupported
-}
-
 // blockedNetwork lists another firewall.
 type blockedNetwork struct{ driver.Network }
 
