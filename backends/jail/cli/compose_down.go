@@ -230,6 +230,9 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 		case !isImplicit && !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
 		case len(users) > 0:
 			warn(p.env, "volume "+volume.Name+" stays, because it is in use by "+strings.Join(users, ", "))
+		case !isImplicit && !p.hasHad(members, volume.Name):
+			warn(p.env, fmt.Sprintf("volume %s stays, because it may be another project's: "+
+				"to destroy it, run keel volume rm %[1]s --yes", volume.Name))
 		default:
 			_, err := p.call(ctx, jailapi.DeleteVolume, volume.Name, nil)
 			p.results.Add(drift.Result{Target: "volume/" + volume.Name, Changed: err == nil, Err: err})
@@ -237,6 +240,16 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 	}
 
 	return nil
+}
+
+// hasHad reports whether a volume is named after the project, or was mounted by one of its members.
+func (p *project) hasHad(members application.Objects, volume string) bool {
+	isIt := func(v apijail.Volume) bool { return v.Name == volume }
+	_, isNamedAfterIt := compose.Rename(volume, p.name, p.name)
+
+	return isNamedAfterIt || slices.ContainsFunc(members.Jails(), func(jail jailapi.JailStatus) bool {
+		return jail.Record.Spec != nil && slices.ContainsFunc(jail.Record.Spec.Spec.Volumes, isIt)
+	})
 }
 
 type controlSettings struct {

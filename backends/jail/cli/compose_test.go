@@ -284,3 +284,12 @@ func TestApply_warnsThatOneDocumentDropsABackup(t *testing.T) {
 		t.Errorf("got %q", &warnings)
 	}
 }
+
+func TestComposeDown_leavesAVolumeThatTheProjectNeverHad(t *testing.T) {
+	const file = "{name: shop, services: {db: {image: app, volumes: ['data:/data']}}, volumes: {data: {name: theirs}}}"
+
+	agent := &shopAgent{}
+	if _, err := runCompose(t, agent, file, "down Volumes"); err != nil || slices.Contains(agent.changes, "DELETE /volumes/theirs") {
+		t.Errorf("got %v, %v", agent.changes, err)
+	}
+}

@@ -79,9 +79,11 @@ func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi
 
 		volume := backup.Volume{Name: name, Schedule: last.Schedule}
 
-		// A volume that is here tells its own backups from those of a drill.
+		// A volume that is here tells its own backups from those of a drill, unless it is left from one.
 		here := a.existing[name].VolumeIdentity
-		if slices.ContainsFunc(backups, func(b jailapi.Backup) bool { return b.Series == here.ID }) {
+		isOriginal := a.existing[name].Origin == ""
+
+		if isOriginal && slices.ContainsFunc(backups, func(b jailapi.Backup) bool { return b.Series == here.ID }) {
 			volume.Identity = here
 		}
 

@@ -57,3 +57,21 @@ func TestRestore_application(t *testing.T) {
 		}
 	}
 }
+
+func TestRestore_takesOverNoDrillUnasked(t *testing.T) {
+	drill := jailapi.VolumeCopy{VolumeIdentity: jailapi.VolumeIdentity{ID: "drill", Epoch: 1}, Origin: "production"}
+
+	contextFile := fakeControlPlane(t, map[string]any{
+		jailapi.GetSecrets: []jailapi.SecretStatus{{Name: "backups", Keys: []string{apijail.RepositoryKey}}},
+		jailapi.GetVolumes: []jailapi.Volume{{Name: "shop-data", VolumeCopy: drill}},
+		jailapi.FindBackups: []jailapi.Backup{
+			{ID: "01", Volume: "shop-data", Series: "production", Epoch: 1, Application: "shop"},
+			{ID: "02", Volume: "shop-data", Series: "drill", Epoch: 1, Origin: "production", Application: "shop"},
+		},
+	})
+
+	err := runOn(t, contextFile, "volume restore --Application shop --TakeOver --Replace --Yes")
+	if !strings.Contains(fmt.Sprint(err), "give an ID") {
+		t.Errorf("got %v", err)
+	}
+}
