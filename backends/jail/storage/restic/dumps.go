@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"time"
 )
 
 // dumpFile is the name of the only file in the backup of a dump.
@@ -20,9 +21,20 @@ exec restic "$@" <&3 3<&- 4>&- 5<&-`
 // A Dump writes the data to back up, such as the output of pg_dump. It returns nil only if the data is complete.
 type Dump func(ctx context.Context, out io.Writer) error
 
+// openTimeout is how long a dump waits for the storage to answer.
+const openTimeout = time.Minute
+
 // StoreDump is Store for the output of a command. It needs no local space. If the dump fails or is empty, or this
 // process dies, the repository gets no backup.
 func (r Repository) StoreDump(ctx context.Context, dump Dump, b Backup) (id string, size int64, err error) {
+	// A dump holds locks in its database for as long as nothing reads it.
+	opening, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+
+	if _, err := r.run(opening, workDir{}, "cat", "config", "--no-lock"); err != nil {
+		return "", 0, err
+	}
+
 	b.Dump = true
 
 	return r.backUp(ctx, workDir{dump: dump}, append(b.arguments(), "--stdin", "--stdin-filename", dumpFile[1:]))

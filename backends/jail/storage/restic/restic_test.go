@@ -356,3 +356,14 @@ func TestList_saysThatOneIsDamaged(t *testing.T) {
 	_, err := f.List(t.Context(), "data")
 	expectError(t, err, "restic has failed")
 }
+
+func TestStoreDump_startsNoDumpWithoutItsRepository(t *testing.T) {
+	dump := func(context.Context, io.Writer) error {
+		t.Error("the dump has started")
+		return nil
+	}
+
+	if _, _, err := newFixture(t).StoreDump(t.Context(), dump, restic.Backup{}); !errors.Is(err, restic.ErrMissing) {
+		t.Errorf("got %v", err)
+	}
+}
