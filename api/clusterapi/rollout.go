@@ -91,4 +91,6 @@ const (
 	MonitorLabel = "keel.tlspu.io/monitor"
 	// UpdateLabel is "true" if it has no new data to initialize, so that its first check need not wait.
 	UpdateLabel = "keel.tlspu.io/update"
+	// NewPortLabel is a TCP port that the previous version did not have. It must accept connections, whatever the probe.
+	NewPortLabel = "keel.tlspu.io/new-port"
 )

@@ -25,9 +25,8 @@ func TestDefaults(t *testing.T) {
 	keel.sh("sysctl net.ipv4.ip_forward=0; systemctl start keel-jail-agent; keel image import base/busybox /images/busybox.tar.gz")
 
 	for _, name := range []string{"blog", "shop"} {
-		p := keel.newProject(name, "")
-		p.edit("web: {image: base/busybox, command: httpd -f -h /etc}")
-		p.compose("up -d", "")
+		apply := keel.declare(name, "exec httpd -f -h /etc", "resources: {}", "network: {domain: "+name+"}")
+		keel.sh("sed -i 's|metadata: {|&labels: {keel.tlspu.io/application: " + name + "}, |' " + name + ".yaml; " + apply)
 	}
 
 	docker := host{t, machine.Boot(t, machine.Options{Root: "docker-root", Containers: true})}
@@ -39,7 +38,7 @@ func TestDefaults(t *testing.T) {
 
 	rows := map[string]string{}
 
-	measureDefaults(keel, "keel exec $0-web --", rows)
+	measureDefaults(keel, "keel exec $0 --", rows)
 	measureDefaults(docker, "docker exec $0", rows)
 	measureDefaults(podman, "podman exec $0", rows)
 

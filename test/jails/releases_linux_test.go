@@ -290,6 +290,10 @@ x-keel: {secrets: {backups: {RESTIC_REPOSITORY: /srv/backups/shop, RESTIC_PASSWO
 	s.refuses("up -d", "was rolled back")
 	s.eventually(shopPage)
 
+	s.publish("") // healthy, but on the old port
+	s.refuses("up -d", "was rolled back")
+	s.sh(shopPage)
+
 	s.publish("")
 	s.sh(s.prelude + "echo PORT=81 >>.env; keel compose up -d")
 	s.serves(s.versions)

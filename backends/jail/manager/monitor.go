@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -101,6 +102,13 @@ func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 }
 
 func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
+	if port, err := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]); err == nil {
+		listens := &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: port}}
+		if err := p.probeBetweenPauses(ctx, w, listens); err != nil {
+			return w.readinessError(err)
+		}
+	}
+
 	check := w.record.workload().ReadinessProbe()
 
 	if rollback := w.record.Spec.Spec.AutoRollback; check == nil && rollback != nil && rollback.HTTPGet != nil {

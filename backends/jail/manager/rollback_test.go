@@ -1,6 +1,8 @@
 package manager_test
 
 import (
+	"context"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -227,4 +229,25 @@ func TestFreeBSD_refusesTheMountsThatOnlyLinuxHas(t *testing.T) {
 	b.rejects(spec("web", func(s *apijail.Spec) {
 		s.ExtraMounts = []apijail.ExtraMount{{Name: s.Volumes[0].Name, MountPath: "/again"}}
 	}), jailapi.Invalid, "only Linux")
+}
+
+func TestMonitor_requiresANewPortToListen(t *testing.T) {
+	refuse := func(b *fixture) {
+		b.wrap = func(d *driver.Driver) {
+			d.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
+		}
+	}
+
+	runLiveAfter(t, refuse, func(b *live) {
+		replica := release("/new", func(s *apijail.Spec) { s.AutoRollback = nil })
+		replica.Metadata.Labels = map[string]string{
+			clusterapi.ClusterLabel: "any",
+			clusterapi.MonitorLabel: "10s",
+			clusterapi.UpdateLabel:  "true",
+			clusterapi.NewPortLabel: "99",
+		}
+
+		b.ship(replica, 20)
+		b.equal("monitoring", b.statusOf("web").Monitoring, true)
+	})
 }

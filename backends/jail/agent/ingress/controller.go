@@ -480,6 +480,12 @@ func (c *Controller) resolve(
 		port := clusterapi.Port{Number: uint16(backend.Port)}
 		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
 
+		// keel compose changes the port of a Service before that of its Ingress.
+		isOutdated := service.Access.Application != "" && service.VIP.Port() != 0 && !slices.Contains(service.Ports(), port)
+		if isOutdated {
+			port.Number = service.VIP.Port()
+		}
+
 		// Only the main port has a way around the relay.
 		if port.Number != service.VIP.Port() {
 			resolved.Service = fmt.Sprintf("%d.%s", backend.Port, backend.Service)

@@ -79,8 +79,16 @@ func (d *desired) listeners(ingress string, backend apijail.Backend) (all []list
 		return []listener{{address: netip.AddrPortFrom(jail.address, port), pid: jail.pid}}
 	}
 
-	for _, replica := range d.services[backend.Service].Replicas {
-		all = append(all, listener{address: netip.AddrPortFrom(replica.Addr(), port)})
+	service := d.services[backend.Service]
+
+	// While the main port changes, each replica has its own.
+	replicas := service.Replicas
+	if port != service.VIP.Port() {
+		replicas = clusterapi.OnPort(replicas, port)
+	}
+
+	for _, replica := range replicas {
+		all = append(all, listener{address: replica})
 	}
 
 	return all

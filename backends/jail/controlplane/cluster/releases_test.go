@@ -200,6 +200,7 @@ func TestUpdate_changesThePortReplicaByReplica(t *testing.T) {
 		s.deploy("web", 1, step[0], func(spec *apijail.ServiceSpec) { spec.Port = 81 })
 		s.run(1)
 		contains(t, must(s.Services().Get("web")).Endpoints, ":80]")
+		contains(t, s.state.Jails["web-1"].Document.Metadata.Labels[clusterapi.NewPortLabel], "81")
 
 		s.serveUntil(t, s.webHasConverged)
 		contains(t, must(s.Services().Get("web")).Endpoints, step[1])

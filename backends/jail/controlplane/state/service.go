@@ -79,6 +79,10 @@ func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 		labels[clusterapi.UpdateLabel] = "true"
 	}
 
+	if good, exists := service.Earlier(service.Rollout.Good); exists && service.targetPort(good.Port) != service.targetPort(service.Port) {
+		labels[clusterapi.NewPortLabel] = strconv.Itoa(service.Port)
+	}
+
 	replica.Document.Metadata.Labels = labels
 
 	return replica
