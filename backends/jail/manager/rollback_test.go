@@ -244,6 +244,7 @@ func TestMonitor_requiresANewPortToListen(t *testing.T) {
 			clusterapi.ClusterLabel: "any",
 			clusterapi.MonitorLabel: "10s",
 			clusterapi.UpdateLabel:  "true",
+			clusterapi.ServiceLabel: "any",
 			clusterapi.NewPortLabel: "99",
 		}
 

@@ -272,7 +272,8 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 		r.deferLoad(&next)
 		return r.store.adopt(ctx, r.Volume, declared.HostPath, next)
 	case !r.exists && r.chosen.Directory && r.chosen.Volume == r.Volume && declared.Jail == "":
-		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, which then waits for this",
+		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, with the same path; "+
+			"for another path, find its name in keel get volumes, and run keel volume restore NAME --from %[1]s --replace --yes",
 			r.Volume)
 	case r.chosen.Dump:
 		r.deferLoad(&next)

@@ -325,7 +325,7 @@ func TestRepository_storesOnlyCompleteDumps(t *testing.T) {
 		return nil
 	}
 
-	expectError(t, store(ctx, rows, succeed), "Is there a repository")
+	expectError(t, store(ctx, rows, succeed), "unable to open config file")
 
 	restictest.Init(t, f.path, password)
 	expectError(t, store(ctx, rows, func() error { return errors.New("cut short") }), "cut short")
