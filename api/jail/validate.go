@@ -234,6 +234,10 @@ func CheckMountPath(p string) error {
 }
 
 func checkHostPath(p string) error {
+	if within(p, "/dev/shm") { // it is an ordinary tmpfs
+		p = strings.TrimPrefix(p, "/dev")
+	}
+
 	if p != "/" && CheckMountPath(p) != nil {
 		return fmt.Errorf("must be a clean absolute path outside /dev")
 	}

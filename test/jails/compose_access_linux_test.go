@@ -32,7 +32,7 @@ func testHostPaths(p project) {
 	p.edit(`web: {SITE, cap_add: [SYS_NICE], group_add: [109], stop_grace_period: 5m, env_file: ../shared.env, volumes: [
     '/etc/localtime:/etc/localtime:ro', '/etc/timezone:/etc/timezone:ro', '/mnt/media:/media', '../beside:/beside',
     './TV Shows:/TV Shows', './Música:/music:ro', './Música:/inbox', 'data:/data', 'data:/again', '/dev/null:/masked',
-    '/etc/letsencrypt/live/shop/cert.pem:/cert.pem:ro']}`,
+    '/etc/letsencrypt/live/shop/cert.pem:/cert.pem:ro', '/dev/shm:/transcode']}`,
 		"certbot: {SITE, volumes: ['/etc/letsencrypt:/etc/letsencrypt']}")
 
 	const renew = `mkdir -p /etc/letsencrypt/live/shop /etc/letsencrypt/archive; cd /etc/letsencrypt

@@ -103,6 +103,7 @@ func TestDeployGuide(t *testing.T) {
 	}
 
 	server.sudo("cd ../shop; " + server.commands(deployGuide, "Releases without a pause"))
+	server.sh("docker commit $(docker create localhost/shop:2) localhost/shop:2") // an image that the node has yet to report
 	server.follow(asCI, deployGuide, "Without a registry")
 	serves("2")
 

@@ -354,14 +354,31 @@ func (f forwarder) inspect(
 
 	for _, name := range candidates {
 		res, err := f.sendToNode(r, name, jailapi.ResolveImage, ref, body)
-		if err == nil {
-			return readImage(res, name, ref)
+		if err != nil {
+			lastErr = err
+			continue
 		}
 
-		lastErr = err
+		image, err := readImage(res, name, ref)
+		if image.Local != "" {
+			awaitImport(r, name, image.Local)
+		}
+
+		return image, err
 	}
 
 	return clusterapi.ResolvedImage{}, lastErr
+}
+
+// awaitImport waits until a node reports an image that it has. A deployment often follows its import at once.
+func awaitImport(r *request, node, image string) {
+	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: 15 * time.Second}
+
+	_ = poll.Until(r.Context(), func() (isListed bool, _ error) { // otherwise the scheduler says why nothing fits
+		r.peek(func(c *cluster.Cluster) { isListed = c.Nodes().ListsImage(node, image) })
+
+		return isListed, nil
+	})
 }
 
 // readImage lets a node choose the digest, but not the repository.

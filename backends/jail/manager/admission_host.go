@@ -39,6 +39,12 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 		return jailapi.Invalid.Errorf("%q can only be mounted on Linux: use a path of letters, digits and /-._", path)
 	}
 
+	for _, v := range spec.Mounts() {
+		if a.options.Driver.OS == "linux" && rootfs.CoveredBy(v.MountPath, []string{"/proc", "/sys"}) {
+			return jailapi.Invalid.Errorf("spec.volumes: a jail has its own %s: mount it elsewhere, such as at /host%[1]s", v.MountPath)
+		}
+	}
+
 	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
 	}

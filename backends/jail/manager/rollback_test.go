@@ -252,3 +252,11 @@ func TestMonitor_requiresANewPortToListen(t *testing.T) {
 		b.equal("monitoring", b.statusOf("web").Monitoring, true)
 	})
 }
+
+func TestLinux_refusesAMountInSysBeforeAnyChange(t *testing.T) {
+	b := newFixture(t)
+	b.wrap = func(d *driver.Driver) { d.OS = "linux" }
+	b.start()
+
+	b.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/sys/fs" }), jailapi.Invalid, "/host/sys/fs")
+}

@@ -49,6 +49,8 @@ func (b boundary) check(key, file string) error {
 		return nil
 	case holdsFile(b[0]):
 		problem = "is reached through the symlink " + link + ", which a jail may have planted"
+	case resolved != file && rootfs.Within(file, b[0]):
+		problem += ", behind the symlink " + file + ", which a jail may have planted"
 	}
 
 	return Finding{

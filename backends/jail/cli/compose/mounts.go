@@ -133,6 +133,8 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 		s.fail(s.key("volumes"), "mounts %s, but no Docker runs the jails: %s", source, withoutDocker(s.config.Image))
 	case source == os.DevNull:
 		s.addFile(apijail.File{Path: mount.Target, Mode: "0444"}, nil, false)
+	case source == mount.Target && (source == "/dev/shm" || (rootfs.Within(source, "/sys") && mount.ReadOnly)):
+		s.warn(s.key("volumes"), "%s is left out: the service has its own", source)
 	case rootfs.Within(source, "/dev") && rootfs.Within(mount.Target, "/dev"):
 		s.convertDeviceBind(source, mount)
 	case !s.remote && lacksTimeZone(source):

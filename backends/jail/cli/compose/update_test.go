@@ -88,3 +88,14 @@ func TestInComposeTerms(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestConvert_leavesOutWhatAJailHasItself(t *testing.T) {
+	result, err := convert(t, oneService("volumes: ['/sys:/sys:ro', '/dev/shm:/dev/shm', '/dev/shm:/transcode']"), false)
+	must(t, err)
+
+	for _, spec := range readBack(t, result).specs {
+		if len(spec.Volumes) != 1 || len(spec.Devices) != 0 {
+			t.Errorf("got %v and %v", spec.Volumes, spec.Devices)
+		}
+	}
+}

@@ -39,3 +39,10 @@ func (n Nodes) NeededImages(name string) ([]string, error) {
 
 	return slices.DeleteFunc(slices.Clone(node.Report.Images), func(digest string) bool { return !needed[digest] }), nil
 }
+
+// ListsImage reports whether the last report of a node has the name or digest of an image.
+func (n Nodes) ListsImage(name, image string) bool {
+	node := n.state.Nodes[name]
+
+	return node != nil && slices.Contains(node.Report.Images, image)
+}

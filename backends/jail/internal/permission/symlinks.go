@@ -12,6 +12,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -110,6 +111,9 @@ const writableFile = "/writable-dirs.json"
 // writableRecord is the content of writableFile.
 type writableRecord struct {
 	Dirs []string `json:"dirs"`
+
+	// Identities recognise them after a rename. See volumefs.Identity.
+	Identities []string `json:"identities,omitempty"`
 }
 
 func writableFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
@@ -133,22 +137,37 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	defer w.mu.Unlock()
 
 	record, err := w.load()
-	if err != nil || slices.Contains(record.Dirs, dir) {
+	if err != nil {
 		return err
 	}
 
+	identity := volumefs.Identity(dir)
+	if slices.Contains(record.Dirs, dir) && slices.Contains(record.Identities, identity) {
+		return nil
+	}
+
 	record.Dirs = append(record.Dirs, dir)
+	record.Identities = append(record.Identities, identity)
 
 	return writableFormat().Save(ctx, w.Files, writableFile, record, host.Attr{Private: true})
 }
 
 // above returns the recorded directories that contain a symlink.
-func (w *WritableDirs) above(link string) ([]string, error) {
+func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 	if w == nil {
 		return nil, nil
 	}
 
 	record, err := w.load()
 
-	return slices.DeleteFunc(record.Dirs, func(dir string) bool { return !rootfs.Within(path.Dir(link), dir) }), err
+	for dir := path.Dir(link); len(dir) > 1; dir = path.Dir(dir) {
+		identity := volumefs.Identity(dir)
+		wasRenamed := identity != "" && slices.Contains(record.Identities, identity)
+
+		if wasRenamed || slices.Contains(record.Dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+
+	return dirs, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -174,5 +175,15 @@ func TestPolicy_bindsWhomTheSettingNames(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestHostSource_recognisesARenamedDirectory(t *testing.T) {
+	policy, root := usedHost(t)
+	must(t, os.Rename(root+"/uploads", root+"/moved"))
+
+	isRefused := policy.HostSource(&apijail.Jail{}, root+"/moved/dir") == root+"/moved/dir"
+	if hasBirthTimes := volumefs.Identity(root) != ""; isRefused != hasBirthTimes {
+		t.Errorf("refused: %t", isRefused)
 	}
 }
