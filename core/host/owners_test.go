@@ -285,6 +285,9 @@ func TestChattr_givesAUserNoPrivateDirectoryThatHeMayHaveRenamed(t *testing.T) {
 		want    bool
 	}{
 		"private":          {mode: 0o750, attr: Attr{UID: id(bob)}},
+		"a wider mode":     {mode: 0o700, attr: Attr{Mode: new(fs.FileMode(0o755))}},
+		"a narrower mode":  {mode: 0o750, attr: Attr{Mode: new(fs.FileMode(0o700))}, want: true},
+		"another group":    {mode: 0o770, attr: Attr{GID: id(bob)}},
 		"public":           {mode: 0o755, attr: Attr{UID: id(bob)}, want: true},
 		"empty":            {mode: 0o700, attr: Attr{UID: id(bob)}, isEmpty: true, want: true},
 		"for a third user": {mode: 0o700, attr: Attr{UID: id(alice)}, want: true},

@@ -120,7 +120,7 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 
 	err = p.mayChattr(f)
 	if err == nil && !a.WholeTree {
-		err = p.mayGiveTo(wanted.uid, f)
+		err = p.mayOpenUp(f, wanted)
 	}
 	if err != nil {
 		f.close()
@@ -130,16 +130,27 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 	return f, wanted, nil
 }
 
-// mayGiveTo keeps a user from getting the private directory of another owner by renaming it to one that is meant for
-// her.
-func (p *dirEntry) mayGiveTo(uid int, f *file) error {
-	isPrivate := f.info.IsDir() && f.info.UID != uid && f.info.mode&0o005 != 0o005
-	if !isPrivate || !slices.Contains(p.w.users, uid) || isEmptyDir(f.fd) {
+// mayOpenUp keeps a user from getting into the private directory of another owner by renaming it to one whose owner,
+// group or mode admits her.
+func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
+	isPrivate := f.info.IsDir() && f.info.mode&0o005 != 0o005
+	renamer := slices.IndexFunc(p.w.users, func(uid int) bool { return uid != f.info.UID })
+
+	mode := f.info.mode
+	if wanted.mode != nil {
+		mode = *wanted.mode
+	}
+
+	getsOwner := wanted.uid != f.info.UID && slices.Contains(p.w.users, wanted.uid)
+	getsGroup := wanted.gid != f.info.GID && mode&0o070 != 0
+	admitsMore := getsOwner || getsGroup || mode&^f.info.mode&0o077 != 0
+
+	if !isPrivate || renamer < 0 || !admitsMore || isEmptyDir(f.fd) {
 		return nil
 	}
 
-	return fmt.Errorf("it is a private directory of user %d, and user %d may have renamed it: refused; check its content, and chown it by hand",
-		f.info.UID, uid)
+	return fmt.Errorf("it is a private directory of user %d, and user %d may have renamed it: refused; check its content, and change it by hand",
+		f.info.UID, p.w.users[renamer])
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.

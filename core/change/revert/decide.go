@@ -102,6 +102,8 @@ func (p *Plan) decideFile(a *Action, files *host.Draft) error {
 		return nil
 	case r.File.Absent && now.Mode.IsDir():
 		return decideNewDirectory(a, files)
+	case now.Mode.IsDir() && len(a.older) > 0 && a.older[0].File.Absent && hasEntries(files, a.Object):
+		return nil // it stays, and so does the owner of its data
 	case r.File.OnlyMetadata() && !now.Mode.IsRegular():
 		a.decline(Leave, "it is no longer a file")
 		return nil
@@ -145,6 +147,12 @@ func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
 	default:
 		return IsIntact(r.File, *r.After, now)
 	}
+}
+
+func hasEntries(files *host.Draft, dir string) bool {
+	names, err := files.List(dir)
+
+	return len(names) > 0 || err != nil
 }
 
 func decideNewDirectory(a *Action, files *host.Draft) error {

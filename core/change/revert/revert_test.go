@@ -159,6 +159,19 @@ func TestPlan_leavesADirectoryWithOtherFiles(t *testing.T) {
 	}
 }
 
+func TestPlan_leavesThePermissionsOfANewDirectoryThatStays(t *testing.T) {
+	f := newFixture(t)
+	f.Must(f.Put(f, "/new/a", ""))
+	f.chmod("/new", 0o700)
+	f.Write("/new/theirs", "data")
+
+	f.plan(Options{}).Apply(t.Context(), nil)
+
+	if info, err := os.Stat(f.Root + "/new"); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("got %v, %v", info, err)
+	}
+}
+
 func TestPlan_keepsASettingTogether(t *testing.T) {
 	f := newFixture(t)
 	f.byCommand(own, "owned")
