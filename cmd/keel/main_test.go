@@ -127,7 +127,7 @@ func TestKeel_privateBuild(t *testing.T) {
 	}
 	write("motd.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: welcome}\nspec: {type: motd, params: {text: hello}}\n")
 	document, root := filepath.Join(private, "motd.yaml"), t.TempDir()
-	for _, want := range []string{"changed   welcome\n", "unchanged welcome\n"} {
+	for _, want := range []string{"changed   welcome\n  ensure motd (applied)\nrecorded as change 1\n", "unchanged welcome\n"} {
 		if code, out, errs := run(t, keel, "apply", "-f", document, "--root", root); code != 0 || out != want {
 			t.Errorf("exit %d, out %q, want %q, err %q", code, out, want, errs)
 		}

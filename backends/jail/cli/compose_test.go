@@ -186,7 +186,7 @@ func TestComposeConvert_keepsSecrets(t *testing.T) {
 
 	const thief = "{services: {a: {image: app, secrets: [b]}}, secrets: {b: {file: /etc/passwd}}}"
 
-	if _, err := runCompose(t, nil, thief, "convert Cluster"); !strings.Contains(fmt.Sprint(err), "outside the project") {
+	if _, err := runCompose(t, nil, thief, "convert Restrict=all"); !strings.Contains(fmt.Sprint(err), "outside the project") {
 		t.Errorf("got %v", err)
 	}
 }
