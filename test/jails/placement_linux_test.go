@@ -52,7 +52,7 @@ func (o *observed) nodeThatReturns() {
 	o.expectNoFailure("while the replicas are spread")
 }
 
-// extraReplicaOnAnUnreachableNode is all that serves while the only declared replica starts.
+// extraReplicaOnAnUnreachableNode has just taken the place of the only declared replica.
 func (o *observed) extraReplicaOnAnUnreachableNode() {
 	service := o.site("web")
 	specOf(service)["replicas"] = 1
@@ -63,9 +63,12 @@ func (o *observed) extraReplicaOnAnUnreachableNode() {
 
 	templateOf(service)["command"] = shell("sleep 12; exec nginx -g 'daemon off;'")
 	o.operate(o.applying(service))
-	o.nodes[home].eventually("pgrep -xf 'sleep 12'")
+	o.eventually(asOperator + "keel get services web | awk '$3 == 1' | grep .") // the column UPDATED
 
-	heal := stopAgent(o, slices.Index(o.replicaCounts("web"), 1))
+	others := o.replicaCounts("web")
+	others[home] = 0
+
+	heal := stopAgent(o, slices.Index(others, 1))
 	o.operate("keel rollout status service/web")
 	heal()
 
