@@ -36,7 +36,8 @@ func TestTroubleshootingGuide(t *testing.T) {
 	node.declare("shop", server, port)
 	follow("A port is taken")
 
-	node.sh("echo 'jail-agent: {restrict: all}' >/etc/keel/keel.yaml; systemctl restart keel-jail-agent")
+	node.write("/etc/keel/keel.yaml", "jail-agent: {restrict: all}")
+	node.sh("systemctl restart keel-jail-agent")
 	node.declare("photos", server, "volumes: [{name: photos, mountPath: /photos, hostPath: /srv}]")
 	follow("A host path is refused")
 }
