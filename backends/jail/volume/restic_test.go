@@ -105,7 +105,8 @@ func TestRestic_theRetentionIsTriedAgainBeforeTheNextBackup(t *testing.T) {
 	end()
 
 	status := f.Backups.Statuses()["data"]
-	f.equal("locked", strings.Contains(status.Error, "already locked"), true)
+	f.equal("instants while it was locked", len(f.instants("data")), 2)
+	f.equal("error after one attempt", status.Error, "")
 
 	f.backUpAfter(2 * time.Minute)
 	f.equal("instants", f.instants("data"), []time.Time{*status.Last})
