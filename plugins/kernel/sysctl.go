@@ -398,7 +398,7 @@ func (s sysctl) override(files []configFile) (file, value string) {
 	return file, value
 }
 
-// IsSuperseded implements handler.Superseder: the files in sysctl.d give the key the same value at the next boot.
+// IsSuperseded implements handler.Superseder: other files in sysctl.d give the key the same value at the next boot.
 func (Sysctl) IsSuperseded(req handler.Request) (bool, error) {
 	s, err := readSysctl(req.Values())
 	if err != nil {
@@ -409,8 +409,10 @@ func (Sysctl) IsSuperseded(req handler.Request) (bool, error) {
 		return false, err
 	}
 
+	isOther := func(name string) bool { return name != path.Base(s.key.file()) }
+
 	atBoot := ""
-	err = eachConfigFile(req.Files, "sysctl", func(string) bool { return true }, func(_, text string) {
+	err = eachConfigFile(req.Files, "sysctl", isOther, func(_, text string) {
 		if value, ok := s.find(text); ok {
 			atBoot = value
 		}
