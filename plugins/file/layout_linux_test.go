@@ -45,7 +45,8 @@ func TestEnsure_rootDirectoryBelowASystemAccount(t *testing.T) {
 		{"the Kubespray layout", "", true},
 		{"a login user", "chown 1000 .", false},
 		{"a directory that the account could have moved there", "chmod 777 ssl", false},
-		{"a directory of a third user", "chown 998 ssl", false},
+		{"a directory of a third user", "chown 998 ssl", true},
+		{"such a directory that the account could have moved there", "chown 998 ssl; chmod 777 ssl", false},
 		{"a symlink to a directory of root", "rmdir ssl; mkdir ../cron.d; ln -s /etc/cron.d ssl; chown -h 999 ssl", false},
 		{"outside /etc", "cd ..; mv kubernetes ../srv; ln -s /srv kubernetes", false},
 	} {
