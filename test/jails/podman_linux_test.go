@@ -192,7 +192,7 @@ func bootWithPodman(t testing.TB) host {
 		"[engine]\ncgroup_manager = 'cgroupfs'\nevents_logger = 'file'\nruntime = 'runc'\n")
 
 	h.write("/srv/file", "of the host\n")
-	h.write("/etc/keel/keel.yaml", `jail-agent: {min-ready: 0s, allow-host-path: [/srv], allow-device: [/dev/net/tun],
+	h.write("/etc/keel/keel.yaml", `jail-agent: {min-ready: 0s, restrict: all, allow-host-path: [/srv], allow-device: [/dev/net/tun],
   allow-capability: [NET_ADMIN], allow-sysctl: [net.ipv4.*]}`)
 
 	h.sh("test -e /dev/net/tun || { mkdir -p /dev/net; mknod /dev/net/tun c 10 200; }; systemctl start keel-jail-agent")
