@@ -2,12 +2,11 @@ package permission
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"path"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -100,11 +99,12 @@ func TestHostSource_followsNoSymlinkThatAJailMayHavePlanted(t *testing.T) {
 
 func TestCheckHostPath_forRoot(t *testing.T) {
 	policy, root := usedHost(t)
+	t.Chdir(root) // the path of a socket must be short
 
 	for _, name := range []string{"db.sock", "docker.sock", "state/agent.sock"} {
-		if unix.Mknod(root+"/"+name, unix.S_IFSOCK, 0) != nil {
-			t.Skip("only Linux can make a socket in this way")
-		}
+		listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", name)
+		must(t, err)
+		t.Cleanup(func() { must(t, listener.Close()) })
 	}
 
 	tests := []struct {
