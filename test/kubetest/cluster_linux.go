@@ -2,9 +2,6 @@ package kubetest
 
 import (
 	"bytes"
-	"context"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"embed"
 	"errors"
 	"fmt"
@@ -15,39 +12,48 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"text/template"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
 
 const (
-	// ControlPlaneIP is the address at which a Cluster's nodes reach the API server, on port 443.
+	// ControlPlaneIP is the address of a Cluster's switch, with the load balancer and the registry.
 	ControlPlaneIP = "10.77.0.1"
-	// ServiceIP is the cluster IP of the kubernetes Service.
-	ServiceIP = "10.0.0.1"
+	// APIPort is the port of the API servers and of their load balancer.
+	APIPort = "6443"
+	// APIEndpoint is the address of that load balancer.
+	APIEndpoint = ControlPlaneIP + ":" + APIPort
+
+	// containerdSetting names a directory with containerd and its shim, to use instead of Debian's.
+	containerdSetting = "KEEL_TEST_CONTAINERD"
 )
 
-//go:embed node
-var nodeFiles embed.FS
+var (
+	//go:embed node
+	nodeFiles embed.FS
+	//go:embed kubeadm.yaml
+	kubeadmConfig string
+)
 
-// Cluster is a complete Kubernetes cluster on a private network. The control plane runs in
-// the switch's namespace, and each node is a host with systemd, containerd, runc, a kubelet and kube-proxy.
-// CoreDNS and a registry run beside the control plane, so that they outlive any node.
+// Cluster is a Kubernetes cluster that kubeadm has built on a private network. Each node is a host with systemd,
+// containerd, runc and a kubelet. The first nodes run the control plane in static pods, and CoreDNS. A load
+// balancer, a registry and a name server run outside the nodes.
 //
 // Nodes share this machine's kernel, and privileged pods can change it. Test only net.*
 // sysctls there, and no kernel modules.
 type Cluster struct {
+	// Server is a client of the API. It has no Daemons and no audit log.
 	*Server
-	Switch *machine.Switch
-	Nodes  []*Node
-	// DNS is CoreDNS for the cluster. Another one serves the nodes.
-	DNS      *Daemon
+	Switch   *machine.Switch
+	Nodes    []*Node
 	Registry *Registry
 
-	added int // nodes, including those that a test has removed
+	version string
+	added   int // nodes, including those that a test has removed
 }
 
 // Node is a node of a Cluster.
@@ -57,126 +63,112 @@ type Node struct {
 	IP   string
 }
 
-// StartCluster starts a cluster for the duration of t, and waits until its nodes are Ready.
-// They have the image busybox:stable.
-func StartCluster(t testing.TB, nodes int) *Cluster {
+// StartCluster starts a cluster for the duration of t, and waits until its nodes are Ready and DNS works. The first
+// controlPlanes of its nodes are the control plane. All run workloads, and have the image busybox:stable.
+func StartCluster(t testing.TB, nodes, controlPlanes int) *Cluster {
 	t.Helper()
 
-	parts.Need(t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
+	parts.Need(t, "kubeadm", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
 		"kube-proxy", "coredns", "node-root")
 
-	c := &Cluster{Switch: machine.NewSwitch(t, ControlPlaneIP+"/24")}
-	c.startControlPlane(t)
+	dir := t.TempDir()
+	ca, err := newAuthority(dir)
+	must(t, err)
+
+	c := &Cluster{Switch: machine.NewSwitch(t, ControlPlaneIP+"/24"), version: kubernetesVersion(t)}
+	c.Server = &Server{URL: "https://" + c.Switch.Forward(t, APIEndpoint), dir: dir, ca: ca}
+
+	c.startBalancer(t, controlPlanes)
 	c.startServices(t)
 
-	for range nodes {
-		c.AddNode(t)
+	c.addNode(t, joiner{IsFirst: true, IsControlPlane: true})
+	c.adaptCoreDNS(t)
+
+	for i := 1; i < nodes; i++ {
+		c.addNode(t, joiner{IsControlPlane: i < controlPlanes})
 	}
 
 	for _, n := range c.Nodes {
 		Await(t, n.Name+" is Ready", func() bool { return c.NodeReady(t, n) })
 	}
 
+	c.ScaleDNS(t, min(controlPlanes, 2))
+
 	return c
 }
 
-func (c *Cluster) startControlPlane(t testing.TB) {
-	t.Helper()
-
-	s, err := newServer(t.TempDir(), Options{APIArgs: []string{
-		"--bind-address=0.0.0.0", "--secure-port=443", "--advertise-address=" + ControlPlaneIP,
-		"--enable-admission-plugins=NodeRestriction", "--kubelet-preferred-address-types=InternalIP",
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c.Server = s
-	s.URL = "https://" + c.Switch.Forward(t, "127.0.0.1:443")
-	s.etcd = "http://" + c.Switch.Forward(t, strings.TrimPrefix(s.etcd, "http://"))
-
-	kubeconfig := c.internalKubeconfig(t, "admin", "system:masters")
-	component := func(name string, args ...string) *Daemon {
-		argv := []string{parts.Path(name), "--kubeconfig=" + kubeconfig, "--leader-elect=false", "--secure-port=0"}
-
-		return &Daemon{
-			argv:  append(argv, args...),
-			log:   s.path(name + ".log"),
-			ready: func(context.Context) error { return nil }, // starts while the nodes boot
-		}
-	}
-
-	daemons := []*Daemon{
-		s.Etcd,
-		s.API,
-		component("kube-scheduler"),
-		component("kube-controller-manager", "--root-ca-file="+s.path("ca.crt"), "--use-service-account-credentials",
-			"--flex-volume-plugin-dir="+s.path("flex"), "--node-monitor-period=2s", "--node-monitor-grace-period=20s"),
-	}
-
-	c.startOnSwitch(t, daemons...)
+// A joiner describes a new node to kubeadm.yaml.
+type joiner struct {
+	IsFirst        bool
+	IsControlPlane bool
+	Taints         []string
+	IP             string
+	Version        string
 }
 
-func (c *Cluster) startOnSwitch(t testing.TB, daemons ...*Daemon) {
-	t.Helper()
-
-	for _, d := range daemons {
-		d.argv = c.Switch.Argv(d.argv...)
-		t.Cleanup(d.Stop)
-
-		if err := d.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// internalKubeconfig writes a kubeconfig for use on the cluster's network.
-func (c *Cluster) internalKubeconfig(t testing.TB, user, group string) string {
-	t.Helper()
-
-	cert, key, err := c.ca.issue(&x509.Certificate{
-		Subject:     pkix.Name{CommonName: user, Organization: []string{group}},
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return c.Kubeconfig(t, &rest.Config{
-		Host:            "https://" + ControlPlaneIP,
-		TLSClientConfig: rest.TLSClientConfig{CAData: c.ca.pem, CertData: cert, KeyData: key},
-	})
-}
-
-// AddNode boots a node and starts its kubelet. It does not wait for the Node to register.
+// AddNode boots a worker and joins it. It does not wait for the Node to be Ready.
 // Its kubelet registers with the given taints, such as key:NoSchedule.
 func (c *Cluster) AddNode(t testing.TB, taints ...string) *Node {
 	t.Helper()
 
+	return c.addNode(t, joiner{Taints: taints})
+}
+
+func (c *Cluster) addNode(t testing.TB, j joiner) *Node {
+	t.Helper()
+
+	n := c.boot(t)
+	j.IP = n.IP
+	j.Version = c.version
+
+	var config strings.Builder
+
+	must(t, template.Must(template.New("").Parse(kubeadmConfig)).Execute(&config, j))
+	n.writeFile(t, "/etc/kubeadm.yaml", config.String())
+
+	verb := "join"
+
+	if j.IsFirst {
+		verb = "init"
+		n.copyKeys(t, c.dir, "ca.crt", "ca.key")
+	} else if j.IsControlPlane {
+		n.copyKeys(t, c.Nodes[0].Root()+pkiDir,
+			"ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key", "etcd/ca.crt", "etcd/ca.key")
+	}
+
+	n.Exec(t, "kubeadm", verb, "--config=/etc/kubeadm.yaml")
+	c.Nodes = append(c.Nodes, n)
+
+	return n
+}
+
+const pkiDir = "/etc/kubernetes/pki"
+
+func (n *Node) copyKeys(t testing.TB, from string, files ...string) {
+	t.Helper()
+	must(t, os.MkdirAll(n.Root()+pkiDir+"/etcd", 0o755))
+
+	for _, file := range files {
+		must(t, copyFile(from+"/"+file, n.Root()+pkiDir+"/"+file, 0o600))
+	}
+}
+
+func nodeIP(index int) string { return fmt.Sprint("10.77.0.", 10+index) }
+
+// boot returns a host that is ready for kubeadm.
+func (c *Cluster) boot(t testing.TB) *Node {
+	t.Helper()
+
 	c.added++
-	index := c.added
-	n := &Node{Name: fmt.Sprint("node-", index), IP: fmt.Sprint("10.77.0.", 10+index)}
-	podCIDR := fmt.Sprintf("10.78.%d.0/24", index)
+	n := &Node{Name: fmt.Sprint("node-", c.added), IP: nodeIP(c.added)}
+	podCIDR := fmt.Sprintf("10.78.%d.0/24", c.added)
 
 	n.Host = machine.Boot(t, machine.Options{
 		Name:       n.Name,
 		Root:       "node-root",
 		Containers: true,
-		Prepare:    func(root string) error { return c.installNode(t, n, podCIDR, root) },
+		Prepare:    func(root string) error { return errors.Join(n.configure(root, podCIDR), installPrograms(root)) },
 	})
-
-	c.Switch.Attach(t, n.Host, n.IP+"/24")
-	c.Switch.IP(t, "route add "+podCIDR+" via "+n.IP)
-	n.Exec(t, "ctr", "-n", "k8s.io", "images", "import", "/opt/busybox.tar")
-
-	if len(taints) > 0 {
-		addFlag := "s|^ExecStart=.*|& --register-with-taints=" + strings.Join(taints, ",") + "|"
-		n.Exec(t, "sed", "-i", addFlag, "/etc/systemd/system/kubelet.service")
-		n.Exec(t, "systemctl", "daemon-reload")
-	}
-
-	n.Exec(t, "systemctl", "enable", "--now", "kubelet", "kube-proxy")
-	c.Nodes = append(c.Nodes, n)
 
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -186,11 +178,17 @@ func (c *Cluster) AddNode(t testing.TB, taints ...string) *Node {
 		}
 	})
 
+	c.Switch.Attach(t, n.Host, n.IP+"/24")
+	c.Switch.IP(t, "route add "+podCIDR+" via "+n.IP)
+
+	n.Exec(t, "ctr", "-n", "k8s.io", "images", "import", "/opt/busybox.tar")
+	n.Exec(t, "systemctl", "enable", "kubelet")
+
 	return n
 }
 
-// installNode writes the kubelet and the configuration of a node into its root.
-func (c *Cluster) installNode(t testing.TB, n *Node, podCIDR, root string) error {
+// configure writes the configuration of a node into its root.
+func (n *Node) configure(root, podCIDR string) error {
 	const cni = `{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
 	 "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}]}`
 
@@ -199,21 +197,30 @@ func (c *Cluster) installNode(t testing.TB, n *Node, podCIDR, root string) error
 		return err
 	}
 
-	kubeconfig := c.internalKubeconfig(t, "system:node:"+n.Name, "system:nodes")
-	hosts := fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name)
-
 	return errors.Join(
 		os.Remove(root+"/etc/containerd/config.toml"),
+		os.Remove(root+"/etc/nftables.conf"),
 		os.CopyFS(root, files),
-		copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
-		copyFile(kubeconfig, root+"/etc/kubernetes/kubelet.conf", 0o600),
-		copyFile(parts.Path("kube-proxy"), root+"/usr/local/bin/kube-proxy", 0o755),
-		copyFile(c.internalKubeconfig(t, "system:kube-proxy", "proxies"), root+"/etc/kubernetes/kube-proxy.conf", 0o600),
 		os.WriteFile(root+"/etc/resolv.conf", []byte("nameserver "+NameServerIP+"\n"), 0o644),
-		os.WriteFile(root+"/etc/hosts", hosts, 0o644),
+		os.WriteFile(root+"/etc/hosts", fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name), 0o644),
+		os.MkdirAll(root+"/etc/kubernetes/manifests", 0o755),
 		os.MkdirAll(root+"/etc/cni/net.d", 0o755),
 		os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),
 	)
+}
+
+func installPrograms(root string) (err error) {
+	for _, name := range []string{"kubelet", "kubeadm"} {
+		err = errors.Join(err, copyFile(parts.Path(name), root+"/usr/local/bin/"+name, 0o755))
+	}
+
+	if dir := os.Getenv(containerdSetting); dir != "" {
+		for _, name := range []string{"containerd", "containerd-shim-runc-v2"} {
+			err = errors.Join(err, copyFile(dir+"/"+name, root+"/usr/bin/"+name, 0o755))
+		}
+	}
+
+	return err
 }
 
 func copyFile(from, to string, mode fs.FileMode) error {
@@ -225,18 +232,14 @@ func copyFile(from, to string, mode fs.FileMode) error {
 	return os.WriteFile(to, data, mode)
 }
 
-// NodeReady reports whether the Node exists and is Ready.
+// NodeReady reports whether the API server answers, and calls the Node Ready.
 func (c *Cluster) NodeReady(t testing.TB, n *Node) bool {
 	t.Helper()
+
 	var node corev1.Node
 	err := c.Do(t.Context(), c.Admin(), http.MethodGet, "/api/v1/nodes/"+n.Name, nil, &node)
 
-	status, ok := errors.AsType[*StatusError](err)
-	if err != nil && (!ok || status.Code != http.StatusNotFound) {
-		t.Fatal(err)
-	}
-
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+	return err == nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
 }

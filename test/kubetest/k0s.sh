@@ -20,7 +20,7 @@ supervise_containerd() {
 
 supervise_kubelet() {
 	while :; do
-		kubelet --config /etc/kubernetes/kubelet.yaml --kubeconfig /etc/kubernetes/kubelet.conf
+		kubelet --config /var/lib/kubelet/config.yaml --kubeconfig /etc/kubernetes/kubelet.conf
 		sleep 5
 	done
 }
@@ -47,8 +47,6 @@ trap 'stop 0' TERM
 
 {
 	cat /etc/containerd/config.toml
-	echo '[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]'
-	echo 'runtime_type = "io.containerd.runc.v2"'
 	grep -hsv ^version /etc/k0s/containerd.d/*.toml
 } >/run/k0s.toml
 

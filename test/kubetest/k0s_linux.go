@@ -10,9 +10,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
 // k0sSetting names a k0s binary to test with instead of the stand-in. Programs that it does not embed,
@@ -33,7 +30,7 @@ Delegate=yes
 `
 
 // RunK0s replaces the containerd and the kubelet of a node with k0sworker.service, and waits until
-// that runs them. It is real k0s if $KEEL_TEST_K0S is set. The node must have no pods yet.
+// that runs them. It is real k0s if $KEEL_TEST_K0S is set. The node must be a worker.
 func (c *Cluster) RunK0s(t testing.TB, n *Node) {
 	t.Helper()
 
@@ -49,9 +46,10 @@ func (c *Cluster) RunK0s(t testing.TB, n *Node) {
 	}
 
 	n.Exec(t, "systemctl", "disable", "--now", "kubelet", "containerd")
-	n.Exec(t, "sh", "-ec", `mkdir -p /var/lib/k0s/bin /var/lib/k0s/containerd /etc/k0s/containerd.d
-mount --bind /var/lib/containerd /var/lib/k0s/containerd`)
-	n.copyKubeconfigForK0s(t)
+	n.Exec(t, "sh", "-ec", `systemctl stop 'cri-containerd-*'
+mkdir -p /var/lib/k0s/bin /var/lib/k0s/containerd /etc/k0s/containerd.d
+mount --bind /var/lib/containerd /var/lib/k0s/containerd
+cp /etc/kubernetes/kubelet.conf /var/lib/k0s`)
 
 	for _, program := range append(programs, binary) {
 		if err := copyFile(program, n.Root()+"/var/lib/k0s/bin/"+filepath.Base(program), 0o755); err != nil {
@@ -64,27 +62,6 @@ mount --bind /var/lib/containerd /var/lib/k0s/containerd`)
 	n.writeFile(t, "/etc/k0s/containerd.d/00-test.toml", k0sBaseDropIn(version))
 
 	n.startK0s(t, "/var/lib/k0s/bin/"+filepath.Base(binary)+" worker --kubelet-root-dir=/var/lib/kubelet")
-}
-
-// copyKubeconfigForK0s moves the kubelet's certificate to a file of its own, which k0s 1.36 insists on.
-func (n *Node) copyKubeconfigForK0s(t testing.TB) {
-	t.Helper()
-
-	const pair = "/var/lib/k0s/kubelet-client.pem"
-
-	config, err := clientcmd.LoadFromFile(n.Root() + "/etc/kubernetes/kubelet.conf")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for name, user := range config.AuthInfos {
-		n.writeFile(t, pair, string(user.ClientCertificateData)+string(user.ClientKeyData))
-		config.AuthInfos[name] = &clientcmdapi.AuthInfo{ClientCertificate: pair, ClientKey: pair}
-	}
-
-	if err := clientcmd.WriteToFile(*config, n.Root()+"/var/lib/k0s/kubelet.conf"); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // RunK0sStandIn is RunK0s with the stand-in, which keeps the pods of the node.
@@ -144,6 +121,8 @@ func k0sBaseDropIn(version string) string {
 [plugins.%[2]q]
 restrict_oom_score_adj = true
 disable_apparmor = true
+[plugins.%[2]q.containerd.runtimes.runc.options]
+SystemdCgroup = true
 [plugins.%[2]q.cni]
 %s
 `
@@ -159,7 +138,7 @@ disable_apparmor = true
 func (c *Cluster) createWorkerProfile(t testing.TB, version string) {
 	t.Helper()
 
-	kubelet, err := nodeFiles.ReadFile("node/etc/kubernetes/kubelet.yaml")
+	kubelet, err := os.ReadFile(c.Nodes[0].Root() + "/var/lib/kubelet/config.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

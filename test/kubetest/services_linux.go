@@ -10,13 +10,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"regexp"
 	"sync/atomic"
 	"testing"
 
-	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/tlspu/keel/test/parts"
 )
@@ -30,26 +28,6 @@ const (
 	RegistryImage = "registry.test/busybox:stable"
 )
 
-const serviceObjects = `apiVersion: v1
-kind: Service
-metadata: {name: kube-dns, namespace: kube-system}
-spec: {clusterIP: ` + ClusterDNSIP + `, ports: [{name: dns, port: 53, protocol: UDP}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: kube-dns, namespace: kube-system, labels: {kubernetes.io/service-name: kube-dns}}
-addressType: IPv4
-ports: [{name: dns, port: 53, protocol: UDP}]
-endpoints: [{addresses: [` + ControlPlaneIP + `]}]
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: kubernetes, namespace: default, labels: {kubernetes.io/service-name: kubernetes}}
-addressType: IPv4
-ports: [{name: https, port: 443}]
-endpoints: [{addresses: [` + ControlPlaneIP + `]}]
-`
-
 // startServices starts what pods expect of a cluster.
 func (c *Cluster) startServices(t testing.TB) {
 	t.Helper()
@@ -61,29 +39,47 @@ func (c *Cluster) startServices(t testing.TB) {
 	}
 
 	c.Switch.IP(t, "addr add "+NameServerIP+"/32 dev br0")
-	c.Kubectl(t, serviceObjects, "create", "-f", "-")
-
-	kubeconfig := c.internalKubeconfig(t, "coredns", "system:masters")
-	c.DNS = c.coreDNS(t, ControlPlaneIP, "kubernetes cluster.local {\nkubeconfig "+kubeconfig+"\n}")
-	ofNodes := c.coreDNS(t, NameServerIP, "hosts /dev/null {\n"+ControlPlaneIP+" registry.test\n}")
-
-	c.startOnSwitch(t, c.DNS, ofNodes)
+	c.startNameServer(t)
 	c.startRegistry(t)
 }
 
-func (c *Cluster) coreDNS(t testing.TB, ip, plugin string) *Daemon {
+func (c *Cluster) startNameServer(t testing.TB) {
 	t.Helper()
 
-	file := c.path("Corefile-" + ip)
-	if err := os.WriteFile(file, fmt.Appendf(nil, ". {\nbind %s\n%s\n}\n", ip, plugin), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	const config = ". {\nbind " + NameServerIP + "\nhosts /dev/null {\n" + ControlPlaneIP + " registry.test\n}\n}\n"
 
-	return &Daemon{
-		argv:  []string{parts.Path("coredns"), "-conf", file},
+	file := c.path("Corefile")
+	must(t, os.WriteFile(file, []byte(config), 0o600))
+
+	server := &Daemon{
+		argv:  c.Switch.Argv(parts.Path("coredns"), "-conf", file),
 		log:   file + ".log",
 		ready: func(context.Context) error { return nil }, // starts while the nodes boot
 	}
+
+	t.Cleanup(server.Stop)
+	must(t, server.Start(t.Context()))
+}
+
+// adaptCoreDNS stops CoreDNS, removes the lines that our version does not know, and keeps it off the workers, which
+// tests break.
+func (c *Cluster) adaptCoreDNS(t testing.TB) {
+	t.Helper()
+
+	const patch = `{"spec": {"replicas": 0, "template": {"spec": {"nodeSelector": {"node-role.kubernetes.io/control-plane": ""}}}}}`
+
+	c.Kubectl(t, "", "-n", "kube-system", "patch", "deployment/coredns", "-p", patch)
+
+	config := c.Kubectl(t, "", "-n", "kube-system", "get", "configmap/coredns", "-o", "yaml")
+	c.Kubectl(t, regexp.MustCompile(`(?m)^ +disable .*\n`).ReplaceAllString(config, ""), "replace", "-f", "-")
+}
+
+// ScaleDNS sets the number of CoreDNS's pods, and waits until they are Ready.
+func (c *Cluster) ScaleDNS(t testing.TB, replicas int) {
+	t.Helper()
+
+	c.Kubectl(t, "", "-n", "kube-system", "scale", "deployment/coredns", fmt.Sprint("--replicas=", replicas))
+	c.Kubectl(t, "", "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout="+awaitTimeout.String())
 }
 
 // Registry is the container registry of a test Cluster, which nodes reach as registry.test.
@@ -118,16 +114,5 @@ func (c *Cluster) startRegistry(t testing.TB) {
 	server.Start()
 	t.Cleanup(server.Close)
 
-	image, err := tarball.ImageFromPath(parts.Dir("node-root")+"/opt/busybox.tar", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	tag, err := name.NewTag(c.Switch.Forward(t, address) + "/busybox:stable")
-	if err == nil {
-		err = remote.Write(tag, image)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	pushImages(t, c.Switch.Forward(t, address), c.version)
 }

@@ -55,7 +55,7 @@ func Dir(name string) string {
 // The programs that tools/fetch.sh downloads.
 var (
 	tools      = []string{"actionlint", "coredns", "docker-compose", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
-	kubernetes = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet", "kube-proxy"}
+	kubernetes = []string{"kubeadm", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet", "kube-proxy"}
 )
 
 // Path returns the path of a downloaded tool, etcd or a Kubernetes binary in the cache.
