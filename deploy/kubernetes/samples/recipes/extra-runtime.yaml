@@ -14,7 +14,7 @@ spec:
       type: assert
       when: |
         {{ $config := "/etc/containerd/config.toml" }}
-        {{ not (or (hasSetting $config "version = 3") (hasSetting $config "version = 4")) }}
+        {{ not (or (hasFile "/var/lib/rancher/k3s/agent") (hasSetting $config "version = 3") (hasSetting $config "version = 4")) }}
       params:
         command: cat /etc/containerd/config.toml
         format: toml
@@ -34,6 +34,7 @@ spec:
         command: /usr/local/bin/extra-runtime --version
     - name: handler
       type: keys
+      when: '{{ not (hasFile "/var/lib/rancher/k3s/agent") }}'
       params:
         path: /etc/containerd/config.toml
         # containerd 1.x drops its built-in runtime when another is configured.
@@ -49,12 +50,41 @@ spec:
         validate: containerd --config %s config dump
     - name: in-effect
       type: assert
+      when: '{{ not (hasFile "/var/lib/rancher/k3s/agent") }}'
       params:
         command: containerd config dump
         match: BinaryName = .(/usr/local/bin/extra-runtime).$
         equals: /usr/local/bin/extra-runtime
         message: a file that config.toml imports may override it
-  services: [containerd.service]
+    # k3s writes config.toml at each start, from a template.
+    - name: k3s-no-older-template
+      type: assert
+      when: '{{ hasFile "/var/lib/rancher/k3s/agent" }}'
+      params:
+        command: test ! -e /var/lib/rancher/k3s/agent/etc/containerd/config.toml.tmpl
+        message: config-v3.toml.tmpl would replace your config.toml.tmpl; add the runtime there instead
+    - name: k3s-base
+      type: line
+      when: '{{ hasFile "/var/lib/rancher/k3s/agent" }}'
+      params:
+        path: /var/lib/rancher/k3s/agent/etc/containerd/config-v3.toml.tmpl
+        create: "true"
+        line: '{{ `{{ template "base" . }}` }}'
+    - name: k3s-handler
+      type: block
+      when: '{{ hasFile "/var/lib/rancher/k3s/agent" }}'
+      params:
+        path: /var/lib/rancher/k3s/agent/etc/containerd/config-v3.toml.tmpl
+        marker: '# {mark} extra-runtime'
+        content: |
+          [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.extra]
+            runtime_type = "io.containerd.runc.v2"
+          [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.extra.options]
+            BinaryName = "/usr/local/bin/extra-runtime"
+            SystemdCgroup = {{ .ConfigMaps.site.systemdCgroup }}
+  services:
+    - '{{ if hasUnit "k3s.service" }}k3s{{ else if hasUnit "k3s-agent.service" }}k3s-agent{{ else }}containerd{{ end }}.service'
   rollout:
     healthChecks:
-      - ctr plugins ls id==cri | grep -qw ok # containerd stays up when its CRI plugin fails
+      # containerd stays up when its CRI plugin fails. k3s does not.
+      - test -d /var/lib/rancher/k3s/agent || ctr plugins ls id==cri | grep -qw ok

@@ -44,7 +44,9 @@ spec:
             /etc/pki/ca-trust/source/anchors/private-ca.crt || exit 1
         command: update-ca-trust extract
         undo: update-ca-trust extract
-  services: [containerd.service] # it reads the trust store only once
+  services: # containerd reads the trust store only once
+    - '{{ if hasUnit "k3s.service" }}k3s{{ else if hasUnit "k3s-agent.service" }}k3s-agent{{ else }}containerd{{ end }}.service'
   rollout:
     healthChecks:
-      - ctr plugins ls id==cri | grep -qw ok # containerd stays up when its CRI plugin fails
+      # containerd stays up when its CRI plugin fails. k3s does not.
+      - test -d /var/lib/rancher/k3s/agent || ctr plugins ls id==cri | grep -qw ok
