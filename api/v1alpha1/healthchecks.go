@@ -8,12 +8,12 @@ import (
 // The built-in health checks that Rollout.SkipChecks can name.
 const (
 	CheckNodeStatus      = "Node status"
-	CheckKubeletSettings = "kubelet settings"
+	CheckStaticPods      = "static pods"
+	CheckControlPlane    = "control plane"
 	CheckInEffect        = "configuration in effect"
 	CheckKernelArguments = "kernel arguments"
 	CheckIPForwarding    = "IP forwarding"
 	CheckNewPod          = "new pod"
-	CheckPodNetwork      = "pod network"
 	CheckPodPorts        = "pod ports"
 	CheckService         = "Service"
 	CheckClusterDNS      = "cluster DNS"
@@ -27,12 +27,12 @@ const (
 func SkippableChecks() []string {
 	return []string{
 		CheckNodeStatus,
-		CheckKubeletSettings,
+		CheckStaticPods,
+		CheckControlPlane,
 		CheckInEffect,
 		CheckKernelArguments,
 		CheckIPForwarding,
 		CheckNewPod,
-		CheckPodNetwork,
 		CheckPodPorts,
 		CheckService,
 		CheckClusterDNS,

@@ -44,6 +44,12 @@ type NodeStateSpec struct {
 	// Observation answers status.observationRequest.
 	// +optional
 	Observation *Observation `json:"observation,omitempty"`
+	// CheckPod answers status.checkPodRequest.
+	// +optional
+	CheckPod *CheckPodResult `json:"checkPod,omitempty"`
+	// ConnectionRequest asks the agent to connect to a control-plane node during the update of one.
+	// +optional
+	ConnectionRequest *ConnectionRequest `json:"connectionRequest,omitempty"`
 }
 
 // NodeStateStatus holds the results of one agent.
@@ -64,6 +70,12 @@ type NodeStateStatus struct {
 	// ObservationRequest asks the controller to look at the node during an update.
 	// +optional
 	ObservationRequest ObservationRequest `json:"observationRequest,omitzero"`
+	// CheckPodRequest asks the controller to start a Pod on the node during an update.
+	// +optional
+	CheckPodRequest CheckPodRequest `json:"checkPodRequest,omitzero"`
+	// ConnectionResult answers spec.connectionRequest.
+	// +optional
+	ConnectionResult ConnectionResult `json:"connectionResult,omitzero"`
 	// Orphaned says, by the name of a NodeConfig, what is still on the node although that no longer
 	// declares it, or no longer exists.
 	// +optional
@@ -142,7 +154,7 @@ type NodeRollout struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	PreviousRevision string `json:"previousRevision"`
-	// Unverified is true if the node was unhealthy before it committed CurrentRevision. Its
+	// Unverified is true if the node was unhealthy before it committed CurrentRevision, or could run no check Pod. Its
 	// update then says nothing about the revision.
 	// +optional
 	Unverified bool `json:"unverified"`

@@ -9,25 +9,34 @@ const MaxObservedPods = 256
 type ObservationRequest struct {
 	// ID differs from that of all earlier requests.
 	ID int64 `json:"id"`
-	// DNSServer is the IP address of the node's cluster DNS, if it has one.
+	// DNS is the node's cluster DNS, if it has one.
 	// +optional
-	// +kubebuilder:validation:MaxLength=45
-	DNSServer string `json:"dnsServer"`
-	// DNSDomain is the cluster's domain.
-	// +optional
-	// +kubebuilder:validation:MaxLength=253
-	DNSDomain string `json:"dnsDomain"`
-	// Addresses are the IP address and ports of a pod that the agent has started. If there are any, the answer
-	// has only Connections.
-	// +optional
+	DNS ClusterDNS `json:"dns"`
+}
+
+// ConnectionRequest is the controller's request that an agent connects to another node.
+type ConnectionRequest struct {
+	// ID differs from that of all earlier requests.
+	ID int64 `json:"id"`
+	// Addresses are IP addresses with TCP ports.
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
-	// +kubebuilder:validation:items:MaxLength=53
 	Addresses []string `json:"addresses"`
 }
 
-// Outcome is the result of a probe by the controller: Passed or Failed. It is empty if the probe did not run, or if
+// ConnectionResult answers a ConnectionRequest.
+type ConnectionResult struct {
+	// RequestID is the request that it answers.
+	RequestID int64 `json:"requestID"`
+	// Connections says for each address whether the agent could connect to it.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=32
+	Connections []Outcome `json:"connections"`
+}
+
+// Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
 // its result is unknown.
+// +kubebuilder:validation:MaxLength=16
 type Outcome string
 
 // The outcomes of a probe.
@@ -62,16 +71,15 @@ type Observation struct {
 	// NetworkPolicies has, by the UID of a pod, a hash of the versions of those that select it.
 	// +optional
 	NetworkPolicies map[string]string `json:"networkPolicies,omitempty"`
-	// Connections says for each address of the request whether the controller could connect to it. It is empty
-	// if the controller runs on this node.
+	// ControlPlane has, for a control-plane node, an outcome for each thing that others need from it. A key describes
+	// that thing, as in "a new connection to port 6443 from a worker".
 	// +optional
-	// +listType=atomic
-	Connections []Outcome `json:"connections,omitempty"`
+	ControlPlane map[string]Outcome `json:"controlPlane,omitempty"`
 }
 
 // ObservedPod is the state of one pod in an Observation. It omits the pod's name, because all agents can read it.
 type ObservedPod struct {
-	// UID of the Pod.
+	// UID of the Pod. A static pod has NAMESPACE/NAME instead, because each edit of its manifest changes its UID.
 	UID types.UID `json:"uid"`
 	// Ready is its condition of that name.
 	// +optional

@@ -170,7 +170,7 @@ spec:
       messageExpression: >-
         'this token is bound to node "' + variables.node + '" and may write the NodeState of no other node'
     - expression: >-
-        ['slot', 'accepted', 'confirmedReboot', 'observation'].all(f,
+        ['slot', 'accepted', 'confirmedReboot', 'observation', 'checkPod', 'connectionRequest'].all(f,
         dyn(object).?spec[?f] == (oldObject == null ? optional.none() : dyn(oldObject).?spec[?f]))
       reason: Forbidden
       message: 'spec.slot: only the controller assigns a slot to a node'

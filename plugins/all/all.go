@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/backends/jail/cli/setup"
 	"github.com/tlspu/keel/backends/jail/controlplane"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
@@ -106,6 +107,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			nodeagent.Command(),
 			kataagent.Command(),
 			controller.Command(),
+			checkpod.Command(),
 			nodeconfig.FactsCommand(),
 			nodeconfig.RestartsCommand(),
 			nodeconfig.DropCommand(),

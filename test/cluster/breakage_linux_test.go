@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	kubeletConfig     = "/etc/kubernetes/kubelet.yaml"
+	kubeletConfig     = "/var/lib/kubelet/config.yaml"
 	kubeletKubeconfig = "/etc/kubernetes/kubelet.conf"
 	kubeletUnit       = "/etc/systemd/system/kubelet.service"
 	containerdConfig  = "/etc/containerd/config.toml"
@@ -39,7 +39,7 @@ type breakage struct {
 }
 
 var breakages = []breakage{
-	{name: "kubelet-wrong-server", unit: "kubelet", path: kubeletKubeconfig, from: kubetest.ControlPlaneIP, to: kubetest.ControlPlaneIP + ":1"},
+	{name: "kubelet-wrong-server", unit: "kubelet", path: kubeletKubeconfig, from: ":" + kubetest.APIPort, to: ":1"},
 	{name: "kubelet-wrong-type", unit: "kubelet", path: kubeletConfig, from: "failSwapOn", to: "maxPods: many\nfailSwapOn", cause: "maxPods"},
 	{name: "containerd-wrong-type", unit: "containerd", path: containerdConfig, from: "adj = true", to: `adj = "yes"`, cause: "bool"},
 	{name: "containerd-without-cni", unit: "containerd", path: containerdConfig, from: "/etc/cni/net.d", to: "/etc/cni/typo"},
@@ -165,7 +165,7 @@ func (f *fixture) testBrokenNetwork(t *testing.T) {
 
 	n.Exec(t, "rm", "/etc/cni/net.d/10-pods.conflist")
 	kubetest.Await(t, "the Node is NotReady without CNI", func() bool { return !f.NodeReady(t, n) })
-	f.run(t, "kubectl delete endpointslice kubernetes")
+	n.Exec(t, "nft", "table ip services { chain c { type filter hook output priority raw; ip daddr 10.0.0.0/24 drop; }; }")
 	f.follow(t, "guides/install.md", "Reach the API server without kube-proxy") // starts new agent pods
 	setForwarding("0")
 }

@@ -20,7 +20,7 @@ import (
 
 var (
 	campaignSeed = flag.Uint64("campaign-seed", 1, "seed of a campaign")
-	campaignSize = flag.Int("campaign-size", 100, "mutations of TestSoakMutations with KEEL_SOAK=1")
+	campaignSize = flag.Int("campaign-size", 100, "the most changes of a campaign with KEEL_SOAK=1")
 	campaignLog  = flag.String("campaign-log", "", "file that records its results; those in it are not repeated")
 )
 
@@ -37,14 +37,15 @@ const (
 	escaped   = "escaped"   // it was committed, and would have gone on, but the node serves none
 )
 
-// knownMistakes are the sample of a normal run, and the start of a soak run. Only the health checks' pods,
-// the Node's status or the kubelet's settings reveal each of them.
+// knownMistakes are the sample of a normal run, and the start of a soak run. Only the health checks' pods
+// or the Node's status reveal each of them.
 func knownMistakes() []mutation {
 	cri := func(path ...string) []string { return append([]string{"plugins", criTable}, path...) }
 
 	return []mutation{
 		{kubeletTarget, []string{"resolvConf"}, "/nonexistent/path"},
 		{kubeletTarget, []string{"maxPods"}, 1},
+		{kubeletTarget, []string{"podPidsLimit"}, 1},
 		{containerdTarget, cri("cni", "bin_dir"), "/nonexistent/path"},
 		{containerdTarget, cri("sandbox_image"), "nonexistent.invalid/pause"},
 		{kataTarget, cri("containerd", "default_runtime_name"), "kata"},

@@ -53,13 +53,19 @@ func installOn(t testing.TB, nodes int) *fixture {
 	return f
 }
 
-// newFixture starts a cluster whose nodes have Keel's image.
+// newFixture starts a cluster whose nodes have Keel's image. The first one is the control plane.
 func newFixture(t testing.TB, nodes int) *fixture {
+	t.Helper()
+
+	return newFixtureWith(t, nodes, 1)
+}
+
+func newFixtureWith(t testing.TB, nodes, controlPlanes int) *fixture {
 	t.Helper()
 	parts.Need(t, "root", "node-root", "kubelet", "helm")
 	trackInputs(t)
 	archive := machine.KeelArchive(t)
-	f := &fixture{Cluster: kubetest.StartCluster(t, nodes), dir: t.TempDir(), keel: parts.Keel(t)}
+	f := &fixture{Cluster: kubetest.StartCluster(t, nodes, controlPlanes), dir: t.TempDir(), keel: parts.Keel(t)}
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 	for _, n := range f.Nodes {
 		n.LoadImage(t, archive, image+":"+version)
@@ -105,7 +111,6 @@ var placeholders = strings.NewReplacer(
 	"NODE", "node-1",
 	"VERSION", version,
 	"api.example.com", kubetest.ControlPlaneIP,
-	"6443", "443",
 )
 
 // followAndCompare is like follow, and also checks the output that the page shows.
@@ -116,7 +121,7 @@ func (f *fixture) followAndCompare(t testing.TB, page, heading string) string {
 	printed := f.run(t, placeholders.Replace(section.Script()))
 	printed = canceledRequest.ReplaceAllString(printed, "")
 
-	return section.Check(t, strings.ReplaceAll(printed, kubeletConfig, guideKubeletConfig))
+	return section.Check(t, printed)
 }
 
 // canceledRequest is what helm logs if it ends its wait while it reads an answer.
@@ -142,7 +147,7 @@ func (f *fixture) run(t testing.TB, script string) string {
 
 func (f *fixture) shell(ctx context.Context, script string) (string, error) {
 	// timeout(1) kills the whole process group.
-	cmd := exec.CommandContext(ctx, "timeout", "4m", "sh", "-euc", script)
+	cmd := exec.CommandContext(ctx, "timeout", "10m", "sh", "-euc", script)
 	cmd.Dir = f.dir
 	cmd.Env = []string{"PATH=" + f.keel + ":" + filepath.Dir(parts.Path("kubectl")) + ":" + filepath.Dir(parts.Path("helm")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
 	out, err := cmd.CombinedOutput()

@@ -127,11 +127,7 @@ func (f *fixture) expectFileContained(t *testing.T, path, content, unit, cause s
 }
 
 func (f *fixture) testMissingRuntime(t *testing.T) {
-	content := hostFile(t, f.Nodes[0], containerdConfig) + fmt.Sprintf(`[plugins.%[1]q.containerd.runtimes.runc]
-runtime_type = "io.containerd.runc.v2"
-[plugins.%[1]q.containerd.runtimes.runc.options]
-BinaryName = "/usr/local/bin/crun"
-`, criTable)
+	content := hostFile(t, f.Nodes[0], containerdConfig) + `BinaryName = "/usr/local/bin/crun"`
 
 	f.expectFileContained(t, containerdConfig, content, "containerd", "/usr/local/bin/crun")
 }
@@ -154,7 +150,7 @@ func (f *fixture) testDiskPressure(t *testing.T) {
 kubectl -n keel-system rollout status deployment keel-controlplane`)
 
 	before := controllers()
-	content := strings.Replace(hostFile(t, f.Nodes[0], kubeletConfig), `nodefs.available: "0%"`, `nodefs.available: "99.9%"`, 1)
+	content := strings.Replace(hostFile(t, f.Nodes[0], kubeletConfig), `nodefs.available: 0%`, `nodefs.available: "99.9%"`, 1)
 
 	f.expectFileContained(t, kubeletConfig, content, "kubelet", "DiskPressure")
 

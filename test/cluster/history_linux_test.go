@@ -35,7 +35,7 @@ func TestSoakLifecycle(t *testing.T) {
 			steps := nodehistory.Steps().Example(seed)
 			t.Log(steps)
 
-			f := withWorkloads(t)
+			f := withWorkloads(t, 2)
 			f.run(t, `kubectl patch rolloutpolicy default --type merge -p '{"spec": {"budgets": null}}'`)
 
 			for _, n := range f.Nodes {

@@ -53,14 +53,17 @@ func newK0sFixture(t *testing.T) *k0sFixture {
 	const dropIn = "version = %d\n[plugins.%q.containerd.runtimes.kata]\nruntime_type = \"io.containerd.kata.v2\"\n"
 
 	f := &k0sFixture{
-		fixture:     newFixture(t, 2),
+		fixture:     newFixture(t, 3),
 		format:      fmt.Sprintf(dropIn, 2, criTable),
 		otherFormat: fmt.Sprintf(dropIn, 3, "io.containerd.cri.v1.runtime"),
 		restarts:    make([]int, 2),
 	}
 
+	f.Nodes = f.Nodes[1:] // the controllers of k0s are no workers
+
 	for _, n := range f.Nodes {
 		f.RunK0s(t, n)
+		f.Kubectl(t, "", "label", "node", n.Name, "k0s=worker")
 	}
 
 	if strings.Contains(hostFile(t, f.Nodes[0], "/etc/k0s/containerd.toml"), "version = 3") {
@@ -98,7 +101,7 @@ spec: {nodeSelector: {matchLabels: %[5]s}, source: {kind: ConfigMap, name: %[1]s
 
 func (f *k0sFixture) offer(t *testing.T, rollout, content string) {
 	t.Helper()
-	f.applyKata(t, "kata", "{kubernetes.io/os: linux}", rollout, content)
+	f.applyKata(t, "kata", "{k0s: worker}", rollout, content)
 }
 
 // deliver returns once Keel reports that all nodes run with the content.

@@ -203,7 +203,7 @@ func (f *fixture) testPatching(t *testing.T) {
 	awaitReboot(t, n)
 	f.run(t, "keel rollout status os-reboots")
 
-	n.Exec(t, "sh", "-ec", `echo 'table inet bad { chain c { type filter hook forward priority 0; policy drop; }; }' >/etc/nftables.conf
+	n.Exec(t, "sh", "-ec", `echo 'table inet host { chain c { type filter hook forward priority 0; policy drop; }; }' >/etc/nftables.conf
 systemctl enable nftables; touch /run/reboot-required`)
 	awaitReboot(t, n)
 	f.Nodes[0].Exec(t, "touch", "/run/reboot-required")

@@ -71,6 +71,7 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 	if err := n.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	f.run(t, "until kubectl get --raw /readyz; do sleep 1; done")
 	f.checkRecipes(t, n, "after")
 	if got := events(); strings.Contains(got, "Warning") || strings.Count(got, "Changed") != 5 {
 		t.Errorf("want one change for each recipe and no failure:\n%s", got)

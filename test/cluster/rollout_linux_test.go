@@ -21,10 +21,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-const (
-	rolloutGuide       = "guides/rollouts.md"
-	guideKubeletConfig = "/var/lib/kubelet/config.yaml"
-)
+const rolloutGuide = "guides/rollouts.md"
 
 var (
 	soakNodes = flag.Int("soak-nodes", 5, "nodes of TestSoakRollback with KEEL_SOAK=1; more of them finish sooner")
@@ -63,7 +60,7 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 		t.Fatal("the README and the rollout guide have different examples")
 	}
 
-	manifest := strings.NewReplacer(guideKubeletConfig, kubeletConfig, "rollout: {}", "rollout: {minReadySeconds: 1}").Replace(codeBlocks(t, rolloutGuide, first, "yaml"))
+	manifest := strings.NewReplacer("rollout: {}", "rollout: {minReadySeconds: 1}").Replace(codeBlocks(t, rolloutGuide, first, "yaml"))
 	f.writeFile(t, "max-pods.yaml", manifest)
 	expectMatch(t, f.run(t, "grep -v rollout: max-pods.yaml | kubectl apply --dry-run=server -f -"), "Warning: .*restarts the kubelet")
 
@@ -147,13 +144,12 @@ func (f *fixture) testFleetRollback(t *testing.T) {
 	kubetest.Await(t, "a waiting node restores its current revision", func() bool { return hostFile(t, f.Nodes[2], "/etc/token") == "first-secret" })
 
 	// A cordoned node uses up the budget, so it goes first.
-	f.run(t, "kubectl cordon node-1; keel rollout resume token")
-	kubetest.Await(t, "node-1 commits", func() bool { return f.rolloutReport(t, f.Nodes[0], "token").Phase == v1alpha1.PhaseUpdated })
-	f.run(t, "until keel rollout status token --watch=false | grep 'budget.*node-1 is cordoned'; do :; done; kubectl uncordon node-1")
+	f.run(t, "kubectl cordon node-3; keel rollout resume token")
+	kubetest.Await(t, "node-3 commits", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseUpdated })
+	f.run(t, "until keel rollout status token --watch=false | grep 'budget.*node-3 is cordoned'; do :; done; kubectl uncordon node-3")
 	f.awaitRollback(t, f.Nodes[1], "token")
-	kubetest.Await(t, "node-1 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[0], "token").Phase == v1alpha1.PhaseRolledBack })
+	kubetest.Await(t, "node-3 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseRolledBack })
 	for _, n := range f.Nodes {
-		// The third node may have had a slot before the second.
 		kubetest.Await(t, n.Name+" has the first value", func() bool { return hostFile(t, n, "/etc/token") == "first-secret" })
 	}
 	if out := f.run(t, "kubectl get keel,events -o yaml; kubectl -n keel-system logs -l app.kubernetes.io/name --tail=-1"); strings.Contains(out, "second-secret") {
@@ -223,8 +219,8 @@ func rollbackCases(t *testing.T, n *kubetest.Node) []rollbackCase {
 		return rollbackCase{name, path, fmt.Sprintf("{type: file, params: {path: %s, content: %q}}", path, content), service, check}
 	}
 	cases := []rollbackCase{
-		file("firewall-new-connections", "/etc/nftables.conf", "table ip f { chain out { type filter hook output priority 0; tcp dport 443 tcp flags syn drop; }; }\n", "nftables", ""),
-		file("firewall-everything", "/etc/nftables.conf", "table ip f { chain in { type filter hook input priority 0; policy drop; }; }\n", "nftables", ""),
+		file("firewall-new-connections", "/etc/nftables.conf", "table inet host { chain out { type filter hook output priority 0; tcp dport 6443 tcp flags syn drop; }; }\n", "nftables", ""),
+		file("firewall-everything", "/etc/nftables.conf", "table inet host { chain in { type filter hook input priority 0; policy drop; }; }\n", "nftables", ""),
 		file("route-blackhole", "/etc/routes", "route add blackhole "+kubetest.ControlPlaneIP+" proto 99\n", "routes", ""),
 		file("dns-lookup-order", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: dns\n", "", "getent ahostsv4 "+n.Name),
 		file("sshd-unknown-option", "/etc/ssh/sshd_config.d/keel.conf", "PermitRootLogn no\n", "ssh", ""),
@@ -359,7 +355,7 @@ func (f *fixture) testGoodChange(t *testing.T, n *kubetest.Node) {
 		Services: []string{"kubelet"}, Rollout: &v1alpha1.Rollout{MinReadySeconds: new(int64(3))},
 	})
 	f.run(t, "keel rollout status "+n.Name)
-	if r := f.rolloutReport(t, n, n.Name); r.SlotID == 0 || r.Unverified || strings.Contains(r.Message, "pod network") || strings.Contains(r.Message, "new pod") || hostFile(t, n, kubeletConfig) != content {
+	if r := f.rolloutReport(t, n, n.Name); r.SlotID == 0 || r.Unverified || hostFile(t, n, kubeletConfig) != content {
 		t.Errorf("want an update under a slot and with all checks, got %+v", r)
 	}
 }

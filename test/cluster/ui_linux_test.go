@@ -87,11 +87,7 @@ func (w watchedCluster) testHalt(t *testing.T) {
 	b := w.browser
 	good := hostFile(t, w.Nodes[0], containerdConfig)
 
-	w.applyContainerd(t, good+fmt.Sprintf(`[plugins.%[1]q.containerd.runtimes.runc]
-runtime_type = "io.containerd.runc.v2"
-[plugins.%[1]q.containerd.runtimes.runc.options]
-BinaryName = "/usr/local/bin/crun"
-`, criTable), timings())
+	w.applyContainerd(t, good+`BinaryName = "/usr/local/bin/crun"`, timings())
 
 	b.Await(t, "#problems", "Rollout halted containerd, node-. node-.: rolled back: .*/usr/local/bin/crun")
 	b.Await(t, "#nodes", "1 failed 2 pending")
@@ -169,7 +165,7 @@ spec: {nodeSelector: {matchLabels: {kubernetes.io/hostname: node-2}}, source: {k
 func (w watchedCluster) testPressureAndAgent(t *testing.T) {
 	b := w.browser
 
-	w.Nodes[2].Exec(t, "sed", "-i", `s/nodefs.available: "0%"/nodefs.available: "99.9%"/`, kubeletConfig)
+	w.Nodes[2].Exec(t, "sed", "-i", `s/nodefs.available: 0%/nodefs.available: "99.9%"/`, kubeletConfig)
 	w.Nodes[2].Exec(t, "systemctl", "restart", "kubelet")
 
 	w.run(t, `kubectl label nodes --all agent=yes
@@ -185,11 +181,13 @@ kubectl label node node-2 agent-`)
 	expectMatch(t, w.obey(t, "describe node"), "DiskPressure +True")
 }
 
-// testEverythingDown cuts the power of all nodes, and with it that of the controller.
+// testEverythingDown leaves nothing running but the control plane.
 func (w watchedCluster) testEverythingDown(t *testing.T) {
 	b := w.browser
 
-	for _, n := range w.Nodes {
+	w.Nodes[0].Exec(t, "sh", "-c", "systemctl stop kubelet; pkill -KILL -x keel")
+
+	for _, n := range w.Nodes[1:] {
 		n.Off()
 	}
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/tlspu/keel/test/kubetest"
@@ -25,6 +26,7 @@ type hostChange struct {
 	name     string
 	resource string
 	services string
+	drains   bool
 	// cause, if set, matches why it must be rolled back.
 	cause string
 }
@@ -63,6 +65,7 @@ func knownHostMistakes() []hostChange {
 		replacement(kubeletConfig, "^failSwapOn: false", "maxPods: 15O", "").because(`services: .kubelet.service.`),
 		firewallRule("forward", "policy drop").because("Service"),
 		firewallRule("output", "tcp dport 8080 drop").because("8080"),
+		firewallRule("forward", "udp dport 53 drop").because("cluster DNS"),
 		firewallRule("forward", "iifname eth0 tcp dport 8080 drop").because("cannot be reached from another node"),
 		firewallRule("input", "tcp dport 10250 drop").because("pod logs"),
 		fileChange("unreachable name server", "/etc/resolv.conf", "nameserver 10.77.0.99\n", "").because("node DNS"),
@@ -76,7 +79,7 @@ func generatedHostChanges() (all []hostChange) {
 	for _, hook := range []string{"prerouting", "input", "forward", "output", "postrouting"} {
 		all = append(all, firewallRule(hook, "policy drop; ct state established,related accept"))
 
-		for _, port := range []string{"udp dport 53", "tcp dport 80", "tcp dport 443", "tcp dport 8080", "tcp dport 10250"} {
+		for _, port := range []string{"udp dport 53", "tcp dport 80", "tcp dport 6443", "tcp dport 8080", "tcp dport 10250"} {
 			all = append(all, firewallRule(hook, port+" ct state new drop"))
 		}
 	}
@@ -107,9 +110,14 @@ func generatedHostChanges() (all []hostChange) {
 	)
 }
 
-// withWorkloads returns two nodes with residents. The first one runs the controller.
-func withWorkloads(t *testing.T) *fixture {
-	f := installOn(t, 2)
+// withWorkloads returns nodes with residents. The first runs the controller, the second the stand-in for Calico, and
+// the last the one for k3s.
+func withWorkloads(t *testing.T, nodes int) *fixture {
+	f := newFixture(t, nodes)
+	f.Nodes[1].RunCalicoStandIn(t)
+	f.Nodes[nodes-1].RunK3sStandIn(t)
+
+	f.follow(t, quickStart, "2. Install Keel")
 	f.isolateController(t)
 	f.startResidents(t)
 
@@ -125,7 +133,7 @@ func withWorkloads(t *testing.T) *fixture {
 }
 
 // TestSoakHostChanges is TestSoakMutations for firewall rules, resolvers, sysctls, and the files of the CNI and of
-// registries: nine known mistakes, or 61 changes with KEEL_SOAK=1. It ends with a reboot and a new node.
+// registries: ten known mistakes for each stand-in, or 62 changes with KEEL_SOAK=1. It ends with a reboot and a new node.
 func TestSoakHostChanges(t *testing.T) {
 	t.Parallel()
 
@@ -138,14 +146,24 @@ func TestSoakHostChanges(t *testing.T) {
 		}
 	}
 
-	c := newCampaign(t, withWorkloads(t))
-	n := c.Nodes[1]
+	c := newCampaign(t, withWorkloads(t, 3))
 
-	for _, change := range planned {
-		if c.verdicts(t)[change.name] == "" && !t.Run(change.name, func(t *testing.T) { c.tryHostChange(t, n, change) }) {
-			return // the node may be broken
-		}
+	var workers sync.WaitGroup
+
+	for _, n := range c.Nodes[1:] {
+		workers.Go(func() {
+			for i, change := range planned[:min(len(planned), *campaignSize)] {
+				change.name = n.Name + " " + change.name
+				change.drains = i%4 == 2
+
+				if c.verdicts(t)[change.name] == "" && !t.Run(change.name, func(t *testing.T) { c.tryHostChange(t, n, change) }) {
+					return // the node may be broken
+				}
+			}
+		})
 	}
+
+	workers.Wait()
 
 	for name, verdict := range c.verdicts(t) {
 		if verdict == escaped {
@@ -154,6 +172,7 @@ func TestSoakHostChanges(t *testing.T) {
 	}
 
 	t.Run("reboot-and-new-node", func(t *testing.T) {
+		n := c.Nodes[1]
 		if err := n.Reboot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -166,13 +185,18 @@ func TestSoakHostChanges(t *testing.T) {
 }
 
 func (c *campaign) tryHostChange(t *testing.T, n *kubetest.Node, change hostChange) {
-	c.applySpec(t, "change", fmt.Sprintf(
-		"{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: %s}",
-		n.Name, change.resource, change.services, campaignTimings))
+	rollout := campaignTimings
+	if change.drains {
+		rollout = strings.Replace(rollout, "{", "{disruption: Drain, ", 1)
+	}
 
-	out, err := c.shell(t.Context(), "keel rollout status change")
+	c.applySpec(t, n.Name, fmt.Sprintf(
+		"{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: %s}",
+		n.Name, change.resource, change.services, rollout))
+
+	out, err := c.shell(t.Context(), "keel rollout status "+n.Name)
 	verdict := contained
-	message := c.rolloutReport(t, n, "change").Message
+	message := c.rolloutReport(t, n, n.Name).Message
 
 	if err == nil {
 		verdict = harmless
@@ -182,13 +206,13 @@ func (c *campaign) tryHostChange(t *testing.T, n *kubetest.Node, change hostChan
 			message = err.Error()
 		}
 
-		c.run(t, "keel rollout undo change")
+		c.run(t, "keel rollout undo "+n.Name)
 	} else {
 		expectMatch(t, out, "halted: "+n.Name+": rolled back: ")
 	}
 
 	expectMatch(t, message, change.cause)
-	c.run(t, "kubectl delete nodeconfig change")
+	c.run(t, "kubectl delete nodeconfig "+n.Name)
 	c.expectRunsPods(t, n)
 	c.record(t, verdict, change, message)
 }
@@ -235,7 +259,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress]}`, "create", "-f", "-")
 func TestSoakFalseAlarms(t *testing.T) {
 	t.Parallel()
 
-	f := withWorkloads(t)
+	f := withWorkloads(t, 2)
 	f.Kubectl(t, churn, "apply", "-f", "-")
 
 	n := f.Nodes[1]
@@ -262,12 +286,12 @@ func TestSoakFalseAlarms(t *testing.T) {
 			n.Exec(t, "nft", "table inet deny { chain c { type filter hook forward priority 0; policy drop; }; }")
 		}},
 		{name: "new NetworkPolicy", report: "running pod|Ready pods", start: func(t *testing.T) { f.isolatePods(t, n) }},
-		{name: "DNS outage", report: "cluster DNS", start: func(*testing.T) { f.DNS.Stop() }},
+		{name: "DNS outage", report: "cluster DNS", start: func(t *testing.T) { f.ScaleDNS(t, 0) }},
 	}
 
 	changes := len(disturbances)
 	if isSoak() {
-		changes = 40
+		changes = min(40, *campaignSize)
 	}
 
 	for i := int(*campaignSeed) - 1; i < changes; i++ {
@@ -293,10 +317,7 @@ func TestSoakFalseAlarms(t *testing.T) {
 		n.Exec(t, "nft", "add table inet deny; delete table inet deny")
 
 		if d.name == "DNS outage" {
-			if err := f.DNS.Start(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-
+			f.ScaleDNS(t, 1)
 			f.expectRunsPods(t, n)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -35,7 +36,13 @@ func TestSlots_onlyTheControllerWritesThem(t *testing.T) {
 	}
 	expectRejected(t, patch(nodeAgent, "", object{"spec": slot(2)}), http.StatusForbidden, "spec.slot")
 	expectRejected(t, patch(nodeAgent, "", object{"spec": nil}), http.StatusForbidden, "spec.slot")
-	for _, forged := range []object{{"accepted": object{"a": slot(1)["slot"]}}, {"confirmedReboot": 1}, {"observation": object{"requestID": 1}}} {
+	for _, forged := range []object{
+		{"accepted": object{"a": slot(1)["slot"]}},
+		{"confirmedReboot": 1},
+		{"observation": object{"requestID": 1}},
+		{"checkPod": object{"requestID": 1}},
+		{"connectionRequest": object{"id": 1, "addresses": []string{}}},
+	} {
 		expectRejected(t, patch(nodeAgent, "", object{"spec": forged}), http.StatusForbidden, "spec.slot")
 	}
 	expectRejected(t, patch(nodeAgent, "/status", accept(2)), http.StatusForbidden, "acceptedSlotID")
@@ -94,5 +101,37 @@ func TestRequireRollout(t *testing.T) {
 		if err := edit(patch); err != nil {
 			t.Errorf("%v: %v", patch, err)
 		}
+	}
+}
+
+func TestCheckPods_areNoWayToTheHost(t *testing.T) {
+	const checks = "keel-system-checks"
+
+	s := deploy(t)
+	nodeConfig(t, s, "checks-controller")
+	s.ServiceAccount(t, checks, "default")
+
+	controller := controlplane(t, s, "checks-controller")
+
+	create := func(who *rest.Config, edit func(*corev1.Pod)) error {
+		pod := checkpod.New(checks, "a", "keel", v1alpha1.CheckPodRequest{ID: 1, Ports: []int{80}})
+		edit(pod)
+
+		return s.Do(t.Context(), who, http.MethodPost, "/api/v1/namespaces/"+pod.Namespace+"/pods?dryRun=All", pod, nil)
+	}
+
+	if err := create(controller, func(*corev1.Pod) {}); err != nil {
+		t.Fatal(err)
+	}
+
+	expectRejected(t, create(agent(t, s, "checks"), func(*corev1.Pod) {}), http.StatusForbidden, "cannot create")
+
+	for want, edit := range map[string]func(*corev1.Pod){
+		"cannot create":   func(p *corev1.Pod) { p.Namespace = "keel-system" },
+		"hostPID":         func(p *corev1.Pod) { p.Spec.HostPID = true },
+		"runAsUser=0":     func(p *corev1.Pod) { p.Spec.SecurityContext.RunAsUser = new(int64(0)) },
+		"service account": func(p *corev1.Pod) { p.Spec.ServiceAccountName = "keel-node-agent" },
+	} {
+		expectRejected(t, create(controller, edit), http.StatusForbidden, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
@@ -17,6 +18,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 )
 
 // NameLabel is the label of Keel's Pods that tells which component they run.
@@ -50,28 +53,45 @@ func (s settings) agentPods() (node, kataPods AgentPods) {
 
 // +kubebuilder:rbac:groups="",resources=pods,verbs=list;watch
 
-// agentPodCache caches the Pods of the agents, with only the fields that AgentPods reads.
-func agentPodCache() cache.ByObject {
+// podCache caches the check Pods of a controller in the given namespace. Of the Pods of the agents and of the control
+// plane, it keeps the few fields that are read.
+func podCache(namespace string) cache.ByObject {
 	trim := func(obj any) (any, error) {
-		if pod, ok := obj.(*corev1.Pod); ok {
-			pod.ManagedFields = nil
-			pod.Annotations = nil
-			pod.Spec = corev1.PodSpec{NodeName: pod.Spec.NodeName}
-			pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions}
+		pod, ok := obj.(*corev1.Pod)
+		if !ok {
+			return obj, nil
 		}
 
-		return obj, nil
+		spec := corev1.PodSpec{NodeName: pod.Spec.NodeName}
+
+		for _, c := range pod.Spec.Containers {
+			if c.Name == "keel" {
+				spec.Containers = []corev1.Container{{Name: c.Name, Image: c.Image}} // a Pod may be trimmed twice
+			}
+		}
+
+		pod.ManagedFields = nil
+		pod.Annotations = nil
+		pod.Spec = spec
+		pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions}
+
+		return pod, nil
 	}
 
-	return cache.ByObject{Label: AgentSelector(), Transform: trim}
+	namespaces := map[string]cache.Config{
+		metav1.NamespaceSystem:        {LabelSelector: labels.Set(controlPlanePods()).AsSelector(), Transform: trim},
+		checkpod.Namespace(namespace): {LabelSelector: labels.Set{NameLabel: v1alpha1.CheckPodName}.AsSelector()},
+	}
+
+	for _, ofAgents := range []string{namespace, kata.DefaultNamespace} {
+		namespaces[ofAgents] = cache.Config{LabelSelector: AgentSelector(), Transform: trim}
+	}
+
+	return cache.ByObject{Namespaces: namespaces}
 }
 
-// down returns a function that reports whether a node lacks a living agent.
-func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string) bool, error) {
-	if a.Namespace == "" {
-		return func(string) bool { return false }, nil
-	}
-
+// list returns the cached Pods, which the caller must not modify.
+func (a AgentPods) list(ctx context.Context, c client.Reader) ([]corev1.Pod, error) {
 	var pods corev1.PodList
 
 	err := c.List(ctx, &pods, client.InNamespace(a.Namespace), client.MatchingLabels{NameLabel: a.Name},
@@ -80,9 +100,23 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 		return nil, fmt.Errorf("list the Pods of %s: %w", a.Name, err)
 	}
 
-	alive := make(map[string]bool, len(pods.Items))
-	for i := range pods.Items {
-		if pod := &pods.Items[i]; IsAlive(pod) {
+	return pods.Items, nil
+}
+
+// down returns a function that reports whether a node lacks a living agent.
+func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string) bool, error) {
+	if a.Namespace == "" {
+		return func(string) bool { return false }, nil
+	}
+
+	pods, err := a.list(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	alive := make(map[string]bool, len(pods))
+	for i := range pods {
+		if pod := &pods[i]; IsAlive(pod) {
 			alive[pod.Spec.NodeName] = true
 		}
 	}
@@ -124,7 +158,9 @@ func (a AgentPods) watch(b *builder.Builder, enqueue handler.EventHandler) *buil
 		return IsAlive(e.ObjectOld.(*corev1.Pod)) != IsAlive(e.ObjectNew.(*corev1.Pod))
 	}}
 
-	return b.Watches(&corev1.Pod{}, enqueue, builder.WithPredicates(changed))
+	isAgent := predicate.NewPredicateFuncs(func(pod client.Object) bool { return pod.GetLabels()[NameLabel] == a.Name })
+
+	return b.Watches(&corev1.Pod{}, enqueue, builder.WithPredicates(isAgent, changed))
 }
 
 // AgentSelector selects the Pods of both agents.

@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
+	"time"
 
 	"github.com/go-logr/logr"
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/metrics"
@@ -14,6 +18,7 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type settings struct {
@@ -75,6 +80,10 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	ctrl.SetLogger(log)
 	klog.SetLogger(log)
 
+	if s.Kubeconfig == "" {
+		awaitAPIServer(ctx, config, env.Log)
+	}
+
 	gauge := newKataNodesGauge()
 	metrics.Registry.MustRegister(gauge, newBuildInfo(env.Version))
 
@@ -87,4 +96,25 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	metrics.Registry.MustRegister(newRolloutCollector(ctx, mgr))
 	env.Log.Info("starting manager", "health-addr", s.HealthAddr, "metrics-addr", s.MetricsAddr)
 	return mgr.Start(ctx)
+}
+
+// awaitAPIServer keeps a pod from exiting again and again while the only API server restarts. The kubelet would then
+// leave it down for minutes. The manager reports an error that lasts.
+func awaitAPIServer(ctx context.Context, config *rest.Config, log *slog.Logger) {
+	const timeout = 90 * time.Second // within the liveness probe's
+
+	api, err := discovery.NewDiscoveryClientForConfig(config)
+	if err != nil {
+		return
+	}
+
+	var last error
+
+	_ = wait.Poll{Interval: time.Second, Timeout: timeout}.Until(ctx, func() (bool, error) {
+		err := api.RESTClient().Get().AbsPath("/readyz").Timeout(5 * time.Second).Do(ctx).Error()
+		kubeclient.LogChange(log, "readyz", last, err)
+		last = err
+
+		return err == nil, nil
+	})
 }

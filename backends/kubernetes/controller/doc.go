@@ -7,6 +7,7 @@
 //   - NodeConfigReconciler aggregates the node agents' results into a NodeConfig's status.
 //   - RolloutReconciler assigns nodes their slots in a rollout, and drains them.
 //   - ObservationReconciler answers the observation requests of the nodes that are updating.
+//   - CheckPodReconciler runs the check Pods that those nodes ask for.
 //
 // Leader election does not fence a paused process, so every patch carries an optimistic lock.
 package controller

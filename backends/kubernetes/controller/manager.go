@@ -26,7 +26,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/healthz"
 	metricsserver "sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 )
 
 const (
@@ -44,7 +46,7 @@ const (
 
 func managerOptions(s settings) ctrl.Options {
 	cached := CacheOptions()
-	cached.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPodCache()}
+	cached.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: podCache(s.LeaseNamespace)}
 
 	return ctrl.Options{
 		Scheme:                        newScheme(),
@@ -114,7 +116,17 @@ func newManager(
 		drainer:   drainer{evictor: evictor{clientset: clientset, ownNamespace: s.LeaseNamespace}},
 	}
 
-	observations := &ObservationReconciler{Client: c, Observer: newObserver(observing, s, timing)}
+	observer := newObserver(liveControlPlane{cached: c, clientset: observing, config: config, agents: nodeAgents, now: timing.Now}, s)
+
+	checkPods := &CheckPodReconciler{
+		Client:    c,
+		APIReader: apiReader,
+		Observer:  observer,
+		Namespace: checkpod.Namespace(s.LeaseNamespace),
+		Agents:    []AgentPods{{Namespace: s.LeaseNamespace, Name: NodeAgent}, {Namespace: kata.DefaultNamespace, Name: KataAgent}},
+	}
+
+	observations := &ObservationReconciler{Client: c, Observer: observer}
 	nodes := &NodeReconciler{Client: c, APIReader: apiReader}
 	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing, Agents: nodeAgents}
 	machines := &ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}
@@ -130,6 +142,7 @@ func newManager(
 		nodeConfigs.SetupWithManager(mgr),
 		rollouts.SetupWithManager(mgr),
 		observations.SetupWithManager(mgr),
+		checkPods.SetupWithManager(mgr),
 		machines.SetupWithManager(mgr),
 		mgr.AddHealthzCheck("ping", healthz.Ping),
 		mgr.AddReadyzCheck("apiserver", checkAPIServer),

@@ -36,15 +36,15 @@ func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request)
 
 	last := state.Spec.Observation
 	request := state.Status.ObservationRequest
-	isUpdating := rollout.IsUpdating(state)
+	runsChecks := rollout.RunsChecks(state)
 	isAnswered := request.ID == 0 || (last != nil && last.RequestID == request.ID)
 
 	var next *v1alpha1.Observation
 
 	switch {
-	case isUpdating && !isAnswered:
+	case runsChecks && !isAnswered:
 		next, err = r.Observer.Observe(ctx, state)
-	case !isUpdating && last != nil && len(last.Pods)+len(last.NetworkPolicies) > 0: // they would take room in every cache
+	case !runsChecks && last != nil && len(last.Pods)+len(last.NetworkPolicies) > 0: // they would take room in every cache
 		next = &v1alpha1.Observation{RequestID: last.RequestID}
 	}
 
@@ -52,13 +52,17 @@ func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request)
 		return ctrl.Result{}, err
 	}
 
-	// Unlike a merge, this leaves nothing of an answer that the cache has not seen.
-	patch, err := json.Marshal([]map[string]any{{"op": "add", "path": "/spec/observation", "value": next}})
+	return ctrl.Result{}, setSpecField(ctx, r, state, "observation", next)
+}
+
+// setSpecField replaces a field of a NodeState. Unlike a merge, it leaves nothing of an answer that the cache has not seen.
+func setSpecField(ctx context.Context, c client.Writer, state *v1alpha1.NodeState, field string, value any) error {
+	patch, err := json.Marshal([]map[string]any{{"op": "add", "path": "/spec/" + field, "value": value}})
 	if err != nil {
-		return ctrl.Result{}, err
+		return err
 	}
 
-	return ctrl.Result{}, client.IgnoreNotFound(r.Patch(ctx, state, client.RawPatch(types.JSONPatchType, patch)))
+	return client.IgnoreNotFound(c.Patch(ctx, state, client.RawPatch(types.JSONPatchType, patch)))
 }
 
 // SetupWithManager registers the reconciler with the manager.
@@ -69,7 +73,7 @@ func (r *ObservationReconciler) SetupWithManager(mgr ctrl.Manager) error {
 		Complete(r)
 }
 
-func newObserver(clientset kubernetes.Interface, s settings, timing Timing) observation.Observer {
+func newObserver(controlPlane liveControlPlane, s settings) observation.Observer {
 	isOwn := func(pod *corev1.Pod) bool {
 		name := pod.Labels[NameLabel]
 		isBesideController := pod.Namespace == s.LeaseNamespace && (name == NodeAgent || name == component)
@@ -78,11 +82,12 @@ func newObserver(clientset kubernetes.Interface, s settings, timing Timing) obse
 	}
 
 	return observation.Observer{
-		Pods:    livePods{clientset},
-		Network: netprobe.Own,
-		Now:     timing.Now,
-		Node:    s.NodeName,
-		IsOwn:   isOwn,
+		Pods:         livePods{controlPlane.clientset},
+		ControlPlane: controlPlane,
+		Network:      netprobe.Own,
+		Now:          controlPlane.now,
+		Node:         s.NodeName,
+		IsOwn:        isOwn,
 	}
 }
 

@@ -182,7 +182,7 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 		}
 	}
 
-	return in, err
+	return in, errors.Join(err, setComponents(ctx, r.Client, in.Nodes))
 }
 
 // recordDeletion remembers whether the agent had accepted the slot of a deleted NodeState.

@@ -174,7 +174,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		b.event = events.Event
 		b.coordinator = store
 		b.leftovers = store
-		b.checker = healthcheck.Checker{Client: client, Observer: store, Node: s.NodeName, Root: env.Root, Now: env.Now}
+		b.checker = healthcheck.Checker{Client: client, Controller: store, Node: s.NodeName, Root: env.Root, Now: env.Now}
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })

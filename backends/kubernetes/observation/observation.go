@@ -7,8 +7,8 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,14 +18,13 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
 	"github.com/tlspu/keel/core/drift"
 )
 
 const (
 	kubeletPort = "10250"
 	logTimeout  = 5 * time.Second
-	// newPodTimeout is short, because the kubelet stops the pod of a health check within two seconds.
-	newPodTimeout = 300 * time.Millisecond
 	// maxReplicas is how many other pods of an owner are compared with one that fails.
 	maxReplicas = 8
 )
@@ -46,9 +45,10 @@ type Network interface {
 
 // An Observer answers an agent's ObservationRequest, by reading the Pods of its node and probing them.
 type Observer struct {
-	Pods    Pods
-	Network Network
-	Now     func() time.Time
+	Pods         Pods
+	Network      Network
+	ControlPlane ControlPlane
+	Now          func() time.Time
 	// Node is the node on which the controller runs. It is empty outside the cluster.
 	Node string
 	// IsOwn selects Keel's pods, which are no workloads.
@@ -59,11 +59,6 @@ type Observer struct {
 func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1alpha1.Observation, error) {
 	request := state.Status.ObservationRequest
 	result := &v1alpha1.Observation{RequestID: request.ID}
-
-	if len(request.Addresses) > 0 {
-		result.Connections = o.connectToNewPod(ctx, state.Name, request.Addresses)
-		return result, nil
-	}
 
 	pods, err := o.Pods.List(ctx, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "spec.nodeName=" + state.Name})
 	if err != nil {
@@ -76,10 +71,15 @@ func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1al
 	}
 
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !keepsRunning(&pod) })
-	result.Logs = o.readLogs(ctx, pods)
+	result.Logs = o.readLogs(ctx, o.Pods, pods)
+
+	result.ControlPlane, err = o.observeControlPlane(ctx, state.Name, pods)
+	if err != nil {
+		return nil, err
+	}
 
 	if len(pods) > 0 && state.Name != o.Node {
-		result.Kubelet = outcomeOf(o.Network.Connect(ctx, kubeletAddress(pods)) == nil)
+		result.Kubelet = outcomeOf(o.Network.Connect(ctx, net.JoinHostPort(hostIP(pods), kubeletPort)) == nil)
 	}
 
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return o.IsOwn(&pod) })
@@ -107,18 +107,17 @@ func outcomeOf(passed bool) v1alpha1.Outcome {
 	return v1alpha1.OutcomeFailed
 }
 
-// kubeletAddress finds the address of a node in its pods. One that has just been scheduled has none.
-func kubeletAddress(pods []corev1.Pod) string {
-	var ip string
+// hostIP finds the address of a node in its pods. One that has just been scheduled has none.
+func hostIP(pods []corev1.Pod) (ip string) {
 	for i := range pods {
 		ip = cmp.Or(ip, pods[i].Status.HostIP)
 	}
 
-	return net.JoinHostPort(ip, kubeletPort)
+	return ip
 }
 
 // readLogs takes the path of kubectl logs, to one of Keel's own pods.
-func (o Observer) readLogs(ctx context.Context, pods []corev1.Pod) (outcome v1alpha1.Outcome) {
+func (o Observer) readLogs(ctx context.Context, api Pods, pods []corev1.Pod) (outcome v1alpha1.Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 
@@ -127,7 +126,7 @@ func (o Observer) readLogs(ctx context.Context, pods []corev1.Pod) (outcome v1al
 			continue
 		}
 
-		if err := o.Pods.ReadLog(ctx, &pods[i]); !apierrors.IsTooManyRequests(err) {
+		if err := api.ReadLog(ctx, &pods[i]); !apierrors.IsTooManyRequests(err) {
 			outcome = outcomeOf(err == nil)
 		}
 	}
@@ -161,33 +160,27 @@ func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Ti
 // would say nothing.
 func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
 	address := probeAddress(pod)
-	if address == "" || pod.Spec.NodeName == o.Node {
+	if !netprobe.IsRoutable(address) || pod.Spec.NodeName == o.Node {
 		return ""
 	}
 
 	return outcomeOf(o.Network.Connect(ctx, address) == nil)
 }
 
-// connectToNewPod returns Observation.Connections. An agent must not learn what listens on the controller's
-// loopback or link.
-func (o Observer) connectToNewPod(ctx context.Context, node string, addresses []string) []v1alpha1.Outcome {
-	if node == o.Node {
+// ConnectTo returns CheckPodResult.Connections.
+func (o Observer) ConnectTo(ctx context.Context, pod *corev1.Pod, ports []int) []v1alpha1.Outcome {
+	if pod.Spec.NodeName == o.Node {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, newPodTimeout)
-	defer cancel()
+	connections := make([]v1alpha1.Outcome, len(ports))
 
-	outcomes := make([]v1alpha1.Outcome, len(addresses))
-
-	drift.Parallel(len(addresses), len(addresses), func(i int) {
-		target, _ := netip.ParseAddrPort(addresses[i]) // the zero value is not global
-		isGlobal := target.Addr().WithZone("").IsGlobalUnicast()
-
-		outcomes[i] = outcomeOf(isGlobal && o.Network.Connect(ctx, addresses[i]) == nil)
+	drift.Parallel(len(ports), len(ports), func(i int) {
+		address := net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(ports[i]))
+		connections[i] = outcomeOf(netprobe.IsRoutable(address) && o.Network.Connect(ctx, address) == nil)
 	})
 
-	return outcomes
+	return connections
 }
 
 // allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.
@@ -227,7 +220,7 @@ func (o Observer) observeDNS(
 	node string,
 	request v1alpha1.ObservationRequest,
 ) (pods, query v1alpha1.Outcome, _ error) {
-	if request.DNSServer == "" {
+	if request.DNS.Server == "" {
 		return "", "", nil
 	}
 
@@ -237,10 +230,10 @@ func (o Observer) observeDNS(
 	}
 
 	servers = slices.DeleteFunc(servers, func(pod corev1.Pod) bool { return !keepsRunning(&pod) || !isReady(&pod) })
-	server := independentServer(node, request.DNSServer, servers)
+	server := independentServer(node, request.DNS.Server, servers)
 
 	if node != o.Node && server != "" {
-		resolves := func() bool { return o.Network.ResolveInCluster(ctx, server, request.DNSDomain) == nil }
+		resolves := func() bool { return o.Network.ResolveInCluster(ctx, server, request.DNS.Domain) == nil }
 
 		query = outcomeOf(resolves())
 		if query == v1alpha1.OutcomeFailed { // one lost packet must not excuse a node

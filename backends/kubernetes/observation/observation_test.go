@@ -3,6 +3,7 @@ package observation
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -35,9 +36,10 @@ type cluster struct {
 func newCluster() *cluster {
 	c := new(cluster)
 	c.Observer = Observer{Pods: c, Network: c, Now: time.Now, Node: "c", IsOwn: func(p *corev1.Pod) bool { return p.Name == "agent" }}
+	c.ControlPlane = new(controlPlane)
 	c.state.Name = "a"
 
-	for _, node := range []string{"a", "b"} {
+	for i, node := range []string{"a", "b"} {
 		probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromString("web")}}}
 
 		c.pods = append(c.pods, corev1.Pod{
@@ -48,7 +50,7 @@ func newCluster() *cluster {
 				Containers:    []corev1.Container{{ReadinessProbe: probe, Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}},
 			},
 			Status: corev1.PodStatus{
-				PodIP:      node,
+				PodIP:      fmt.Sprint("10.1.0.", i+1),
 				Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}},
 			},
 		})
@@ -110,8 +112,8 @@ func TestObserve_pods(t *testing.T) {
 		"terminating":            {func(c *cluster) { c.pods[0].DeletionTimestamp = new(metav1.Now()) }, pods{}},
 		"Keel's own":             {func(c *cluster) { c.pods[0].Name = "agent" }, pods{}},
 		"beside the observer":    {func(c *cluster) { c.Node = "a" }, pods{{Ready: true}}},
-		"unreachable":            {func(c *cluster) { c.unreachable = []string{"a:80"} }, pods{{Ready: true, Connection: "Failed"}}},
-		"unreachable everywhere": {func(c *cluster) { c.unreachable = []string{"a:80", "b:80"} }, pods{{Ready: true}}},
+		"unreachable":            {func(c *cluster) { c.unreachable = []string{"10.1.0.1:80"} }, pods{{Ready: true, Connection: "Failed"}}},
+		"unreachable everywhere": {func(c *cluster) { c.unreachable = []string{"10.1.0.1:80", "10.1.0.2:80"} }, pods{{Ready: true}}},
 		"failing":                {func(c *cluster) { c.pods[0].Status.Conditions = nil }, pods{{Connection: "Passed"}}},
 		"failing everywhere":     {failBoth, pods{{FailsElsewhere: true, Connection: "Passed"}}},
 		"restarted":              {restart, pods{{Ready: true, Unsteady: true, Connection: "Passed"}}},
@@ -153,7 +155,7 @@ func TestObserve_asksDNSOnlyIfTheNodeHasNoPartInIt(t *testing.T) {
 		"asked from it": func(c *cluster) { c.Node = "a" },
 	} {
 		c := newCluster()
-		c.state.Status.ObservationRequest.DNSServer = "10.0.0.10"
+		c.state.Status.ObservationRequest.DNS.Server = "10.0.0.10"
 		change(c)
 
 		if got := c.observe(t).DNSQuery; (got == v1alpha1.OutcomeFailed) != strings.HasSuffix(name, "elsewhere") {
@@ -207,19 +209,27 @@ func TestObserve_hashesThePoliciesOfAPod(t *testing.T) {
 	}
 }
 
-func TestObserve_connectsOnlyToPodsOfOtherNodes(t *testing.T) {
+func TestConnectTo_onlyPodsOfOtherNodes(t *testing.T) {
 	c := newCluster()
-	c.unreachable = []string{"10.1.0.2:81"}
-	c.state.Status.ObservationRequest.Addresses = []string{
-		"10.1.0.2:80", "10.1.0.2:81", "127.0.0.1:80", "169.254.169.254:80", "[::%lo]:80", "localhost:80",
+	c.unreachable = []string{"10.1.0.1:81"}
+
+	for ip, want := range map[string]string{
+		"10.1.0.1":        "[Passed Failed]",
+		"127.0.0.1":       "[Failed Failed]",
+		"169.254.169.254": "[Failed Failed]",
+		"::%lo":           "[Failed Failed]",
+		"localhost":       "[Failed Failed]",
+	} {
+		c.pods[0].Status.PodIP = ip
+
+		if got := c.ConnectTo(t.Context(), &c.pods[0], []int{80, 81}); fmt.Sprint(got) != want {
+			t.Errorf("%s: got %v", ip, got)
+		}
 	}
 
-	for node, want := range map[string][]v1alpha1.Outcome{"a": nil, "c": {"Passed", "Failed", "Failed", "Failed", "Failed", "Failed"}} {
-		c.Node = node
-
-		if diff := cmp.Diff(want, c.observe(t).Connections); diff != "" {
-			t.Errorf("from %s (-want +got):\n%s", node, diff)
-		}
+	c.Node = "a"
+	if got := c.ConnectTo(t.Context(), &c.pods[0], []int{80}); got != nil {
+		t.Errorf("from its own node: got %v", got)
 	}
 }
 

@@ -1,12 +1,14 @@
 package observation
 
 import (
+	"cmp"
 	"net"
+	"net/netip"
 	"slices"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -91,6 +93,10 @@ func describe(pod *corev1.Pod, flapsSince time.Time) v1alpha1.ObservedPod {
 		ProbeAddress: probeAddress(pod),
 	}
 
+	if isStatic(pod) {
+		p.UID = types.UID(pod.Namespace + "/" + pod.Name)
+	}
+
 	for _, c := range pod.Spec.Containers {
 		if probe := c.ReadinessProbe; probe != nil {
 			p.ProbeSeconds = max(p.ProbeSeconds, max(probe.PeriodSeconds, probe.TimeoutSeconds)*probe.FailureThreshold)
@@ -101,11 +107,15 @@ func describe(pod *corev1.Pod, flapsSince time.Time) v1alpha1.ObservedPod {
 }
 
 // probeAddress returns the first address of the pod itself that a readiness or liveness probe connects to, or "".
+// Only a static pod may name any address of its node, because its author is root there.
 func probeAddress(pod *corev1.Pod) string {
 	for _, c := range pod.Spec.Containers {
 		for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
-			if port := probePort(c, probe); port != 0 && pod.Status.PodIP != "" {
-				return net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(int(port)))
+			target, err := netip.ParseAddrPort(ProbeTarget(c, probe, pod.Status.PodIP))
+			isOnNode := pod.Spec.HostNetwork && (target.Addr().IsLoopback() || isStatic(pod))
+
+			if err == nil && (isOnNode || target.Addr().String() == pod.Status.PodIP) {
+				return target.String()
 			}
 		}
 	}
@@ -113,14 +123,20 @@ func probeAddress(pod *corev1.Pod) string {
 	return ""
 }
 
-func probePort(c corev1.Container, probe *corev1.Probe) int32 {
+func isStatic(pod *corev1.Pod) bool { return pod.Annotations[corev1.MirrorPodAnnotationKey] != "" }
+
+// ProbeTarget returns the HOST:PORT to which the kubelet sends a probe of a container, or "". probe may be nil.
+func ProbeTarget(c corev1.Container, probe *corev1.Probe, podIP string) string {
+	var host string
 	var port intstr.IntOrString
 
 	switch {
 	case probe == nil:
-	case probe.HTTPGet != nil && probe.HTTPGet.Host == "":
+	case probe.HTTPGet != nil:
+		host = probe.HTTPGet.Host
 		port = probe.HTTPGet.Port
-	case probe.TCPSocket != nil && probe.TCPSocket.Host == "":
+	case probe.TCPSocket != nil:
+		host = probe.TCPSocket.Host
 		port = probe.TCPSocket.Port
 	case probe.GRPC != nil:
 		port = intstr.FromInt32(probe.GRPC.Port)
@@ -128,9 +144,13 @@ func probePort(c corev1.Container, probe *corev1.Probe) int32 {
 
 	for _, named := range c.Ports {
 		if port.Type == intstr.String && named.Name == port.StrVal {
-			return named.ContainerPort
+			port = intstr.FromInt32(named.ContainerPort)
 		}
 	}
 
-	return port.IntVal
+	if port.IntVal == 0 {
+		return ""
+	}
+
+	return net.JoinHostPort(cmp.Or(host, podIP), port.String())
 }

@@ -54,3 +54,11 @@ func selectingVersions(policies []networkingv1.NetworkPolicy, pod *corev1.Pod) (
 
 	return versions
 }
+
+// PoliciesOf returns a hash of the versions of the NetworkPolicies that select a pod, or "".
+func (o Observer) PoliciesOf(ctx context.Context, pod *corev1.Pod) (string, error) {
+	// Without its status, because one that has failed has had its policies too.
+	hashes, err := hashPolicies(ctx, o.Pods, []corev1.Pod{{ObjectMeta: pod.ObjectMeta}})
+
+	return hashes[string(pod.UID)], err
+}

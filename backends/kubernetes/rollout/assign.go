@@ -48,6 +48,11 @@ func (p planner) assignSlots() {
 
 // assignWave gives waiting nodes a slot, as far as the wave and the limits allow.
 func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
+	if n := r.awaitedRetry(); n != nil {
+		r.blocked = errors.New(n.Name + ": " + n.Report(r.config).Message)
+		return
+	}
+
 	wave, remaining := r.wave()
 	if wave == 1 && !r.halted() && p.Now.Sub(r.ObservedTime.Time) < reportTimeout {
 		if err := p.awaitFailedNodes(r); err != nil {
@@ -73,6 +78,12 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
+	if purpose == v1alpha1.PurposeCanary {
+		if err := cmp.Or(p.awaitWorkers(r, n), p.awaitOnlyAPIServer(n)); err != nil {
+			return err
+		}
+	}
+
 	if slot := p.sharableSlot(r, n); slot != nil {
 		slot.Spec.With = append(slices.Clone(slot.Spec.With), r.assigned())
 		r.active = append(r.active, "draining "+n.Name)
@@ -92,7 +103,7 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
-	if err := p.checkQuorum(r, n); err != nil {
+	if err := p.checkControlPlane(r, n); err != nil {
 		return err
 	}
 
@@ -201,6 +212,8 @@ const (
 	rankOrdinary
 	// rankController is for the node that the controller cannot observe from outside.
 	rankController
+	// rankControlPlane waits for the others anyway, and must not hide why those wait.
+	rankControlPlane
 	// rankPoorTest is for nodes that skip checks, or have no workloads.
 	rankPoorTest
 	rankPostponed
@@ -231,7 +244,7 @@ func (p planner) rank(r *revision, n *Node) int64 {
 	isRepeated := previous.Revision == r.Revision && !r.reverting()
 
 	switch {
-	case !isRepeated && (r.failedBefore(n) || r.corrects(n)):
+	case r.isRetriedOn(n), !isRepeated && (r.failedBefore(n) || r.corrects(n)):
 		return rankFailed
 	case p.sharableSlot(r, n) != nil:
 		return rankSharesReboot
@@ -239,6 +252,8 @@ func (p planner) rank(r *revision, n *Node) int64 {
 		return rankRepeated + previous.ID
 	case n.Starting, !n.healthy():
 		return rankPoorTest
+	case n.IsControlPlane():
+		return rankControlPlane
 	case n.Name == p.ControllerNode:
 		return rankController
 	default:

@@ -57,6 +57,8 @@ type Node struct {
 	Pressure corev1.NodeConditionType
 	// AgentDown is set if the node is known to have no living agent. NewNode leaves it false.
 	AgentDown bool
+	// Components says for each static pod of the control plane, such as "etcd", whether it is Ready. NewNode leaves it nil.
+	Components map[string]bool
 
 	// State is empty, with no name, until the agent has created it.
 	State *v1alpha1.NodeState
@@ -157,6 +159,12 @@ func IsUpdating(state *v1alpha1.NodeState) bool {
 	}
 
 	return false
+}
+
+// RunsChecks reports whether a node may ask the controller for help with its health checks: during an update, and
+// until it has recovered from a rollback.
+func RunsChecks(state *v1alpha1.NodeState) bool {
+	return IsUpdating(state) || (&Node{State: state}).failsChecks()
 }
 
 // WithSlot returns the spec of a NodeState that delivers g. It keeps the slot that g replaces if

@@ -68,6 +68,8 @@ func Decide(c Cluster) Decision {
 		},
 	}
 
+	d.controlPlane = slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.IsControlPlane() })
+
 	d.initSlotID()
 	d.collectTombstones()
 	d.collectRevisions()
@@ -98,6 +100,8 @@ type decider struct {
 	revisions []*revision     // oldest first
 	slotted   map[string]bool // the nodes that hold a slot
 	overdue   map[string]bool // those of them that have missed their deadline
+
+	controlPlane []*Node
 }
 
 // initSlotID continues after the highest ID in use, even if the policy was recreated or
@@ -342,7 +346,7 @@ func (d *decider) record(r *revision) {
 		r.blocked = d.awaitReports(r)
 	}
 
-	r.summarize()
+	r.summarize(d.Now)
 
 	superseded := !r.reported && slices.ContainsFunc(d.revisions, func(other *revision) bool {
 		return other.config == r.config &&

@@ -37,9 +37,10 @@ func TestWavesDoubleWithinTheBudget(t *testing.T) {
 
 func TestEveryMatchingBudgetApplies(t *testing.T) {
 	w := newWorld(40, "")
-	w.policy.Spec.Budgets = nil
+	w.policy.Spec.Budgets = defaultBudgets()
+	w.policy.Spec.Budgets[1].NodeSelector.MatchExpressions[0].Key = "database"
 	for i := range 4 {
-		w.editNode(i, func(n *Node) { n.Labels = labels.Set{"node-role.kubernetes.io/control-plane": ""} })
+		w.editNode(i, func(n *Node) { n.Labels = labels.Set{"database": ""} })
 	}
 	w.apply("a", "good", v1alpha1.Rollout{})
 	expect(t, w.wave(), "0")

@@ -91,6 +91,10 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 		return due, fmt.Errorf("the agent on %s has not reported on %s", n.Name, missing[0].Name)
 	}
 
+	if err := p.checkControlPlane(due[0], n); err != nil {
+		return due, err
+	}
+
 	if err := p.reserve(n, l); err != nil {
 		return due, err
 	}

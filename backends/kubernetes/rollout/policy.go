@@ -14,8 +14,6 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-const controlPlaneLabel = "node-role.kubernetes.io/control-plane"
-
 func defaultBudgets() []v1alpha1.Budget {
 	controlPlane := metav1.LabelSelectorRequirement{
 		Key:      controlPlaneLabel,

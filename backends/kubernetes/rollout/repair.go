@@ -71,22 +71,3 @@ func (fix repair) disregards(n *Node) bool {
 		return fix.goesBack || r.corrects(n)
 	}
 }
-
-// checkQuorum keeps a running member of the control plane from a reboot and from untried content, while the others
-// use up a budget. Neither a repair nor the node's own trouble may cost etcd its quorum.
-func (p planner) checkQuorum(r *revision, n *Node) error {
-	isMember := n.Ready && n.Labels.Has(controlPlaneLabel)
-	if !isMember || (!r.reboots() && r.goesBack()) {
-		return nil
-	}
-
-	otherMemberDown := func(other *Node) string {
-		if other != n && other.Labels.Has(controlPlaneLabel) && (!other.Ready || p.busy(other)) {
-			return p.unavailable(other)
-		}
-
-		return ""
-	}
-
-	return newLimits(p.Cluster, otherMemberDown).reserve(n)
-}

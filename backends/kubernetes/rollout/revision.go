@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -237,6 +238,34 @@ func (r *revision) failedBefore(n *Node) bool {
 	return n.Report(r.config).FailedBefore && n.State.AcceptedSlot(r.NodeConfig).ID != 0
 }
 
+// isRetriedOn reports whether a node has rolled this revision back without blaming it, and wants another attempt.
+func (r *revision) isRetriedOn(n *Node) bool {
+	return r.failedBefore(n) && n.State.AcceptedSlot(r.NodeConfig).Revision == r.Revision && !r.halted()
+}
+
+// awaitedRetry returns such a node if its checks still fail. The revision may be the cause after all, so no other node
+// gets it meanwhile.
+func (r *revision) awaitedRetry() *Node {
+	for _, n := range r.waiting {
+		if r.isRetriedOn(n) && n.Report(r.config).Unhealthy {
+			return n
+		}
+	}
+
+	return nil
+}
+
+// describeUnverified says why the waves do not grow, or returns "".
+func (r *revision) describeUnverified() string {
+	for _, n := range r.updated {
+		if report := n.Report(r.config); report.Unverified && !r.verified {
+			return "; the waves do not grow, because " + n.Name + " has proved nothing: " + cmp.Or(report.Message, "it was unhealthy")
+		}
+	}
+
+	return ""
+}
+
 // wave returns the number of the current wave, and how many of its 1, 2, 4... nodes have
 // yet to pass.
 func (r *revision) wave() (number, remaining int) {
@@ -259,7 +288,7 @@ func waveAfter(passed int) (number, remaining int) {
 }
 
 // summarize sets State and Message.
-func (r *revision) summarize() {
+func (r *revision) summarize(now time.Time) {
 	wave, _ := r.wave()
 	stalled := r.stalledOn()
 
@@ -274,9 +303,12 @@ func (r *revision) summarize() {
 	case stalled != nil:
 		r.State = v1alpha1.RolloutStalled
 		r.Message = describePostponed(*stalled)
+	case r.awaitedRetry() != nil && r.blocked != nil && r.idle(now):
+		r.State = v1alpha1.RolloutStalled
+		r.Message = r.blocked.Error()
 	case len(r.active) > 0:
 		r.State = v1alpha1.RolloutProgressing
-		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
+		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active)) + r.describeUnverified()
 	case len(r.joining) > 0:
 		r.State = v1alpha1.RolloutProgressing
 		r.Message = "new nodes: " + abbreviate(r.joining)

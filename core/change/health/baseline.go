@@ -21,6 +21,8 @@ type Baseline struct {
 // TakeBaseline runs the checks before a change, and records which fail. isOwed, which may be nil, selects the checks
 // that an earlier change has broken: those must pass after this change.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
+	checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.PassedBefore })
+
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
 

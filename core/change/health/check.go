@@ -35,11 +35,17 @@ type Check struct {
 	Run func(ctx context.Context, applied bool) error
 	// Explain, if set, looks for the cause of a failure in the log of a unit of the update.
 	Explain func(ctx context.Context, client systemd.Client, unit string) string
+	// Restarting, if set, reports whether the subject of the check restarts as expected. Any check may fail meanwhile.
+	Restarting func() bool
 
 	// Slow checks run before and after the change, but not every second.
 	Slow bool
 	// Optional checks may fail on a healthy node. They are required if they passed before the change.
 	Optional bool
+	// PassedBefore is set for a check that is known to have passed before the change. TakeBaseline does not run it.
+	PassedBefore bool
+	// Remote checks depend on a server elsewhere, such as a registry, whose outage is no fault of the change.
+	Remote bool
 	// QuotesConfig withholds the check's error from the report of a sensitive update.
 	QuotesConfig bool
 }
@@ -65,6 +71,12 @@ var ErrUnconfirmed = errors.New("not confirmed yet")
 
 // ErrUnusable is returned by a Slow check that can say nothing about this host. It is skipped without a retry.
 var ErrUnusable = errors.New("it cannot be used on this node")
+
+// An UnusableError is ErrUnusable with an explanation for the user.
+type UnusableError string
+
+func (e UnusableError) Error() string { return string(e) }
+func (e UnusableError) Unwrap() error { return ErrUnusable }
 
 // errCannotRun is either a typo in a check, or a program that the update has yet to install.
 var errCannotRun = errors.New("command not found or not executable")

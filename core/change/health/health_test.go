@@ -181,3 +181,35 @@ func TestBaseline_PassedScripts(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+// lastHeartbeat is a Watchdog.
+type lastHeartbeat struct{ failure error }
+
+func (w *lastHeartbeat) Heartbeat(_ context.Context, failure error) error {
+	w.failure = failure
+	return nil
+}
+
+func TestExpectedRestart_stopsTheTimersButPassesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(2 * recoveryTimeout)
+		isDown := func() bool { return time.Now().Before(back) }
+
+		checks := []Check{{Restarting: isDown, Run: func(context.Context, bool) error {
+			if isDown() {
+				return errors.New("connection refused")
+			}
+
+			return nil
+		}}}
+
+		var w lastHeartbeat
+		if _, failure := Probe(t.Context(), &w, checks, true); failure == nil || w.failure != nil {
+			t.Errorf("got %v, and the watchdog got %v", failure, w.failure)
+		}
+
+		if err := AwaitRecovery(t.Context(), checks, time.Hour, time.Now, func(context.Context) {}); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/core/wait"
@@ -25,8 +26,17 @@ func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confi
 		}
 	}
 
-	heartbeatErr := w.Heartbeat(ctx, failure)
+	reported := failure
+	if failure != nil && !IsDecisive(failure) && isRestarting(checks) {
+		reported = nil
+	}
+
+	heartbeatErr := w.Heartbeat(ctx, reported)
 	return errors.Join(errs...) == nil, cmp.Or(failure, heartbeatErr)
+}
+
+func isRestarting(checks []Check) bool {
+	return slices.ContainsFunc(checks, func(c Check) bool { return c.Restarting != nil && c.Restarting() })
 }
 
 // A Watch repeats the health checks after a change, until they have passed without a break for MinReady.
@@ -66,7 +76,7 @@ func (w Watch) Until(ctx context.Context, checks []Check) error {
 }
 
 // AwaitRecovery verifies the effect of a rollback: the checks must pass again within a minute, and within limit.
-// It calls progress before each round.
+// That time begins after any restart. It calls progress before each round.
 func AwaitRecovery(
 	ctx context.Context,
 	checks []Check,
@@ -80,6 +90,10 @@ func AwaitRecovery(
 		progress(ctx)
 
 		err := FirstFailure(ctx, checks)
+		if err != nil && isRestarting(checks) {
+			deadline = now().Add(min(recoveryTimeout, limit))
+		}
+
 		if err == nil || ctx.Err() != nil || now().After(deadline) {
 			return err
 		}

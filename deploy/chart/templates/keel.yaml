@@ -29,7 +29,7 @@
 
   {{- /* Deleting these would delete the user's objects. The label selects all others. Their files have
     helm.sh/resource-policy, because an upgrade reads it from the live object, which kubectl may have replaced. */}}
-  {{- if not (eq $object.kind "CustomResourceDefinition" "Namespace") }}
+  {{- if not (dig "annotations" "helm.sh/resource-policy" "" $object.metadata) }}
     {{- $_ := merge $object.metadata (dict "labels" (dict "app.kubernetes.io/instance" $.Release.Name)) }}
   {{- end }}
   {{- if eq $object.kind "DaemonSet" "Deployment" }}

@@ -4,6 +4,7 @@ kind: Kustomization
 resources:
   - role.yaml
   - rbac.yaml
+  - checks.yaml
   - policy.yaml
   - controller.yaml
 # Set the image of your registry, here or in an overlay:

@@ -54,6 +54,15 @@ rules:
   verbs:
   - get
 - apiGroups:
+  - coordination.k8s.io
+  resourceNames:
+  - kube-controller-manager
+  - kube-scheduler
+  resources:
+  - leases
+  verbs:
+  - get
+- apiGroups:
   - keel.tlspu.io
   resources:
   - kataconfigs
@@ -118,6 +127,14 @@ metadata:
   name: keel-controlplane
   namespace: default
 rules:
+- apiGroups:
+  - discovery.k8s.io
+  resourceNames:
+  - kubernetes
+  resources:
+  - endpointslices
+  verbs:
+  - get
 - apiGroups:
   - events.k8s.io
   resources:

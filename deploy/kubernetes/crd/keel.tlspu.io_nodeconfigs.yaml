@@ -331,12 +331,12 @@ spec:
                     items:
                       enum:
                       - Node status
-                      - kubelet settings
+                      - static pods
+                      - control plane
                       - configuration in effect
                       - kernel arguments
                       - IP forwarding
                       - new pod
-                      - pod network
                       - pod ports
                       - Service
                       - cluster DNS

@@ -115,40 +115,127 @@ spec:
                   replaced it. A report affects other nodes only if it belongs to one of these slots.
                 maxProperties: 1000
                 type: object
+              checkPod:
+                description: CheckPod answers status.checkPodRequest.
+                properties:
+                  connections:
+                    description: |-
+                      Connections says for each port of the request whether the controller could connect to it. It is empty
+                      if the controller runs on this node.
+                    items:
+                      description: |-
+                        Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
+                        its result is unknown.
+                      maxLength: 16
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  ip:
+                    description: IP is the Pod's address.
+                    type: string
+                  message:
+                    description: Message says why Start is not Passed.
+                    type: string
+                  policies:
+                    description: 'Policies identifies what the cluster has imposed
+                      on the Pod: its NetworkPolicies, and injected containers.'
+                    type: string
+                  report:
+                    description: Report is what the Pod has found.
+                    properties:
+                      dns:
+                        description: DNS is what the kubelet has written into its
+                          resolv.conf.
+                        properties:
+                          domain:
+                            description: Domain is the cluster's domain, such as cluster.local.
+                            maxLength: 253
+                            type: string
+                          server:
+                            description: Server is the IP address of the first name
+                              server.
+                            maxLength: 45
+                            type: string
+                        type: object
+                      dnsError:
+                        description: DNSError is why it could not resolve the name
+                          of that Service.
+                        type: string
+                      serviceError:
+                        description: ServiceError is why the Pod could not reach the
+                          kubernetes Service.
+                        type: string
+                    type: object
+                  requestID:
+                    description: RequestID is the request that it answers.
+                    format: int64
+                    type: integer
+                  start:
+                    description: |-
+                      Start says whether the node ran the Pod. It is empty if the node was not tested, for example because a quota
+                      has refused the Pod.
+                    maxLength: 16
+                    type: string
+                required:
+                - requestID
+                type: object
               confirmedReboot:
                 description: ConfirmedReboot is the last rebootRequest for which the
                   controller found the node empty.
                 format: int64
                 type: integer
+              connectionRequest:
+                description: ConnectionRequest asks the agent to connect to a control-plane
+                  node during the update of one.
+                properties:
+                  addresses:
+                    description: Addresses are IP addresses with TCP ports.
+                    items:
+                      type: string
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  id:
+                    description: ID differs from that of all earlier requests.
+                    format: int64
+                    type: integer
+                required:
+                - addresses
+                - id
+                type: object
               observation:
                 description: Observation answers status.observationRequest.
                 properties:
-                  connections:
-                    description: |-
-                      Connections says for each address of the request whether the controller could connect to it. It is empty
-                      if the controller runs on this node.
-                    items:
+                  controlPlane:
+                    additionalProperties:
                       description: |-
-                        Outcome is the result of a probe by the controller: Passed or Failed. It is empty if the probe did not run, or if
+                        Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
                         its result is unknown.
+                      maxLength: 16
                       type: string
-                    type: array
-                    x-kubernetes-list-type: atomic
+                    description: |-
+                      ControlPlane has, for a control-plane node, an outcome for each thing that others need from it. A key describes
+                      that thing, as in "a new connection to port 6443 from a worker".
+                    type: object
                   dnsPods:
                     description: DNSPods says whether any pod of cluster DNS is Ready.
+                    maxLength: 16
                     type: string
                   dnsQuery:
                     description: DNSQuery says whether cluster DNS answered the controller.
                       It is empty if that depends on this node.
+                    maxLength: 16
                     type: string
                   kubelet:
                     description: |-
                       Kubelet says whether the controller could connect to the kubelet's default port. The API server gets logs
                       over a connection that it keeps open, so they still arrive when new connections are blocked.
+                    maxLength: 16
                     type: string
                   logs:
                     description: Logs says whether the API server got the log of a
                       pod from the kubelet.
+                    maxLength: 16
                     type: string
                   networkPolicies:
                     additionalProperties:
@@ -166,6 +253,7 @@ spec:
                         connection:
                           description: Connection says whether the controller could
                             connect to ProbeAddress.
+                          maxLength: 16
                           type: string
                         failsElsewhere:
                           description: FailsElsewhere is true if it is not Ready,
@@ -188,7 +276,9 @@ spec:
                             minutes.
                           type: boolean
                         uid:
-                          description: UID of the Pod.
+                          description: UID of the Pod. A static pod has NAMESPACE/NAME
+                            instead, because each edit of its manifest changes its
+                            UID.
                           type: string
                         unsteady:
                           description: Unsteady is true if it has lately restarted,
@@ -276,6 +366,31 @@ spec:
                   acted on.
                 format: int64
                 type: integer
+              checkPodRequest:
+                description: CheckPodRequest asks the controller to start a Pod on
+                  the node during an update.
+                properties:
+                  id:
+                    description: ID differs from that of all earlier requests. 0 asks
+                      for no Pod, and removes the last one.
+                    format: int64
+                    type: integer
+                  ports:
+                    description: Ports are the TCP ports on which the Pod listens.
+                    items:
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  sensitive:
+                    description: Sensitive keeps the errors of the kubelet out of
+                      the result, because they may quote a Secret.
+                    type: boolean
+                required:
+                - id
+                type: object
               configs:
                 additionalProperties:
                   description: |-
@@ -338,29 +453,45 @@ spec:
                   NodeConfigs.
                 maxProperties: 1000
                 type: object
-              observationRequest:
-                description: ObservationRequest asks the controller to look at the
-                  node during an update.
+              connectionResult:
+                description: ConnectionResult answers spec.connectionRequest.
                 properties:
-                  addresses:
-                    description: |-
-                      Addresses are the IP address and ports of a pod that the agent has started. If there are any, the answer
-                      has only Connections.
+                  connections:
+                    description: Connections says for each address whether the agent
+                      could connect to it.
                     items:
-                      maxLength: 53
+                      description: |-
+                        Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
+                        its result is unknown.
+                      maxLength: 16
                       type: string
                     maxItems: 32
                     type: array
                     x-kubernetes-list-type: atomic
-                  dnsDomain:
-                    description: DNSDomain is the cluster's domain.
-                    maxLength: 253
-                    type: string
-                  dnsServer:
-                    description: DNSServer is the IP address of the node's cluster
-                      DNS, if it has one.
-                    maxLength: 45
-                    type: string
+                  requestID:
+                    description: RequestID is the request that it answers.
+                    format: int64
+                    type: integer
+                required:
+                - connections
+                - requestID
+                type: object
+              observationRequest:
+                description: ObservationRequest asks the controller to look at the
+                  node during an update.
+                properties:
+                  dns:
+                    description: DNS is the node's cluster DNS, if it has one.
+                    properties:
+                      domain:
+                        description: Domain is the cluster's domain, such as cluster.local.
+                        maxLength: 253
+                        type: string
+                      server:
+                        description: Server is the IP address of the first name server.
+                        maxLength: 45
+                        type: string
+                    type: object
                   id:
                     description: ID differs from that of all earlier requests.
                     format: int64
@@ -501,7 +632,7 @@ spec:
                       type: boolean
                     unverified:
                       description: |-
-                        Unverified is true if the node was unhealthy before it committed CurrentRevision. Its
+                        Unverified is true if the node was unhealthy before it committed CurrentRevision, or could run no check Pod. Its
                         update then says nothing about the revision.
                       type: boolean
                     updateRevision:

@@ -1,14 +1,16 @@
-// Package cri checks that a node's container runtime works, for example by starting a pod or pulling an image. It
+// Package cri asks a node's container runtime whether it works, which pods it runs, and to pull an image. It
 // uses the Container Runtime Interface, as the kubelet does.
 package cri
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -16,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
 	"github.com/tlspu/keel/core/service/systemd"
 )
@@ -126,12 +129,7 @@ func (r Runtime) Serves(ctx context.Context) error {
 func (r Runtime) RunningPods(ctx context.Context) (count int64, err error) {
 	err = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		pods, err := readyPods(ctx, client)
-
-		for _, pod := range pods {
-			if pod.GetMetadata().GetName() != podName {
-				count++
-			}
-		}
+		count = int64(len(pods))
 
 		return err
 	})
@@ -139,12 +137,19 @@ func (r Runtime) RunningPods(ctx context.Context) (count int64, err error) {
 	return count, err
 }
 
+// readyPods returns the pods other than check Pods, oldest first.
 func readyPods(ctx context.Context, client runtimev1.RuntimeServiceClient) ([]*runtimev1.PodSandbox, error) {
 	ready := &runtimev1.PodSandboxStateValue{State: runtimev1.PodSandboxState_SANDBOX_READY}
 	request := &runtimev1.ListPodSandboxRequest{Filter: &runtimev1.PodSandboxFilter{State: ready}}
 	response, err := client.ListPodSandbox(ctx, request)
 
-	return response.GetItems(), err
+	pods := slices.DeleteFunc(response.GetItems(), func(pod *runtimev1.PodSandbox) bool {
+		return pod.Labels["app.kubernetes.io/name"] == v1alpha1.CheckPodName
+	})
+
+	slices.SortFunc(pods, func(a, b *runtimev1.PodSandbox) int { return cmp.Compare(a.CreatedAt, b.CreatedAt) })
+
+	return pods, err
 }
 
 // startupError matches what containerd prints when it exits, and when it goes on without its CRI

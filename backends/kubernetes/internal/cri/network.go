@@ -3,9 +3,9 @@ package cri
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -26,12 +26,6 @@ type Sandbox struct {
 
 // Network returns the pod's network.
 func (s Sandbox) Network() netprobe.Network { return netprobe.Network(s.Process + "/ns/net") }
-
-// IsRunning reports whether the pod's process is still there. A runtime ends that before the pod's network.
-func (s Sandbox) IsRunning() bool {
-	_, err := os.Stat(string(s.Network()))
-	return err == nil
-}
 
 // Ports returns the TCP ports on which the pod listens on all its addresses. See proc_net_tcp in the
 // kernel's documentation.
@@ -69,15 +63,14 @@ func firstLines(path string) []string {
 	return strings.Split(string(page[:n]), "\n")
 }
 
-// Sandboxes returns those pods of the kubelet whose UID wanted accepts, oldest first.
+// Sandboxes returns the pods whose UID wanted accepts, oldest first.
 func (r Runtime) Sandboxes(ctx context.Context, wanted func(uid string) bool) (found []Sandbox, err error) {
 	err = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		pods, err := readyPods(ctx, client)
-		slices.SortFunc(pods, func(a, b *runtimev1.PodSandbox) int { return cmp.Compare(a.CreatedAt, b.CreatedAt) })
 
-		for _, p := range pods {
-			if p.GetMetadata().GetName() != podName && wanted(p.GetMetadata().GetUid()) {
-				found = append(found, r.describe(ctx, pod{client: client, id: p.Id}, p.GetMetadata()))
+		for _, pod := range pods {
+			if wanted(pod.GetMetadata().GetUid()) {
+				found = append(found, r.describe(ctx, client, pod))
 			}
 		}
 
@@ -87,32 +80,31 @@ func (r Runtime) Sandboxes(ctx context.Context, wanted func(uid string) bool) (f
 	return found, err
 }
 
-func (r Runtime) describe(ctx context.Context, p pod, metadata *runtimev1.PodSandboxMetadata) Sandbox {
-	request := &runtimev1.PodSandboxStatusRequest{PodSandboxId: p.id, Verbose: true}
-	response, _ := p.client.PodSandboxStatus(ctx, request) // it may have just ended
+func nameOf(pod *runtimev1.PodSandbox) string {
+	return pod.GetMetadata().GetNamespace() + "/" + pod.GetMetadata().GetName()
+}
 
-	pid := processIDOf(response)
+func (r Runtime) describe(ctx context.Context, client runtimev1.RuntimeServiceClient, pod *runtimev1.PodSandbox) Sandbox {
+	request := &runtimev1.PodSandboxStatusRequest{PodSandboxId: pod.Id, Verbose: true}
+	response, _ := client.PodSandboxStatus(ctx, request) // it may have just ended
+
+	// The CRI does not require it, but containerd and CRI-O report it.
+	var info struct {
+		PID int `json:"pid"`
+	}
+
+	_ = json.Unmarshal([]byte(response.GetInfo()["info"]), &info)
+
 	s := Sandbox{
-		UID:     metadata.GetUid(),
-		Name:    metadata.GetNamespace() + "/" + metadata.GetName(),
-		Process: filepath.Join(r.Root, "proc", strconv.Itoa(pid)),
+		UID:     pod.GetMetadata().GetUid(),
+		Name:    nameOf(pod),
+		Process: filepath.Join(r.Root, "proc", strconv.Itoa(info.PID)),
 	}
 
 	status := response.GetStatus()
-	if pid != 0 && status.GetLinux().GetNamespaces().GetOptions().GetNetwork() != runtimev1.NamespaceMode_NODE {
+	if info.PID != 0 && status.GetLinux().GetNamespaces().GetOptions().GetNetwork() != runtimev1.NamespaceMode_NODE {
 		s.IP = status.GetNetwork().GetIp()
 	}
 
 	return s
-}
-
-// WithNetworkedPod runs a pod with a network of its own for the duration of use, though the kubelet may stop
-// it sooner. Network plugins that look a pod up in the API, such as Calico, reject it even on a healthy node.
-func (r Runtime) WithNetworkedPod(ctx context.Context, use func(Sandbox)) error {
-	return r.call(func(client runtimev1.RuntimeServiceClient) error {
-		return withPod(ctx, client, runtimev1.NamespaceMode_POD, func(p pod) error {
-			use(r.describe(ctx, p, p.config.Metadata))
-			return nil
-		})
-	})
 }

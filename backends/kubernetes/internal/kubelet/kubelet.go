@@ -4,9 +4,7 @@ package kubelet
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path"
-	"strconv"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -15,22 +13,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-const (
-	maxConfigSize = 1 << 20
-	// minPodPids is about what runc needs to start a sandbox and one container.
-	minPodPids = 16
-)
+const maxConfigSize = 1 << 20
 
 // ErrNotRunning means that the host has no process named kubelet. k3s, for one, has it built in.
 var ErrNotRunning = errors.New("no kubelet process found")
 
 // Settings are the fields of a KubeletConfiguration that Keel uses.
 type Settings struct {
-	ContainerRuntimeEndpoint string   `json:"containerRuntimeEndpoint"`
-	ResolvConf               string   `json:"resolvConf"`
-	PodPidsLimit             int64    `json:"podPidsLimit"`
-	ClusterDNS               []string `json:"clusterDNS"`
-	ClusterDomain            string   `json:"clusterDomain"`
+	ContainerRuntimeEndpoint string `json:"containerRuntimeEndpoint"`
+	ResolvConf               string `json:"resolvConf"`
+	StaticPodPath            string `json:"staticPodPath"`
 }
 
 // Read returns the settings of the kubelet on the host at root, from its defaults, its configuration
@@ -83,19 +75,11 @@ func load(view *host.View, p process.Process) (Settings, error) {
 		s.ResolvConf = value
 	}
 
-	if value, ok := p.Flag("cluster-dns"); ok {
-		s.ClusterDNS = strings.Split(value, ",")
+	if value, ok := p.Flag("pod-manifest-path"); ok {
+		s.StaticPodPath = value
 	}
 
-	if value, ok := p.Flag("cluster-domain"); ok {
-		s.ClusterDomain = value
-	}
-
-	if value, ok := p.Flag("pod-max-pids"); ok {
-		s.PodPidsLimit, err = strconv.ParseInt(value, 10, 64)
-	}
-
-	return s, err
+	return s, nil
 }
 
 // configFiles returns the files of --config and --config-dir, in the order in which they apply.
@@ -117,28 +101,4 @@ func configFiles(view *host.View, p process.Process) (files []string, err error)
 	}
 
 	return files, err
-}
-
-// CheckPodSettings fails for settings with which a kubelet starts and stays Ready, but starts no
-// pod. The runtime never gets to see them, so a pod that is started through the CRI does not either.
-func (s Settings) CheckPodSettings(root string) error {
-	if s.PodPidsLimit > 0 && s.PodPidsLimit < minPodPids {
-		return fmt.Errorf("podPidsLimit is %d, and a pod needs about %d processes to start", s.PodPidsLimit, minPodPids)
-	}
-
-	if s.ResolvConf == "" || s.ResolvConf == os.DevNull {
-		return nil
-	}
-
-	view, err := host.OpenView(root)
-	if err != nil {
-		return err
-	}
-	defer view.Close() //nolint:errcheck // only read
-
-	if _, err := view.Read(s.ResolvConf, maxConfigSize); err != nil {
-		return fmt.Errorf("resolvConf, which every new pod needs: %w", err)
-	}
-
-	return nil
 }

@@ -21,7 +21,7 @@ func hostWithKubelet(t *testing.T, flags string) string {
 		"/etc/resolv.conf", "",
 		"/kubelet.yaml", "resolvConf: /missing\nmaxPods: 10\n",
 		"/kubelet.d/10-dns.conf", "resolvConf: ''\n",
-		"/kubelet.d/ignored.yaml", "podPidsLimit: 1\n",
+		"/kubelet.d/ignored.yaml", "resolvConf: /ignored\n",
 	)(t, root)
 
 	if err := os.Symlink(root, root+"/proc/7/root"); err != nil {
@@ -31,24 +31,15 @@ func hostWithKubelet(t *testing.T, flags string) string {
 	return root
 }
 
-func TestCheckPodSettings(t *testing.T) {
+func TestRead_precedence(t *testing.T) {
 	for flags, want := range map[string]string{
-		"":                       "<nil>",
-		"--config /kubelet.yaml": "resolvConf",
-		"--config=/kubelet.yaml --config-dir=/kubelet.d":        "<nil>",
-		"--config=/kubelet.yaml --resolv-conf=/etc/resolv.conf": "<nil>",
-		"--pod-max-pids=1":  "podPidsLimit is 1",
-		"--pod-max-pids=-1": "<nil>",
+		"":                       "/etc/resolv.conf",
+		"--config /kubelet.yaml": "/missing",
+		"--config=/kubelet.yaml --config-dir=/kubelet.d": "",
+		"--config=/kubelet.yaml --resolv-conf=/other":    "/other",
 	} {
-		root := hostWithKubelet(t, flags)
-
-		settings, err := Read(root)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if err := settings.CheckPodSettings(root); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: got %v, want %s", flags, err, want)
+		if settings, err := Read(hostWithKubelet(t, flags)); err != nil || settings.ResolvConf != want {
+			t.Errorf("%s: got %+v, %v", flags, settings, err)
 		}
 	}
 }

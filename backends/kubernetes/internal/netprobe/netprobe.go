@@ -68,16 +68,6 @@ func (n Network) Connect(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// Listen opens a TCP port. The caller closes it.
-func (n Network) Listen(ctx context.Context, address string) (listener net.Listener, err error) {
-	err = n.enter(func() error {
-		listener, err = new(net.ListenConfig).Listen(ctx, "tcp", address)
-		return err
-	})
-
-	return listener, err
-}
-
 // Resolve asks a name server over UDP whether a name exists. It need not have an IPv4 address.
 func (n Network) Resolve(ctx context.Context, server, name string) error {
 	conn, err := n.dial(ctx, "udp", server)
@@ -103,4 +93,12 @@ func (n Network) Resolve(ctx context.Context, server, name string) error {
 // ResolveInCluster asks the cluster DNS at an IP address for the one Service that every cluster has.
 func (n Network) ResolveInCluster(ctx context.Context, ip, domain string) error {
 	return n.Resolve(ctx, net.JoinHostPort(ip, DNSPort), "kubernetes.default.svc."+domain)
+}
+
+// IsRoutable reports whether an IP address and port can be those of another machine. Whoever asks for a probe must not
+// learn what listens on the prober's loopback or link.
+func IsRoutable(address string) bool {
+	target, _ := netip.ParseAddrPort(address) // the zero value is not global
+
+	return target.Addr().WithZone("").IsGlobalUnicast()
 }

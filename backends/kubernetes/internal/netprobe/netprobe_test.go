@@ -1,13 +1,14 @@
 package netprobe
 
 import (
+	"net"
 	"os"
 	"strings"
 	"testing"
 )
 
 func TestConnect_neverFallsBackToTheHost(t *testing.T) {
-	listener, err := Own.Listen(t.Context(), "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

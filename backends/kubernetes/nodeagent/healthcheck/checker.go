@@ -5,7 +5,9 @@
 package healthcheck
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -19,19 +21,29 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// An Observer requests the controller's view of this node, such as which of its pods are Ready. It waits for the
-// answer until ctx is done.
-type Observer interface {
+// Controller does for the checks what an agent may not. Its methods wait for the answer until ctx is done.
+type Controller interface {
+	// Observe returns the controller's view of this node, such as which of its pods are Ready.
 	Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error)
+	// RunCheckPod starts a Pod on this node, which stays until RemoveCheckPod.
+	RunCheckPod(ctx context.Context, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error)
+	RemoveCheckPod(ctx context.Context)
+}
+
+// Update describes an update to its checks.
+type Update struct {
+	*v1alpha1.Rollout
+	// Sensitive is set if an error of the kubelet or the runtime may quote a Secret.
+	Sensitive bool
 }
 
 // A Checker provides the built-in health checks of one Kubernetes node, such as whether a new pod starts.
 type Checker struct {
-	Client   *kubeclient.Client
-	Observer Observer
-	Node     string
-	Root     string // of the host's file system
-	Now      func() time.Time
+	Client     *kubeclient.Client
+	Controller Controller
+	Node       string
+	Root       string // of the host's file system
+	Now        func() time.Time
 }
 
 // Baseline records what worked on a node before an update, so that the health checks require only that afterwards. It
@@ -44,7 +56,8 @@ type Baseline struct {
 	// Boot identifies the host's boot, if that is known.
 	Boot string `json:"boot,omitempty"`
 
-	Programs []Program `json:"programs,omitempty"`
+	StaticPods StaticPods `json:"staticPods,omitzero"`
+	Programs   []Program  `json:"programs,omitempty"`
 	// KernelArguments are the arguments that the files of the boot loader declared.
 	KernelArguments []string `json:"kernelArguments,omitempty"`
 
@@ -55,13 +68,10 @@ type Baseline struct {
 
 // Connectivity records which connections worked before an update: to Services, name servers, registries and pods.
 type Connectivity struct {
-	ClusterDNS ClusterDNS `json:"clusterDNS,omitzero"`
-	Paths      []Path     `json:"paths,omitempty"`
+	Pods PodNetwork `json:"pods,omitzero"`
 	// NameServers has the best answer of the name servers of the host, and of those that the kubelet gives to pods.
 	NameServers map[string]Answer `json:"nameServers,omitempty"`
 	Registries  []Registry        `json:"registries,omitempty"`
-	// Inbound says, by port, whether another node could connect to a new pod.
-	Inbound map[int]bool `json:"inbound,omitempty"`
 }
 
 // An Answer is how a name server or a registry responded: Unreachable, Refused or Served. A higher value is better.
@@ -76,7 +86,7 @@ const (
 
 // Baseline describes the node before an update. formerPorts are the PodPorts from before a drain, which those pods
 // will need when they return.
-func (g Checker) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (Baseline, error) {
+func (g Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (Baseline, error) {
 	node, err := g.node(ctx)
 	if err != nil {
 		return Baseline{}, err
@@ -93,33 +103,33 @@ func (g Checker) Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPor
 		}
 	}
 
-	if err := b.readFiles(g.Root, spec); err != nil {
+	if err := b.readFiles(g.Root, spec.Rollout); err != nil {
 		return b, err
 	}
 
-	g.survey(ctx, &b, spec, formerPorts)
+	if !spec.Skips(v1alpha1.CheckStaticPods) {
+		b.StaticPods, err = g.staticWatch(StaticPods{}, spec.Rollout).survey(ctx, manifestDir(g.Root))
+		if err != nil {
+			return b, err
+		}
+	}
+
+	g.survey(ctx, &b, spec, MergePorts(g.PodPorts(ctx), formerPorts), readiness(node))
 
 	return b, ctx.Err()
 }
 
-// survey finds out what works. Whatever fails here is not required later.
-func (g Checker) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout, formerPorts []int) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+// survey finds out what works. Whatever fails here is not required later. notReady is the problem of the Node, if any.
+func (g Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-
-	b.Connectivity.ClusterDNS, _ = readClusterDNS(g.Root)
-
-	network := g.network(b.Connectivity)
-	outside := g.outside(*b)
-	ports := MergePorts(g.PodPorts(ctx), formerPorts)
 
 	var probes sync.WaitGroup
 
-	probes.Go(func() { b.Connectivity.Paths = network.survey(ctx, ports) })
 	probes.Go(func() { b.Connectivity.NameServers = g.resolvers().survey(ctx) })
 	probes.Go(func() {
-		b.Observation, _ = outside.observe(ctx)
-		b.Connectivity.Inbound = inbound{outside}.survey(ctx, ports, b.Observation)
+		b.Connectivity.Pods = g.network(PodNetwork{Ports: ports}, spec).survey(ctx, notReady)
+		b.Observation, _ = g.outside(nil, b.Connectivity.Pods.DNS).observe(ctx)
 	})
 
 	if !spec.Skips(v1alpha1.CheckImagePull) {
@@ -130,34 +140,35 @@ func (g Checker) survey(ctx context.Context, b *Baseline, spec *v1alpha1.Rollout
 }
 
 // Checks returns the checks for one update. A failure names the first that fails, so causes precede their effects.
-func (g Checker) Checks(before Baseline, spec *v1alpha1.Rollout) []health.Check {
+func (g Checker) Checks(before Baseline, spec Update) []health.Check {
 	runtime := g.runtime()
 	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
 	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
 
-	outside := g.outside(before)
-	network := g.network(before.Connectivity)
+	outside := g.outside(before.Observation, before.Connectivity.Pods.DNS)
+	network := g.network(before.Connectivity.Pods, spec)
 	network.isDNSDown = outside.isDNSDown
 	network.haveNewPolicies = outside.haveNewPolicies
 
+	// The kubelet takes up to 40 s to report the loss of its runtime.
+	ofRuntime := health.Check{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true}
+
 	ofNode := []health.Check{
-		{Name: "API server", Run: always(g.Client.Dial)},
-		// The kubelet takes up to 40 s to report the loss of its runtime.
-		{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true},
+		{Name: "API server", Run: always(g.Client.Dial), Remote: true, Restarting: before.serverRestart(g.Root, g.Now)},
 		{Name: "Node", Run: always(g.checkReady)},
 		{Name: "kubelet Lease", Run: lease.run},
 		{Name: v1alpha1.CheckNodeStatus, Run: always(status)},
-		{Name: v1alpha1.CheckKubeletSettings, Run: always(g.checkKubelet), QuotesConfig: true},
 		g.forwardingCheck(before),
-		{Name: v1alpha1.CheckNewPod, Run: always(runtime.StartPod), Slow: true, QuotesConfig: true},
 		g.resolvers().check(before.Connectivity.NameServers),
 	}
 
 	return slices.Concat(
 		before.effectChecks(g.Root, g.Now),
+		[]health.Check{ofRuntime},
+		g.staticWatch(before.StaticPods, spec.Rollout).checks(),
 		ofNode,
+		outside.controlPlaneChecks(),
 		network.checks(),
-		inbound{outside}.checks(),
 		pullChecks(runtime, before.Connectivity.Registries),
 		outside.checks(spec.MinReady()),
 	)
@@ -176,6 +187,33 @@ func optional(name string, isUsable bool, run func(context.Context, bool) error)
 	}
 
 	return health.Check{Name: name, Run: run, Slow: true, Optional: true, QuotesConfig: true}
+}
+
+// untilDisproved returns a check whose failure stands while it gets no answer. Otherwise each run without a result would
+// reset the watchdog.
+func untilDisproved(check func(context.Context) error) func(context.Context) error {
+	var failure error
+
+	return func(ctx context.Context) error {
+		err := check(ctx)
+
+		switch {
+		case errors.Is(err, health.ErrUnconfirmed):
+			return cmp.Or(failure, err)
+		case errors.Is(err, health.ErrUnusable):
+			failure = nil
+		default:
+			failure = err
+		}
+
+		return err
+	}
+}
+
+// remote marks a check that depends on a server elsewhere.
+func remote(c health.Check) health.Check {
+	c.Remote = true
+	return c
 }
 
 // share lets checks that run at the same time use one call of a costly function.

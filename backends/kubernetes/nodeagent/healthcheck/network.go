@@ -5,21 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/singleflight"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
 	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -28,8 +28,6 @@ const (
 	maxSamplePods = 3
 	maxCandidates = 16
 	maxPorts      = 32
-	// podAttempts allows for the kubelet, which may stop a new pod in the middle of its probes.
-	podAttempts = 3
 	// maxProbes limits concurrent probes, each of which takes a thread.
 	maxProbes = 32
 )
@@ -44,7 +42,7 @@ const (
 
 // A Path is a network connection that worked before an update, such as from a pod to cluster DNS.
 type Path struct {
-	// Check is CheckService, CheckClusterDNS or CheckPodPorts.
+	// Check is CheckNewPod, CheckService, CheckClusterDNS or CheckPodPorts.
 	Check string `json:"check"`
 	From  string `json:"from"`
 	// Pod is the UID of the running pod.
@@ -61,57 +59,59 @@ func (p Path) kind() Path {
 	return p
 }
 
-// ClusterDNS holds the name servers and the domain that the kubelet configures in new pods.
-type ClusterDNS struct {
-	Servers []string `json:"servers,omitempty"`
-	Domain  string   `json:"domain,omitempty"`
-}
-
-func readClusterDNS(root string) (ClusterDNS, error) {
-	settings, err := kubelet.Read(root)
-	return ClusterDNS{Servers: settings.ClusterDNS, Domain: cmp.Or(settings.ClusterDomain, "cluster.local")}, err
-}
-
-func (d ClusterDNS) resolve(ctx context.Context, from netprobe.Network) error {
-	err := errors.New("the kubelet has no clusterDNS")
-
-	for _, server := range d.Servers {
-		err = from.ResolveInCluster(ctx, server, d.Domain)
-		if err == nil {
-			break
-		}
+// name returns the name of the check that a path belongs to.
+func (p Path) name() string {
+	if p.Check == v1alpha1.CheckNewPod {
+		return p.Check
 	}
 
-	return err
+	return v1alpha1.CheckVariant(p.Check, p.From)
+}
+
+// PodNetwork records what worked for the pods of a node before an update.
+type PodNetwork struct {
+	Paths []Path `json:"paths,omitempty"`
+	// Broken names the checks for which no path worked.
+	Broken []string `json:"broken,omitempty"`
+	// Problem tells the user why a check Pod could not test the node.
+	Problem string `json:"problem,omitempty"`
+
+	// The rest describes the check Pod.
+	Ports    []int               `json:"ports,omitempty"`
+	DNS      v1alpha1.ClusterDNS `json:"dns,omitzero"`
+	Policies string              `json:"policies,omitempty"`
 }
 
 // podRuntime is a cri.Runtime.
 type podRuntime interface {
 	Sandboxes(ctx context.Context, wanted func(uid string) bool) ([]cri.Sandbox, error)
-	WithNetworkedPod(ctx context.Context, use func(cri.Sandbox)) error
 }
 
 // network probes the paths of a node's pods.
 type network struct {
-	before  Connectivity
-	runtime podRuntime
+	before    PodNetwork
+	spec      Update
+	runtime   podRuntime
+	checkPods checkPods
 	// service is the address of the kubernetes Service.
-	service    string
-	currentDNS func() (ClusterDNS, error)
-	isDNSDown  func(context.Context) bool
+	service   string
+	isDNSDown func(context.Context) bool
 	// haveNewPolicies reports whether the NetworkPolicies of all these pods have changed since the baseline.
 	haveNewPolicies func(ctx context.Context, uids []string) bool
 
 	newPod singleflight.Group
 }
 
-func (g Checker) network(before Connectivity) *network {
+func (g Checker) network(before PodNetwork, spec Update) *network {
+	request := v1alpha1.CheckPodRequest{Ports: before.Ports, Sensitive: spec.Sensitive}
+
 	return &network{
-		before:  before,
-		runtime: g.runtime(),
+		before:    before,
+		spec:      spec,
+		runtime:   g.runtime(),
+		checkPods: checkPods{controller: g.Controller, now: g.Now, request: request},
 		// KUBERNETES_SERVICE_HOST may be set to bypass the Service.
-		service:    strings.TrimPrefix(os.Getenv("KUBERNETES_PORT"), "tcp://"),
-		currentDNS: func() (ClusterDNS, error) { return readClusterDNS(g.Root) },
+		service: strings.TrimPrefix(os.Getenv("KUBERNETES_PORT"), "tcp://"),
 	}
 }
 
@@ -145,59 +145,112 @@ func (r results) failingSamplePods(paths []Path) (uids []string) {
 	return uids
 }
 
-// working returns the paths that work, with a few sample pods for each kind.
-func (r results) working(paths []Path) (working []Path) {
+// record adds the paths that work, with a few sample pods for each kind.
+func (b *PodNetwork) record(paths []Path, r results) {
 	samplePods := map[Path]int{}
+	works := map[string]bool{}
 
 	for _, p := range paths {
 		if err, tried := r[p]; tried && err == nil && samplePods[p.kind()] < maxSamplePods {
 			samplePods[p.kind()]++
-			working = append(working, p)
+			works[p.name()] = true
+			b.Paths = append(b.Paths, p)
 		}
 	}
 
-	return working
+	for _, p := range paths {
+		isBroken := r[p] != nil && !errors.Is(r[p], errBesideController) && !works[p.name()]
+
+		if isBroken && !slices.Contains(b.Broken, p.name()) {
+			b.Broken = append(b.Broken, p.name())
+		}
+	}
 }
 
-// survey returns the paths that work now, including those to the given ports of a new pod.
-func (n *network) survey(ctx context.Context, ports []int) []Path {
+// survey returns what works now. notReady is why the node can start no pod, if that is known.
+func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
 
-	var ofRunning, ofNew []Path
-
-	for _, check := range n.usableChecks() {
-		ofNew = append(ofNew, Path{Check: check, From: fromNewPod})
-
+	surveyRunning := func(check string) {
+		var paths []Path
 		for _, pod := range pods[:min(len(pods), maxCandidates)] {
-			ofRunning = append(ofRunning, Path{Check: check, From: fromRunningPod, Pod: pod.UID})
+			paths = append(paths, Path{Check: check, From: fromRunningPod, Pod: pod.UID})
 		}
+
+		n.before.record(paths, n.probe(ctx, paths, pods, v1alpha1.CheckPodResult{}))
 	}
 
-	working := n.probe(ctx, ofRunning, pods, cri.Sandbox{}).working(ofRunning)
-
-	for _, port := range ports {
-		ofNew = append(ofNew, Path{Check: v1alpha1.CheckPodPorts, From: fromNode, Port: port})
-
-		if len(working) > 0 {
-			ofNew = append(ofNew, Path{Check: v1alpha1.CheckPodPorts, From: fromRunningPod, Pod: working[0].Pod, Port: port})
-		}
+	if n.service != "" {
+		surveyRunning(v1alpha1.CheckService)
+	}
+	if !n.spec.Skips(v1alpha1.CheckNewPod) {
+		n.surveyNewPod(ctx, pods, notReady)
+	}
+	if n.before.DNS.Server != "" {
+		surveyRunning(v1alpha1.CheckClusterDNS)
 	}
 
-	outcomes, _ := n.probeWithNewPods(ctx, ofNew) // another check reports the error
-
-	return append(working, outcomes.working(ofNew)...)
+	return n.before
 }
 
-func (n *network) usableChecks() (checks []string) {
-	if n.service != "" {
-		checks = append(checks, v1alpha1.CheckService)
-	}
-	if len(n.before.ClusterDNS.Servers) > 0 {
-		checks = append(checks, v1alpha1.CheckClusterDNS)
+// newPodPaths returns the paths from a new pod, and then those to it.
+func (n *network) newPodPaths() []Path {
+	paths := []Path{
+		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
+		{Check: v1alpha1.CheckService, From: fromNewPod},
+		{Check: v1alpha1.CheckClusterDNS, From: fromNewPod},
 	}
 
-	return checks
+	for _, port := range n.before.Ports {
+		paths = append(paths,
+			Path{Check: v1alpha1.CheckPodPorts, From: fromNode, Port: port},
+			Path{Check: v1alpha1.CheckPodPorts, From: fromOtherNode, Port: port},
+		)
+
+		if working := n.before.Paths; len(working) > 0 {
+			paths = append(paths, Path{Check: v1alpha1.CheckPodPorts, From: fromRunningPod, Pod: working[0].Pod, Port: port})
+		}
+	}
+
+	return slices.DeleteFunc(paths, func(p Path) bool { return n.spec.Skips(p.Check) })
+}
+
+func (n *network) surveyNewPod(ctx context.Context, running []cri.Sandbox, notReady error) {
+	paths := n.newPodPaths()
+	outcomes := results{paths[0]: cmp.Or(notReady, errors.New("it did not run, or the controller did not answer"))}
+	isBroken := func(p Path) bool { return p.From == fromNewPod && outcomes[p] != nil }
+
+	for attempt := range health.BaselineAttempts {
+		if notReady != nil || !slices.ContainsFunc(paths, isBroken) {
+			break
+		}
+
+		_ = wait.Sleep(ctx, time.Duration(attempt)*health.Interval) // the request fails if ctx is done
+
+		_ = n.checkPods.with(ctx, func(pod v1alpha1.CheckPodResult) { // outcomes has the error
+			n.before.DNS = pod.Report.DNS
+			n.before.Policies = pod.Policies
+			outcomes = n.probe(ctx, paths, running, pod)
+		})
+	}
+
+	if outcomes[paths[0]] != nil {
+		paths = paths[:1]
+	}
+
+	n.before.record(paths, outcomes)
+
+	if i := slices.IndexFunc(paths, isBroken); i >= 0 {
+		n.before.Problem = untested(paths[i].Check, outcomes[paths[i]]).Error()
+	}
+}
+
+// untested explains why a check with a check Pod says nothing about a revision.
+func untested(check string, cause error) error {
+	const format = "no check Pod could test the change (%v): correct that, or add %q to spec.rollout.skipChecks"
+
+	return health.UnusableError(fmt.Sprintf(format, cause, check))
 }
 
 // PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
@@ -238,92 +291,8 @@ func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, 
 	})
 }
 
-// probeWithNewPods has one pod for each direction. A connection to a pod fills its ARP cache, and would hide that
-// it cannot find its gateway.
-func (n *network) probeWithNewPods(ctx context.Context, paths []Path) (results, error) {
-	outgoing := slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return p.From != fromNewPod })
-	incoming := slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return p.From == fromNewPod })
-
-	groups := [][]Path{outgoing}
-	if len(incoming) > 0 {
-		groups = append(groups, incoming)
-	}
-
-	outcomes := make([]results, len(groups))
-	errs := make([]error, len(groups))
-
-	drift.Parallel(len(groups), len(groups), func(i int) { outcomes[i], errs[i] = n.probeWithNewPod(ctx, groups[i]) })
-
-	all := results{}
-	for _, some := range outcomes {
-		maps.Copy(all, some)
-	}
-
-	return all, cmp.Or(errs...)
-}
-
-// probeWithNewPod fails if no pod starts.
-func (n *network) probeWithNewPod(ctx context.Context, paths []Path) (results, error) {
-	pods, err := n.samplePods(ctx, paths)
-	if err != nil {
-		return nil, err
-	}
-
-	outcomes := results{}
-	for _, p := range paths {
-		if p.Pod == "" || slices.ContainsFunc(pods, func(pod cri.Sandbox) bool { return pod.UID == p.Pod && pod.IP != "" }) {
-			outcomes[p] = health.ErrUnconfirmed
-		}
-	}
-
-	var ports []int
-	for _, p := range paths {
-		ports = append(ports, p.Port)
-	}
-
-	for range podAttempts {
-		err = n.runtime.WithNetworkedPod(ctx, func(fresh cri.Sandbox) {
-			defer listen(ctx, fresh, ports)()
-
-			if fresh.IsRunning() { // otherwise the kubelet was faster, which says nothing
-				maps.Copy(outcomes, n.probe(ctx, paths, pods, fresh))
-				paths = slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return outcomes[p] == nil })
-			}
-		})
-
-		if err == nil && len(paths) == 0 {
-			break
-		}
-	}
-
-	return outcomes, err
-}
-
-// listen opens ports other than 0 in a new pod. If that fails, so do their probes.
-func listen(ctx context.Context, fresh cri.Sandbox, ports []int) (stop func()) {
-	listeners := map[int]net.Listener{}
-
-	for _, port := range ports {
-		if port == 0 || listeners[port] != nil || fresh.IP == "" {
-			continue
-		}
-
-		if listener, err := fresh.Network().Listen(ctx, addressOf(fresh, port)); err == nil {
-			listeners[port] = listener
-		}
-	}
-
-	return func() {
-		for _, listener := range listeners {
-			_ = listener.Close() // nothing was accepted
-		}
-	}
-}
-
-func addressOf(pod cri.Sandbox, port int) string { return net.JoinHostPort(pod.IP, strconv.Itoa(port)) }
-
 // probe tries each path once.
-func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox, fresh cri.Sandbox) results {
+func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox, fresh v1alpha1.CheckPodResult) results {
 	byUID := map[string]cri.Sandbox{}
 	for _, pod := range running {
 		byUID[pod.UID] = pod
@@ -342,100 +311,131 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-func (n *network) try(ctx context.Context, p Path, samplePod, fresh cri.Sandbox) error {
-	origins := map[string]netprobe.Network{
-		fromNode:       netprobe.Own,
-		fromRunningPod: samplePod.Network(),
-		fromNewPod:     fresh.Network(),
-	}
+// errBesideController is the outcome of a path from another node, if the controller runs on this one.
+const errBesideController = health.UnusableError("the controller has moved to this node")
 
-	switch from := origins[p.From]; {
-	case p.needsNewPod() && fresh.IP == "":
-		return errors.New("the new pod has no address")
-	case p.Check == v1alpha1.CheckService:
-		return from.Connect(ctx, n.service)
+func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
+	switch {
+	case p.needsNewPod() && fresh.Start != v1alpha1.OutcomePassed:
+		return errors.New(fresh.Message)
 	case p.Check == v1alpha1.CheckPodPorts:
-		if from.Connect(ctx, addressOf(fresh, p.Port)) != nil {
-			return fmt.Errorf("port %d of a new pod cannot be reached", p.Port)
+		return n.tryPort(ctx, p, samplePod, fresh)
+	case p.From == fromRunningPod && p.Check == v1alpha1.CheckService:
+		return samplePod.Network().Connect(ctx, n.service)
+	case p.From == fromRunningPod: // it keeps its name server
+		return samplePod.Network().ResolveInCluster(ctx, n.before.DNS.Server, n.before.DNS.Domain)
+	case p.Check == v1alpha1.CheckService && fresh.Report.ServiceError != "":
+		return errors.New(fresh.Report.ServiceError)
+	case p.Check == v1alpha1.CheckClusterDNS && fresh.Report.DNSError != "":
+		return errors.New(fresh.Report.DNSError)
+	default:
+		return nil
+	}
+}
+
+func (n *network) tryPort(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
+	if p.From == fromOtherNode {
+		if len(fresh.Connections) != len(n.before.Ports) {
+			return errBesideController
+		}
+		if fresh.Connections[slices.Index(n.before.Ports, p.Port)] != v1alpha1.OutcomePassed {
+			return fmt.Errorf("port %d of a new pod cannot be reached from another node", p.Port)
 		}
 
 		return nil
-	case p.From == fromRunningPod: // it keeps its name servers
-		return n.before.ClusterDNS.resolve(ctx, from)
-	default:
-		current, err := n.currentDNS()
-		if err != nil {
-			return err
-		}
-
-		return current.resolve(ctx, from)
 	}
+
+	from := netprobe.Own
+	if p.From == fromRunningPod {
+		from = samplePod.Network()
+	}
+
+	if from.Connect(ctx, net.JoinHostPort(fresh.IP, strconv.Itoa(p.Port))) != nil {
+		return fmt.Errorf("port %d of a new pod cannot be reached", p.Port)
+	}
+
+	return nil
 }
 
-func (n *network) checks() []health.Check {
-	startsPod := func(ctx context.Context) error {
-		_, err := n.newPodResults(ctx)
+// checks leaves out those that had nothing to try, such as the ports of a node without pods.
+func (n *network) checks() (checks []health.Check) {
+	for _, kind := range []Path{
+		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
+		{Check: v1alpha1.CheckService, From: fromRunningPod},
+		{Check: v1alpha1.CheckService, From: fromNewPod},
+		{Check: v1alpha1.CheckClusterDNS, From: fromRunningPod},
+		{Check: v1alpha1.CheckClusterDNS, From: fromNewPod},
+		{Check: v1alpha1.CheckPodPorts, From: fromNode},
+		{Check: v1alpha1.CheckPodPorts, From: fromRunningPod},
+		{Check: v1alpha1.CheckPodPorts, From: fromOtherNode},
+	} {
+		paths := slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return p.name() != kind.name() })
+		if len(paths) == 0 && !slices.Contains(n.before.Broken, kind.name()) {
+			continue
+		}
+
+		c := optional(kind.name(), len(paths) > 0, always(untilDisproved(func(ctx context.Context) error { return n.check(ctx, paths) })))
+		c.PassedBefore = len(paths) > 0
+		c.Optional = kind.From != fromNewPod // without these, a node proves nothing
+
+		checks = append(checks, c)
+	}
+
+	return checks
+}
+
+// check tries the paths of one check.
+func (n *network) check(ctx context.Context, paths []Path) error {
+	kind := paths[0]
+
+	found, err := n.run(ctx, paths)
+	if err != nil {
 		return err
 	}
 
-	return []health.Check{
-		optional(v1alpha1.CheckPodNetwork, true, always(startsPod)),
-		n.check(v1alpha1.CheckService, fromRunningPod),
-		n.check(v1alpha1.CheckService, fromNewPod),
-		n.check(v1alpha1.CheckClusterDNS, fromRunningPod),
-		n.check(v1alpha1.CheckClusterDNS, fromNewPod),
-		n.check(v1alpha1.CheckPodPorts, fromNode),
-		n.check(v1alpha1.CheckPodPorts, fromRunningPod),
+	err = found.firstBroken(paths)
+
+	isRefused := kind.needsNewPod() && (found.pod.Start == "" || found.pod.Policies != n.before.Policies)
+	hasSameDNS := !kind.needsNewPod() || found.pod.Report.DNS == n.before.DNS
+
+	switch {
+	case err == nil:
+		return nil
+	case isRefused:
+		return untested(v1alpha1.CheckNewPod, err)
+	case kind.From == fromRunningPod && n.haveNewPolicies(ctx, found.failingSamplePods(paths)):
+		return health.ErrUnusable
+	case kind.Check == v1alpha1.CheckClusterDNS && hasSameDNS && n.isDNSDown(ctx):
+		return health.ErrUnusable
+	default:
+		return err
 	}
 }
 
-func (n *network) check(name, from string) health.Check {
-	paths := slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return p.Check != name || p.From != from })
+// A round is one attempt at some paths, with its check Pod if they need one.
+type round struct {
+	results
+	pod v1alpha1.CheckPodResult
+}
 
-	run := func(ctx context.Context) error {
-		outcomes, err := n.resultsOf(ctx, paths)
-		if err != nil {
-			return err
-		}
-
-		err = outcomes.firstBroken(paths)
-
-		switch {
-		case err == nil, errors.Is(err, health.ErrUnconfirmed):
-			return err
-		case from == fromRunningPod && n.haveNewPolicies(ctx, outcomes.failingSamplePods(paths)):
-			return health.ErrUnusable
-		case name == v1alpha1.CheckClusterDNS && n.isOutage(ctx):
-			return health.ErrUnusable
-		default:
-			return err
-		}
+// run tries at least the given paths. The checks that run at the same time share one check Pod.
+func (n *network) run(ctx context.Context, paths []Path) (round, error) {
+	running, err := n.samplePods(ctx, n.before.Paths)
+	if err != nil {
+		return round{}, err
 	}
 
-	return optional(v1alpha1.CheckVariant(name, from), len(paths) > 0, always(run))
-}
-
-func (n *network) resultsOf(ctx context.Context, paths []Path) (results, error) {
-	if paths[0].needsNewPod() {
-		return n.newPodResults(ctx)
+	if !paths[0].needsNewPod() {
+		return round{results: n.probe(ctx, paths, running, v1alpha1.CheckPodResult{})}, nil
 	}
 
-	pods, err := n.samplePods(ctx, paths)
+	paths = slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return !p.needsNewPod() })
 
-	return n.probe(ctx, paths, pods, cri.Sandbox{}), err
-}
+	return share(&n.newPod, func() (found round, err error) {
+		err = n.checkPods.with(ctx, func(pod v1alpha1.CheckPodResult) {
+			found = round{results: n.probe(ctx, paths, running, pod), pod: pod}
+		})
 
-func (n *network) newPodResults(ctx context.Context) (results, error) {
-	paths := slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return !p.needsNewPod() })
-
-	return share(&n.newPod, func() (results, error) { return n.probeWithNewPods(ctx, paths) })
-}
-
-// isOutage reports whether cluster DNS fails for a reason other than the update.
-func (n *network) isOutage(ctx context.Context) bool {
-	before := n.before.ClusterDNS
-	current, err := n.currentDNS()
-	isUnchanged := err == nil && current.Domain == before.Domain && slices.Equal(current.Servers, before.Servers)
-
-	return isUnchanged && n.isDNSDown(ctx)
+		return found, err
+	})
 }

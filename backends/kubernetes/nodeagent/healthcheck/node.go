@@ -16,7 +16,6 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/change/health"
 )
@@ -39,6 +38,10 @@ func (g Checker) checkReady(ctx context.Context) error {
 		return err
 	}
 
+	return readiness(node)
+}
+
+func readiness(node *corev1.Node) error {
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
 			return nil
@@ -49,19 +52,6 @@ func (g Checker) checkReady(ctx context.Context) error {
 	}
 
 	return errors.New("has no Ready condition")
-}
-
-func (g Checker) checkKubelet(context.Context) error {
-	settings, err := kubelet.Read(g.Root)
-
-	switch {
-	case errors.Is(err, kubelet.ErrNotRunning): // its Lease shows whether that is a problem
-		return nil
-	case err != nil:
-		return err
-	}
-
-	return settings.CheckPodSettings(g.Root)
 }
 
 // forwardingCheck catches a popular hardening rule that disconnects all pods.
@@ -84,13 +74,7 @@ func (g Checker) forwardingCheck(before Baseline) health.Check {
 
 	// After a boot, many nodes forward nothing until their network plugin has set up the first pod.
 	check.Slow = true
-	check.Run = func(ctx context.Context, _ bool) error {
-		if checkForwarding() != nil {
-			_ = cri.Runtime{Root: g.Root}.WithNetworkedPod(ctx, func(cri.Sandbox) {}) // another check reports its error
-		}
-
-		return checkForwarding()
-	}
+	check.Run = func(context.Context, bool) error { return checkForwarding() }
 
 	return check
 }
@@ -138,7 +122,7 @@ func (b Baseline) checkConditions(node *corev1.Node) error {
 	return nil
 }
 
-// checkRoom covers the kubelet's admission, which a pod that is started through the CRI bypasses.
+// checkRoom fails if the update has taken the node's room. A check Pod needs little, and may find a node full by chance.
 func (b Baseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
 	for _, name := range essentialResources() {
 		before := b.Allocatable[string(name)]

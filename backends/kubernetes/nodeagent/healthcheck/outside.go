@@ -1,13 +1,15 @@
 package healthcheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -27,26 +29,26 @@ const (
 
 // outside has the checks that need the controller's view of the node.
 type outside struct {
-	observer Observer
-	runtime  podRuntime
-	now      func() time.Time
-	connect  func(ctx context.Context, address string) error
-	before   Baseline
+	controller Controller
+	runtime    podRuntime
+	now        func() time.Time
+	connect    func(ctx context.Context, address string) error
+	// before is nil if the controller did not answer.
+	before *v1alpha1.Observation
+	dns    v1alpha1.ClusterDNS
 
-	// asking is held during a request, because a NodeState has room for only one.
-	asking      *semaphore.Weighted
 	request     singleflight.Group
 	lastRequest time.Time
 }
 
-func (g Checker) outside(before Baseline) *outside {
+func (g Checker) outside(before *v1alpha1.Observation, dns v1alpha1.ClusterDNS) *outside {
 	return &outside{
-		observer: g.Observer,
-		runtime:  g.runtime(),
-		now:      g.Now,
-		connect:  netprobe.Own.Connect,
-		before:   before,
-		asking:   semaphore.NewWeighted(1),
+		controller: g.Controller,
+		runtime:    g.runtime(),
+		now:        g.Now,
+		connect:    netprobe.Own.Connect,
+		before:     before,
+		dns:        dns,
 	}
 }
 
@@ -58,22 +60,12 @@ func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
 		}
 
 		o.lastRequest = o.now()
-		request := v1alpha1.ObservationRequest{ID: o.lastRequest.UnixMicro()}
-
-		if dns := o.before.Connectivity.ClusterDNS; len(dns.Servers) > 0 {
-			request.DNSServer = dns.Servers[0]
-			request.DNSDomain = dns.Domain
-		}
+		request := v1alpha1.ObservationRequest{ID: o.lastRequest.UnixMicro(), DNS: o.dns}
 
 		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
 
-		if o.asking.Acquire(ctx, 1) != nil {
-			return nil, health.ErrUnconfirmed
-		}
-		defer o.asking.Release(1)
-
-		observation, err := o.observer.Observe(ctx, request)
+		observation, err := o.controller.Observe(ctx, request)
 		if err != nil {
 			return nil, health.ErrUnconfirmed
 		}
@@ -88,7 +80,7 @@ func hasBroken(before, after v1alpha1.Outcome) bool {
 
 // isDNSDown reports whether cluster DNS has failed for the rest of the cluster too.
 func (o *outside) isDNSDown(ctx context.Context) bool {
-	before := o.before.Observation
+	before := o.before
 	if before == nil {
 		return false
 	}
@@ -104,7 +96,7 @@ func hasNewPolicies(before, after *v1alpha1.Observation, uid string) bool {
 
 // haveNewPolicies implements the field of a network.
 func (o *outside) haveNewPolicies(ctx context.Context, uids []string) bool {
-	before := o.before.Observation
+	before := o.before
 	if before == nil {
 		return false
 	}
@@ -116,7 +108,7 @@ func (o *outside) haveNewPolicies(ctx context.Context, uids []string) bool {
 }
 
 func (o *outside) checks(minReady time.Duration) []health.Check {
-	before := o.before.Observation
+	before := o.before
 
 	pods := optional(v1alpha1.CheckReadyPods, before != nil, afterChange(o.podsCheck(minReady)))
 	pods.Optional = false // every cluster has a controller
@@ -125,6 +117,38 @@ func (o *outside) checks(minReady time.Duration) []health.Check {
 	hadLogs := before != nil && before.Logs == v1alpha1.OutcomePassed
 
 	return []health.Check{pods, optional(v1alpha1.CheckPodLogs, hadLogs, afterChange(o.checkLogs))}
+}
+
+// controlPlaneChecks returns none for a worker.
+func (o *outside) controlPlaneChecks() []health.Check {
+	if o.before == nil || len(o.before.ControlPlane) == 0 {
+		return nil
+	}
+
+	run := always(untilDisproved(o.checkControlPlane))
+
+	return []health.Check{{Name: v1alpha1.CheckControlPlane, Run: run, Slow: true, PassedBefore: true}}
+}
+
+func (o *outside) checkControlPlane(ctx context.Context) error {
+	after, err := o.observe(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, probe := range slices.Sorted(maps.Keys(o.before.ControlPlane)) {
+		switch outcome, isTried := after.ControlPlane[probe]; {
+		case o.before.ControlPlane[probe] != v1alpha1.OutcomePassed:
+		case outcome == v1alpha1.OutcomeFailed:
+			return fmt.Errorf("%s no longer works", probe)
+		case !isTried: // such as when the last worker is gone
+			err = cmp.Or[error](err, health.UnusableError("nothing could test "+probe))
+		case outcome == "":
+			err = health.ErrUnconfirmed
+		}
+	}
+
+	return err
 }
 
 // afterChange returns a check that passes until the change is complete.
@@ -146,7 +170,7 @@ func (o *outside) checkLogs(ctx context.Context) error {
 		return health.ErrUnconfirmed
 	case after.Logs == v1alpha1.OutcomeFailed:
 		return errors.New("the API server gets no logs from the kubelet, so kubectl logs and exec fail")
-	case hasBroken(o.before.Observation.Kubelet, after.Kubelet):
+	case hasBroken(o.before.Kubelet, after.Kubelet):
 		return errors.New("another node can no longer connect to the kubelet, as kubectl exec and metrics-server do")
 	default:
 		return nil
@@ -161,7 +185,7 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 
 	return func(ctx context.Context) error {
 		if watch == nil {
-			watch = newPodWatch(o.before.Observation, o.connect)
+			watch = newPodWatch(o.before, o.connect)
 			start = o.now()
 		}
 
@@ -189,6 +213,10 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 }
 
 func (o *outside) nameOf(ctx context.Context, uid string) string {
+	if strings.Contains(uid, "/") { // a static pod
+		return uid
+	}
+
 	if pods, _ := o.runtime.Sandboxes(ctx, func(other string) bool { return other == uid }); len(pods) > 0 {
 		return pods[0].Name
 	}

@@ -308,3 +308,26 @@ func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Ti
 
 	return nil
 }
+
+// serverRestart returns health.Check.Restarting for a distribution that runs the API server inside its own service.
+func (b Baseline) serverRestart(root string, now func() time.Time) func() bool {
+	i := slices.IndexFunc(b.Programs, func(p Program) bool { return p.Name == "k3s-server" || p.Unit == "k0scontroller.service" })
+	if i < 0 {
+		return nil
+	}
+
+	server := b.Programs[i]
+
+	var noticed time.Time
+
+	return func() bool {
+		running, err := process.Find(root, server.Name)
+		isSame := slices.ContainsFunc(running, func(p process.Process) bool { return p.Started() == server.Started })
+
+		if err == nil && !isSame && noticed.IsZero() {
+			noticed = now()
+		}
+
+		return now().Sub(noticed) < restartTimeout
+	}
+}

@@ -114,7 +114,7 @@ func pullChecks(runtime imageRuntime, registries []Registry) (checks []health.Ch
 		}
 
 		name := v1alpha1.CheckVariant(v1alpha1.CheckImagePull, before.Name)
-		checks = append(checks, optional(name, before.Answer != Unreachable, always(run)))
+		checks = append(checks, remote(optional(name, before.Answer != Unreachable, always(run))))
 	}
 
 	return checks

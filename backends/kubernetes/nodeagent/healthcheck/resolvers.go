@@ -139,5 +139,5 @@ func (r resolvers) check(before map[string]Answer) health.Check {
 		return nil
 	}
 
-	return optional(v1alpha1.CheckNodeDNS, len(before) > 0, always(run))
+	return remote(optional(v1alpha1.CheckNodeDNS, len(before) > 0, always(run)))
 }

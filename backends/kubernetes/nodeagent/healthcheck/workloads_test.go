@@ -42,11 +42,8 @@ func TestResults_firstBroken(t *testing.T) {
 // fakeRuntime has one image.
 type fakeRuntime struct {
 	pull    error
-	resolve error  // of a tag
-	process string // of a new pod
-	ip      string // the same
+	resolve error // of a tag
 	running []cri.Sandbox
-	started atomic.Int32
 }
 
 func (*fakeRuntime) Images(context.Context) (map[string][]string, error) {
@@ -63,45 +60,6 @@ func (r *fakeRuntime) Pull(_ context.Context, image string) error {
 
 func (r *fakeRuntime) Sandboxes(context.Context, func(string) bool) ([]cri.Sandbox, error) {
 	return r.running, nil
-}
-
-func (r *fakeRuntime) WithNetworkedPod(_ context.Context, use func(cri.Sandbox)) error {
-	r.started.Add(1)
-	use(cri.Sandbox{Process: r.process, IP: r.ip})
-
-	return nil
-}
-
-func TestClusterDNS_isExcusedOnlyByAnOutage(t *testing.T) {
-	for _, tt := range []struct {
-		server string
-		isDown bool
-		want   string
-	}{
-		{"10.0.0.10", true, "cannot be used"},
-		{"10.0.0.10", false, "no address"},
-		{"10.0.0.53", true, "no address"},
-	} {
-		process := t.TempDir()
-		write(t, process, files{"/ns/net": ""})
-
-		n := &network{
-			runtime:    &fakeRuntime{process: process},
-			currentDNS: func() (ClusterDNS, error) { return ClusterDNS{Servers: []string{tt.server}}, nil },
-			isDNSDown:  func(context.Context) bool { return tt.isDown },
-		}
-		n.before.ClusterDNS.Servers = []string{"10.0.0.10"}
-		n.before.Paths = []Path{{Check: v1alpha1.CheckClusterDNS, From: fromNewPod}}
-
-		expectError(t, n.check(v1alpha1.CheckClusterDNS, fromNewPod).Run(t.Context(), true), tt.want)
-	}
-}
-
-func TestNewPodThatTheKubeletStops_saysNothing(t *testing.T) {
-	n := &network{runtime: &fakeRuntime{process: t.TempDir()}}
-	n.before.Paths = []Path{{Check: v1alpha1.CheckService, From: fromNewPod}}
-
-	expectError(t, n.check(v1alpha1.CheckService, fromNewPod).Run(t.Context(), true), "not confirmed")
 }
 
 func TestPullChecks(t *testing.T) {
@@ -205,7 +163,10 @@ func TestPodWatch(t *testing.T) {
 }
 
 // fixedObserver is unreachable if its answer is nil.
-type fixedObserver struct{ answer *v1alpha1.Observation }
+type fixedObserver struct {
+	Controller
+	answer *v1alpha1.Observation
+}
 
 func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
 	if o.answer == nil {
@@ -215,8 +176,8 @@ func (o fixedObserver) Observe(ctx context.Context, _ v1alpha1.ObservationReques
 	return o.answer, ctx.Err()
 }
 
-func newOutside(observer Observer, before *v1alpha1.Observation) *outside {
-	o := Checker{Observer: observer, Now: time.Now}.outside(Baseline{Observation: before})
+func newOutside(observer Controller, before *v1alpha1.Observation) *outside {
+	o := Checker{Controller: observer, Now: time.Now}.outside(before, v1alpha1.ClusterDNS{})
 	o.runtime = &fakeRuntime{}
 
 	return o
@@ -235,7 +196,7 @@ func TestOutside(t *testing.T) {
 		"broken":        {broken, "no longer Ready\n.*kubectl logs"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			o := newOutside(fixedObserver{tt.after}, before)
+			o := newOutside(fixedObserver{answer: tt.after}, before)
 			checks := o.checks(30 * time.Second)
 
 			for start := time.Now(); time.Since(start) < 30*time.Second; {
@@ -291,10 +252,10 @@ func TestNetworkPolicy_excusesOnlyThePodsForWhichItIsNew(t *testing.T) {
 				after = &v1alpha1.Observation{Pods: pods, NetworkPolicies: tt.policies}
 			}
 
-			o := newOutside(fixedObserver{after}, before)
+			o := newOutside(fixedObserver{answer: after}, before)
 			o.connect = func(context.Context, string) error { return netprobe.ErrDropped }
 
-			runtime := runtimeWithNewPod(t)
+			runtime := new(fakeRuntime)
 			n := &network{runtime: runtime, service: "127.0.0.1:443", haveNewPolicies: o.haveNewPolicies}
 
 			for _, uid := range []string{"a", "b"} {
@@ -302,7 +263,7 @@ func TestNetworkPolicy_excusesOnlyThePodsForWhichItIsNew(t *testing.T) {
 				n.before.Paths = append(n.before.Paths, Path{Check: v1alpha1.CheckService, From: fromRunningPod, Pod: uid})
 			}
 
-			expectError(t, n.check(v1alpha1.CheckService, fromRunningPod).Run(t.Context(), true), tt.wantService)
+			expectError(t, runAll(t, n.checks()), tt.wantService)
 			expectError(t, o.podsCheck(0)(t.Context()), tt.wantPods)
 		})
 	}
@@ -312,14 +273,14 @@ func TestPodLogs_needNewConnectionsIfTheyHaveWorked(t *testing.T) {
 	after := &v1alpha1.Observation{Logs: "Passed", Kubelet: "Failed"}
 
 	for before, want := range map[v1alpha1.Outcome]string{"Passed": "no longer connect", "Failed": ""} {
-		o := newOutside(fixedObserver{after}, &v1alpha1.Observation{Kubelet: before})
+		o := newOutside(fixedObserver{answer: after}, &v1alpha1.Observation{Kubelet: before})
 		expectError(t, o.checkLogs(t.Context()), want)
 	}
 }
 
 func TestNetworkPolicy_thatBreaksNothingChangesNothing(t *testing.T) {
 	pods := []v1alpha1.ObservedPod{{UID: "a", Ready: true}}
-	after := fixedObserver{&v1alpha1.Observation{Pods: pods, NetworkPolicies: map[string]string{"a": "1"}}}
+	after := fixedObserver{answer: &v1alpha1.Observation{Pods: pods, NetworkPolicies: map[string]string{"a": "1"}}}
 
 	expectError(t, newOutside(after, &v1alpha1.Observation{Pods: pods}).podsCheck(0)(t.Context()), "")
 

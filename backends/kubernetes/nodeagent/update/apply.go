@@ -165,20 +165,22 @@ func (m *Manager) complete(ctx context.Context, t *batch) {
 
 // finish ends a batch that is decided. After a rollback, the checks that passed before the update must pass again.
 func (m *Manager) finish(ctx context.Context, t *batch, phase watchdog.Phase) {
-	var unhealthy error
+	var after recovery
 
 	open := &batch{members: t.open()}
 	if phase == watchdog.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
-		limit := open.first().Rollout.ProgressDeadline()
-
-		unhealthy = health.AwaitRecovery(ctx, m.health.checksOfBatch(open), limit, m.Env.Now, m.Catalog.Sync)
+		after = m.awaitRecovery(ctx, open, t.watchdog.Result().Cause)
 		if ctx.Err() != nil {
 			return
 		}
 	}
 
 	for _, s := range open.members {
-		m.record(ctx, t, s, phase, unhealthy)
+		m.record(ctx, t, s, phase, after.failure)
+
+		if after.isOutage {
+			s.excuseLastFailure(after.failure)
+		}
 	}
 
 	m.conclude(ctx, t)

@@ -3,6 +3,7 @@ package update
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,7 +23,7 @@ type backgroundCheck struct {
 	passed  time.Time // when the last run ended; zero unless it succeeded
 	failure error     // of the last run
 	// unusable is set if the last run could say nothing, which counts as a success.
-	unusable bool
+	unusable error
 }
 
 // result returns the latest result, and starts the check if that is outdated.
@@ -52,8 +53,9 @@ func (b *backgroundCheck) run(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	b.unusable = errors.Is(err, health.ErrUnusable)
-	if b.unusable {
+	b.unusable = nil
+	if errors.Is(err, health.ErrUnusable) {
+		b.unusable = err
 		err = nil
 	}
 
@@ -67,12 +69,12 @@ func (b *backgroundCheck) run(ctx context.Context) {
 }
 
 // inBackground returns checks that all answer at once. Each slow one passes twice in the course of
-// minReady, because some changes take effect late. stop ends them, and names those that have become unusable.
+// minReady, because some changes take effect late. stop ends them, and returns those that have become unusable.
 func (h healthChecker) inBackground(
 	ctx context.Context,
 	checks []health.Check,
 	minReady time.Duration,
-) (_ []health.Check, stop func() []string) {
+) (_ []health.Check, stop func() []*backgroundCheck) {
 	const (
 		minValidity = 15 * time.Second
 		// lead lets the second run end before minReady does.
@@ -97,16 +99,10 @@ func (h healthChecker) inBackground(
 		quick = append(quick, health.Check{Name: c.Name, Run: b.result})
 	}
 
-	return quick, func() (unusable []string) {
+	return quick, func() []*backgroundCheck {
 		cancel()
 		running.Wait()
 
-		for _, b := range all {
-			if b.unusable {
-				unusable = append(unusable, b.check.Name)
-			}
-		}
-
-		return unusable
+		return slices.DeleteFunc(all, func(b *backgroundCheck) bool { return b.unusable == nil })
 	}
 }

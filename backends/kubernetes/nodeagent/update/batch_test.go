@@ -200,12 +200,12 @@ func TestSkipChecks(t *testing.T) {
 
 func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
 	s := &state{Attempt: &attempt{}, Damage: &baseline{}}
-	s.Damage.Node.Connectivity.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
+	s.Damage.Node.Connectivity.Pods.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
 
 	h := healthChecker{env: nodetest.NewFixture(t).Env}
 	must(t, h.takeBaseline(t.Context(), &batch{members: []*state{s}}, nil))
 
-	if len(s.Attempt.Node.Connectivity.Paths) == 0 {
+	if len(s.Attempt.Node.Connectivity.Pods.Paths) == 0 {
 		t.Error("a retry would pass without the Service")
 	}
 }

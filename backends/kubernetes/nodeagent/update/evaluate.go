@@ -49,7 +49,9 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
 		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
-		if sameContent || sameRevision {
+		awaitsRetry := s.Unrecovered != nil && f == s.Failures[len(s.Failures)-1]
+
+		if (sameContent || sameRevision) && (!f.Outage || awaitsRetry) {
 			return m.hold(c, s, revision, f.Phase, f.Message)
 		}
 	}
@@ -112,7 +114,7 @@ func (m *Manager) hold(
 
 	if s.lost != nil {
 		message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
-	} else if s.Current == nil && phase == v1alpha1.PhaseWaiting {
+	} else if s.Current == nil && phase == v1alpha1.PhaseWaiting && s.Unrecovered == nil {
 		message += "; no earlier revision is stored, so none is enforced"
 	}
 
@@ -223,7 +225,7 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 	}
 
 	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Idle()))
-	if s.LastFailed {
+	if s.LastFailed && !s.Failures[len(s.Failures)-1].Outage {
 		f := s.Failures[len(s.Failures)-1]
 		e.report = s.report(0, f.Revision, f.Phase, f.Message)
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/command"
@@ -21,9 +20,9 @@ type NodeChecker interface {
 	// PodPorts returns the ports on which pods listen.
 	PodPorts(ctx context.Context) []int
 	// Baseline describes the node before an update.
-	Baseline(ctx context.Context, spec *v1alpha1.Rollout, formerPorts []int) (healthcheck.Baseline, error)
+	Baseline(ctx context.Context, spec healthcheck.Update, formerPorts []int) (healthcheck.Baseline, error)
 	// Checks returns the checks for one update.
-	Checks(before healthcheck.Baseline, spec *v1alpha1.Rollout) []health.Check
+	Checks(before healthcheck.Baseline, spec healthcheck.Update) []health.Check
 }
 
 // A healthChecker evaluates a node before, during and after an update.
@@ -39,7 +38,7 @@ func (h healthChecker) checks(a *attempt) []health.Check {
 
 func (h healthChecker) allChecks(a *attempt) (checks []health.Check) {
 	if h.checker != nil {
-		for _, c := range h.checker.Checks(a.Node, &a.Rollout) {
+		for _, c := range h.checker.Checks(a.Node, a.forChecks()) {
 			if !a.Rollout.Skips(c.Name) {
 				checks = append(checks, h.explained(c, a))
 			}
@@ -47,6 +46,10 @@ func (h healthChecker) allChecks(a *attempt) (checks []health.Check) {
 	}
 
 	return append(checks, h.scripts(a)...)
+}
+
+func (a *attempt) forChecks() healthcheck.Update {
+	return healthcheck.Update{Rollout: &a.Rollout, Sensitive: a.Sensitive}
 }
 
 func (h healthChecker) scripts(a *attempt) []health.Check {
@@ -100,7 +103,7 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 }
 
 // nodeBaseline retries, so that one lost request does not fail an update.
-func (h healthChecker) nodeBaseline(ctx context.Context, spec *v1alpha1.Rollout, ports []int) (b healthcheck.Baseline, err error) {
+func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update, ports []int) (b healthcheck.Baseline, err error) {
 	for attempt := 1; h.checker != nil; attempt++ {
 		b, err = h.checker.Baseline(ctx, spec, ports)
 		if err == nil || attempt == health.BaselineAttempts {
@@ -121,7 +124,7 @@ func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts [
 
 	var err error
 
-	builtIn.Node, err = h.nodeBaseline(ctx, &builtIn.Rollout, formerPorts)
+	builtIn.Node, err = h.nodeBaseline(ctx, builtIn.forChecks(), formerPorts)
 	if err != nil {
 		return err
 	}
@@ -145,6 +148,7 @@ func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts [
 	for _, s := range t.members {
 		a := s.Attempt
 		a.Node = builtIn.Node
+		a.Untested = a.Node.Connectivity.Pods.Problem
 		a.Skipped = slices.Concat(builtIn.Skipped, a.Skipped)
 		a.Deferred = slices.Concat(builtIn.Deferred, a.Deferred)
 	}

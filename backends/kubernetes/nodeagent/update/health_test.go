@@ -34,7 +34,7 @@ func TestUnhealthyNodeGetsTheUpdateButVerifiesNothing(t *testing.T) {
 		want   bool
 	}{
 		{name: "no pods", check: health.Check{Name: "new pod", Run: broken, Slow: true}, want: true},
-		{name: "plugin wants a Pod", check: health.Check{Name: "pod network", Run: broken, Slow: true, Optional: true}},
+		{name: "no registry", check: health.Check{Name: "image pull", Run: broken, Slow: true, Optional: true}},
 		{
 			name:   "pressure",
 			check:  health.Check{Name: "Node", Run: func(context.Context, bool) error { return nil }},

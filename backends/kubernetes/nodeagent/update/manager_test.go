@@ -82,13 +82,13 @@ func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
 func (n *node) PodPorts(context.Context) []int { return n.podPorts }
 
-func (n *node) Baseline(_ context.Context, _ *v1alpha1.Rollout, formerPorts []int) (healthcheck.Baseline, error) {
+func (n *node) Baseline(_ context.Context, _ healthcheck.Update, formerPorts []int) (healthcheck.Baseline, error) {
 	n.probedPorts = formerPorts
 
 	return n.before, nil
 }
 
-func (n *node) Checks(healthcheck.Baseline, *v1alpha1.Rollout) []health.Check {
+func (n *node) Checks(healthcheck.Baseline, healthcheck.Update) []health.Check {
 	return slices.Clone(n.checks)
 }
 

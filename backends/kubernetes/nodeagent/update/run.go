@@ -1,6 +1,7 @@
 package update
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -273,10 +274,17 @@ func (r *run) verify(ctx context.Context) error {
 
 // recordVerification stores whether the update counts as verified, and its soak period, before it is committed. The
 // agent may die in between. unusable are the checks that an outage elsewhere has taken away.
-func (r *run) recordVerification(ctx context.Context, unusable []string) error {
+func (r *run) recordVerification(ctx context.Context, unusable []*backgroundCheck) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt
-		a.Skipped = append(a.Skipped, unusable...)
+
+		for _, b := range unusable {
+			explanation, _ := errors.AsType[health.UnusableError](b.unusable)
+
+			a.Skipped = append(a.Skipped, b.check.Name)
+			a.Untested = cmp.Or(a.Untested, string(explanation))
+		}
+
 		a.Unverified = a.Unverified || len(unusable) > 0 || r.manager.health.provesNothing(ctx, a)
 	})
 

@@ -110,6 +110,8 @@ type attempt struct {
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
 	RebootFields   []string  `json:"rebootFields,omitempty"`
 	Unverified     bool      `json:"unverified,omitempty"`
+	// Untested explains Unverified, if a check has said why it is unusable.
+	Untested string `json:"untested,omitempty"`
 	// CheckSettings are those of Rollout before batch.align.
 	CheckSettings string `json:"checkSettings,omitempty"`
 	// Unbooted is set if the files had a kernel argument already, but the kernel did not.
@@ -138,6 +140,8 @@ type failure struct {
 	CheckSettings string         `json:"checkSettings,omitempty"`
 	Phase         v1alpha1.Phase `json:"phase"`
 	Message       string         `json:"message"`
+	// Outage is set if the same check has failed without the change. The revision then gets another attempt.
+	Outage bool `json:"outage,omitempty"`
 }
 
 func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, message string) v1alpha1.NodeRollout {
@@ -233,6 +237,9 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
 
 	var notes []string
+	if a.Untested != "" {
+		notes = append(notes, a.Untested)
+	}
 	if len(a.Skipped) > 0 {
 		notes = append(notes, "skipped checks that could not be used on this node: "+strings.Join(a.Skipped, ", "))
 	}

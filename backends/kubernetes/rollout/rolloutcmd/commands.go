@@ -168,6 +168,7 @@ type session struct {
 	now    func() time.Time
 	stderr io.Writer
 	warned map[string]bool
+	outage apiOutage
 
 	// These belong to lacksController.
 	lease           controller.LeaseWatch

@@ -38,7 +38,7 @@ func (s *session) lacksController(ctx context.Context) bool {
 
 // warnOfMissingController is for commands whose work the controller does.
 func (s *session) warnOfMissingController(ctx context.Context) {
-	if s.lacksController(ctx) {
+	if !s.outage.isRecent(s.now()) && s.lacksController(ctx) {
 		s.warn(errNoController.Error())
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -65,13 +64,10 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 	err := wait.Poll{Interval: pollInterval, Timeout: flags.Timeout}.Until(ctx, func() (bool, error) {
 		line, done, err := s.progress(ctx)
 		if err != nil {
-			exit, ok := errors.AsType[*report.ExitError](err)
-			unreachable := ok && exit.Code == report.ExitUnreachable
-
 			switch {
 			case ctx.Err() != nil:
 				return false, ctx.Err()
-			case unreachable && last != "":
+			case last != "" && s.outage.explains(err, s.now()):
 				line = "the API server is unreachable; retrying" // the rollout may be updating its node
 			default:
 				return false, err
@@ -101,7 +97,7 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 // progress describes the rollout in one line. It returns an error if the rollout has failed.
 func (s *session) progress(ctx context.Context) (line string, done bool, err error) {
 	nc, err := s.nodeConfig(ctx)
-	if apierrors.IsNotFound(err) && s.kind.name == v1alpha1.Kind {
+	if kubeclient.IsObjectNotFound(err) && s.kind.name == v1alpha1.Kind {
 		return s.progressOfDeleted(ctx, err)
 	}
 	if err != nil {

@@ -156,8 +156,7 @@ func (s *session) awaitUndo(
 		nodes, err := s.selectedNodes(ctx, nc)
 		line := "the API server is unreachable; retrying" // the undo may be restarting its node
 
-		exit, ok := errors.AsType[*report.ExitError](err)
-		if err != nil && (!ok || exit.Code != report.ExitUnreachable) {
+		if err != nil && !s.outage.explains(err, s.now()) {
 			return false, err
 		}
 

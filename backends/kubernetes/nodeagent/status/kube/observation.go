@@ -11,36 +11,101 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/wait"
 )
 
 // Observe asks the controller how it sees the node, and waits for the answer until ctx is done.
 func (r *Store) Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
-	patch, err := json.Marshal(map[string]any{"status": v1alpha1.NodeStateStatus{ObservationRequest: request}})
+	spec, err := r.ask(ctx, "observationRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
+		return spec.Observation != nil && spec.Observation.RequestID == request.ID
+	})
+
+	return spec.Observation, err
+}
+
+// RunCheckPod asks the controller for a check Pod, and waits for the result until ctx is done. The same request may be
+// made again, to wait longer.
+func (r *Store) RunCheckPod(ctx context.Context, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
+	spec, err := r.ask(ctx, "checkPodRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
+		return spec.CheckPod != nil && spec.CheckPod.RequestID == request.ID
+	})
+
+	return spec.CheckPod, err
+}
+
+// RemoveCheckPod lets the controller delete the check Pod. If that fails, the Pod goes at the end of the update.
+func (r *Store) RemoveCheckPod(ctx context.Context) {
+	_ = r.setField(ctx, "checkPodRequest", nil)
+}
+
+// ask sets a field of the NodeState's status, and returns the first spec that has the answer.
+func (r *Store) ask(
+	ctx context.Context,
+	field string,
+	request any,
+	isAnswered func(v1alpha1.NodeStateSpec) bool,
+) (answer v1alpha1.NodeStateSpec, _ error) {
+	if err := r.setField(ctx, field, request); err != nil {
+		return answer, err
+	}
+
+	err := wait.Poll{Interval: 50 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+
+		if s := r.state.object; s != nil && isAnswered(s.Spec) {
+			answer = s.Spec
+		}
+
+		return isAnswered(answer), nil
+	})
+
+	return answer, err
+}
+
+func (r *Store) setField(ctx context.Context, field string, value any) error {
+	patch, err := json.Marshal(map[string]any{"status": map[string]any{field: value}})
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: r.opts.Node}}
 	err = r.opts.Client.PatchStatus(ctx, state, client.RawPatch(types.MergePatchType, patch))
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
-	if err != nil {
-		return nil, err
-	}
+	return err
+}
 
-	var answer *v1alpha1.Observation
+// connectionTester returns a function that answers each new ConnectionRequest of a NodeState in the background.
+func (r *Store) connectionTester(ctx context.Context) func(*v1alpha1.NodeState) {
+	var latest int64
 
-	err = wait.Poll{Interval: 50 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-
-		if s := r.state.object; s != nil && s.Spec.Observation != nil && s.Spec.Observation.RequestID == request.ID {
-			answer = s.Spec.Observation
+	return func(s *v1alpha1.NodeState) {
+		if s == nil || s.Spec.ConnectionRequest == nil {
+			return
 		}
 
-		return answer != nil, nil
+		request := *s.Spec.ConnectionRequest
+		if request.ID != latest && request.ID != s.Status.ConnectionResult.RequestID {
+			latest = request.ID
+
+			go func() { _ = r.setField(ctx, "connectionResult", connect(ctx, request)) }() // the controller asks again
+		}
+	}
+}
+
+func connect(ctx context.Context, request v1alpha1.ConnectionRequest) v1alpha1.ConnectionResult {
+	connections := make([]v1alpha1.Outcome, len(request.Addresses))
+
+	drift.Parallel(len(connections), len(connections), func(i int) {
+		connections[i] = v1alpha1.OutcomeFailed
+
+		if netprobe.IsRoutable(request.Addresses[i]) && netprobe.Own.Connect(ctx, request.Addresses[i]) == nil {
+			connections[i] = v1alpha1.OutcomePassed
+		}
 	})
 
-	return answer, err
+	return v1alpha1.ConnectionResult{RequestID: request.ID, Connections: connections}
 }

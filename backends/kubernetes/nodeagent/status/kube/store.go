@@ -228,12 +228,18 @@ func (r *Store) Run(ctx context.Context) {
 
 // watchNodeState starts the watch on this node's NodeState.
 func (r *Store) watchNodeState(ctx context.Context) {
+	testConnections := r.connectionTester(ctx)
+	onChange := func(s *v1alpha1.NodeState, synced bool) {
+		testConnections(s)
+		r.onNodeState(s, synced)
+	}
+
 	watch := kubeclient.Watch{
 		Group:    v1alpha1.GroupVersion,
 		Resource: "nodestates",
 		Name:     r.opts.Node,
 		Example:  &v1alpha1.NodeState{},
-		Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
+		Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: onChange},
 	}
 
 	if r.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs

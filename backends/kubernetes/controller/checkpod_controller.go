@@ -1,0 +1,184 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
+	"github.com/tlspu/keel/backends/kubernetes/observation"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+)
+
+// eventInterval is how often the Events of a check Pod are read while it does not start.
+const eventInterval = 3 * time.Second
+
+// CheckPodReconciler runs the check Pod that the agent of a node asks for, reports the result, and deletes all other
+// check Pods. See checks.yaml for its permissions.
+type CheckPodReconciler struct {
+	client.Client
+	APIReader client.Reader
+	Observer  observation.Observer
+	// Namespace is that of the check Pods.
+	Namespace string
+	// Agents provide the image.
+	Agents []AgentPods
+}
+
+// Reconcile sets spec.checkPod of a NodeState.
+func (r *CheckPodReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+	state := new(v1alpha1.NodeState)
+	if err := r.Get(ctx, req.NamespacedName, state); client.IgnoreNotFound(err) != nil {
+		return ctrl.Result{}, err
+	}
+
+	var request v1alpha1.CheckPodRequest
+	if rollout.RunsChecks(state) {
+		request = state.Status.CheckPodRequest
+	}
+
+	pod, err := r.keepOnly(ctx, req.Name, checkpod.Name(req.Name, request))
+	isAnswered := state.Spec.CheckPod != nil && state.Spec.CheckPod.RequestID == request.ID
+
+	if err != nil || request.ID == 0 || isAnswered {
+		return ctrl.Result{}, err
+	}
+
+	var result *v1alpha1.CheckPodResult
+
+	if pod == nil {
+		result, err = r.create(ctx, req.Name, request)
+	} else {
+		result, err = r.evaluate(ctx, pod, request)
+	}
+
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	if result == nil {
+		return ctrl.Result{RequeueAfter: eventInterval}, nil
+	}
+
+	result.RequestID = request.ID
+
+	return ctrl.Result{}, setSpecField(ctx, r, state, "checkPod", result)
+}
+
+// keepOnly deletes the check Pods of a node, except for the one that it returns. That may be nil.
+func (r *CheckPodReconciler) keepOnly(ctx context.Context, node, name string) (kept *corev1.Pod, _ error) {
+	var pods corev1.PodList
+	if err := r.List(ctx, &pods, client.InNamespace(r.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+		return nil, err
+	}
+
+	for i := range pods.Items {
+		switch pod := &pods.Items[i]; {
+		case pod.Spec.NodeName != node:
+		case pod.Name == name:
+			kept = pod
+		default:
+			if err := r.Delete(ctx, pod.DeepCopy(), client.GracePeriodSeconds(0)); client.IgnoreNotFound(err) != nil {
+				return nil, err
+			}
+		}
+	}
+
+	return kept, nil
+}
+
+// create returns a result only if the Pod cannot be had.
+func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
+	image, err := r.imageOn(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	if image == "" {
+		return checkpod.Untested("the node has no Pod of an agent, whose image it would use"), nil
+	}
+
+	err = client.IgnoreAlreadyExists(r.Create(ctx, checkpod.New(r.Namespace, node, image, request)))
+	if isRefusal(err) {
+		return checkpod.Untested(err.Error()), nil
+	}
+
+	return nil, err
+}
+
+// isRefusal reports whether the API server has answered that it will not admit an object. A webhook may use any code.
+func isRefusal(err error) bool {
+	_, hasAnswered := err.(apierrors.APIStatus) //nolint:errorlint // the client does not wrap it
+	isBusy := apierrors.IsTooManyRequests(err) || apierrors.IsServiceUnavailable(err)
+
+	return hasAnswered && !isBusy
+}
+
+// imageOn returns the image of an agent on the node, or "". The node has it, so it needs no registry.
+func (r *CheckPodReconciler) imageOn(ctx context.Context, node string) (string, error) {
+	for _, agents := range r.Agents {
+		pods, err := agents.list(ctx, r)
+		if err != nil {
+			return "", err
+		}
+
+		for i := range pods {
+			if spec := &pods[i].Spec; spec.NodeName == node && len(spec.Containers) > 0 {
+				return spec.Containers[0].Image, nil
+			}
+		}
+	}
+
+	return "", nil
+}
+
+// evaluate returns nil until the Pod has a result.
+func (r *CheckPodReconciler) evaluate(ctx context.Context, pod *corev1.Pod, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
+	var events corev1.EventList
+
+	now := r.Observer.Now()
+	if pod.Status.Phase == corev1.PodPending && now.Sub(pod.CreationTimestamp.Time) >= eventInterval {
+		ofPod := client.MatchingFields{"involvedObject.uid": string(pod.UID)}
+		_ = r.APIReader.List(ctx, &events, client.InNamespace(r.Namespace), ofPod) // without them, it times out
+	}
+
+	result := checkpod.Result(pod, events.Items, now)
+	if result == nil {
+		return nil, nil
+	}
+
+	policies, err := r.Observer.PoliciesOf(ctx, pod)
+	result.Policies = fmt.Sprint(policies, checkpod.Injected(pod))
+
+	switch {
+	case result.Start == v1alpha1.OutcomePassed:
+		result.Connections = r.Observer.ConnectTo(ctx, pod, request.Ports)
+	case result.Start == v1alpha1.OutcomeFailed && request.Sensitive:
+		result.Message = "it did not run"
+	}
+
+	return result, err
+}
+
+// SetupWithManager registers the reconciler with the manager.
+func (r *CheckPodReconciler) SetupWithManager(mgr ctrl.Manager) error {
+	nodeOfPod := handler.EnqueueRequestsFromMapFunc(func(_ context.Context, pod client.Object) []ctrl.Request {
+		if pod.GetNamespace() != r.Namespace {
+			return nil
+		}
+
+		return []ctrl.Request{{NamespacedName: client.ObjectKey{Name: pod.(*corev1.Pod).Spec.NodeName}}}
+	})
+
+	return ctrl.NewControllerManagedBy(mgr).
+		Named("checkpod").
+		For(&v1alpha1.NodeState{}).
+		Watches(&corev1.Pod{}, nodeOfPod).
+		WithOptions(controllerOptions(observationWorkers)).
+		Complete(r)
+}

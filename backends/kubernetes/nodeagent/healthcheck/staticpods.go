@@ -1,0 +1,383 @@
+package healthcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/core/host"
+)
+
+// StaticPods records the static pods of a node before an update.
+type StaticPods struct {
+	// Dir holds their manifests. It is empty if the kubelet has none.
+	Dir  string    `json:"dir,omitempty"`
+	Time time.Time `json:"time,omitzero"`
+	// Working names those that ran, and passed their probes.
+	Working []string `json:"working,omitempty"`
+	// Files has a fingerprint of each manifest, and of the files that the control plane reads.
+	Files map[string]string `json:"files,omitempty"`
+}
+
+// staticRuntime is a cri.Runtime.
+type staticRuntime interface {
+	StaticPods(ctx context.Context) (map[string]cri.StaticPod, error)
+	LogPath(ctx context.Context, container string) string
+}
+
+// A staticWatch follows static pods by name, because an edit gives a pod a new UID. It needs no API server.
+type staticWatch struct {
+	root    string
+	node    string
+	runtime staticRuntime
+	now     func() time.Time
+	before  StaticPods
+	// requiresEffect is set if a component must restart after a change to one of its inputs.
+	requiresEffect bool
+
+	restart restartGrace
+	// unblocked has, by pod, when one that it needs was last seen down. Until then, it crashes through no fault of its own.
+	unblocked map[string]time.Time
+	// firstCrash has, by pod, the first container that has exited since.
+	firstCrash map[string]string
+}
+
+func (g Checker) staticWatch(before StaticPods, spec *v1alpha1.Rollout) *staticWatch {
+	return &staticWatch{
+		root:           g.Root,
+		node:           g.Node,
+		runtime:        g.runtime(),
+		now:            g.Now,
+		before:         before,
+		requiresEffect: !spec.Skips(v1alpha1.CheckInEffect),
+		unblocked:      map[string]time.Time{},
+		firstCrash:     map[string]string{},
+	}
+}
+
+// A snapshot is the state of the static pods at one moment.
+type snapshot struct {
+	view      *host.View
+	manifests []manifest
+	files     map[string]string // fingerprints
+	pods      map[string]cri.StaticPod
+}
+
+// look calls use with a snapshot.
+func (w *staticWatch) look(ctx context.Context, dir string, use func(snapshot) error) error {
+	view, err := host.OpenView(w.root)
+	if err != nil {
+		return err
+	}
+	defer view.Close() //nolint:errcheck // only read
+
+	s := snapshot{view: view}
+
+	s.manifests, err = readManifests(view, dir)
+	if err != nil {
+		return err
+	}
+
+	var files []string
+	for _, m := range s.manifests {
+		files = append(append(files, m.file), m.inputs()...)
+	}
+
+	s.files, err = fingerprints(view, files)
+	if err != nil {
+		return err
+	}
+
+	if len(s.manifests) > 0 {
+		s.pods, _ = w.runtime.StaticPods(ctx) // then none runs, and another check reports the error
+	}
+
+	return use(s)
+}
+
+func (w *staticWatch) survey(ctx context.Context, dir string) (StaticPods, error) {
+	if dir == "" {
+		return StaticPods{}, nil
+	}
+
+	found := StaticPods{Dir: dir, Time: w.now()}
+
+	err := w.look(ctx, dir, func(s snapshot) error {
+		found.Files = s.files
+
+		for _, m := range s.manifests {
+			for range health.BaselineAttempts {
+				if m.Name != "" && checkRuns(ctx, m, s.pods[m.nameOn(w.node)]) == nil {
+					found.Working = append(found.Working, m.Name)
+					break
+				}
+			}
+		}
+
+		return nil
+	})
+
+	return found, err
+}
+
+var errNotRunning = errors.New("is not running")
+
+// checkRuns returns the rest of a sentence about a pod that does not work.
+func checkRuns(ctx context.Context, m manifest, pod cri.StaticPod) error {
+	for _, c := range m.Spec.Containers {
+		if !pod.Containers[c.Name].Running {
+			return errNotRunning
+		}
+
+		if err := runProbes(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (w *staticWatch) checks() []health.Check {
+	if w.before.Dir == "" {
+		return nil
+	}
+
+	return []health.Check{{
+		Name: v1alpha1.CheckStaticPods,
+		Run: func(ctx context.Context, applied bool) error {
+			return w.look(ctx, w.before.Dir, func(s snapshot) error { return w.check(ctx, s, applied) })
+		},
+		Restarting:   func() bool { return w.restart.covers(w.now()) },
+		PassedBefore: true,
+		QuotesConfig: true,
+	}}
+}
+
+func (w *staticWatch) check(ctx context.Context, s snapshot, applied bool) error {
+	if err := w.checkManifests(s); err != nil {
+		return &health.DecisiveError{Err: err}
+	}
+
+	for i, m := range s.manifests {
+		isRequired := slices.Contains(w.before.Working, m.Name) || w.isEdited(s, m.file)
+		mayFinish := m.Spec.RestartPolicy != "" && m.Spec.RestartPolicy != "Always"
+
+		if !isRequired || mayFinish || m.Name == "" {
+			continue
+		}
+
+		if err := w.checkPod(ctx, s, m); err != nil {
+			for _, dependent := range s.manifests[i+1:] {
+				w.unblocked[dependent.Name] = w.now()
+			}
+
+			return fmt.Errorf("%s %w", m.Name, err)
+		}
+	}
+
+	if applied && w.requiresEffect {
+		return w.checkInputsAreRead(s)
+	}
+
+	return nil
+}
+
+func (w *staticWatch) isEdited(s snapshot, file string) bool {
+	return s.files[file] != w.before.Files[file]
+}
+
+// writtenAt returns when a file got its content, or the zero time if that was before the update. A rollback writes
+// too, but a change of the mode does not.
+func (w *staticWatch) writtenAt(s snapshot, file string) time.Time {
+	info, err := s.view.Stat(file)
+
+	switch {
+	case err != nil, s.files[file] == "":
+		return time.Time{}
+	case w.isEdited(s, file):
+		return info.ChangeTime()
+	case info.ModTime().After(w.before.Time) && info.ModTime().Before(w.now()):
+		return info.ModTime()
+	default:
+		return time.Time{}
+	}
+}
+
+// isTouched reports whether the update has written the manifest of a pod, or one of its inputs.
+func (w *staticWatch) isTouched(s snapshot, m manifest) bool {
+	return slices.ContainsFunc(append(m.inputs(), m.file), func(file string) bool {
+		return w.isEdited(s, file) || !w.writtenAt(s, file).IsZero()
+	})
+}
+
+// checkManifests fails for a file that makes the kubelet stop a pod for good.
+func (w *staticWatch) checkManifests(s snapshot) error {
+	for _, m := range s.manifests {
+		if m.Name == "" && w.isEdited(s, m.file) {
+			return fmt.Errorf("%s is not a valid Pod", m.file)
+		}
+	}
+
+	for _, name := range w.before.Working {
+		if isComponent(name) && !slices.ContainsFunc(s.manifests, func(m manifest) bool { return m.Name == name }) {
+			return fmt.Errorf("%s no longer has a manifest in %s", name, w.before.Dir)
+		}
+	}
+
+	return nil
+}
+
+// checkPod returns the rest of a sentence about a pod.
+func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) error {
+	pod := s.pods[m.nameOn(w.node)]
+	written := w.writtenAt(s, m.file)
+
+	// After an edit of a comment, the pod stays.
+	isOutdated := pod.Created.Before(written) && w.now().Sub(written) < m.replacementTime()
+
+	err := checkRuns(ctx, m, pod)
+	if err == nil && isOutdated {
+		return fmt.Errorf("has not restarted: %w", health.ErrUnconfirmed)
+	}
+	if err == nil {
+		return nil
+	}
+
+	if crashed := w.secondCrash(m, pod); crashed != "" && !isOutdated && w.isTouched(s, m) {
+		return &health.DecisiveError{Err: errors.New("keeps exiting: " + lastLine(s.view, w.runtime.LogPath(ctx, crashed)))}
+	}
+
+	if w.isBackingOff(m, pod) {
+		w.restart.extend(w.now())
+	}
+
+	isTouched := func(m manifest) bool { return w.isTouched(s, m) }
+	if slices.ContainsFunc(s.manifests, isTouched) || w.hasRestarted(pod) {
+		w.restart.noteDown(w.now())
+	}
+
+	return err
+}
+
+// isBackingOff reports whether a pod has gone down with one that it needs, and waits for the kubelet to restart it.
+func (w *staticWatch) isBackingOff(m manifest, pod cri.StaticPod) bool {
+	const maxCrashLoopBackOff = 5 * time.Minute
+
+	unblocked := w.unblocked[m.Name]
+
+	for _, c := range pod.Containers {
+		if c.Exited && c.Created.Before(unblocked) {
+			return w.now().Sub(unblocked) < maxCrashLoopBackOff
+		}
+	}
+
+	return false
+}
+
+// hasRestarted reports whether a container of a pod has begun during the update.
+func (w *staticWatch) hasRestarted(pod cri.StaticPod) bool {
+	for _, c := range pod.Containers {
+		if c.Created.After(w.before.Time) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// secondCrash returns the ID of a container that has exited like one before it, or "".
+func (w *staticWatch) secondCrash(m manifest, pod cri.StaticPod) string {
+	for _, spec := range m.Spec.Containers {
+		c := pod.Containers[spec.Name]
+		hasCrashed := c.Exited && c.Created.After(w.before.Time) && c.Created.After(w.unblocked[m.Name])
+
+		switch first := w.firstCrash[m.Name]; {
+		case !hasCrashed, first == c.ID:
+		case first == "":
+			w.firstCrash[m.Name] = c.ID
+		default:
+			return c.ID
+		}
+	}
+
+	return ""
+}
+
+// logLine matches a line of a container's log. It leaves out the prefixes of the CRI and of klog, and the indented
+// lines of a usage text or a stack trace.
+var logLine = regexp.MustCompile(`(?m)^\S+ std\w+ F (?:[EF]\d{4} [^\]]*\] )?(\S.*)$`)
+
+var errorWords = regexp.MustCompile(`(?i)error|fail|fatal|panic|not defined`)
+
+// lastLine returns the last line of a container's log that looks like an error.
+func lastLine(view *host.View, file string) string {
+	text, _ := view.Read(file, maxFileSize)
+
+	for _, match := range slices.Backward(logLine.FindAllSubmatch(text, -1)) {
+		if errorWords.Match(match[1]) {
+			return document.Cut(string(match[1]), v1alpha1.MaxMessage)
+		}
+	}
+
+	return "see " + file
+}
+
+// checkInputsAreRead fails if a component has not restarted since one of its inputs has changed. Some reload a file,
+// but ignore a bad one until their next start.
+func (w *staticWatch) checkInputsAreRead(s snapshot) error {
+	const format = `%[1]s has not read the changed %[2]s, so nothing has tested it: ` +
+		`add a named command resource with onChange that runs "pkill -f ^%[1]s || true"`
+
+	for _, m := range s.manifests {
+		for _, c := range s.pods[m.nameOn(w.node)].Containers {
+			for _, file := range m.inputs() {
+				isRemoved := w.isEdited(s, file) && s.files[file] == "" && c.Created.Before(w.before.Time)
+
+				if c.Running && (isRemoved || c.Created.Before(w.writtenAt(s, file))) {
+					return fmt.Errorf(format, m.Name, file)
+				}
+			}
+		}
+	}
+
+	return nil
+}
+
+// restartTimeout is how long a part of the control plane may take to stop and to start again.
+const restartTimeout = 2 * time.Minute
+
+// A restartGrace is the time in which checks may fail, because a part of the control plane restarts. It lasts as long
+// again as that was down, because its clients have been doubling their pauses.
+type restartGrace struct {
+	downSince time.Time
+	until     time.Time
+}
+
+func (g *restartGrace) noteDown(now time.Time) {
+	if g.downSince.IsZero() {
+		g.downSince = now
+	}
+
+	down := now.Sub(g.downSince)
+
+	if until := now.Add(down + health.Timeout); down >= restartTimeout {
+		g.until = time.Time{}
+	} else if until.After(g.until) {
+		g.until = until
+	}
+}
+
+// extend starts restartTimeout anew, and leaves time for a leader election.
+func (g *restartGrace) extend(now time.Time) {
+	g.downSince = now
+	g.until = now.Add(restartTimeout / 2)
+}
+
+func (g *restartGrace) covers(now time.Time) bool { return now.Before(g.until) }

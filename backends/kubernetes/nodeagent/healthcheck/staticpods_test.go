@@ -1,0 +1,205 @@
+package healthcheck
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
+	"github.com/tlspu/keel/core/change/health"
+)
+
+const (
+	apiServer = "kube-apiserver"
+	scheduler = "kube-scheduler"
+)
+
+// controlPlane is a node with static pods, just after its baseline. Its clock is a little ahead of its files.
+type controlPlane struct {
+	t       *testing.T
+	root    string
+	now     time.Time
+	port    int
+	unready atomic.Bool
+	pods    map[string]cri.StaticPod
+	check   health.Check
+}
+
+func newControlPlane(t *testing.T) *controlPlane {
+	c := &controlPlane{t: t, root: t.TempDir(), now: time.Now().Add(-time.Minute), pods: map[string]cri.StaticPod{}}
+
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if c.unready.Load() {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}))
+	t.Cleanup(server.Close)
+
+	c.port = server.Listener.Addr().(*net.TCPAddr).Port
+	write(t, c.root, files{"/log": "0 stderr F Error: unknown flag\n0 stderr F Usage:\n0 stderr F   --on-error\n"})
+
+	for _, name := range []string{apiServer, scheduler, "haproxy"} {
+		c.edit(name, "")
+		write(t, c.root, files{"/" + name + ".crt": ""})
+
+		for _, file := range []string{"/manifests/" + name, "/" + name + ".crt"} {
+			must(t, os.Chtimes(c.root+file, c.now, c.now))
+		}
+
+		c.run(name, true)
+	}
+
+	w := Checker{Root: c.root, Node: "a", Now: func() time.Time { return c.now }}.staticWatch(StaticPods{}, new(v1alpha1.Rollout))
+	w.runtime = c
+
+	var err error
+
+	c.now = c.now.Add(time.Second)
+	w.before, err = w.survey(t.Context(), "/manifests")
+	must(t, err)
+
+	c.now = time.Now().Add(20 * time.Second)
+	c.check = w.checks()[0]
+
+	return c
+}
+
+func (c *controlPlane) StaticPods(context.Context) (map[string]cri.StaticPod, error) {
+	return c.pods, nil
+}
+func (c *controlPlane) LogPath(context.Context, string) string { return "/log" }
+
+func (c *controlPlane) edit(name, flag string) {
+	const format = `{kind: Pod, metadata: {name: %[1]s}, spec: {containers: [{name: main,
+  command: [--cert=/%[1]s.crt, --audit-log-path=/audit, %[2]s], livenessProbe: {httpGet: {host: 127.0.0.1, port: %[3]d}}}]}}`
+
+	write(c.t, c.root, files{"/manifests/" + name: fmt.Sprintf(format, name, flag, c.port)})
+}
+
+// run gives a pod a new container, which keeps running or exits.
+func (c *controlPlane) run(name string, stays bool) {
+	c.now = c.now.Add(time.Second)
+
+	main := cri.Container{ID: c.now.String(), Created: c.now, Running: stays, Exited: !stays}
+	c.pods["default/"+name+"-a"] = cri.StaticPod{Created: c.now, Containers: map[string]cri.Container{"main": main}}
+}
+
+// expect runs the check after a pause. It matches the error, followed by how that counts.
+func (c *controlPlane) expect(pause time.Duration, want string) {
+	c.t.Helper()
+
+	c.now = c.now.Add(pause)
+
+	err := c.check.Run(c.t.Context(), true)
+	if health.IsDecisive(err) {
+		err = fmt.Errorf("%w, decisive", err)
+	} else if err != nil && c.check.Restarting() {
+		err = fmt.Errorf("%w, excused", err)
+	}
+
+	expectError(c.t, err, want)
+}
+
+func TestStaticPods_mistypedFlag(t *testing.T) {
+	c := newControlPlane(t)
+	c.expect(0, "")
+
+	c.edit(scheduler, "--typo")
+	c.expect(0, "kube-scheduler has not restarted: not confirmed yet$")
+
+	c.run(scheduler, false)
+	c.expect(0, "not running, excused")
+	c.expect(time.Second, "not running, excused")
+
+	c.run(scheduler, false)
+	c.expect(0, "kube-scheduler keeps exiting: Error: unknown flag, decisive")
+
+	// The rollback is complete only once the kubelet has acted on it.
+	c = newControlPlane(t)
+	c.edit(scheduler, "")
+	c.expect(0, "has not restarted")
+	c.expect(time.Minute, "")
+}
+
+func TestStaticPods_slowAPIServer(t *testing.T) {
+	c := newControlPlane(t)
+	c.edit(apiServer, "--good")
+	c.edit(scheduler, "--good")
+
+	c.run(apiServer, true)
+	c.unready.Store(true)
+
+	for range 3 {
+		c.run(scheduler, false)
+		c.expect(30*time.Second, "kube-apiserver fails its probe.*500.*, excused")
+	}
+
+	c.unready.Store(false)
+	c.expect(0, "kube-scheduler is not running, excused")
+	c.expect(4*time.Minute, "kube-scheduler is not running, excused")
+
+	c.run(scheduler, false)
+	c.expect(0, "excused")
+	c.expect(restartTimeout, "is not running$")
+}
+
+func TestStaticPods_changes(t *testing.T) {
+	remove := func(file string) func(*controlPlane) {
+		return func(c *controlPlane) { must(t, os.Remove(c.root+file)) }
+	}
+	overwrite := func(file string) func(*controlPlane) {
+		return func(c *controlPlane) { write(t, c.root, files{file: "a: b: c"}) }
+	}
+
+	for name, tt := range map[string]struct {
+		change func(*controlPlane)
+		want   string
+	}{
+		"a firewall":            {func(c *controlPlane) { c.unready.Store(true) }, "Server Error$"},
+		"broken YAML":           {overwrite("/manifests/haproxy"), "haproxy is not a valid Pod, decisive"},
+		"a hidden file":         {overwrite("/manifests/.swap"), ""},
+		"a removed component":   {remove("/manifests/" + scheduler), "no longer has a manifest.*decisive"},
+		"another removed pod":   {remove("/manifests/haproxy"), ""},
+		"a new pod":             {func(c *controlPlane) { c.edit("kube-vip", "") }, "kube-vip is not running"},
+		"a new mode":            {func(c *controlPlane) { must(t, os.Chmod(c.root+"/kube-apiserver.crt", 0o600)) }, ""},
+		"an audit log":          {overwrite("/audit"), ""},
+		"an unread certificate": {overwrite("/kube-apiserver.crt"), `has not read.*pkill -f \^kube-apiserver`},
+		"a removed certificate": {remove("/kube-apiserver.crt"), "has not read"},
+		"a certificate in use": {func(c *controlPlane) {
+			overwrite("/kube-apiserver.crt")(c)
+			c.run(apiServer, true)
+		}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newControlPlane(t)
+			tt.change(c)
+			c.expect(0, tt.want)
+		})
+	}
+}
+
+func TestServerRestart_isExpectedForAWhile(t *testing.T) {
+	root := newHost(t)
+	write(t, root, files{"/proc/7/comm": "k3s-server\n"})
+
+	now := time.Now()
+	before := Baseline{Programs: []Program{{Name: "k3s-server", Started: "70"}}}
+	isRestarting := before.serverRestart(root, func() time.Time { return now })
+
+	got := []bool{isRestarting()}
+
+	write(t, root, files{"/proc/7/stat": startedAt("99")})
+	got = append(got, isRestarting())
+
+	now = now.Add(restartTimeout)
+	if got = append(got, isRestarting()); fmt.Sprint(got) != "[false true false]" {
+		t.Errorf("got %v", got)
+	}
+}
