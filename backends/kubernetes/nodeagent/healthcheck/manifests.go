@@ -56,6 +56,10 @@ func readManifests(view *host.View, dir string) (manifests []manifest, _ error) 
 	}
 
 	for _, file := range files {
+		if info, err := view.Stat(file); err == nil && info.Size() > maxFileSize { // such as a forgotten backup of etcd
+			continue
+		}
+
 		text, err := view.Read(file, maxFileSize)
 		if err != nil {
 			return nil, err

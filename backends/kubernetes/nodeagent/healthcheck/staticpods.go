@@ -217,11 +217,17 @@ func (w *staticWatch) isTouched(s snapshot, m manifest) bool {
 	})
 }
 
-// checkManifests fails for a file that makes the kubelet stop a pod for good.
+// checkManifests fails for a file that makes the kubelet stop a pod for good, or ignore an edit.
 func (w *staticWatch) checkManifests(s snapshot) error {
 	for _, m := range s.manifests {
 		if m.Name == "" && w.isEdited(s, m.file) {
 			return fmt.Errorf("%s is not a valid Pod", m.file)
+		}
+
+		for _, other := range s.manifests {
+			if other.file != m.file && other.nameOn(w.node) == m.nameOn(w.node) && w.isEdited(s, m.file) {
+				return fmt.Errorf("%s declares the same pod as %s, and the kubelet runs only one: move it away", other.file, m.file)
+			}
 		}
 	}
 
@@ -338,9 +344,9 @@ func (w *staticWatch) checkInputsAreRead(s snapshot) error {
 	for _, m := range s.manifests {
 		for _, c := range s.pods[m.nameOn(w.node)].Containers {
 			for _, file := range m.inputs() {
-				isRemoved := w.isEdited(s, file) && s.files[file] == "" && c.Created.Before(w.before.Time)
+				isRemoved := s.files[file] == "" && c.Created.Before(w.before.Time)
 
-				if c.Running && (isRemoved || c.Created.Before(w.writtenAt(s, file))) {
+				if c.Running && w.isEdited(s, file) && (isRemoved || c.Created.Before(w.writtenAt(s, file))) {
 					return fmt.Errorf(format, m.Name, file)
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -162,16 +163,22 @@ func TestStaticPods_changes(t *testing.T) {
 		change func(*controlPlane)
 		want   string
 	}{
-		"a firewall":            {func(c *controlPlane) { c.unready.Store(true) }, "Server Error$"},
-		"broken YAML":           {overwrite("/manifests/haproxy"), "haproxy is not a valid Pod, decisive"},
-		"a hidden file":         {overwrite("/manifests/.swap"), ""},
-		"a removed component":   {remove("/manifests/" + scheduler), "no longer has a manifest.*decisive"},
-		"another removed pod":   {remove("/manifests/haproxy"), ""},
-		"a new pod":             {func(c *controlPlane) { c.edit("kube-vip", "") }, "kube-vip is not running"},
-		"a new mode":            {func(c *controlPlane) { must(t, os.Chmod(c.root+"/kube-apiserver.crt", 0o600)) }, ""},
-		"an audit log":          {overwrite("/audit"), ""},
-		"an unread certificate": {overwrite("/kube-apiserver.crt"), `has not read.*pkill -f \^kube-apiserver`},
-		"a removed certificate": {remove("/kube-apiserver.crt"), "has not read"},
+		"a firewall":              {func(c *controlPlane) { c.unready.Store(true) }, "Server Error$"},
+		"broken YAML":             {overwrite("/manifests/haproxy"), "haproxy is not a valid Pod, decisive"},
+		"a hidden file":           {overwrite("/manifests/.swap"), ""},
+		"a removed component":     {remove("/manifests/" + scheduler), "no longer has a manifest.*decisive"},
+		"another removed pod":     {remove("/manifests/haproxy"), ""},
+		"a new pod":               {func(c *controlPlane) { c.edit("kube-vip", "") }, "kube-vip is not running"},
+		"a new mode":              {func(c *controlPlane) { must(t, os.Chmod(c.root+"/kube-apiserver.crt", 0o600)) }, ""},
+		"an audit log":            {overwrite("/audit"), ""},
+		"an unread certificate":   {overwrite("/kube-apiserver.crt"), `has not read.*pkill -f \^kube-apiserver`},
+		"a removed certificate":   {remove("/kube-apiserver.crt"), "has not read"},
+		"a rewritten certificate": {func(c *controlPlane) { write(t, c.root, files{"/kube-apiserver.crt": ""}) }, ""},
+		"a large file":            {func(c *controlPlane) { write(t, c.root, files{"/manifests/db": strings.Repeat("x", maxFileSize+1)}) }, ""},
+		"a backup of the manifest": {func(c *controlPlane) {
+			must(t, os.Rename(c.root+"/manifests/haproxy", c.root+"/manifests/haproxy.bak"))
+			c.edit("haproxy", "--typo")
+		}, "haproxy.bak declares the same pod.*decisive"},
 		"a certificate in use": {func(c *controlPlane) {
 			overwrite("/kube-apiserver.crt")(c)
 			c.run(apiServer, true)
