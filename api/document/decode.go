@@ -257,6 +257,11 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 	fields := fieldsOf(to.Type())
 	given := map[string]bool{}
 
+	if v.Kind != Mapping && len(path) > 0 {
+		r.fail(v, WrongType, path, "must be a mapping of keys to values"+r.known("", fields))
+		return
+	}
+
 	isMapping := r.keys(v, path, func(k, value *Value) {
 		for _, f := range fields {
 			if f.name == k.Text {
@@ -307,7 +312,7 @@ func (r *reader) known(key string, fields []field) string {
 	}
 
 	list := "; valid keys are " + strings.Join(read, ", ")
-	if near := Nearest(key, names); near != "" && !r.Secret {
+	if near := Nearest(key, names); key != "" && near != "" && !r.Secret {
 		return fmt.Sprintf(", is %s meant?%s", near, list[1:])
 	}
 

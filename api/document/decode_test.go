@@ -92,7 +92,7 @@ func TestDecode_problems(t *testing.T) {
 		{"no number", "text: a\ncount: 1.5\n", false, "line 2: count: must be a whole number"},
 		{"a list", "text: [a]\n", false, "line 1: text: must be a string, as in \"a,b\""},
 		{"no list", "text: a\nlist: a\n", false, "line 2: list: must be a list"},
-		{"no mapping", "text: a\npointer: a\n", false, "line 2: pointer: must be a mapping of keys to values"},
+		{"no mapping", "text: a\npointer: a\n", false, "line 2: pointer: must be a mapping of keys to values; valid keys are name, tags"},
 		{"an item", "text: a\nlist: [{name: a, tags: [1]}]\n", false, "line 2, column 25: list[0].tags[0]: must be a string, put it in double quotes"},
 		{"a null in a map", "text: a\nmap:\n  k:\n", false, `line 3: map.k: must be a string, write k: ""`},
 		{"a key of a map that is no string", "text: a\nmap: {1: x}\n", false, "line 2, column 7: map: a key must be a string; put it in quotes"},

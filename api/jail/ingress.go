@@ -3,6 +3,7 @@ package jail
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -389,6 +390,11 @@ func (c ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
 // checkHost checks that a certificate can be issued for the host name.
 func checkHost(host string) error {
 	const limit = 253
+
+	if strings.ContainsAny(host, ":/") {
+		return errors.New("must be a host name without a scheme, port or path, such as www.example.net")
+	}
+
 	labels := strings.Split(strings.TrimPrefix(host, "*."), ".")
 	if len(labels) < 2 || len(host) > limit {
 		return fmt.Errorf("must be a full host name of at most %d characters, such as www.example.net", limit)

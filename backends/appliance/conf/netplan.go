@@ -56,7 +56,7 @@ func (n *Netplan) Add(source, text string) error {
 	delete(file, "network")
 
 	if len(file) > 0 {
-		return errors.New("has another key than network at the top")
+		return errors.New(`has settings outside "network:", which netplan refuses too: indent them below it, or remove them`)
 	}
 
 	if n.merged == nil {

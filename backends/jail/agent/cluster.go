@@ -71,6 +71,10 @@ func NodeAddress(advertise string, servers []string) (address netip.AddrPort, er
 	}
 
 	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
+		if _, _, err := net.SplitHostPort(server); err != nil && server != "" {
+			return address, fmt.Errorf("%s lacks the control plane's port, as in %s", server, net.JoinHostPort(server, "7620"))
+		}
+
 		var conn net.Conn
 		conn, err = net.DialTimeout("udp4", server, heartbeatTimeout)
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"path"
 	"slices"
@@ -151,7 +152,7 @@ func (s *Store) Load(number int) (*Entry, error) {
 
 	switch {
 	case statefile.IsMissing(err):
-		return &Entry{Number: number}, fmt.Errorf("change %d is not in the history: %w", number, err)
+		return &Entry{Number: number}, fmt.Errorf("change %d is not in the history: %w", number, fs.ErrNotExist)
 	case err != nil:
 		return &Entry{Number: number}, fmt.Errorf("change %d is unreadable: %w", number, err)
 	}

@@ -295,3 +295,15 @@ secrets: {a: {environment: WORD}}`,
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestLoad_explainsCommonMistakes(t *testing.T) {
+	for setting, want := range map[string]string{
+		"port: [80]":           "services.web.port: Compose has no such key",
+		"volumes: ['data:/d']": "as in volumes: {data: {}}",
+	} {
+		_, err := convert(t, "services: {web: {image: nginx, "+setting+"}}", false)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v", setting, err)
+		}
+	}
+}

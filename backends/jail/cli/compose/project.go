@@ -5,8 +5,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -61,12 +63,29 @@ func (s Source) loadProject(ctx context.Context, options *cli.ProjectOptions) (*
 
 	project, err := loader.LoadWithContext(ctx, *details, setName, loader.WithProfiles(profiles))
 	if err != nil {
-		return nil, err
+		return nil, reword(err)
 	}
 
 	project.ComposeFiles = names
 
 	return project, nil
+}
+
+var (
+	unknownKey = regexp.MustCompile(`^validating (.*) false schema$`)
+	undeclared = regexp.MustCompile(`^(.* refers to undefined (volume|network) (\S+)): invalid compose project$`)
+)
+
+// reword replaces those errors of the library that name no cause or no remedy.
+func reword(err error) error {
+	if match := unknownKey.FindStringSubmatch(err.Error()); match != nil {
+		return fmt.Errorf("%s: Compose has no such key: check its spelling and indentation", match[1])
+	}
+	if match := undeclared.FindStringSubmatch(err.Error()); match != nil {
+		return fmt.Errorf("%s: declare it at the top level, as in %ss: {%s: {}}", match[1], match[2], match[3])
+	}
+
+	return err
 }
 
 // withTextKeys quotes the keys in x- blocks that are numbers or booleans. podman-compose accepts them, and the library
