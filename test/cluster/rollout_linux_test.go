@@ -55,7 +55,7 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 
 	// The README begins with the same example.
 	guide := doctest.Section(t, "docs/"+rolloutGuide, first)
-	readme := doctest.Section(t, "README.md", "Keel")
+	readme := doctest.Section(t, "README.md", "Kubernetes nodes")
 	if readme.Code(t, "yaml") != guide.Code(t, "yaml") || readme.Script() != guide.Script() {
 		t.Fatal("the README and the rollout guide have different examples")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -104,5 +105,15 @@ func TestReadme_nodeConfigIsValid(t *testing.T) {
 	cmd.Stdin = strings.NewReader(block)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("keel validate: %v\n%s", err, out)
+	}
+}
+
+// TestSystems runs the tutorial.
+func TestReadme_composeExampleIsThatOfTheTutorial(t *testing.T) {
+	readme := doctest.Section(t, "README.md", "A Compose application").Code(t, "sh")
+	tutorial := doctest.Section(t, "docs/tutorials/one-host.md", "Make a mistake").Code(t, "sh")
+
+	if diff := cmp.Diff(tutorial, readme); diff != "" {
+		t.Errorf("(-tutorial +README):\n%s", diff)
 	}
 }
