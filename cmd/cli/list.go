@@ -127,7 +127,7 @@ func synopsis(params []parameter) string {
 func (a *app) backendsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "backends",
-		Short:   "List the available backends with their kinds and commands",
+		Short:   "List the available backends with their kinds",
 		Example: "  keel backends",
 		Args:    noArgs,
 	}
@@ -171,7 +171,7 @@ func newBackendEntry(backend plugin.Backend) backendEntry {
 
 func (a *app) listBackends() (any, [][]string) {
 	entries := []backendEntry{}
-	rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
+	rows := [][]string{{"BACKEND", "KINDS", "SUMMARY"}}
 
 	for _, backend := range a.catalog().backends() {
 		entry := newBackendEntry(backend)
@@ -181,7 +181,6 @@ func (a *app) listBackends() (any, [][]string) {
 		rows = append(rows, []string{
 			entry.Name,
 			output.OrDash(strings.Join(entry.Kinds, ", ")),
-			output.OrDash(strings.Join(entry.Subcommands, ", ")),
 			output.OrDash(entry.Summary),
 		})
 	}

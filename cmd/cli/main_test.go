@@ -165,9 +165,9 @@ func TestList_tables(t *testing.T) {
 	}{
 		{"handlers", []string{"handlers"}, "HANDLER  PARAMETERS\nstamp    path [ink]\n"},
 		{"backends", []string{"backends"}, "" +
-			"BACKEND  KINDS                  SUBCOMMANDS                           SUMMARY\n" +
-			"notes    Note, Instance, Order  note-agent, note apply, serve, print  notes in a map\n" +
-			"sheets   -                      serve, print, sell                    sheets of paper\n"},
+			"BACKEND  KINDS                  SUMMARY\n" +
+			"notes    Note, Instance, Order  notes in a map\n" +
+			"sheets   -                      sheets of paper\n"},
 		{"explain", []string{"explain", "stamp"}, "" +
 			"PARAMETER  KIND               DEFAULT     HELP\n" +
 			"path       path               (required)  where\n" +

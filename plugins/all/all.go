@@ -52,7 +52,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Schemas:  appliance.Schemas(),
 		Groups: map[string]string{
 			"manifest": "check and show the manifests of appliances and overlays",
-			"spec":     "validate, apply and undo an instance spec",
+			"spec":     "validate, apply and check an instance spec",
 		},
 	})
 

@@ -8,11 +8,25 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/parts"
 )
 
 func TestJailCluster_administration(t *testing.T) {
 	t.Parallel()
-	script, err := os.ReadFile("testdata/jailcluster.sh")
+	runWithDaemons(t, "testdata/jailcluster.sh")
+}
+
+// The contract of the fifth design is in TestKata_restarts.
+func TestOriginalDesigns(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "curl")
+	runWithDaemons(t, "testdata/designs.sh")
+}
+
+// runWithDaemons runs a script in an empty directory, and kills what it leaves running.
+func runWithDaemons(t *testing.T, file string) {
+	script, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}

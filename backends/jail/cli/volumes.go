@@ -40,6 +40,17 @@ With --snapshot, destroy only that snapshot, for all volumes that it has.`,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return removeVolume(ctx, env, s.(*removeVolumeSettings))
 		},
+	}, {
+		Name:     "delete-volume", // as in keelctl
+		Hidden:   true,
+		Args:     "NAME",
+		Summary:  "destroy a volume and its data, as keel volume rm --yes does",
+		Example:  "  keel delete-volume web-data",
+		Settings: func() any { return new(defaultClient()) },
+		Complete: completeVolumes,
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return removeVolume(ctx, env, &removeVolumeSettings{Client: *s.(*Client), Yes: true})
+		},
 	}}
 }
 

@@ -441,7 +441,7 @@ func (a *agent) report(res drift.Result) {
 	case res.Err != nil:
 		a.metrics.errors.Inc()
 		if message != a.lastErr {
-			log.Error("run failed", "err", message)
+			log.Warn("run failed", "err", message)
 			a.event(corev1.EventTypeWarning, reasonFailed, message)
 		}
 	default:

@@ -62,6 +62,18 @@ func TestPlacement_explainsPending(t *testing.T) {
 	}
 }
 
+func TestJailForANamedNode_needsAnAddressOfItsSubnet(t *testing.T) {
+	s := simulate(1)
+	doc, image := serviceDoc("app", 1, "v1")
+	j := doc.Replica(0)
+
+	j.Spec.Network.Address = "10.0.1.5/24"
+	contains(t, second(s.Jails().Apply(&j, image, "node-1", false)), "outside 10.0.131.0/24")
+
+	j.Spec.Network.Address = "10.0.131.5/24"
+	must(s.Jails().Apply(&j, image, "node-1", false))
+}
+
 func TestRollingUpdate(t *testing.T) {
 	s := simulate(3)
 	must(s.Services().Apply(serviceDoc("web", 3, "v1")))

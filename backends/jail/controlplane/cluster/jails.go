@@ -31,6 +31,11 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 		return clusterapi.Missing("node", node)
 	}
 
+	if target := j.state.Nodes[node]; target != nil && !scheduler.AddressFits(target, document) {
+		return jailapi.Invalid.Errorf("spec.network.address %s is outside %s, the subnet of node %s: choose one there, or omit it",
+			document.Spec.Network.Address, target.Subnet, node)
+	}
+
 	old := j.state.Jails[name]
 	switch {
 	case old == nil || old.Node == "":

@@ -46,7 +46,7 @@ func misfit(target host, jail *state.Jail, homes [][]string) string {
 	switch {
 	case !node.Labels.Match(jail.Document.Spec.NodeSelector):
 		return "nodeSelector does not match"
-	case !addressFits(node, jail):
+	case !AddressFits(node, &jail.Document):
 		return "address outside the node's subnet"
 	case hasUnmanagedJail(node, jail.Name()):
 		return nameTaken
@@ -67,8 +67,9 @@ func misfit(target host, jail *state.Jail, homes [][]string) string {
 	}
 }
 
-func addressFits(node *state.Node, jail *state.Jail) bool {
-	declared := jail.Document.Spec.Network.Address
+// AddressFits reports whether a jail declares no address, or one in the subnet of the node.
+func AddressFits(node *state.Node, jail *apijail.Jail) bool {
+	declared := jail.Spec.Network.Address
 	if declared == "" {
 		return true
 	}
