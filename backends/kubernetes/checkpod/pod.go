@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -132,11 +133,14 @@ func failed(cause string) *v1alpha1.CheckPodResult {
 	return &v1alpha1.CheckPodResult{Start: v1alpha1.OutcomeFailed, Message: shorten(cause)}
 }
 
+// noise matches the wrapping of gRPC, and IDs that differ with each attempt.
+var noise = regexp.MustCompile(`rpc error: code = \w+ desc = | "[0-9a-f]{64}"`)
+
 // shorten keeps the end of a message, where the kubelet and the runtime put the cause.
 func shorten(message string) string {
 	const limit = 220
 
-	message = document.Printable(message)
+	message = document.Printable(noise.ReplaceAllString(message, ""))
 	if len(message) > limit {
 		message = "…" + strings.ToValidUTF8(message[len(message)-limit:], "")
 	}
