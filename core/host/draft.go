@@ -11,7 +11,8 @@ import (
 )
 
 // A Draft is an in-memory overlay that shows the files of a host as planned changes would leave them. It writes
-// nothing, and records which paths were read through it. It is not safe for concurrent use.
+// nothing, and records which paths were read through it. An owner that does not exist yet may be staged with a negative
+// UID. It is not safe for concurrent use.
 type Draft struct {
 	view   *View
 	staged map[string]stagedFile // by path without symlinks
@@ -26,7 +27,7 @@ type stagedFile struct {
 
 // NewDraft returns a draft without changes.
 func NewDraft(v *View) *Draft {
-	return &Draft{view: v, staged: map[string]stagedFile{}, links: map[string]string{}, listed: map[string]bool{}}
+	return &Draft{view: v.Inspecting(), staged: map[string]stagedFile{}, links: map[string]string{}, listed: map[string]bool{}}
 }
 
 // Clone returns a draft with the same changes, which has visited nothing.
@@ -51,9 +52,26 @@ func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 
 	d.staged[name] = stagedFile{Fingerprint: state, content: content}
 
-	if _, err := d.Stat(path.Dir(name)); IsMissing(err) && !state.Absent && name != "/" {
-		d.Stage(path.Dir(name), Fingerprint{Mode: fs.ModeDir | 0o755}, nil)
+	if !state.Absent && name != "/" {
+		d.Mkdir(path.Dir(name))
 	}
+}
+
+// Mkdir stages a directory and its parents as Tree.Mkdir would create them, unless it exists. It returns its state.
+func (d *Draft) Mkdir(dir string) Fingerprint {
+	info, err := d.Stat(dir)
+	if !IsMissing(err) || dir == "/" {
+		return Fingerprint{Mode: info.mode, UID: info.UID, GID: info.GID}
+	}
+
+	state := Fingerprint{Mode: fs.ModeDir | 0o755}
+	if parent := d.Mkdir(path.Dir(dir)); !d.view.trusts(parent.UID) {
+		state.UID = parent.UID
+	}
+
+	d.Stage(dir, state, nil)
+
+	return state
 }
 
 // Resolve returns a path without symlinks, except at its end unless last is Follow.
@@ -89,7 +107,11 @@ func (d *Draft) Resolve(name string, last Link) string {
 // link visits a path, and returns its text if it is a symlink.
 func (d *Draft) link(name string) string {
 	if _, visited := d.links[name]; !visited {
-		d.links[name], _ = d.view.Readlink(name) // the access itself reports an error
+		d.links[name] = ""
+
+		if !meansNoSymlink(d.view.tryDirectory(name)) {
+			d.links[name], _ = d.view.Readlink(name) // the access itself reports an error
+		}
 	}
 
 	if file, staged := d.staged[name]; staged {

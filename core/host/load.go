@@ -37,7 +37,7 @@ func (v *View) load(name string, follow bool, max int64) (Info, []byte, error) {
 		return p.info, nil, err
 	}
 
-	f, err := p.open()
+	f, err := p.openContent()
 	if err != nil {
 		return Info{}, nil, err
 	}

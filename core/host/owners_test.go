@@ -84,13 +84,13 @@ func owners() []hostile {
 		{name: "a user's link in root's directory", path: "/opt/l/f", no: stray,
 			build: func(s *sandbox) { s.link("/etc", "root/opt/l", bob) }},
 		{name: "root's directory in a user's", path: "/home/bob/d/f", no: stray,
-			build: func(s *sandbox) { movable(s, "root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
+			build: func(s *sandbox) { s.directory("root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
 		{name: "another user's directory in a user's", path: "/home/bob/d/f", no: stray,
 			build: func(s *sandbox) { movable(s, "root/home/bob/d", alice); s.file("root/home/bob/d/f", alice) }},
 		{name: "deep in a user's directory", path: "/home/bob/d/e/f", no: stray,
 			build: func(s *sandbox) {
 				s.directory("root/home/bob/d", bob)
-				movable(s, "root/home/bob/d/e", 0)
+				s.directory("root/home/bob/d/e", 0)
 				s.file("root/home/bob/d/e/f", 0)
 			}},
 		{name: "root's file in a user's directory", path: "/home/bob/r", read: "root/home/bob/r",
@@ -98,6 +98,9 @@ func owners() []hostile {
 		{name: "a user's file in root's directory", path: "/etc/b", read: "root/etc/b",
 			build: func(s *sandbox) { s.file("root/etc/b", bob) }},
 		{name: "up from a user's directory", path: "/home/bob/../alice/f", read: "root/home/alice/f"},
+		{name: "up from a user's directory to root's", path: "/home/bob/../../etc/f", read: "root/etc/f"},
+		{name: "a new directory in root's in a user's", path: "/home/bob/d/e/f", attr: Attr{Parents: 0o755}, no: "no such", noPut: stray,
+			build: func(s *sandbox) { s.directory("root/home/bob/d", 0) }},
 		{name: "a symlink in a sticky directory to root's directory", path: "/tmp/l/f", no: stray,
 			build: func(s *sandbox) { tmp(s); s.link("/etc", "root/tmp/l", bob) }},
 		{name: "a symlink in a sticky directory to the user's own", path: "/tmp/l/f", read: "root/home/bob/f",
@@ -108,7 +111,7 @@ func owners() []hostile {
 			build: func(s *sandbox) {
 				tmp(s)
 				s.directory("root/tmp/b", bob)
-				movable(s, "root/tmp/b/d", 0)
+				s.directory("root/tmp/b/d", 0)
 				s.file("root/tmp/b/d/f", 0)
 			}},
 	}
@@ -365,6 +368,42 @@ func TestResolvedAttr_givesNoSetIDToAnotherOwner(t *testing.T) {
 	} {
 		if attr.keepsSpecialBits(&file{}) != want {
 			t.Errorf("%+v: want %t", attr, want)
+		}
+	}
+}
+
+func TestChattr_givesAUserNoPrivateFileThatHeMayHaveRenamed(t *testing.T) {
+	parts.Need(t, "root")
+
+	for _, attr := range []Attr{{UID: id(bob)}, {GID: id(bob)}, {Mode: mode(0o664)}} {
+		for perm, want := range map[fs.FileMode]bool{0o640: false, 0o644: true} {
+			s := newSandbox(t)
+			create(t, s.root()+"/home/bob/r", "secret", perm)
+
+			if changed, err := openTree(t, s.root()).Chattr("/home/bob/r", attr); changed != want || (err == nil) != want {
+				t.Errorf("%v, %+v: got %t, %v", perm, attr, changed, err)
+			}
+		}
+	}
+}
+
+func TestDraft_foreseesTheOwnershipRule(t *testing.T) {
+	for _, tt := range []struct {
+		state Fingerprint
+		want  bool
+	}{
+		{Fingerprint{Mode: fs.ModeDir | 0o775, UID: -3}, true},
+		{Fingerprint{Mode: fs.ModeDir | 0o777, UID: -3}, false},
+		{Fingerprint{Mode: fs.ModeDir | 0o755}, false},
+		{Fingerprint{Mode: fs.ModeSymlink, Link: []byte("/etc")}, false},
+		{Fingerprint{Mode: fs.ModeSymlink, Link: []byte(".")}, true},
+	} {
+		d := NewDraft(&openTree(t, newSandbox(t).root()).View)
+		d.Stage("/shop", Fingerprint{Mode: fs.ModeDir | 0o755, UID: -2}, nil)
+		d.Stage("/shop/a/d", tt.state, nil)
+
+		if err := d.CheckOwners("/shop/a/d/f", Follow); (err == nil) != tt.want {
+			t.Errorf("%+v: got %v", tt.state, err)
 		}
 	}
 }

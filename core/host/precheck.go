@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -130,29 +129,6 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 	return f, wanted, nil
 }
 
-// mayOpenUp keeps a user from getting into the private directory of another owner by renaming it to one whose owner,
-// group or mode admits her.
-func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
-	isPrivate := f.info.IsDir() && f.info.mode&0o005 != 0o005
-	renamer := slices.IndexFunc(p.w.users, func(uid int) bool { return uid != f.info.UID })
-
-	mode := f.info.mode
-	if wanted.mode != nil {
-		mode = *wanted.mode
-	}
-
-	getsOwner := wanted.uid != f.info.UID && slices.Contains(p.w.users, wanted.uid)
-	getsGroup := wanted.gid != f.info.GID && mode&0o070 != 0
-	admitsMore := getsOwner || getsGroup || mode&^f.info.mode&0o077 != 0
-
-	if !isPrivate || renamer < 0 || !admitsMore || isEmptyDir(f.fd) {
-		return nil
-	}
-
-	return fmt.Errorf("it is a private directory of user %d, and user %d may have renamed it: refused; check its content, and change it by hand",
-		f.info.UID, p.w.users[renamer])
-}
-
 // mayChattr returns an error if the attributes of the open file cannot be changed.
 func (p *dirEntry) mayChattr(f *file) error {
 	switch {
@@ -258,9 +234,8 @@ func (p *dirEntry) changeable(a Attr) error {
 		return errors.New("is a symlink, which is not allowed here")
 	}
 
-	if p.isInRenamableRootDir() && !a.WholeTree {
-		return fmt.Errorf("its directory is root's, and user %d may have renamed that: refused; give the directory to a user",
-			p.w.users[0])
+	if err := p.w.mayUse(); err != nil && !a.WholeTree {
+		return err
 	}
 
 	kind, err := kernelFS(p.dir)
@@ -287,16 +262,6 @@ func (p *dirEntry) changeable(a Attr) error {
 	}
 
 	return nil
-}
-
-// isInRenamableRootDir reports whether a user could have put a directory of root in the place of the entry's. System
-// accounts below /etc do not count: installers such as Kubespray give /etc/kubernetes to one, and keep ssl/ for root.
-func (p *dirEntry) isInRenamableRootDir() bool {
-	const firstLoginUID = 1000
-
-	counts := func(uid int) bool { return uid >= firstLoginUID || !strings.HasPrefix(p.path, "/etc/") }
-
-	return p.dir.uid == 0 && slices.ContainsFunc(p.w.users, counts)
 }
 
 // mayFix returns the reason why a changeable file cannot be changed in place.

@@ -91,17 +91,23 @@ func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.EN
 
 // IsDirect reports with one system call that a path has no symlink, not even at its end. It is false if only a walk
 // can tell, as without RememberRoutes.
-func (v *View) IsDirect(file string) bool {
-	err := v.probe(file)
+func (v *View) IsDirect(file string) bool { return meansNoSymlink(v.probe(file)) }
+
+func meansNoSymlink(err error) bool {
 	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
 }
 
-// probe returns the error of opening a path as a directory, without following any symlink.
+// probe is tryDirectory for a view that remembers all routes.
 func (v *View) probe(file string) error {
 	if _, ok := v.routeTo(file); !ok || !v.routesEverywhere {
 		return errors.ErrUnsupported
 	}
 
+	return v.tryDirectory(file)
+}
+
+// tryDirectory returns the error of opening a clean absolute path as a directory, without following any symlink.
+func (v *View) tryDirectory(file string) error {
 	top := v.top()
 	defer top.close()
 

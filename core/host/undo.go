@@ -39,6 +39,8 @@ type UndoRecord struct {
 	Subject string `json:"subject,omitempty"`
 	// Secret is set if the change wrote the data of a Secret.
 	Secret bool `json:"secret,omitempty"`
+	// TracksPackages is set for one of Keel's own files that a rollback keeps if it cannot remove a new package.
+	TracksPackages bool `json:"tracksPackages,omitempty"`
 
 	// After is the state in which the change left File. It is nil until that state is recorded; see Seal.
 	After *Fingerprint `json:"after,omitempty"`

@@ -27,6 +27,8 @@ import (
 //
 //   - A directory of a user leads to a directory of another owner, unless everyone may
 //     write to that. rename(2) needs that permission to move it there from elsewhere.
+//   - Below a user's directory, nothing in a directory of root is read or changed, and nothing
+//     that is private to another owner is opened to more users. She may have renamed either.
 //   - A symlink of a user leads only to what that user owns. A symlink anywhere below a user's
 //     directory leads only to what the owner of that directory owns. What counts is the
 //     destination, not the directories on the way. If the destination is missing, the
@@ -52,6 +54,7 @@ type View struct {
 	mounted          *mountedNames
 	routes           *sync.Map // of route, by directory
 	routesEverywhere bool      // see RememberRoutes
+	inspects         bool      // see Inspecting
 }
 
 // OpenView opens the machine at root. It follows symlinks in root itself.
@@ -133,7 +136,7 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 	}
 	defer p.close()
 
-	f, err := p.open()
+	f, err := p.openContent()
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +163,7 @@ func (v *View) Open(path string) (*os.File, error) {
 	}
 	defer p.close()
 
-	f, err := p.open()
+	f, err := p.openContent()
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}

@@ -65,18 +65,6 @@ func (p *dirEntry) checkOwner(info Info) error {
 	return nil
 }
 
-func (l followedLink) checkOwner(path string, uid int) error {
-	for _, owner := range l.owners {
-		if owner != uid {
-			return fmt.Errorf(
-				"%s is a symlink that user %d made or may replace, and leads to %s of user %d: refused; name that path itself",
-				l.path, owner, path, uid)
-		}
-	}
-
-	return nil
-}
-
 // walkOptions control a walk.
 type walkOptions struct {
 	follow  bool                             // follow a symlink in the last component
@@ -228,6 +216,9 @@ func (w *walk) enter(s step) error {
 
 		mayCreate := w.opts.mkdir != nil && !s.linked && !made
 		if errors.Is(err, unix.ENOENT) && mayCreate {
+			if err := w.mayUse(); err != nil {
+				return err
+			}
 			if err := w.opts.mkdir(w, s.name); err != nil {
 				return err
 			}
@@ -281,7 +272,7 @@ func (w *walk) count(name string) error {
 func (w *walk) into(fd int, name string) error {
 	info, err := fstat(fd, name)
 	if err == nil {
-		err = w.mayEnter(w.at, info, name)
+		err = w.pass(info, name)
 	}
 
 	if err != nil {
@@ -289,29 +280,11 @@ func (w *walk) into(fd int, name string) error {
 		return err
 	}
 
-	if !w.view.trusts(info.UID) {
-		w.users = append(w.users, info.UID)
-	}
-
 	w.above = append(w.above, w.at.id)
-	w.names = append(w.names, name)
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
 
 	return nil
-}
-
-// mayEnter is the ownership rule for directories. rename(2) moves a directory to another parent only with write
-// permission on that directory. So a user cannot have brought one of another owner from elsewhere, unless that owner
-// shares it with her through a group, or it is open to everyone.
-func (w *walk) mayEnter(parent directory, child Info, name string) error {
-	everyoneWrites := child.mode&0o002 != 0
-	if w.view.trusts(parent.uid) || parent.uid == child.UID || !everyoneWrites {
-		return nil
-	}
-
-	return fmt.Errorf("everyone may write to %s of user %d, so user %d may have moved it there: refused; run chmod o-w on it",
-		w.join(name), child.UID, parent.uid)
 }
 
 // link adds a symlink's text before the remaining components.
@@ -382,6 +355,11 @@ func (w *walk) up() error {
 	if err != nil {
 		closeFD(fd)
 		return err
+	}
+
+	// Above her topmost directory, a user has no say.
+	if last := len(w.users) - 1; last >= 0 && w.users[last] == w.at.uid {
+		w.users = w.users[:last]
 	}
 
 	w.at.close()

@@ -184,7 +184,7 @@ func (w permissions) survey(ctx context.Context, files *host.View) (s survey, er
 		return s, err
 	}
 
-	declared.WholeTree = names[0] == "**"
+	declared.WholeTree = slices.Equal(names, []string{"**"}) || slices.Equal(names, []string{"**", "*"})
 
 	walker := globWalker{files: files, seen: map[string]bool{}}
 	walker.found = func(name string, info host.Info) {

@@ -118,7 +118,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 		return err
 	}
 
-	info, text, err := files.Load(k.path, true, maxKeys)
+	info, text, err := files.Inspecting().Load(k.path, true, maxKeys)
 	missing := host.IsMissing(err)
 
 	switch {
@@ -131,6 +131,11 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 
 	k.next, k.found = accounts.MergeKeys(string(text), want)
 	k.readSecondFile(files)
+
+	// The user may have renamed someone's private file, to get its comments with her keys.
+	if !missing && info.UID != k.uid && info.Mode()&0o004 == 0 && !k.acceptable(info, false) {
+		k.next, _ = accounts.MergeKeys("", want)
+	}
 
 	isOversized := !missing && text == nil // the user must not keep a key that way
 	if isOversized {

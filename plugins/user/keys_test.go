@@ -225,3 +225,16 @@ func TestObserve_warnsOfAKeysCommand(t *testing.T) {
 		}
 	}
 }
+
+func TestReadKeys_takesNothingFromAPrivateFileOfAnotherOwner(t *testing.T) {
+	root := ownAccount(t, keysFile, "# secret\n")
+	entry := strings.Split("bob:x:4711:4711::/home/bob:/bin/sh", ":")
+
+	for mode, want := range map[fs.FileMode]string{0o600: "", 0o644: "# secret\n"} {
+		must(t, os.Chmod(root+"/"+keysFile, mode))
+
+		if k := readKeys(&contract.Open(t, root).View, entry, nil); k.next != want || k.err != nil {
+			t.Errorf("%v: got %q, %v", mode, k.next, k.err)
+		}
+	}
+}

@@ -300,7 +300,7 @@ func (h Inspector) Open() (opened Inspector, release func(), err error) {
 		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 
-	h.Files = TextFS{View: view, Staged: h.Staged}
+	h.Files = TextFS{View: view.Inspecting(), Staged: h.Staged}
 	return h, func() { _ = view.Close() }, nil
 }
 
