@@ -32,10 +32,14 @@ type Effect struct {
 	UID     *int
 	// Base is set if Content is an edit of this text, which other steps may edit too.
 	Base []byte
+	// Validator is the command that must accept Content, or "".
+	Validator string
 
 	Command []string
 	// Subject is set instead of all other fields. It names what changes, as in "unit ssh.service", or is a script.
 	Subject string
+	// NoUndo is set with Subject for a script that has no undo script.
+	NoUndo bool
 	// Package is the name of a package that becomes Absent.
 	Package string
 	// Unknown is set instead of all other fields for a step that can do anything, such as a script.

@@ -56,6 +56,8 @@ type Object struct {
 	Script *Script
 	// Validator is kept for LineEditor.Check. If it is empty, there is no check.
 	Validator string
+	// Rewrites are files that change with it although it does not claim them. Pruning restores those that Ensure preserves.
+	Rewrites []string
 
 	// Absent is set if it is declared not to exist.
 	Absent bool

@@ -1,9 +1,12 @@
 package handler
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"path"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -63,6 +66,25 @@ type Finder interface {
 type Checker interface {
 	// Check returns an error if the command validator rejects the copy of a file at path.
 	Check(ctx context.Context, c Call, validator, path string) error
+}
+
+// Validate has h check a private copy of the content for a file, if h is a Checker and validator is not empty. A dry
+// run may call it: it writes only to /run.
+func (c Call) Validate(ctx context.Context, h Handler, validator, file string, content []byte) error {
+	checker, ok := h.(Checker)
+	if !ok || validator == "" {
+		return nil
+	}
+
+	run := c.Run
+	c.Run = command.RunnerFunc(func(ctx context.Context, cmd command.Cmd) ([]byte, error) {
+		cmd.Query = true
+		return run.Run(ctx, cmd)
+	})
+
+	return c.Tree.Own().Check(ctx, path.Base(file), bytes.NewReader(content), func(ctx context.Context, copied string) error {
+		return checker.Check(ctx, c, validator, copied)
+	})
 }
 
 // An Editor is a Restorer whose objects are parts of a text, such as keys. Its methods are Capture and Restore for a

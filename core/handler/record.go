@@ -24,6 +24,18 @@ func (m *Executor) Preserve(ctx context.Context, paths ...string) error {
 	return m.tree.Preserve(ctx, m.undo, host.Replace, paths...)
 }
 
+// PreserveTracking is Preserve for a file that must outlast a rollback which leaves a new package on the host.
+func (m *Executor) PreserveTracking(ctx context.Context, path string) error {
+	if m.undo == nil {
+		return nil
+	}
+
+	return m.WithUndo(host.RecorderFunc(func(ctx context.Context, c host.Change) error {
+		c.TracksPackages = true
+		return m.undo.Record(ctx, c)
+	})).Preserve(ctx, path)
+}
+
 // Record implements host.Recorder. It adds what the change belongs to.
 func (t *target) Record(ctx context.Context, c host.Change) error {
 	if t.host.undo == nil {
@@ -62,7 +74,7 @@ func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 			subject = o.Script.Text
 		}
 
-		effects = append(effects, drift.Effect{Subject: subject})
+		effects = append(effects, drift.Effect{Subject: subject, NoUndo: o.Script != nil && o.Script.Undo == ""})
 
 		if o.Absent && o.ID.Kind == KindPackage {
 			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true})

@@ -92,7 +92,7 @@ func TestPlan_announcesWhatCouldRemoveAccess(t *testing.T) {
 		{Package: "sudo", Absent: true},
 		{Subject: "package vim"},
 		{Unknown: true},
-		{Subject: "true"},
+		{Subject: "true", NoUndo: true},
 		{Unknown: true},
 		{Subject: "/a"},
 		{Command: []string{"userdel", "ann"}},

@@ -115,6 +115,33 @@ func (s Session) OverSSH() bool {
 	return slices.ContainsFunc(s, func(p process) bool { return p.isSSHServer() || p.connection != nil })
 }
 
+// IsTyped reports whether the process was started from a command line at a terminal, wherever its output goes. That is
+// not so for the child of a script, or of a program such as Ansible.
+func (s Session) IsTyped() bool {
+	if len(s) == 0 || s[0].terminal == 0 {
+		return false
+	}
+
+	isOperand := func(word string) bool { return !strings.HasPrefix(word, "-") }
+
+	for _, p := range s[1:] {
+		_, rest, _ := strings.Cut(p.title, " ")
+		arguments := strings.Fields(rest)
+
+		switch p.name {
+		case "sudo", "sudo-rs", "doas", "su", "time", "timeout":
+		case "sh", "ash", "bash", "dash", "fish", "ksh", "tcsh", "zsh":
+			if !strings.HasPrefix(rest, "-c ") {
+				return !slices.ContainsFunc(arguments, isOperand)
+			}
+		default:
+			return p.isSSHServer()
+		}
+	}
+
+	return false
+}
+
 // CheckProvesAccess returns an error unless the session shows that an administrator can get in
 // after the given moment: it is a console, or an SSH connection from another machine that is newer.
 func (s Session) CheckProvesAccess(after Moment) error {

@@ -128,3 +128,27 @@ func TestNow(t *testing.T) {
 		}
 	}
 }
+
+func TestIsTyped(t *testing.T) {
+	for ancestors, want := range map[string]bool{
+		"sudo keel,sudo keel,bash":        true,
+		"zsh -l,tmux":                     true,
+		"bash -c keel | tee,sshd-session": true,
+		"bash deploy.sh,bash":             false,
+		"deploy.sh,bash":                  false,
+		"sh -c keel,python3,sshd":         false,
+	} {
+		s := Session{{terminal: 1}}
+		for title := range strings.SplitSeq(ancestors, ",") {
+			s = append(s, process{name: strings.Fields(title)[0], title: title})
+		}
+
+		if s.IsTyped() != want {
+			t.Errorf("%s: want %t", ancestors, want)
+		}
+
+		if s[0].terminal = 0; s.IsTyped() {
+			t.Errorf("%s: typed without a terminal", ancestors)
+		}
+	}
+}

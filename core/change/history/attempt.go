@@ -27,6 +27,21 @@ func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	return s.editIndex(ctx, func(i *index) { i.Attempt = Attempt{After: newest, Continues: continues} })
 }
 
+// NoteUnchanged records a command that found its documents in sync as an Attempt, unless it only repeats the newest
+// change.
+func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
+	if len(documents) == 0 || s.Newest() == 0 {
+		return nil
+	}
+
+	newest, err := s.Load(s.Newest())
+	if err != nil || slices.ContainsFunc(documents, func(name string) bool { return newest.Document(name) != nil }) {
+		return err
+	}
+
+	return s.NoteAttempt(ctx, 0)
+}
+
 // LastAttempt returns the latest Attempt. It is zero if there was none.
 func (s *Store) LastAttempt() (Attempt, error) {
 	i, err := s.loadIndex()

@@ -68,7 +68,7 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 		return err
 	}
 
-	now, _ := access.Read(access.Source{Files: b.tree, OnlyLogins: true, Now: b.env.Now()}) // CheckFiles has read it
+	now, _ := access.Read(access.Source{Files: b.tree.Inspecting(), OnlyLogins: true, Now: b.env.Now()}) // CheckFiles has read it
 	if b.hadSudo && !b.sudoAgrees(ctx, now) {
 		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
 	}

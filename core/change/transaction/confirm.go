@@ -58,7 +58,7 @@ func arm(ctx context.Context, w *watchdog.Watchdog, u watchdog.Update) error {
 		return err
 	}
 
-	if err := w.Close(ctx); err != nil {
+	if err := errors.Join(w.Close(ctx), w.SetKernel(ctx, nil)); err != nil {
 		return err
 	}
 

@@ -90,6 +90,9 @@ func (t *Transaction) guardChange(ctx context.Context, change host.Change) error
 func (t *Transaction) record(ctx context.Context, change host.Change) (err error) {
 	if t.ConfirmWithin > 0 && t.confirmation == nil {
 		t.confirmation, err = armConfirmation(ctx, t.env, t.tree, t.ConfirmWithin)
+		if err == nil {
+			err = t.confirmation.watchdog.SetKernel(ctx, t.kernel)
+		}
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package transaction
 
 import (
 	"context"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/session"
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -19,36 +21,76 @@ import (
 // defaultConfirmWithin is enough to find another terminal and a second factor.
 const defaultConfirmWithin = 5 * time.Minute
 
-// remoteServices are the units and packages of SSH servers, firewalls and the network.
-const remoteServices = `(sshd?|openssh-server|dropbear|nftables|ip6?tables|(iptables|netfilter)-persistent|ufw|firewalld|pf` +
-	`|networking|network|systemd-networkd|NetworkManager|network-manager|wg-quick|openvpn(-server|-client)?|tailscaled?)`
+// The units and packages of SSH servers, firewalls and the network.
+const (
+	sshServers      = `sshd?|openssh-server|dropbear`
+	firewalls       = `nftables|ip6?tables|(iptables|netfilter)-persistent|ufw|firewalld|pf`
+	networkServices = `networking|network|systemd-networkd|NetworkManager|network-manager|wg-quick|openvpn(-server|-client)?|tailscaled?`
+)
 
-// remoteAccess matches the files, objects and commands that decide whether an SSH connection reaches the host and is
-// accepted. Keel does not predict what a change to them does: a new login shows that.
-var remoteAccess = regexp.MustCompile(strings.Join([]string{
-	`/etc/(ssh/(sshd_config|ssh_host_|[\w-]*(principals|ca|keys|revoked))|pam\.d/sshd|security/access\.|hosts\.(allow|deny))`,
-	`/etc/(netplan|wireguard|systemd/network|sysconfig/network-scripts)(/|$)`,
-	`/(etc|etc/default|etc/sysconfig|systemd/system)/` + remoteServices + `([.@]|$)`,
-	`/etc/(dropbear|nftables|iptables|ufw|firewalld|network|NetworkManager|openvpn)/`,
-	`^(unit|package) ` + remoteServices + `([.@]|$)`,
-	`^sysctl net[./].*(rp_filter|disable_ipv6|accept_ra)$`,
-	`\b(systemctl|service) ([^;&|\n]* )?` + remoteServices + `([.@\s;]|$)`,
-	`(^|[\s;&|(]|bin/)(nft|ip6?tables(-restore)?|ufw|firewall-cmd|pfctl|netplan|nmcli|networkctl|ifup|ifdown|wg-quick)\s`,
-	`(^|[\s;&|(]|bin/)ip (-\S+ )*(link|addr|address|route|rule) (add|del|set|flush|replace|change)`,
-}, "|"))
+// commandStart matches what precedes a program in a script.
+const commandStart = `(^|[\s;&|(]|bin/)`
+
+// These match the files, objects and commands that decide whether an SSH connection reaches the host and is accepted.
+// Keel does not predict what a change to them does: a new login shows that.
+var (
+	ofSSH = regexp.MustCompile(patternOf(sshServers,
+		`/etc/(ssh/(sshd_config|ssh_host_|[\w-]*(principals|ca|keys|revoked))|dropbear/|pam\.d/sshd|security/access\.|hosts\.(allow|deny))`))
+	ofFirewall = regexp.MustCompile(patternOf(firewalls,
+		`/etc/(nftables|iptables|ufw|firewalld)/`,
+		commandStart+`(nft|ip6?tables(-restore)?|ufw|firewall-cmd|pfctl|netfilter-persistent)\s`))
+	ofNetwork = regexp.MustCompile(patternOf(networkServices,
+		`/etc/(netplan|network|NetworkManager|openvpn|wireguard|systemd/network|sysconfig/network-scripts)(/|$)`,
+		netstate.Sysctls,
+		commandStart+`(netplan|nmcli|networkctl|ifup|ifdown|wg-quick)\s`,
+		commandStart+`ip (-\S+ )*(link|addr|address|route|rule) (add|del|set|flush|replace|change)`))
+)
+
+// patternOf returns an expression for the files, units and packages of services, and for the further alternatives.
+func patternOf(services string, further ...string) string {
+	return strings.Join(append(further,
+		`/(etc|etc/default|etc/sysconfig|systemd/system)/(`+services+`)([.@]|$)`,
+		`^(unit|package) (`+services+`)([.@]|$)`,
+		`\b(systemctl|service) ([^;&|\n]* )?(`+services+`)([.@\s;]|$)`,
+	), "|")
+}
 
 // credentials matches the files with which an account logs in and becomes root.
 var credentials = regexp.MustCompile(`/(authorized_keys2?|sudoers(\.d/.*)?)$`)
 
 // affectsRemoteAccess reports whether a document that has these effects changes sshd, a firewall or the network.
 func affectsRemoteAccess(d *history.Document, effects []drift.Effect) bool {
-	isRemoteUnit := func(unit string) bool { return remoteAccess.MatchString("unit " + unit) }
+	return d.AffectsAccess || affects(ofSSH, d, effects) || affects(ofFirewall, d, effects) || affects(ofNetwork, d, effects)
+}
 
-	return d.AffectsAccess || slices.ContainsFunc(d.Units.All(), isRemoteUnit) || slices.ContainsFunc(effects, isRemoteEffect)
+func affects(area *regexp.Regexp, d *history.Document, effects []drift.Effect) bool {
+	var texts []string
+	for _, unit := range d.Units.All() {
+		texts = append(texts, "unit "+unit)
+	}
+
+	for _, e := range effects {
+		texts = append(texts, e.Path, e.Subject, strings.Join(e.Command, " "))
+
+		if strings.Contains(e.Path, "/sysctl.") {
+			texts = append(texts, addedSettings(e)...)
+		}
+	}
+
+	return slices.ContainsFunc(texts, area.MatchString)
+}
+
+// addedSettings returns the lines that an effect writes, without comments.
+func addedSettings(e drift.Effect) []string {
+	earlier := strings.Split(string(e.Base), "\n")
+
+	return slices.DeleteFunc(strings.Split(string(e.Content), "\n"), func(line string) bool {
+		return strings.HasPrefix(line, "#") || slices.Contains(earlier, line)
+	})
 }
 
 func isRemoteEffect(e drift.Effect) bool {
-	return slices.ContainsFunc([]string{e.Path, e.Subject, strings.Join(e.Command, " ")}, remoteAccess.MatchString)
+	return affectsRemoteAccess(new(history.Document), []drift.Effect{e})
 }
 
 // touchesAccess reports whether a recorded change has a part in how administrators get in.
@@ -90,6 +132,10 @@ func (t *Transaction) anticipateEffects(d *history.Document, effects []drift.Eff
 
 	t.ConfirmWithin = defaultConfirmWithin
 
+	if !report.IsTerminal(t.env.Out) && report.IsTerminal(t.env.Err) {
+		_, _ = io.WriteString(t.env.Err, "This change concerns remote access, so it needs keel confirm.\n")
+	}
+
 	for _, c := range t.changes {
 		if !c.touched {
 			c.Watchdog = watchdog.Confirm
@@ -103,12 +149,12 @@ func (t *Transaction) mayAskForConfirmation() bool {
 
 // isRemoteTerminal reports whether a person runs this process over SSH, on a host with systemd.
 func (t *Transaction) isRemoteTerminal() bool {
-	// Whoever captures the output may not see the notice.
-	if t.env.Root != "/" || !report.IsTerminal(t.env.Out) || !Booted(&t.tree.View) {
+	if t.env.Root != "/" || !Booted(&t.tree.View) {
 		return false
 	}
 
 	login, _ := session.Of(t.tree, os.Getpid()) // the ancestors that could be read
 
-	return login.OverSSH()
+	// A script that captures the output would hide the notice.
+	return login.OverSSH() && (report.IsTerminal(t.env.Out) || login.IsTyped())
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
@@ -24,11 +25,13 @@ func TestRemoteAccess(t *testing.T) {
 			"/etc/systemd/network/a.network", "/etc/systemd/system/ssh.socket.d/port.conf", "unit wg-quick@wg0.service",
 			"package firewalld", "ufw --force enable", "true && /usr/sbin/nft -f /a", "ip -6 route del default",
 			"systemctl restart ssh", "service networking restart", "sysctl net.ipv6.conf.all.disable_ipv6",
+			"sysctl net.ipv4.conf.all.arp_ignore", "sysctl -w net.ipv4.ip_default_ttl=1",
 		},
 		false: {
 			"/etc/motd", "/etc/hosts", "/etc/networks", "/etc/ssh/ssh_config", "/etc/ssh/ssh_known_hosts", "/etc/nginx/ssh.conf",
 			"/etc/ssh/ssh_config.d/local.conf", "/etc/systemd/system/ssh-tunnel.service", "package openssh-client",
 			"unit nginx.service", "ssh backup true", "ip addr show", "systemctl restart app-network", "sysctl vm.swappiness",
+			"sysctl net.core.somaxconn",
 		},
 	} {
 		for _, subject := range subjects {
@@ -123,5 +126,47 @@ func TestFinish_notesARefusal(t *testing.T) {
 
 	if got, err := history.Open(f.Tree).LastAttempt(); got != (history.Attempt{After: 1}) {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestAdmit_promisesNoRevertThatWouldNotLast(t *testing.T) {
+	const refused = "could not revert"
+
+	for script, want := range map[string]string{
+		"ufw allow 80; ufw --force enable":              refused,
+		"firewall-cmd --permanent --remove-service ssh": refused,
+		"systemctl enable --now nftables":               refused,
+		"ufw allow 80 && ufw reload":                    "",
+		"nft -f /a":                                     "",
+		"wg genkey >/etc/wireguard/key":                 "",
+	} {
+		f := newFixture(t, Options{DryRun: true, ConfirmWithin: time.Minute})
+		f.ExpectError(f.run(fake{effects: []drift.Effect{{Subject: script, NoUndo: true}}}), want)
+		f.Must(f.run(fake{effects: []drift.Effect{{Subject: script}}}))
+
+		f.tx.ConfirmWithin = 0
+		f.Must(f.run(fake{effects: []drift.Effect{{Subject: script, NoUndo: true}}}))
+	}
+}
+
+func TestRollBack_unloadsNewRules(t *testing.T) {
+	for _, agent := range []bool{false, true} {
+		f := newFixture(t, Options{Agent: agent})
+		f.Boot()
+		f.tx.env.Root = "/"
+
+		output := map[string]string{}
+		f.OnCommand = func(c command.Cmd) ([]byte, error) { return []byte(output[c.Argv[0]]), nil }
+
+		load := func() error {
+			output["nft"] = "table inet site {\n}\n"
+			return errors.Join(f.Put(f.tx, "/etc/nftables.conf", ""), errors.New("failed"))
+		}
+
+		f.ExpectError(f.run(fake{effects: []drift.Effect{{Path: "/etc/nftables.conf"}}, do: load}), "rolled back")
+
+		if strings.Contains(f.Ran(), "nft -f") == agent {
+			t.Errorf("agent: %t; ran %s", agent, f.Ran())
+		}
 	}
 }

@@ -38,6 +38,10 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	t.anticipateEffects(c.Document, effects)
 	t.warnIfBlind(c, effects)
 
+	if err := t.checkRevertible(c, effects); err != nil {
+		return err
+	}
+
 	err := t.guard.foresee(ctx, effects, t.DryRun)
 
 	switch {
@@ -55,13 +59,15 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 
 	t.warnOfFinalSteps(c, steps, effects)
 
-	if !t.DryRun {
-		t.current = c
-		t.noteRunning(ctx, c)
-		c.restarted = c.restarted || slices.ContainsFunc(steps, restartsAtOnce)
+	if t.DryRun {
+		return nil
 	}
 
-	return nil
+	t.current = c
+	t.noteRunning(ctx, c)
+	c.restarted = c.restarted || slices.ContainsFunc(steps, restartsAtOnce)
+
+	return t.saveKernel(ctx, c, effects)
 }
 
 // restartsAtOnce reports whether a step restarts units between the resources, and not after all of them.
@@ -262,7 +268,10 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps: %w", cause)
 	}
 
-	problems := append(plan.Apply(ctx, units), err, RemoveJournals(t.tree, c.Journals))
+	var problems []error
+
+	kernelErr := c.kernel.Around(ctx, t.env.Run, func() { problems = plan.Apply(ctx, units) })
+	problems = append(problems, kernelErr, err, RemoveJournals(t.tree, c.Journals))
 	t.guard.forget()
 
 	if err := errors.Join(append(plan.Problems(), problems...)...); err != nil {

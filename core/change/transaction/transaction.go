@@ -18,10 +18,12 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -75,6 +77,7 @@ type pass struct {
 	guard        *guard
 	confirmation *confirmation      // nil until it is armed
 	checkpoint   *revert.Checkpoint // the one that the watchdogs have
+	kernel       *netstate.Snapshot // from before the first change to the firewall or the network, or nil
 
 	changes   map[string]*change // by the ID of the target
 	documents []*history.Document
@@ -98,6 +101,8 @@ type change struct {
 	restarted bool
 	// touchedAccess is set after a change to sshd, a firewall, the network, SSH keys or the rules of sudo.
 	touchedAccess bool
+	// kernel is nil unless the change may concern the firewall or the network.
+	kernel *netstate.Snapshot
 }
 
 // A pausedChange had ended the administrators' access.
@@ -259,6 +264,8 @@ type Summary struct {
 	Number int `json:"change,omitempty"`
 	// ConfirmWithin is set if the change is reverted without keel confirm, as in "5m0s".
 	ConfirmWithin string `json:"confirm_within,omitempty"`
+	// Irreversible names the steps that would stay even then.
+	Irreversible string `json:"irreversible,omitempty"`
 }
 
 // Recorded returns the line that names the change, or "".
@@ -276,7 +283,12 @@ func (s Summary) Notice() string {
 		return ""
 	}
 
-	return "not confirmed: these changes are reverted in " + s.ConfirmWithin + ", or at the next boot.\n" +
+	exception := ""
+	if s.Irreversible != "" {
+		exception = ", except for " + s.Irreversible
+	}
+
+	return "not confirmed: these changes are reverted in " + s.ConfirmWithin + ", or at the next boot" + exception + ".\n" +
 		"To keep them, run keel confirm in a new SSH connection or on the console.\n"
 }
 
@@ -292,6 +304,7 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	}
 
 	if finished.writer == nil {
+		_ = t.store.NoteUnchanged(ctx, finished.succeeded) // without a history, keel undo fails too
 		return s, nil
 	}
 
@@ -306,6 +319,7 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 
 	s.Number = finished.writer.Number
 	if s.Number == 0 && !t.Agent && !t.DryRun {
+		_ = t.store.NoteUnchanged(ctx, finished.succeeded)
 		t.noteAttempt(ctx, finished.documents)
 	}
 
@@ -319,8 +333,27 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	}
 
 	s.ConfirmWithin = t.ConfirmWithin.String()
+	s.Irreversible = irreversibleIn(finished.writer)
+
+	if finished.kernel != nil {
+		finished.kernel.Seal(ctx, t.env.Run)
+		err = errors.Join(err, finished.confirmation.watchdog.SetKernel(ctx, finished.kernel))
+	}
 
 	return s, errors.Join(err, finished.confirmation.start(ctx))
+}
+
+func irreversibleIn(entry *history.Writer) string {
+	var names []string
+
+	records, _ := entry.Records() // as many as are readable
+	for _, r := range records {
+		if r.Irreversible != "" && !r.Void {
+			names = append(names, r.Irreversible)
+		}
+	}
+
+	return handler.Listed(names)
 }
 
 // noteAttempt tells the history about an undo or a failed command that has left no entry.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -26,7 +27,7 @@ func (w *Watchdog) SetCheckpoint(ctx context.Context, c *revert.Checkpoint) erro
 
 // isAdministered reports whether the files show that an administrator can log in.
 func (w *Watchdog) isAdministered() bool {
-	who, err := access.Read(access.Source{Files: w.tree, OnlyLogins: true, Now: w.now()})
+	who, err := access.Read(access.Source{Files: w.tree.Inspecting(), OnlyLogins: true, Now: w.now()})
 	return err == nil && len(who.Administrators()) > 0
 }
 
@@ -64,4 +65,32 @@ func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	}
 
 	return w.SetCheckpoint(ctx, nil)
+}
+
+// kernelFile holds a netstate.Snapshot. It is in /run, because a boot builds the kernel's state from the files.
+func (w *Watchdog) kernelFile() string { return w.service().heartbeatFile() + ".kernel" }
+
+// SetKernel makes a rollback restore the running firewall and network too. nil removes the snapshot.
+func (w *Watchdog) SetKernel(ctx context.Context, s *netstate.Snapshot) error {
+	if s == nil {
+		return Format().Remove(w.tree, w.kernelFile())
+	}
+
+	return w.save(ctx, w.kernelFile(), s)
+}
+
+// kernel returns nil if there is no snapshot.
+func (r *reverter) kernel() *netstate.Snapshot {
+	s := new(netstate.Snapshot)
+
+	err := r.load(r.kernelFile(), s)
+	if err == nil {
+		return s
+	}
+
+	if !statefile.IsMissing(err) {
+		r.note(err)
+	}
+
+	return nil
 }

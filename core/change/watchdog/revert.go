@@ -239,8 +239,10 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 		plan.ApplyEarly(ctx)
 	default:
 		if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
-			errs := plan.Apply(ctx, r.units())
-			r.note(append(plan.Problems(), errs...)...)
+			r.note(r.kernel().Around(ctx, r.run, func() {
+				errs := plan.Apply(ctx, r.units())
+				r.note(append(plan.Problems(), errs...)...)
+			}))
 		}
 
 		r.removeJournals(ctx)

@@ -88,15 +88,16 @@ func TestWatchdog_storedFormat(t *testing.T) {
 
 	// A real record has only one of File, Command and Irreversible.
 	statetest.Check(t, owner, tx.path("undo/records"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
-		File:         &file,
-		Command:      []string{"sysctl", "-w", "vm.swappiness=60"},
-		Redo:         []string{"sysctl", "-p"},
-		Rerun:        true,
-		Repeat:       true,
-		Deferred:     true,
-		Irreversible: "a command",
-		Account:      &account,
-		Reversal:     &host.Reversal{Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
+		File:           &file,
+		Command:        []string{"sysctl", "-w", "vm.swappiness=60"},
+		Redo:           []string{"sysctl", "-p"},
+		Rerun:          true,
+		TracksPackages: true,
+		Repeat:         true,
+		Deferred:       true,
+		Irreversible:   "a command",
+		Account:        &account,
+		Reversal:       &host.Reversal{Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
 
 		Number:   1,
 		Document: "motd",

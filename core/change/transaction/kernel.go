@@ -1,0 +1,82 @@
+package transaction
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/tlspu/keel/core/change/netstate"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// storesSettings matches the commands that can end access and write that to files of their own. Even with the kernel
+// restored, the lockout would return at the next boot.
+var storesSettings = regexp.MustCompile(`\b(ufw (--force )?(enable|default|deny|reject|delete|insert|prepend)` +
+	`|firewall-cmd [^;&|\n]*--(remove|set|change|panic|add-rich)[\w-]*|nmcli c\w* (add|mod|del)\w*|netplan set|netfilter-persistent save` +
+	`|systemctl (--now )?(enable (--now )?(` + firewalls + `|` + networkServices + `)|(disable|mask) (--now )?(` + networkServices + `)))\b`)
+
+// checkRevertible refuses a script whose lockout would outlast the revert that Keel is about to promise.
+func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
+	waits := t.ConfirmWithin > 0 || (t.DryRun && t.ConfirmAtTerminal && t.atRemoteTerminal())
+
+	for _, e := range effects {
+		if !waits || !e.NoUndo || !storesSettings.MatchString(e.Subject) {
+			continue
+		}
+
+		script := storesSettings.FindString(e.Subject)
+		if c.HidesOutput() {
+			script = "a command"
+		}
+
+		return fmt.Errorf("%s could lock you out, and Keel could not revert it\n"+
+			"give the command a name and an undo script, or go ahead with --confirm-within 0", script)
+	}
+
+	return nil
+}
+
+// saveKernel takes the snapshots for the rollback of a document, and for that of the whole command. An agent takes
+// none: on its host, programs such as kube-proxy change rules and routes all the time.
+func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift.Effect) error {
+	if t.Agent || t.env.Root != "/" || !Booted(&t.tree.View) {
+		return nil
+	}
+
+	runsAnything := t.ConfirmWithin > 0 && slices.ContainsFunc(effects, func(e drift.Effect) bool { return e.Unknown })
+	changesNetwork := affects(ofNetwork, c.Document, effects)
+
+	if !runsAnything && !changesNetwork && !affects(ofFirewall, c.Document, effects) {
+		return nil
+	}
+
+	if c.kernel == nil {
+		c.kernel = new(netstate.Snapshot)
+	}
+
+	err := c.kernel.SaveFirewall(ctx, t.env.Run)
+	if changesNetwork {
+		err = errors.Join(err, c.kernel.SaveNetwork(ctx, t.env.Run))
+	}
+
+	if err != nil {
+		t.env.Note(c.Name, "a rollback may not restore the running firewall and network: "+report.OneLine(err))
+	}
+
+	t.kernel = t.kernel.Or(c.kernel)
+
+	if t.Watchdog != nil {
+		if err := t.Watchdog.SetKernel(ctx, c.kernel); err != nil {
+			return err
+		}
+	}
+
+	if t.confirmation == nil {
+		return nil // it gets the snapshot when it is armed
+	}
+
+	return t.confirmation.watchdog.SetKernel(ctx, t.kernel)
+}
