@@ -1,7 +1,6 @@
 package inventory
 
 import (
-	"bytes"
 	"context"
 	"maps"
 	"slices"
@@ -14,7 +13,7 @@ import (
 
 // Condition compares the object with its history.
 func (o *Object) Condition(ctx context.Context) (revert.Condition, error) {
-	files, err := o.fileConditions()
+	_, files, err := o.fileChanges()
 	if err != nil {
 		return revert.Modified, err
 	}
@@ -33,8 +32,9 @@ func (o *Object) OwnsFiles() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.File != nil && r.File.Absent })
 }
 
-// fileConditions returns the condition of each file that the log has.
-func (o *Object) fileConditions() (map[string]revert.Condition, error) {
+// fileChanges returns the change and the condition of each file that the log has.
+func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Condition, error) {
+	changes := map[string]revert.Change{}
 	conditions := map[string]revert.Condition{}
 	byPath, _ := o.fileRecords()
 	sealed := o.sealed()
@@ -42,29 +42,14 @@ func (o *Object) fileConditions() (map[string]revert.Condition, error) {
 	for file, records := range byPath {
 		now, err := o.store.tree.Fingerprint(file)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 
-		conditions[file] = fileCondition(records, sealed[file], now)
+		changes[file] = changeOf(records, sealed[file], now)
+		conditions[file] = changes[file].Compare(now)
 	}
 
-	return conditions, nil
-}
-
-func fileCondition(records []*host.UndoRecord, after, now host.Fingerprint) revert.Condition {
-	original := records[0].File
-	newest := records[len(records)-1]
-
-	hasEarlierContent := newest.File.SHA256 == "" || newest.File.SHA256 == now.SHA256
-
-	switch {
-	case now.Is(original) && hasEarlierContent:
-		return revert.Reverted
-	case revert.IsIntact(newest.File, after, now), now.Is(newest.File): // the latter is halfway restored
-		return revert.Intact
-	default:
-		return revert.Modified
-	}
+	return changes, conditions, nil
 }
 
 // restCondition returns the condition of all but the files in the log.
@@ -98,19 +83,12 @@ func (o *Object) editCondition() (worst revert.Condition, err error) {
 	}
 
 	for _, e := range o.Edits {
-		current, err := o.text(e.Path)
+		d, err := o.decide(e.change())
 		if err != nil {
 			return revert.Modified, err
 		}
 
-		switch reversal, err := e.revert(current); {
-		case len(current) == 0 && len(e.After) > 0: // the file is gone
-		case bytes.Equal(reversal.Forced, current):
-		case err != nil:
-			worst = revert.Modified
-		default:
-			worst = max(worst, reversal.Condition)
-		}
+		worst = max(worst, d.Condition)
 	}
 
 	return worst, nil

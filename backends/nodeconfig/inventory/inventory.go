@@ -136,7 +136,9 @@ func ListPath(file string) string { return path.Join(listDir, file) }
 
 // Save stores a list in a file of the inventory.
 func (s *Store) Save(ctx context.Context, file string, list *List) error {
-	return s.save(ctx, ListPath(file), list)
+	hasPackages := slices.ContainsFunc(list.Entries, func(e Entry) bool { return e.Claim.Kind == handler.KindPackage })
+
+	return s.save(ctx, ListPath(file), list, hasPackages)
 }
 
 // Remove removes a list. The histories of its objects stay.
@@ -185,11 +187,18 @@ func (s *Store) ListsExcept(skipped map[string]bool) (lists []*List, err error) 
 	return lists, err
 }
 
-func (s *Store) save(ctx context.Context, file string, record any) error {
+func (s *Store) save(ctx context.Context, file string, record any, tracksPackages bool) (err error) {
 	if err := s.prepare(); err != nil {
 		return err
 	}
-	if err := s.host.Preserve(ctx, file); err != nil {
+
+	if tracksPackages {
+		err = s.host.PreserveTracking(ctx, file)
+	} else {
+		err = s.host.Preserve(ctx, file)
+	}
+
+	if err != nil {
 		return err
 	}
 

@@ -84,6 +84,8 @@ type Object struct {
 	// saved is the encoded history as it is on disk, or nil if that is unknown.
 	saved  []byte
 	stored bool
+	// isPackage is known during a Change.
+	isPackage bool
 
 	handler handler.Handler
 	request handler.Request
@@ -133,7 +135,7 @@ func (o *Object) save(ctx context.Context) error {
 	o.stored = true
 	o.saved = nil
 
-	if err := o.store.save(ctx, o.file(), &o.history); err != nil {
+	if err := o.store.save(ctx, o.file(), &o.history, o.isPackage); err != nil {
 		return err
 	}
 
@@ -278,16 +280,13 @@ func (o *Object) sealed() map[string]host.Fingerprint {
 
 // text returns the content of a shared file. A missing one is empty.
 func (o *Object) text(file []byte) ([]byte, error) {
-	content, err := o.store.tree.Read(string(file), maxText)
+	content, err := o.store.tree.Read(string(file), revert.MaxShared)
 	if host.IsMissing(err) {
 		return nil, nil
 	}
 
 	return content, err
 }
-
-// maxText limits a shared file, in bytes.
-const maxText = 64 << 20
 
 // compact leaves one edit for each file, which leads from the original to the latest text.
 func (o *Object) compact() error {
@@ -318,21 +317,14 @@ func (o *Object) compact() error {
 // then returns the edit that has the effects of both.
 func (e edit) then(next edit) edit {
 	next.Created = next.Created || e.Created
-	next.Before = e.revertedIn(next.Before)
+
+	if reversal, err := e.change().Edit.Revert(next.Before); err == nil {
+		next.Before = reversal.Text
+	}
 
 	return next
 }
 
-func (e edit) revert(text []byte) (revert.EditReversal, error) {
-	return revert.Edit{Path: string(e.Path), Before: e.Before, After: e.After}.Revert(text)
-}
-
-// revertedIn returns a text without the edit. It leaves the text as it is if someone has modified the edit.
-func (e edit) revertedIn(text []byte) []byte {
-	reversal, err := e.revert(text)
-	if err != nil {
-		return text
-	}
-
-	return reversal.Text
+func (e edit) change() revert.Change {
+	return revert.Change{Edit: &revert.Edit{Path: string(e.Path), Before: e.Before, After: e.After}}
 }

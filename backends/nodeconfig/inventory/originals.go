@@ -3,66 +3,9 @@ package inventory
 import (
 	"slices"
 
-	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/host"
 )
-
-// chooseFiles selects those of the intact files whose originals may return.
-func (r *Restoration) chooseFiles(intact []string) error {
-	byPath, _ := r.fileRecords()
-	r.files = map[string]bool{}
-
-	for _, file := range intact {
-		records := byPath[file]
-
-		reason, err := r.objection(records[len(records)-1])
-		if err != nil {
-			return err
-		}
-
-		if reason == "" {
-			r.files[file] = true
-		} else {
-			r.keep(file+" as it is", reason)
-		}
-	}
-
-	return nil
-}
-
-// objection returns why the original of a file must not return, or "".
-func (o *Object) objection(original *host.UndoRecord) (string, error) {
-	file := string(original.File.Path)
-
-	switch {
-	case onlyMetadata(original):
-		return "", nil
-	case original.File.Absent:
-		return o.objectionToRemoval(file), nil
-	case hasPath(o.Obsolete, file):
-		return "its original is obsolete, because someone has written to it since", nil
-	}
-
-	for offered, checksum := range o.offeredVersions(file) {
-		if !slices.Contains(o.Offered, checksum) {
-			return "its original is obsolete: see " + offered, nil
-		}
-	}
-
-	current, earlier, areTexts, err := o.versions(original)
-
-	grants := accounts.IsAccessFile(file)
-	if areTexts {
-		grants = accounts.Grants(file, string(current), string(earlier))
-	}
-
-	if grants {
-		return handler.WouldGrant, err
-	}
-
-	return "", err
-}
 
 // offeredVersions returns the checksums of the new versions that package managers have put beside a configuration
 // file that was changed, by their paths.
@@ -78,53 +21,53 @@ func (o *Object) offeredVersions(file string) map[string]string {
 	return checksums
 }
 
-// objectionToRemoval keeps a new file that revokes someone's access.
-func (o *Object) objectionToRemoval(file string) string {
-	current, _ := o.store.tree.Read(file, maxCompared) // such a file is a small text
-	if accounts.Grants(file, string(current), "") {
-		return handler.WouldGrant
+// changeOf sums up the records of a file that Keel has left in one state, and that is now in another or the same.
+func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Change {
+	// The first record has the original attributes, and the last the original content.
+	sum := *records[len(records)-1]
+	isHalfRestored := now.Is(sum.File)
+
+	sum.File = new(*sum.File)
+	sum.File.Mode = records[0].File.Mode
+	sum.File.UID = records[0].File.UID
+	sum.File.GID = records[0].File.GID
+
+	switch {
+	case isHalfRestored:
+		sum.After = &now
+	case !left.Absent && left.Mode.IsRegular() && left.SHA256 == "": // Keel has only found this content
+		sum.After = nil
+	default:
+		sum.After = &left
+	}
+
+	return revert.Change{Record: &sum}
+}
+
+// obsolescence returns why the content in a record must not return, or "".
+func (o *Object) obsolescence(original *host.UndoRecord) string {
+	if onlyMetadata(original) || original.File.Absent {
+		return ""
+	}
+
+	if hasPath(o.Obsolete, original.Path()) {
+		return "its original is obsolete, because someone has written to it since"
+	}
+
+	for offered, checksum := range o.offeredVersions(original.Path()) {
+		if !slices.Contains(o.Offered, checksum) {
+			return "its original is obsolete: see " + offered
+		}
 	}
 
 	return ""
 }
 
-// maxCompared is the size of the largest file whose text is searched or shown, in bytes.
-const maxCompared = 4 << 20
-
-// versions returns the content of a file, and that of its original. That of a missing file is empty. areTexts is
-// false if one of them is too large, or if the original is a symlink.
-func (o *Object) versions(original *host.UndoRecord) (current, earlier []byte, areTexts bool, err error) {
-	info, current, err := o.store.tree.Load(string(original.File.Path), false, maxCompared)
-	if err != nil && !host.IsMissing(err) {
-		return nil, nil, false, err
+// decide returns how a file or an edit is pruned now.
+func (o *Object) decide(c revert.Change) (revert.Decision, error) {
+	if c.Record != nil {
+		c.Obsolete = o.obsolescence(c.Record)
 	}
 
-	areTexts = info.Size() <= maxCompared && original.File.Link == nil
-	if original.File.SHA256 == "" {
-		return current, nil, areTexts, nil
-	}
-
-	if original.Backup != nil && original.Backup.Size > maxCompared {
-		return current, nil, false, nil
-	}
-
-	earlier, err = o.log.TextBefore(original)
-
-	return current, earlier, areTexts, err
-}
-
-// editsGrantAccess reports whether undoing the edits to shared files would let someone in.
-func (o *Object) editsGrantAccess() (bool, error) {
-	for _, e := range o.Edits {
-		current, err := o.text(e.Path)
-		if err != nil {
-			return false, err
-		}
-
-		if current != nil && accounts.Grants(string(e.Path), string(current), string(e.revertedIn(current))) {
-			return true, nil
-		}
-	}
-
-	return false, nil
+	return revert.Decide(revert.Prune, host.NewDraft(&o.store.tree.View), c)
 }

@@ -42,18 +42,14 @@ func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 
 func (p *Preview) addEdits(r *Restoration) error {
 	for _, e := range r.Edits {
-		current, err := r.text(e.Path)
+		d, err := r.decide(e.change())
 		if err != nil {
 			return err
 		}
 
-		if current != nil {
-			p.addTexts(r, drift.Texts{Name: string(e.Path), Observed: current, Declared: e.revertedIn(current)})
-			p.Effects = append(p.Effects, drift.Effect{
-				Path:    string(e.Path),
-				Base:    current,
-				Content: append([]byte{}, e.revertedIn(current)...),
-			})
+		if file := string(e.Path); d.Acts() {
+			p.addTexts(r, drift.Texts{Name: file, Observed: d.File.NowText, Declared: d.File.WantText})
+			p.Effects = append(p.Effects, drift.Effect{Path: file, Base: d.File.NowText, Content: d.File.WantText, Validator: r.Validator})
 		}
 		if e.Created {
 			p.add("remove %s if it is empty", e.Path)
@@ -72,7 +68,7 @@ func (p *Preview) addLog(r *Restoration) error {
 			continue
 		}
 
-		if r.files[string(record.File.Path)] {
+		if _, isChosen := r.files[record.Path()]; isChosen {
 			if err := p.addFile(r, record); err != nil {
 				return err
 			}
@@ -111,14 +107,14 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 		return nil
 	}
 
-	current, earlier, areTexts, err := r.versions(record)
-	texts := drift.Texts{Name: file, Observed: current, Declared: earlier}
-	p.Effects[len(p.Effects)-1].Content = earlier
+	d, err := r.decide(r.files[file])
+	texts := drift.Texts{Name: file, Observed: d.File.NowText, Declared: d.File.WantText}
+	p.Effects[len(p.Effects)-1].Content = d.File.WantText
 
 	if !original.Absent && original.Mode&0o004 == 0 {
 		texts.Withheld = "not every user may read the original of " + file
 	}
-	if areTexts {
+	if d.File.HasTexts() {
 		p.addTexts(r, texts)
 	}
 

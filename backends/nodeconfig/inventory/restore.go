@@ -32,7 +32,7 @@ type Restoration struct {
 	Successor string
 
 	label string
-	files map[string]bool // those to restore
+	files map[string]revert.Change // those to restore
 }
 
 // Prepare decides what of the object can be restored. It changes nothing. Unless the result Acts, the
@@ -55,7 +55,7 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return r, nil
 	}
 
-	conditions, err := o.fileConditions()
+	changes, conditions, err := o.fileChanges()
 	if err != nil {
 		return nil, err
 	}
@@ -74,10 +74,11 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return r, nil
 	}
 
-	grants, err := o.editsGrantAccess()
-	if err != nil || grants {
-		r.keep(label, handler.WouldGrant)
-		return r, err
+	for _, e := range o.Edits {
+		if d, err := o.decide(e.change()); err != nil || d.Verb == revert.Keep {
+			r.keep(label, d.Reason)
+			return r, err
+		}
 	}
 
 	r.keep(handler.Listed(modified), "someone has changed it")
@@ -91,7 +92,24 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return nil, err
 	}
 
-	return r, r.chooseFiles(free)
+	return r, r.chooseFiles(changes, free)
+}
+
+func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []string) error {
+	r.files = map[string]revert.Change{}
+
+	for _, file := range files {
+		switch d, err := r.decide(changes[file]); {
+		case err != nil:
+			return err
+		case d.Acts(), d.Verb == revert.Leave: // a directory may be empty when its turn comes
+			r.files[file] = changes[file]
+		case d.Verb != revert.Nothing:
+			r.keep(file+" as it is", d.Reason)
+		}
+	}
+
+	return nil
 }
 
 // LeaveTo prepares to pass the history on to the object with the ID successor.
@@ -102,7 +120,7 @@ func (o *Object) LeaveTo(label, successor string) *Restoration {
 // Repeat prepares to run a command that follows other resources once more, in the place of its undo script.
 // The object with the ID successor still needs its effect.
 func (o *Object) Repeat(label, successor string) *Restoration {
-	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]bool{}}
+	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
 
 // Acts reports whether there is anything to restore.
@@ -110,6 +128,20 @@ func (r *Restoration) Acts() bool {
 	hasMoreThanFiles := len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()
 
 	return r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
+}
+
+// Stays reports whether the object itself is kept, and not only a part of it.
+func (r *Restoration) Stays() bool {
+	return slices.ContainsFunc(r.Kept, func(kept string) bool {
+		return strings.HasPrefix(kept, r.label+": ") || strings.HasPrefix(kept, r.label+" as it is: ")
+	})
+}
+
+// HadEffect reports, after Restore, whether that may have changed the host.
+func (r *Restoration) HadEffect() bool {
+	isOfOthers := func(record *host.UndoRecord) bool { return record.Path() != r.label && !r.isNewDirectory(record) }
+
+	return !r.Stays() || len(r.records) == 0 || slices.ContainsFunc(r.records, isOfOthers)
 }
 
 func (r *Restoration) keep(what, why string) {
@@ -178,22 +210,19 @@ func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
 
 func (r *Restoration) restoreEdits(ctx context.Context, c handler.Call) error {
 	for _, e := range r.Edits {
-		current, err := r.text(e.Path)
+		d, err := r.decide(e.change())
 		if err != nil {
 			return err
 		}
-
-		reverted := e.revertedIn(current)
-		if current == nil || bytes.Equal(reverted, current) {
+		if !d.Acts() {
 			continue
 		}
 
-		attr := host.Attr{Base: current}
-		if editor, ok := r.handler.(handler.LineEditor); ok && r.Validator != "" {
-			attr.Check = func(ctx context.Context, path string) error { return editor.Check(ctx, c, r.Validator, path) }
+		if err := c.Validate(ctx, r.handler, r.Validator, string(e.Path), d.File.WantText); err != nil {
+			return fmt.Errorf("restore %s: %w", e.Path, err)
 		}
 
-		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(reverted), attr); err != nil {
+		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(d.File.WantText), host.Attr{Base: d.File.NowText}); err != nil {
 			return err
 		}
 	}
@@ -231,8 +260,24 @@ func (r *Restoration) isNewDirectory(record *host.UndoRecord) bool {
 }
 
 func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *host.UndoRecord) error {
-	if !r.files[string(record.File.Path)] {
+	change, isChosen := r.files[record.Path()]
+	if !isChosen {
 		return nil
+	}
+
+	if record.Reversal != nil && record.Backup != nil {
+		d, err := r.decide(change)
+		if err == nil && d.File.WantText != nil {
+			err = c.Validate(ctx, r.handler, record.Reversal.Validator, record.Path(), d.File.WantText)
+		}
+
+		// No later attempt would fare better, so this is no failure. The program may have gone with its package.
+		if err != nil && !host.IsMissing(err) && ctx.Err() == nil {
+			r.keep(record.Path()+" as it is", err.Error())
+			delete(r.files, record.Path())
+
+			return nil
+		}
 	}
 
 	return r.log.Restore(ctx, record, c)

@@ -570,7 +570,7 @@ func TestFileCondition_attributesOfOtherContent(t *testing.T) {
 		{Mode: 0o640, UID: 0, GID: 1}: revert.Modified,
 		{Mode: 0o640, UID: 1, GID: 0}: revert.Modified,
 	} {
-		if got := fileCondition([]*host.UndoRecord{{File: original}}, after, now); got != want {
+		if got := changeOf([]*host.UndoRecord{{File: original}}, after, now).Compare(now); got != want {
 			t.Errorf("%+v: got %d, want %d", original, got, want)
 		}
 	}
@@ -579,8 +579,10 @@ func TestFileCondition_attributesOfOtherContent(t *testing.T) {
 func TestObjection_aSymlinkMayLeadToKeys(t *testing.T) {
 	link := &host.FileState{Path: []byte("/root/.ssh/authorized_keys"), Link: []byte("/old")}
 
-	if got, err := newFixture(t).object().objection(&host.UndoRecord{File: link}); got != handler.WouldGrant {
-		t.Errorf("got %q, %v", got, err)
+	removal := revert.Change{Record: &host.UndoRecord{File: link, After: &host.Fingerprint{Absent: true}}}
+
+	if got, err := newFixture(t).object().decide(removal); got.Reason != handler.WouldGrant {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
 
@@ -700,7 +702,7 @@ func TestRestore_anUnreadableFileIsNotEmpty(t *testing.T) {
 	c := f.store.host.Call(ctx, f.spec)
 	errs := map[string]error{"edit": r.restoreEdits(ctx, c)}
 
-	_, errs["access"] = r.editsGrantAccess()
+	_, errs["access"] = r.decide(r.Edits[0].change())
 	_, errs["preview"] = PreviewOf(ctx, []*Restoration{r})
 	errs["removal"] = r.removeEmptyFiles(ctx, c)
 
@@ -902,8 +904,8 @@ func TestEditsGrantAccess_checksEachFile(t *testing.T) {
 		{Path: []byte(file), Before: []byte("old\n" + key), After: []byte("old\n")},
 	}
 
-	if grants, err := o.editsGrantAccess(); !grants || err != nil {
-		t.Errorf("got %t, %v", grants, err)
+	if r, err := o.Prepare(t.Context(), file, nil); err != nil || r.Acts() || r.Kept[0] != file+": "+handler.WouldGrant {
+		t.Errorf("got %+v, %v", r, err)
 	}
 }
 

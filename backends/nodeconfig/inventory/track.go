@@ -54,6 +54,7 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 		sealedAs:  o.sealed(),
 	}
 	c.byPath, _ = o.fileRecords()
+	o.isPackage = options.Declared.ID.Kind == handler.KindPackage
 
 	if o.stored {
 		o.saved, _ = format().Encode(&o.history) // save reports the error
@@ -156,7 +157,8 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	}
 
 	// One call of a handler.Restorer changes all objects of its resource.
-	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile)
+	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile) &&
+		!slices.Contains(c.Declared.Rewrites, change.Path())
 
 	switch {
 	case c.Repair, c.Declared.Script != nil, isOfSibling, change.IsOfObjects():

@@ -65,8 +65,17 @@ func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 		OwnErrors: true,
 		Writes:    []drift.Path{r[0].Path},
 		Effects:   u.effects,
+		DryRun:    u.validate,
 		Do:        func(ctx context.Context) (bool, error) { return true, errors.Join(u.do(ctx), err) },
 	}}, nil
+}
+
+func (u *undo) validate(ctx context.Context) error {
+	if !u.mayRunPrograms(u.env) {
+		return nil
+	}
+
+	return u.plan.ValidateFirst(ctx)
 }
 
 func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {

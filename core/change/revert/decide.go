@@ -1,11 +1,8 @@
 package revert
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -15,30 +12,19 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxText limits the files that are merged or previewed, in bytes.
-const maxText = 4 << 20
-
-const changedSince = "it has changed since"
-
-// A FileReversal holds the current state of a file and the state that an Action restores. A text is nil if the
-// content is large, or stays as it is.
-type FileReversal struct {
-	Now      host.Fingerprint
-	NowText  []byte
-	Want     host.Fingerprint
-	WantText []byte
-
-	merges bool
-	merged []byte // see Options.MergeOwn
-}
-
 // decide sets the verb of an action, for the given files.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
 	switch r := a.Record; {
 	case r.File != nil:
-		a.Err = p.decideFile(a, files)
+		change := Change{Record: r, Older: a.older}
+		if r.Reversal != nil && len(r.Reversal.Objects) > 0 {
+			change.Editor, _ = handlerOf[handler.Editor](p, r) // Decide reports that, if it needs the handler
+		}
+
+		a.Object = r.Path()
+		a.Decision, a.Err = Decide(p.Mode, files, change)
 	case r.Account != nil:
 		p.decideAccount(a, files)
 	case r.IsOfObjects():
@@ -75,188 +61,6 @@ func (p *Plan) decideOwnFile(a *Action) {
 	if f.Now.Absent || f.merged != nil {
 		a.Verb = Restore
 	}
-}
-
-func (a *Action) decline(verb Verb, reason string) {
-	a.Verb = verb
-	a.Reason = reason
-}
-
-func (p *Plan) decideFile(a *Action, files *host.Draft) error {
-	r := a.Record
-	a.Object = r.Path()
-	a.File = &FileReversal{Want: r.File.Fingerprint()}
-
-	now, err := files.Fingerprint(a.Object)
-	if err != nil {
-		return err
-	}
-
-	a.File.Now = now
-
-	wasEarlier := func(older *host.UndoRecord) bool { return now.Equal(older.File.Fingerprint()) }
-	isRestored := now.Is(r.File) || (!isAsLeft(r, now) && slices.ContainsFunc(a.older, wasEarlier))
-
-	switch {
-	case isRestored:
-		return nil
-	case r.File.Absent && now.Mode.IsDir():
-		return decideNewDirectory(a, files)
-	case now.Mode.IsDir() && len(a.older) > 0 && a.older[0].File.Absent && hasEntries(files, a.Object):
-		return nil // it stays, and so does the owner of its data
-	case r.File.OnlyMetadata() && !now.Mode.IsRegular():
-		a.decline(Leave, "it is no longer a file")
-		return nil
-	}
-
-	err = r.Log().CheckBackup(r)
-	if errors.Is(err, host.ErrNoCopy) {
-		a.decline(Impossible, err.Error())
-		return nil
-	}
-	if err != nil && r.IsOwn() && r.Log().LazyOwn {
-		return nil // a power cut has lost the copy
-	}
-	if err != nil {
-		return err
-	}
-
-	a.Verb = Restore
-	if r.File.Absent {
-		a.Verb = Remove
-	}
-
-	a.File.readTexts(r, files)
-
-	if !isAsLeft(r, now) {
-		p.decideChangedFile(a)
-	}
-
-	return nil
-}
-
-// isAsLeft reports whether nobody has changed a path since its record.
-func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
-	switch {
-	case r.IsOwn() && (r.After == nil || now.Absent):
-		return true
-	case r.After == nil:
-		return now.Absent && r.File.Mode.IsDir()
-	case r.After.SHA256 == "":
-		return now.SameMetadata(*r.After)
-	default:
-		return IsIntact(r.File, *r.After, now)
-	}
-}
-
-func hasEntries(files *host.Draft, dir string) bool {
-	names, err := files.List(dir)
-
-	return len(names) > 0 || err != nil
-}
-
-func decideNewDirectory(a *Action, files *host.Draft) error {
-	names, err := files.List(a.Object)
-
-	switch {
-	case err != nil:
-		return err
-	case len(names) > 0:
-		a.decline(Leave, "it has other files")
-	default:
-		a.Verb = Remove
-	}
-
-	return nil
-}
-
-func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
-	if r.File.OnlyMetadata() {
-		f.Want.SHA256 = f.Now.SHA256
-		return
-	}
-
-	if f.Now.SHA256 != "" {
-		f.NowText, _ = files.Read(r.Path(), maxText) // nil if it is too large
-	}
-
-	if r.Backup != nil && r.Backup.Size <= maxText {
-		f.WantText, _ = r.Log().TextBefore(r) // it was checked
-	}
-}
-
-// decideChangedFile deals with a path that is neither as the change found it nor as it left it.
-func (p *Plan) decideChangedFile(a *Action) {
-	r := a.Record
-
-	reversal, err := p.revertEdit(a)
-	hasParts := r.Reversal != nil && len(r.Reversal.Objects) > 0
-
-	switch {
-	case err != nil:
-		p.decideConflict(a, err.Error())
-	case reversal.Condition == Reverted:
-		a.Verb = Nothing
-	case reversal.Condition == Intact:
-		a.merge(reversal.Text)
-	case p.Mode == Rollback, p.Mode == Overwrite && hasParts:
-		a.merge(reversal.Forced)
-		a.Overwrites = hasParts
-	case !bytes.Equal(reversal.Text, a.File.NowText):
-		a.merge(reversal.Text)
-		a.Partial = true
-		a.Reason = "some of Keel's values have changed since"
-	default:
-		p.decideConflict(a, changedSince)
-	}
-}
-
-// decideConflict deals with a path that can only stay, or return as a whole.
-func (p *Plan) decideConflict(a *Action, reason string) {
-	r := a.Record
-
-	if p.Mode == KeepLater || (p.Mode == Overwrite && r.IsOwn()) {
-		a.decline(Keep, reason)
-		return
-	}
-
-	a.Overwrites = !r.IsOwn() && (p.Mode == Overwrite || !r.File.OnlyMetadata())
-}
-
-// revertEdit fails unless Keel's part of a file can be told from the rest.
-func (p *Plan) revertEdit(a *Action) (EditReversal, error) {
-	r := a.Record
-	f := a.File
-
-	written, err := r.Log().TextAfter(r)
-	hasTexts := err == nil && written != nil && f.NowText != nil && (f.WantText != nil || r.File.Absent)
-
-	if !r.File.Shared || !hasTexts || f.Now.Link != nil || bytes.ContainsRune(f.NowText, 0) {
-		return EditReversal{}, errors.New(changedSince)
-	}
-
-	edit := Edit{Path: a.Object, Before: f.WantText, After: written}
-
-	if r.Reversal != nil && len(r.Reversal.Objects) > 0 {
-		edit.Parts = r.Reversal.Objects
-
-		edit.Editor, err = handlerOf[handler.Editor](p, r)
-		if err != nil {
-			return EditReversal{}, err
-		}
-	}
-
-	return edit.Revert(f.NowText)
-}
-
-// merge makes the action write a text that has the later changes of others.
-func (a *Action) merge(text []byte) {
-	a.Verb = Restore
-	a.Reason = "the lines that have changed since stay"
-
-	a.File.merges = true
-	a.File.Want = a.File.Now
-	a.File.WantText = append([]byte{}, text...) // nil would mean that the content stays
 }
 
 func (p *Plan) decideAccount(a *Action, files *host.Draft) {

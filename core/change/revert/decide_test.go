@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/hosttest"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -279,7 +280,7 @@ func TestUnits_readTheRestoredFiles(t *testing.T) {
 
 func TestIsIntact_notIfAnyBitWouldExposeLaterContent(t *testing.T) {
 	for _, bit := range []fs.FileMode{0, 0o100, 0o040, 0o020, 0o004, 0o002, fs.ModeSetuid, fs.ModeSetgid} {
-		if got := IsIntact(&host.FileState{Mode: 0o600 | bit}, host.Fingerprint{Mode: 0o600}, host.Fingerprint{Mode: 0o600, SHA256: "later"}); got != (bit == 0) {
+		if got := isIntact(&host.FileState{Mode: 0o600 | bit}, host.Fingerprint{Mode: 0o600}, host.Fingerprint{Mode: 0o600, SHA256: "later"}); got != (bit == 0) {
 			t.Errorf("%v: got %t", bit, got)
 		}
 	}
@@ -289,6 +290,22 @@ func TestDescribeCommand_withholdsASecretWithoutASubject(t *testing.T) {
 	for repeat, want := range map[bool]string{false: "the undo of a command", true: "a command again"} {
 		if got := DescribeCommand(&host.UndoRecord{Command: []string{"hunter2"}, Secret: true, Repeat: repeat}, false); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestDecide_onlyPruningKeepsARevocation(t *testing.T) {
+	f := newFixture(t)
+	f.Must(f.Put(f, hosttest.Keys, ""))
+
+	records, err := f.log.Records()
+	f.Must(err)
+
+	for mode, want := range map[Mode]Verb{KeepLater: Restore, Prune: Keep} {
+		for _, c := range []Change{{Record: records[0]}, {Edit: &Edit{Path: hosttest.Keys, Before: []byte(hosttest.Key(1))}}} {
+			if d, err := Decide(mode, host.NewDraft(&f.Tree.View), c); d.Verb != want || err != nil {
+				t.Errorf("mode %d: got %+v, %v", mode, d, err)
+			}
 		}
 	}
 }

@@ -1,12 +1,10 @@
 package revert
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/tlspu/keel/core/handler"
@@ -19,10 +17,25 @@ func handlerOf[T any](p *Plan, r *host.UndoRecord) (T, error) {
 
 	capable, ok := h.(T)
 	if !ok {
-		return capable, fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
+		return capable, errNoHandler(r)
 	}
 
 	return capable, nil
+}
+
+func errNoHandler(r *host.UndoRecord) error {
+	return fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
+}
+
+// ValidateFirst runs the validate command of the first file to restore, for a dry run. That of a later one may need
+// the actions before it.
+func (p *Plan) ValidateFirst(ctx context.Context) error {
+	actions := p.Actions()
+	if at := slices.IndexFunc(actions, (*Action).Acts); at >= 0 && actions[at].File != nil {
+		return p.validate(ctx, actions[at])
+	}
+
+	return nil
 }
 
 // call returns a handler's access to the host for an action.
@@ -46,15 +59,12 @@ func (p *Plan) validate(ctx context.Context, a *Action) error {
 		return nil
 	}
 
-	checker, err := handlerOf[handler.Checker](p, r)
+	h, err := handlerOf[handler.Handler](p, r)
 	if err != nil {
 		return err
 	}
 
-	err = p.Tree.Check(ctx, path.Base(a.Object), bytes.NewReader(a.File.WantText), func(ctx context.Context, copied string) error {
-		return checker.Check(ctx, p.call(ctx, a), r.Reversal.Validator, copied)
-	})
-	if err != nil {
+	if err := p.call(ctx, a).Validate(ctx, h, r.Reversal.Validator, a.Object, a.File.WantText); err != nil {
 		return fmt.Errorf("restore %s: %w; keel undo --force skips this check", a.Object, err)
 	}
 
@@ -202,4 +212,14 @@ func (a *Action) RemovedPackages() (names []string) {
 	}
 
 	return names
+}
+
+// leavesNewPackage reports whether the action has yet to remove a package that the change installed, or cannot.
+func (a *Action) leavesNewPackage() bool {
+	wasAbsent := func(state map[string]string) bool { return handler.ObjectState(state).Absent() }
+	installs := func(r *host.UndoRecord) bool {
+		return r.IsOfObjects() && slices.ContainsFunc(r.Reversal.Objects, wasAbsent)
+	}
+
+	return !a.finished && (a.Acts() || a.Stays()) && (installs(a.Record) || slices.ContainsFunc(a.later, installs))
 }

@@ -127,3 +127,24 @@ func TestEdit_damagesNoStructuredFile(t *testing.T) {
 		}
 	}
 }
+
+func TestPlan_aRollbackKeepsTrackOfAPackageThatStays(t *testing.T) {
+	for pkg, want := range map[*onePackage]string{
+		{}:                                 "missing",
+		{previewErr: &handler.KeptError{}}: "installed",
+		{restoreErr: errors.New("failed")}: "installed",
+	} {
+		f := newFixture(t)
+		track := func(content string) {
+			f.Must(handler.NewExecutor(f.Root, f.Tree, f).WithUndo(f).PreserveTracking(t.Context(), own))
+			f.Write(own, content)
+		}
+
+		track("listed")
+		f.add(host.UndoRecord{Reversal: &host.Reversal{Handler: "package", Objects: []map[string]string{{"ensure": "absent"}}}})
+		track("installed")
+
+		_ = f.revert(pkg.in(Options{Mode: Rollback}))
+		f.Expect(own, want)
+	}
+}

@@ -1,6 +1,6 @@
 // Package revert undoes the changes that an undo log records, for example by restoring files and removing new users.
 // It starts from the present state of the host, and changes accounts only with their tools. keel undo, the lockout
-// guard and the watchdog all use it.
+// guard and the watchdog all use it, and pruning uses Decide.
 package revert
 
 import (
@@ -26,6 +26,8 @@ const (
 	Overwrite
 	// Rollback restores it, but takes only Keel's lines out of a shared file.
 	Rollback
+	// Prune leaves it alone, and never gives back access. It is only for Decide.
+	Prune
 )
 
 // Options configure a Plan.
@@ -78,22 +80,17 @@ const (
 
 // An Action is the step of a Plan that undoes one recorded change, such as restoring /etc/motd.
 type Action struct {
-	Verb Verb
+	Decision
+
 	// Object is a path, an account or a command.
 	Object string
-	// Reason explains the verb, if that is needed.
-	Reason string
-	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
-	Overwrites bool
-	Partial    bool
 	// Err is the result of the last attempt.
 	Err error
 
 	// Record is the change.
 	Record *host.UndoRecord
-	// Account is set for an account, and File for a path.
+	// Account is set for an account.
 	Account *tools.Reversal
-	File    *FileReversal
 
 	// later are the other records of an account, or of the objects of a handler.
 	later []*host.UndoRecord
@@ -106,9 +103,6 @@ type Action struct {
 	mustOwnNothing bool
 	finished       bool
 }
-
-// Acts reports whether the action changes the host.
-func (a *Action) Acts() bool { return a.Verb == Restore || a.Verb == Remove || a.Verb == Run }
 
 // Stays reports whether something stays that a later attempt could undo.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }

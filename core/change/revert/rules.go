@@ -9,8 +9,6 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// This file has the rules by which one object goes back. An undo, a rollback and pruning all use them.
-
 // A Condition says whether an object that Keel has changed is back in its original state, is still as Keel left it,
 // or was modified by someone else.
 type Condition int
@@ -25,10 +23,10 @@ const (
 	Modified
 )
 
-// IsIntact reports whether a path may return to the state in which Keel found it. That is so if it is now as Keel
+// isIntact reports whether a path may return to the state in which Keel found it. That is so if it is now as Keel
 // left it. If Keel has only changed its attributes, it may also have other content, unless those attributes would
 // expose that content, or vouch for it with another owner.
-func IsIntact(found *host.FileState, left, now host.Fingerprint) bool {
+func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	onlyRestricts := found.UID == now.UID && found.GID == now.GID && found.Mode&^now.Mode == 0
 
 	if found.OnlyMetadata() && onlyRestricts {

@@ -64,6 +64,11 @@ func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 			continue
 		}
 
+		// Pruning must still find a package that the rollback cannot remove.
+		if a.Record.TracksPackages && p.Mode == Rollback && slices.ContainsFunc(p.actions, (*Action).leavesNewPackage) {
+			failed[a.Record.Path()] = true
+		}
+
 		if failed[a.Record.Path()] {
 			a.Verb = Nothing
 			continue

@@ -1,0 +1,339 @@
+package revert
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// maxText limits the files that are merged or previewed, and MaxShared those of which only an Edit is known, in bytes.
+const (
+	maxText   = 4 << 20
+	MaxShared = 64 << 20
+)
+
+const changedSince = "it has changed since"
+
+// A Change is what Keel has done to one path. The history has one for each write, and the inventory one for all
+// writes together.
+type Change struct {
+	// Record has the states in which Keel found and left the path. Older are its earlier records, oldest first.
+	Record *host.UndoRecord
+	Older  []*host.UndoRecord
+	// Editor is the handler of the parts that Record names, or nil if this build lacks it.
+	Editor handler.Editor
+	// Obsolete, unless it is empty, says why the content that Keel found must not return.
+	Obsolete string
+
+	// Edit is set instead of all other fields if only the texts of a shared file are known.
+	Edit *Edit
+}
+
+// A Decision says how an object goes back.
+type Decision struct {
+	Verb Verb
+	// Reason explains the verb, if that is needed.
+	Reason string
+	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
+	Overwrites bool
+	Partial    bool
+
+	// Condition and File are set for a path.
+	Condition Condition
+	File      *FileReversal
+}
+
+// Acts reports whether the decision changes the host.
+func (d *Decision) Acts() bool { return d.Verb == Restore || d.Verb == Remove || d.Verb == Run }
+
+func (d *Decision) decline(verb Verb, reason string) {
+	d.Verb = verb
+	d.Reason = reason
+}
+
+// Decide says how a file, a symlink, a directory or some lines go back, for an undo, a rollback and pruning. It
+// changes nothing.
+func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
+	d := decider{Change: c, mode: mode, files: files}
+	d.File = new(FileReversal)
+
+	decide := d.decidePath
+	if c.Edit != nil {
+		decide = d.decideLines
+	}
+
+	if err := decide(); err != nil {
+		return d.Decision, err
+	}
+
+	if mode == Prune && d.Acts() && d.grantsAccess() {
+		d.decline(Keep, handler.WouldGrant)
+	}
+
+	return d.Decision, nil
+}
+
+// Compare returns the condition of the path of Record, which is in the state now.
+func (c Change) Compare(now host.Fingerprint) Condition {
+	wasEarlier := func(older *host.UndoRecord) bool { return now.Equal(older.File.Fingerprint()) }
+
+	switch {
+	case now.Is(c.Record.File):
+		return Reverted
+	case isAsLeft(c.Record, now):
+		return Intact
+	case slices.ContainsFunc(c.Older, wasEarlier):
+		return Reverted
+	default:
+		return Modified
+	}
+}
+
+// A decider is one call of Decide.
+type decider struct {
+	Change
+	Decision
+
+	mode  Mode
+	files *host.Draft
+}
+
+func (d *decider) decidePath() error {
+	r := d.Record
+
+	now, err := d.files.Fingerprint(r.Path())
+	if err != nil {
+		return err
+	}
+
+	d.File.Now = now
+	d.File.Want = r.File.Fingerprint()
+	d.Condition = d.Compare(now)
+
+	switch {
+	case d.Condition == Reverted:
+	case d.Condition == Modified && d.mode == Prune:
+		d.decline(Keep, changedSince)
+	case r.File.Absent && now.Mode.IsDir():
+		return d.decideNewDirectory()
+	case now.Mode.IsDir() && len(d.Older) > 0 && d.Older[0].File.Absent && hasEntries(d.files, r.Path()):
+		// It stays, and so does the owner of its data.
+	case r.File.OnlyMetadata() && !now.Mode.IsRegular():
+		d.decline(Leave, "it is no longer a file")
+	case d.Obsolete != "":
+		d.decline(Keep, d.Obsolete)
+	default:
+		return d.decideContent()
+	}
+
+	return nil
+}
+
+func (d *decider) decideNewDirectory() error {
+	names, err := d.files.List(d.Record.Path())
+
+	switch {
+	case err != nil:
+		return err
+	case len(names) > 0:
+		d.decline(Leave, "it has other files")
+	default:
+		d.Verb = Remove
+	}
+
+	return nil
+}
+
+func (d *decider) decideContent() error {
+	r := d.Record
+
+	switch err := r.Log().CheckBackup(r); {
+	case errors.Is(err, host.ErrNoCopy):
+		d.decline(Impossible, err.Error())
+		return nil
+	case err != nil && r.IsOwn() && r.Log().LazyOwn:
+		return nil // a power cut has lost the copy
+	case err != nil:
+		return err
+	}
+
+	d.Verb = Restore
+	if r.File.Absent {
+		d.Verb = Remove
+	}
+
+	d.File.readTexts(r, d.files)
+
+	if d.Condition == Intact {
+		return nil
+	}
+
+	if edit, err := d.recordedEdit(); err != nil {
+		d.decideConflict(err.Error())
+	} else {
+		d.decideEdit(edit)
+	}
+
+	return nil
+}
+
+// recordedEdit fails unless Keel's part of a file can be told from the rest.
+func (d *decider) recordedEdit() (Edit, error) {
+	r := d.Record
+	f := d.File
+
+	written, err := r.Log().TextAfter(r)
+	hasTexts := err == nil && written != nil && f.NowText != nil && (f.WantText != nil || r.File.Absent)
+
+	if !r.File.Shared || !hasTexts || f.Now.Link != nil || bytes.ContainsRune(f.NowText, 0) {
+		return Edit{}, errors.New(changedSince)
+	}
+
+	edit := Edit{Path: r.Path(), Before: f.WantText, After: written, Editor: d.Editor}
+	if r.Reversal != nil {
+		edit.Parts = r.Reversal.Objects
+	}
+
+	if len(edit.Parts) > 0 && d.Editor == nil {
+		return edit, errNoHandler(r)
+	}
+
+	return edit, nil
+}
+
+func (d *decider) decideLines() (err error) {
+	d.File.NowText, err = d.files.Read(d.Edit.Path, MaxShared)
+
+	switch {
+	case err != nil && !host.IsMissing(err):
+		return err
+	case err != nil, len(d.File.NowText) == 0 && len(d.Edit.After) > 0:
+		// The lines are gone with their file.
+	default:
+		d.decideEdit(*d.Edit)
+	}
+
+	return nil
+}
+
+// decideEdit deals with Keel's part of a file in which others may have changed something.
+func (d *decider) decideEdit(edit Edit) {
+	reversal, err := edit.Revert(d.File.NowText)
+	hasParts := len(edit.Parts) > 0
+	d.Condition = reversal.Condition
+
+	switch {
+	case d.mode == Prune && bytes.Equal(reversal.Forced, d.File.NowText): // nothing of Keel's is left
+		d.Condition = Reverted
+	case err != nil:
+		d.decideConflict(err.Error())
+	case d.Condition == Reverted:
+		d.Verb = Nothing
+	case d.Condition == Intact:
+		d.merge(reversal.Text)
+	case d.mode == Rollback, d.mode == Overwrite && hasParts:
+		d.merge(reversal.Forced)
+		d.Overwrites = hasParts
+	case !bytes.Equal(reversal.Text, d.File.NowText):
+		d.merge(reversal.Text)
+		d.Partial = true
+		d.Reason = "some of Keel's values have changed since"
+	default:
+		d.decideConflict(changedSince)
+	}
+}
+
+// decideConflict deals with a path that can only stay, or return as a whole.
+func (d *decider) decideConflict(reason string) {
+	r := d.Record
+	d.Condition = Modified
+
+	if d.mode == KeepLater || d.mode == Prune || (d.mode == Overwrite && r.IsOwn()) {
+		d.decline(Keep, reason)
+		return
+	}
+
+	d.Overwrites = !r.IsOwn() && (d.mode == Overwrite || !r.File.OnlyMetadata())
+}
+
+// merge decides on a text that has the later changes of others.
+func (d *decider) merge(text []byte) {
+	d.Verb = Restore
+	d.Reason = "the lines that have changed since stay"
+
+	d.File.merges = true
+	d.File.Want = d.File.Now
+	d.File.WantText = append([]byte{}, text...) // nil would mean that the content stays
+}
+
+// grantsAccess reports whether the decision would let someone in.
+func (d *decider) grantsAccess() bool {
+	f := d.File
+
+	switch r := d.Record; {
+	case r == nil:
+		return accounts.Grants(d.Edit.Path, string(f.NowText), string(f.WantText))
+	case !f.Want.Absent && f.Want.Link == nil && r.File.SHA256 == "": // only attributes return
+		return false
+	case f.HasTexts(), r.File.Absent:
+		return accounts.Grants(r.Path(), string(f.NowText), string(f.WantText))
+	default:
+		return accounts.IsAccessFile(r.Path())
+	}
+}
+
+// A FileReversal holds the current state of a file and the state that a Decision restores. A text is nil if the
+// content is large, or stays as it is.
+type FileReversal struct {
+	Now      host.Fingerprint
+	NowText  []byte
+	Want     host.Fingerprint
+	WantText []byte
+
+	merges bool
+	merged []byte // see Options.MergeOwn
+}
+
+// HasTexts reports whether the two texts show all of the change. That of a missing file is empty.
+func (f *FileReversal) HasTexts() bool {
+	return (f.NowText != nil || f.Now.SHA256 == "") && (f.WantText != nil || f.Want.Absent)
+}
+
+func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
+	if r.File.OnlyMetadata() {
+		f.Want.SHA256 = f.Now.SHA256
+		return
+	}
+
+	if f.Now.SHA256 != "" {
+		f.NowText, _ = files.Read(r.Path(), maxText) // nil if it is too large
+	}
+
+	if r.Backup != nil && r.Backup.Size <= maxText {
+		f.WantText, _ = r.Log().TextBefore(r) // it was checked
+	}
+}
+
+// isAsLeft reports whether nobody has changed a path since its record.
+func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
+	switch {
+	case r.IsOwn() && (r.After == nil || now.Absent):
+		return true
+	case r.After == nil:
+		return now.Absent && r.File.Mode.IsDir()
+	case r.After.SHA256 == "":
+		return now.SameMetadata(*r.After)
+	default:
+		return isIntact(r.File, *r.After, now)
+	}
+}
+
+func hasEntries(files *host.Draft, dir string) bool {
+	names, err := files.List(dir)
+
+	return len(names) > 0 || err != nil
+}
