@@ -39,6 +39,8 @@ const (
 	MaxMessage = 256
 	// SensitiveAnnotation marks a NodeConfig as sensitive. Its only valid value is "true".
 	SensitiveAnnotation = "keel.tlspu.io/sensitive"
+	// KeepAnnotation makes the agents that see it stop reporting what the NodeConfig has orphaned so far.
+	KeepAnnotation = "keel.tlspu.io/keep-orphaned"
 	// MaxRefs is the maximum number of ConfigMaps, and of Secrets, that a NodeConfig
 	// may reference.
 	MaxRefs = 64

@@ -64,7 +64,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		Tree:     tree,
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
-		forecast: &forecast{files: &tree.View},
+		forecast: &forecast{files: &tree.View, owners: host.NewDraft(&tree.View)},
 	}
 
 	h.Verifier.Sensitive = h.Claims.SensitiveUnit
@@ -232,8 +232,11 @@ func (h *Applier) resource(
 		subject = r.Type + " " + path.Join(c.Name, r.Name)
 	}
 
+	earlierAccounts := s.accounts
+	s.accounts = append(s.accounts, accountsOf(described)...)
+
 	target := func(triggered bool) drift.Planner {
-		t := h.Handlers.Target(handler.Spec{
+		spec := handler.Spec{
 			ID:             s.id,
 			Subject:        subject,
 			Handler:        resourceHandler,
@@ -247,13 +250,29 @@ func (h *Applier) resource(
 			Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
 			Note:           s.note,
 			Tracker:        tracker,
-			DryRun: func(context.Context) error {
-				h.forecast.add(described)
-				return nil
-			},
-			Settled: func() error { return h.Claims.Settled(h.env.Now()) },
-		})
+			Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
+		}
 
+		spec.DryRun = func(ctx context.Context) error {
+			defer h.forecast.add(described)
+
+			if !h.cli { // the forecast of an agent outlives its dry runs
+				return nil
+			}
+
+			err := h.forecast.try(ctx, resourceHandler, h.Handlers.WithUndo(nil).Call(ctx, spec), described)
+			if err != nil && c.sensitive {
+				return redactor{values: c.Hidden}.err(err)
+			}
+
+			return err
+		}
+
+		if h.env.ReadOnly {
+			spec.HasAccounts = func() bool { return h.forecast.providesAccounts(r.Params, earlierAccounts) }
+		}
+
+		t := h.Handlers.Target(spec)
 		if c.sensitive {
 			return sensitive{t, redactor{values: c.Hidden}}
 		}

@@ -39,7 +39,7 @@ type Config struct {
 	Generation   int64
 	Spec         v1alpha1.NodeConfigSpec // empty when packed
 	packed       []byte                  // spec as JSON
-	Digest       string                  // covers the spec and the sensitive annotation; empty if Err is set
+	Digest       string                  // covers the spec and Keel's annotations; empty if Err is set
 	Interval     time.Duration
 	Suspend      bool
 	claims       []handler.Claim
@@ -49,6 +49,7 @@ type Config struct {
 	DataKeys     []string          // referenced ConfigMaps and Secrets
 	Ignored      []string          // unknown parameters
 	marked       bool              // sensitive by annotation
+	KeepOrphaned bool              // see v1alpha1.KeepAnnotation
 	depends      bool              // Resolve is required
 	prune        bool              // spec.prune, of the latest version even if an earlier revision is enforced
 	Deleted      bool              // see Tombstone
@@ -101,6 +102,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	}
 
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
+	_, c.KeepOrphaned = nc.Annotations[v1alpha1.KeepAnnotation]
 
 	if len(nc.Spec.Resources) > 0 {
 		c.Handler = MultipleHandlers
@@ -174,6 +176,9 @@ func (c *Config) Pack() {
 	content := c.packed
 	if c.marked {
 		content = append(slices.Clone(content), " sensitive"...)
+	}
+	if c.KeepOrphaned {
+		content = append(slices.Clone(content), " keep"...)
 	}
 
 	sum := sha256.Sum256(content)

@@ -19,6 +19,14 @@ type forecast struct {
 	written []string
 	// isOpen is set after a step that can change more than the files that it names.
 	isOpen bool
+
+	// owners has the directories and symlinks, accounts the new users and groups, and removed the packages that would go.
+	owners   *host.Draft
+	accounts []handler.Claim
+	removed  []handler.ObjectState
+	// These are set after a step that may have changed owners, or what packages need, in a way that is not known.
+	ownersUnknown   bool
+	packagesUnknown bool
 }
 
 // filesOf returns the files of a resource, or nil unless it manages nothing else.
@@ -38,6 +46,14 @@ func filesOf(r handler.Resource) (files []string) {
 func (f *forecast) add(r handler.Resource) {
 	files := filesOf(r)
 	f.isOpen = f.isOpen || files == nil
+
+	for _, o := range r.Objects {
+		isPackage := o.ID.Kind == handler.KindPackage
+		keepsOwners := files != nil || isPackage || o.ID.Kind == handler.KindUnit || accountsOf(r) != nil
+
+		f.ownersUnknown = f.ownersUnknown || !keepsOwners
+		f.packagesUnknown = f.packagesUnknown || o.Script != nil || (isPackage && !o.Absent)
+	}
 
 	for _, file := range files {
 		draft := host.NewDraft(f.files)

@@ -159,6 +159,11 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 			return nil, stepErr
 		}
 
+		// Another NodeConfig of this pass may be about to write the file that supersedes it.
+		h, _ := p.inv.host.env.Handlers.Lookup(group[0].Handler)
+		_, mayMove := h.(handler.Superseder)
+		step.Deferred = mayMove && at == len(steps)
+
 		steps = slices.Insert(steps, at, step)
 	}
 
@@ -260,15 +265,16 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 
 	return drift.Step{
 		Text:         "prune " + handler.Listed(labels),
+		Title:        titleOf(decisions),
 		Detail:       strings.Join(preview.Actions, ", "),
 		Texts:        preview.Texts,
 		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
 		Writes:       writes,
 		OwnErrors:    true,
 		Irreversible: inventory.Irreversible(h, group[0]),
-		DryRun: func(context.Context) error {
+		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
-			return redacted(previewErr)
+			return redacted(cmp.Or(previewErr, p.validate(ctx, group[0], preview.Effects)))
 		},
 		Do: func(ctx context.Context) (bool, error) {
 			if previewErr != nil {
@@ -282,6 +288,48 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 			return changed, redacted(err)
 		},
 	}, nil
+}
+
+// titleOf returns the title of a step that keeps some of its objects, and otherwise "".
+func titleOf(decisions []decision) string {
+	var pruned, kept []string
+
+	for _, d := range decisions {
+		if d.acts() && !d.restoration.Stays() {
+			pruned = append(pruned, d.entry.Label)
+		} else {
+			kept = append(kept, d.entry.Label)
+		}
+	}
+
+	switch {
+	case kept == nil:
+		return ""
+	case pruned == nil:
+		return "stop managing " + handler.Listed(kept)
+	default:
+		return "prune " + handler.Listed(pruned)
+	}
+}
+
+// validate runs the validate commands of an entry for a dry run.
+func (p pruner) validate(ctx context.Context, e inventory.Entry, effects []drift.Effect) error {
+	h := p.inv.host
+
+	spec, err := p.inv.spec(e)
+	if err != nil || !h.cli {
+		return err
+	}
+
+	for _, effect := range effects {
+		err = cmp.Or(err, h.forecast.validate(ctx, spec.Handler, h.Handlers.WithUndo(nil).Call(ctx, spec), effect))
+	}
+
+	h.forecast.written = append(h.forecast.written, e.Files...)
+	h.forecast.ownersUnknown = true
+	h.forecast.packagesUnknown = true
+
+	return err
 }
 
 // A LossError reports that pruning was refused because it would destroy data, such as a user's password, although the
@@ -371,16 +419,16 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 		return false, err
 	}
 
-	changed = len(acting(decisions)) > 0
-	if changed {
-		if err := p.restore(ctx, group, acting(decisions)); err != nil {
+	restorations := acting(decisions)
+	if len(restorations) > 0 {
+		if err := p.restore(ctx, group, restorations); err != nil {
 			return true, err
 		}
 	}
 
 	p.noteKept(decisions)
 
-	return changed, p.record(ctx, decisions)
+	return slices.ContainsFunc(restorations, (*inventory.Restoration).HadEffect), p.record(ctx, decisions)
 }
 
 // record marks the entries as pruned, and forgets their histories. After a crash, the bookkeeper does the last.

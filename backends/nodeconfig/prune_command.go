@@ -75,6 +75,14 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	h.cli = true
 	h.Verifier.Window = s.StabilityWindow
 
+	var summary transaction.Summary
+
+	defer func() {
+		if summary.Number == 0 && !s.DryRun {
+			transaction.NoteRefusal(ctx, env.Root)
+		}
+	}()
+
 	options, err := s.Options(&h.Tree.View, "keel node prune", s.DryRun)
 	if err != nil {
 		return err
@@ -95,7 +103,7 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 
 	pruneErr := h.Recording(change).pruneAll(report.WithProgress(ctx, env.Err), change, list)
 
-	summary, err := change.Finish(ctx)
+	summary, err = change.Finish(ctx)
 	_, _ = io.WriteString(env.Out, summary.Recorded()+summary.Notice())
 
 	return errors.Join(pruneErr, err)
@@ -153,6 +161,16 @@ func (h *Applier) pruneAll(ctx context.Context, change *transaction.Transaction,
 
 		return h.RemoveInventory(ctx, list.Name)
 	})
+}
+
+// KeepOrphaned does for an agent what keel node prune --keep does.
+func (h *Applier) KeepOrphaned(ctx context.Context, name string) error {
+	list, err := h.inventoryOf(name)
+	if list == nil {
+		return err
+	}
+
+	return h.keepOrphaned(ctx, list, false)
 }
 
 // keepOrphaned drops the entries that a NodeConfig no longer declared in its last run.

@@ -34,7 +34,8 @@ type sequence struct {
 	resources []*resource
 	triggers  triggers
 	note      func(string)
-	prunes    bool // steps of pruning come between those of the resources
+	prunes    bool            // steps of pruning come between those of the resources
+	accounts  []handler.Claim // the users and groups that the resources declare
 
 	// Plan covers resources[first:end]. A restart in the list divides it into two sequences.
 	first int
@@ -237,7 +238,7 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 			Recheck:      own.InSync(),
 			Do:           func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
 			DryRun: func(ctx context.Context) error {
-				return errors.Join(s.foreseeRefusal(ctx, r), planned[0].DryRun(ctx))
+				return cmp.Or(s.foreseeRefusal(ctx, r), planned[0].DryRun(ctx))
 			},
 		})
 	}

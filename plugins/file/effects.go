@@ -2,6 +2,7 @@ package file
 
 import (
 	"context"
+	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -66,9 +67,10 @@ func (p filePart) effects(files *host.View) []drift.Effect {
 	}
 
 	return []drift.Effect{{
-		Path:    p.path,
-		Follow:  true,
-		Base:    append([]byte{}, edit.content...),
-		Content: append([]byte{}, edit.next...),
+		Path:      p.path,
+		Follow:    true,
+		Base:      append([]byte{}, edit.content...),
+		Content:   append([]byte{}, edit.next...),
+		Validator: strings.Join(p.validate, " "),
 	}}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -20,6 +21,7 @@ func (Handler) Preview(_ context.Context, req handler.Request) (handler.Preview,
 	effect := want.effect(req.Files)
 	if !want.keepContent {
 		effect.Content = []byte(want.content)
+		effect.Validator = strings.Join(want.validate, " ")
 	}
 
 	return handler.Preview{Texts: fileTexts(req, want), Effects: []drift.Effect{effect}}, nil

@@ -35,6 +35,10 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
+	if err := j.preserveRewritten(ctx); err != nil {
+		return false, err
+	}
+
 	before := j.found
 	err = j.run(ctx)
 
@@ -264,7 +268,7 @@ func (j *job) choose(ctx context.Context, state packageState) (string, error) {
 		}
 
 		if j.refreshed || refreshErr != nil {
-			return "", joinErrors(state.pin.missing(offer), refreshErr)
+			return "", joinErrors(refreshErr, state.pin.missing(offer))
 		}
 
 		refreshErr = j.refresh(ctx)

@@ -89,6 +89,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 			Params:        own,
 			Absent:        params["ensure"] == "absent",
 			PruneTogether: true,
+			Rewrites:      rewrittenBy(name),
 		})
 	}
 

@@ -68,8 +68,28 @@ func (j *job) undoRecord() host.Change {
 	return host.Change{UndoRecord: host.UndoRecord{Reversal: reversal}}
 }
 
+// rewrittenBy returns the files that the installation of a package replaces, and that its removal does not bring back.
+func rewrittenBy(name string) []string {
+	if slices.Contains([]string{"systemd-resolved", "resolvconf", "openresolv"}, name) {
+		return []string{"/etc/resolv.conf"}
+	}
+
+	return nil
+}
+
+// preserveRewritten records those files, so that they are restored before the package goes.
+func (j *job) preserveRewritten(ctx context.Context) (err error) {
+	for _, found := range j.found {
+		if !found.Present && !j.want.absent {
+			err = errors.Join(err, j.call.Tree.Preserve(ctx, j.call, host.Replace, rewrittenBy(found.pin.name)...))
+		}
+	}
+
+	return err
+}
+
 // neededByOthers matches how the package managers refuse to remove a dependency.
-var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by`)
+var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by|(essential|protected) package`)
 
 // keptIfNeeded turns the refusal to remove a dependency into a *handler.KeptError.
 func keptIfNeeded(err error) error {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/cmd/cli"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/plugins/all"
 	"github.com/tlspu/keel/test/contract"
@@ -50,11 +51,15 @@ func newScratchHost(t testing.TB) *host {
 }
 
 func bootHost(t testing.TB, overlays ...usedhost.Overlay) *host {
-	parts.Need(t, "root", "services-root")
+	return bootRoot(t, "services-root", overlays...)
+}
+
+func bootRoot(t testing.TB, root string, overlays ...usedhost.Overlay) *host {
+	parts.Need(t, "root", root)
 
 	links := map[string]string{"usr/bin/keel": parts.Keel(t) + "/keel"}
 
-	h := &host{t: t, booted: machine.Boot(t, machine.Options{Name: "acme", Root: "services-root", Links: links})}
+	h := &host{t: t, booted: machine.Boot(t, machine.Options{Name: "acme", Root: root, Links: links})}
 	h.observer = usedhost.Watch(t, h.booted)
 
 	// sshd would ban the observer, which tries keys that must fail.
@@ -187,9 +192,26 @@ func (h *host) keel(line string) (out string, code int) {
 	defer swap(&os.Stdout, output)()
 	defer swap(&os.Stderr, output)()
 
-	code = cli.Main(h.t.Context(), all.Set())
+	code = cli.Main(h.t.Context(), plugins(os.Args[1]))
 
 	return h.read("/output"), code
+}
+
+// plugins returns all.Set without the other commands of its backends. Building their flags takes a sixth of a history.
+func plugins(command string) plugin.Set {
+	set := all.Set()
+	needed := plugin.NewRegistry[plugin.Backend]("backend")
+
+	for _, name := range []string{"appliance", "host", "kubernetes"} {
+		backend, _ := set.Backends.Lookup(name)
+		backend.Commands = slices.DeleteFunc(backend.Commands, func(c plugin.Command) bool { return strings.Fields(c.Name)[0] != command })
+		backend.Rollouts = nil
+		needed.Register(name, backend)
+	}
+
+	set.Backends = needed
+
+	return set
 }
 
 func swap[T any](variable *T, value T) (restore func()) {

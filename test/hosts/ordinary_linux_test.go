@@ -187,4 +187,18 @@ func TestPrune_ofASettingThatHasMovedToAFile(t *testing.T) {
 		h.expect("apply -f "+h.declare("x", "{prune: true, "+file("/etc/sysctl.d/50-site.conf", step[0])+"}"), 0)
 		h.must("grep " + step[1] + " /proc/sys/net/ipv4/ip_forward")
 	}
+
+	// The same with a document that runs later.
+	for _, units := range []string{"", "reload: [ssh], "} {
+		h.must("rm /etc/sysctl.d/50-site.conf; sysctl net.ipv4.ip_forward=0")
+		h.expect("apply -f "+h.declare("x", "{prune: true, "+units+"type: sysctl, params: {key: net.ipv4.ip_forward, value: '1'}}"), 0)
+		h.declare("x", "{prune: true, "+file("/etc/motd", "")+"}")
+		h.declare("z", "{"+file("/etc/sysctl.d/50-site.conf", "net.ipv4.ip_forward = 1\n")+"}")
+
+		if out := h.expect("apply -f "+documents, 0, "prune sysctl"); strings.Contains(out, "reload ssh") != (units != "") {
+			t.Error(out)
+		}
+
+		h.must("grep 1 /proc/sys/net/ipv4/ip_forward")
+	}
 }

@@ -274,7 +274,7 @@ func TestUndo_afterARenameOrPruning(t *testing.T) {
 	h.expect("apply -f "+h.declare("old", database), 0)
 	h.expect("apply -f "+h.declare("new", database), 0)
 	h.expect("node prune old", 0)
-	h.expect("undo", 16, "NodeConfig new declares it")
+	h.expect("undo 1", 16, "NodeConfig new declares it")
 	h.must("test -d /db")
 
 	// What an undo brings back is owned again.

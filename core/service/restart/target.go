@@ -224,7 +224,9 @@ func (t *target) withJournal(
 			}
 
 			interrupted := open && before.Phase == Ensuring
-			if (made && !ineffective) || interrupted {
+			follows := slices.ContainsFunc(steps, func(s drift.Step) bool { return s.Deferred && !s.Recheck })
+
+			if (made && !ineffective) || interrupted || follows {
 				return false, t.pending.recordChange(ctx, &rec, rec.Names())
 			}
 

@@ -1,0 +1,104 @@
+package hosts
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/parts"
+)
+
+func TestDryRun_agreesWithTheRealRun(t *testing.T) {
+	parts.Need(t, "root", "services-root")
+
+	directory := func(params string) string { return "type: directory, params: {path: /srv/shop" + params + "}" }
+	link := func(to string) string { return "type: link, params: {path: /srv/shop/d, target: " + to + "}" }
+	removal := func(name string) string { return "type: package, params: {ensure: absent, name: " + name + "}" }
+	validated := func(command string) string {
+		return "type: file, params: {path: /etc/a, content: x, validate: " + command + " %s}"
+	}
+
+	const user = "type: user, params: {name: deploy}"
+
+	shop := directory(", owner: deploy, group: deploy")
+	inside := file("/srv/shop/d/f", "")
+
+	for name, tt := range map[string]struct {
+		spec    string
+		refusal string
+	}{
+		"several owners":           {resources(user, shop, directory("/d, owner: www-data"), inside), ""},
+		"a new owner":              {resources(user, "type: directory, params: {path: /srv, owner: deploy}"), ""},
+		"an owner that comes late": {resources(shop, user), "is no user"},
+		"root's directory":         {resources(user, shop, directory("/d, owner: root"), inside), "is root's"},
+		"open to everyone":         {resources(user, shop, directory("/d, owner: www-data, mode: '0777'"), inside), "everyone may write"},
+		"a symlink to root's":      {resources(user, shop, link("/etc"), inside), "is a symlink"},
+		"a symlink to her own":     {resources(user, shop, directory("/v1"), link("v1"), inside), ""},
+		"a needed package":         {resources(removal("libc6")), "libc6"},
+		"an essential package":     {resources(removal("grep")), "grep"},
+		"another package":          {resources(removal("monit")), ""},
+		"invalid":                  {resources(file("/etc/motd", ""), validated("grep y")), "failed validation"},
+		"valid":                    {resources(validated("grep x")), ""},
+		"valid after another step": {resources(file("/etc/pattern", "x"), validated("grep -f /etc/pattern")), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newScratchHost(t)
+			line := "apply -f " + h.declare("x", "{"+tt.spec+"}")
+
+			for _, flag := range []string{" --dry-run", ""} {
+				if tt.refusal != "" {
+					h.expect(line+flag, 16, tt.refusal)
+				} else if out := h.expect(line+flag, 0); strings.Contains(out, "is no ") {
+					t.Error(out)
+				}
+			}
+		})
+	}
+}
+
+func TestUndo_afterACommandThatChangedNothing(t *testing.T) {
+	parts.Need(t, "root", "services-root")
+
+	h := newScratchHost(t)
+	other := "apply -f " + h.declare("z", "{"+file("/etc/z", "")+"}")
+	h.expect(other, 0)
+
+	for _, line := range []string{other, "node prune typo"} {
+		h.expect("apply -f "+h.declare("x", "{"+file("/etc/motd", line)+"}"), 0)
+		h.keel(line)
+		h.expect("undo", 0, "the last attempt changed nothing")
+	}
+}
+
+func TestPrune_doesNotClaimWhatItKeeps(t *testing.T) {
+	parts.Need(t, "root", "services-root")
+
+	h := newScratchHost(t)
+	h.write("/etc/a", "invalid")
+	h.expect("apply -f "+h.declare("x", "{"+resources("type: directory, params: {path: /srv/d}",
+		"type: file, params: {path: /etc/a, content: x, validate: grep x %s}",
+		"type: command, params: {command: touch /srv/d/f, creates: /srv/d/f}")+"}"), 0)
+
+	if out := h.expect("node prune x", 0, "keeping /srv/d:", "keeping /etc/a"); strings.Contains(out, "  prune ") {
+		t.Error(out)
+	}
+}
+
+func TestRollback_leavesNoPackageUnreported(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.offerPackages()
+	h.declare("z", "{"+file("/etc/motd", "")+"}")
+
+	// In the second round, another package comes to need it.
+	for _, script := range []string{"'false'", "dpkg -i /repo/plugin.deb; false"} {
+		h.must("test ! -e /usr/lib/systemd/system/vault.service")
+		h.declare("x", "{prune: true, rollout: {minReadySeconds: 0}, "+resources("type: package, params: {name: vault}",
+			"name: fails, type: command, params: {unless: 'false', undo: 'true', command: "+script+"}")+"}")
+		t.Log(h.keel(agent))
+	}
+
+	h.must("rm " + documents + "/x.yaml")
+	t.Log(h.keel(agent))
+	h.expect("diff -f "+documents, 0, "kept package vault")
+}
