@@ -48,8 +48,7 @@ func describeOrphaned(name string, nodes map[string]*nodeInfo, states map[string
 // WithPruneHint adds the remedy to a result of Orphaned. wasPruned is set if pruning has kept those objects.
 func WithPruneHint(description, name string, wasPruned bool) string {
 	if wasPruned {
-		return description + "; pruning has kept that; to accept it, run in the agent's pod on each node: " +
-			"keel node prune --root /host --keep " + name
+		return description + "; pruning has kept that; to accept it, run: keel rollout prune --keep " + name
 	}
 
 	return description + "; to remove that, run: keel rollout prune " + name

@@ -255,7 +255,7 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 
 	for _, name := range changed {
-		a.recordPruneOptOut(ctx, a.catalog.entries[name].config)
+		a.recordPruneSettings(ctx, a.catalog.entries[name].config)
 		a.scheduler.update(name, a.catalog.entries[name], now)
 
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {

@@ -114,8 +114,9 @@ func (a *agent) publishOrphaned(o outcome) {
 	}
 }
 
-// recordPruneOptOut keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted.
-func (a *agent) recordPruneOptOut(ctx context.Context, c *nodeconfig.Config) {
+// recordPruneSettings keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted,
+// and accepts its orphaned objects if it asks for that.
+func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
 	}
@@ -123,7 +124,13 @@ func (a *agent) recordPruneOptOut(ctx context.Context, c *nodeconfig.Config) {
 	// Also during shutdown: the NodeConfig may be deleted before the next agent sees it.
 	ctx = context.WithoutCancel(ctx)
 
-	if err := a.runner.host.RecordPruneOptOut(ctx, c); err != nil {
+	err := a.runner.host.RecordPruneOptOut(ctx, c)
+	if err == nil && c.KeepOrphaned {
+		err = a.runner.host.KeepOrphaned(ctx, c.Name)
+		a.inventoried = false // so that the rest is published
+	}
+
+	if err != nil {
 		a.env.Log.Error("failed to update the inventory", "target", c.Name, "err", err)
 	}
 }

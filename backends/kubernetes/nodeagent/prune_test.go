@@ -101,7 +101,7 @@ func TestAgent_recordsTheEndOfPruningWhenItStops(t *testing.T) {
 	withoutPruning := *w.agent.catalog.entries["b"].config
 	withoutPruning.Name = "a"
 
-	w.agent.recordPruneOptOut(stopping(t), &withoutPruning)
+	w.agent.recordPruneSettings(stopping(t), &withoutPruning)
 	w.stop(t)
 
 	w.remove(t, "a.yaml")
@@ -270,6 +270,25 @@ func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 
 		if got := fmt.Sprint(published.orphans); got != step.want {
 			t.Fatalf("got %s, want %s\n%s", got, step.want, &w.log)
+		}
+	}
+}
+
+func TestAgent_acceptsOrphansOnRequest(t *testing.T) {
+	w := newDirFixture(t)
+	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	w.pass(t)
+
+	moved := strings.Replace(nodetest.Doc("a", "one"), "/etc/a", "/etc/b", 1)
+	keeping := strings.Replace(moved, "metadata: {", "metadata: {annotations: {"+v1alpha1.KeepAnnotation+": now}, ", 1)
+
+	for i, doc := range []string{moved, keeping, withFields(moved, "prune: true")} {
+		w.write(t, "a.yaml", doc)
+		w.later(t, time.Minute)
+		w.expectFiles(t, map[string]bool{"a": true, "b": true})
+
+		if s := w.status(t, "a"); strings.Contains(s.Message, "orphaned") != (i == 0) {
+			t.Errorf("step %d: got %+v", i, s)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package rolloutcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,11 +28,15 @@ const pruneAnnotation = "keel.tlspu.io/prune-once"
 // reportDelay is how long an agent's list of what is left may lag behind its result.
 const reportDelay = 10 * time.Second
 
+// keepTimeout lets all agents run, which they spread out.
+const keepTimeout = 3 * time.Minute
+
 type pruneSettings struct {
 	kubeclient.Flags
 	DryRun     bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	Keep       bool          `flag:"keep" usage:"acknowledge what is kept or orphaned: leave the host as it is, and stop reporting it"`
 	Disruption string        `flag:"disruption" enum:"None|Drain|Reboot" usage:"what the pruning of a deleted NodeConfig may do to a node"`
-	Timeout    time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
+	Timeout    time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit, or 3m with --keep"`
 }
 
 func (k kind) pruneAction() plugin.RolloutAction {
@@ -85,6 +90,10 @@ func (p pruner) run(ctx context.Context, out io.Writer) error {
 		return err
 	}
 
+	if p.flags.Keep {
+		return p.keep(ctx, nc, isDeleted)
+	}
+
 	if isDeleted {
 		err = kubeclient.ExitError(p.Create(ctx, p.placeholder()))
 	} else {
@@ -102,6 +111,51 @@ func (p pruner) run(ctx context.Context, out io.Writer) error {
 	return p.finish(ctx)
 }
 
+// keep annotates the NodeConfig until no node reports orphaned objects.
+func (p pruner) keep(ctx context.Context, nc *v1alpha1.NodeConfig, isDeleted bool) error {
+	if isDeleted {
+		nc = p.placeholder()
+		nc.Spec.Prune = false
+		nc.Spec.Rollout = nil
+
+		if err := p.Create(ctx, nc); err != nil {
+			return kubeclient.ExitError(err)
+		}
+	}
+
+	base := nc.DeepCopy()
+	metav1.SetMetaDataAnnotation(&nc.ObjectMeta, v1alpha1.KeepAnnotation, p.now().Format(time.RFC3339))
+
+	if err := p.Patch(ctx, nc, client.MergeFrom(base)); err != nil {
+		return kubeclient.ExitError(err)
+	}
+
+	left, err := p.awaitNoOrphans(ctx, cmp.Or(p.flags.Timeout, keepTimeout))
+	if left != "" && err == nil {
+		err = report.Exitf(report.ExitFailed, "still %s; check that those agents run, and try again", left)
+	}
+
+	// Even after an interruption, or the agents would accept later orphans too.
+	ctx = context.WithoutCancel(ctx)
+	base = nc.DeepCopy()
+	delete(nc.Annotations, v1alpha1.KeepAnnotation)
+
+	return errors.Join(err, kubeclient.ExitError(p.Patch(ctx, nc, client.MergeFrom(base))), p.disable(ctx))
+}
+
+// awaitNoOrphans returns what the nodes still report after the timeout, or "".
+func (p pruner) awaitNoOrphans(ctx context.Context, timeout time.Duration) (left string, _ error) {
+	err := wait.Poll{Interval: pollInterval, Timeout: timeout}.Until(ctx, func() (done bool, err error) {
+		left, err = p.orphaned(ctx)
+		return left == "", err
+	})
+	if errors.Is(err, wait.ErrTimeout) {
+		return left, nil
+	}
+
+	return left, err
+}
+
 // describeWork returns "" if there is nothing to do.
 func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
 	description, err := p.orphaned(ctx)
@@ -114,7 +168,9 @@ func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (stri
 		return r.NodeConfig == p.name && r.Leaving
 	})
 
-	if hasHalted || metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) {
+	wasKeeping := p.flags.Keep && metav1.HasAnnotation(nc.ObjectMeta, v1alpha1.KeepAnnotation)
+
+	if hasHalted || wasKeeping || metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) {
 		return "an earlier pruning of " + p.name + " is not finished", err
 	}
 
@@ -157,13 +213,8 @@ func (p pruner) enable(ctx context.Context, nc *v1alpha1.NodeConfig) error {
 
 // finish reverts the edit of the NodeConfig, and fails if something has stayed.
 func (p pruner) finish(ctx context.Context) error {
-	var kept string
-
-	err := wait.Poll{Interval: pollInterval, Timeout: reportDelay}.Until(ctx, func() (done bool, err error) {
-		kept, err = p.orphaned(ctx)
-		return kept == "", err
-	})
-	if err != nil && !errors.Is(err, wait.ErrTimeout) {
+	kept, err := p.awaitNoOrphans(ctx, reportDelay)
+	if err != nil {
 		return err
 	}
 

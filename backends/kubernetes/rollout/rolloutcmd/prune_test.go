@@ -148,3 +148,13 @@ func TestStatus_namesWhatPruningHasKept(t *testing.T) {
 		}
 	}
 }
+
+func TestPrune_keepNeverTurnsPruningOn(t *testing.T) {
+	p, cluster := newPruner()
+	p.flags.Keep = true
+	cluster.config.Spec.Prune = false
+
+	if err := p.run(t.Context(), io.Discard); err != nil || strings.Join(cluster.writes, " ") != "prune=false prune=false prune=false delete" {
+		t.Errorf("got %v, %v", cluster.writes, err)
+	}
+}

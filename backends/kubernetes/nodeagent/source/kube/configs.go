@@ -42,7 +42,7 @@ type configStore struct {
 // record is the part of a NodeConfig that stays in memory.
 type record struct {
 	Metadata
-	content [32]byte // digest of the spec and v1alpha1.SensitiveAnnotation
+	content [32]byte // digest of the spec and the annotations that count
 }
 
 func newConfigStore(node string, changed func()) *configStore {
@@ -102,7 +102,7 @@ func (s *configStore) Transformer() cache.TransformFunc {
 	}
 }
 
-// Add stores an object that is new or changed. Only a different spec, UID or
+// Add stores an object that is new or changed. Only a different spec, UID, v1alpha1.KeepAnnotation or
 // v1alpha1.SensitiveAnnotation counts as a change, not other metadata and statuses.
 func (s *configStore) Add(v any) error {
 	o, ok := v.(*object)
@@ -178,7 +178,7 @@ func (s *configStore) put(o *object) (changes bool) {
 	mark, marked := o.Annotations[v1alpha1.SensitiveAnnotation]
 
 	r := record{
-		content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)),
+		content: sha256.Sum256(fmt.Appendf(nil, "%t %q %q %s", marked, mark, o.Annotations[v1alpha1.KeepAnnotation], o.Spec)),
 		Metadata: Metadata{
 			UID:             o.UID,
 			ResourceVersion: o.ResourceVersion,
