@@ -322,14 +322,16 @@ func (p pruner) validate(ctx context.Context, e inventory.Entry, effects []drift
 	}
 
 	for _, effect := range effects {
-		err = cmp.Or(err, h.forecast.validate(ctx, spec.Handler, h.Handlers.WithUndo(nil).Call(ctx, spec), effect))
+		if err := h.forecast.validate(ctx, spec.Handler, h.Handlers.WithUndo(nil).Call(ctx, spec), effect); err != nil {
+			return err
+		}
 	}
 
 	h.forecast.written = append(h.forecast.written, e.Files...)
 	h.forecast.ownersUnknown = true
 	h.forecast.packagesUnknown = true
 
-	return err
+	return nil
 }
 
 // A LossError reports that pruning was refused because it would destroy data, such as a user's password, although the
