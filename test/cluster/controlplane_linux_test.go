@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -174,7 +173,7 @@ func (f *fixture) keepWriting(t *testing.T) {
 	const limit = 30 * time.Second
 
 	var client sync.WaitGroup
-	var gaps []time.Duration
+	var longest time.Duration
 
 	client.Go(func() {
 		for last := time.Now(); wait.Sleep(t.Context(), time.Second) == nil; {
@@ -184,7 +183,13 @@ func (f *fixture) keepWriting(t *testing.T) {
 			err := f.Do(ctx, f.Admin(), http.MethodPatch, "/api/v1/namespaces/default", patch, nil)
 			cancel()
 
-			if gaps = append(gaps, time.Since(last)); err == nil {
+			gap := time.Since(last)
+			longest = max(longest, gap)
+
+			if gap > limit {
+				t.Errorf("a client could not write for %s: %v", gap, err)
+			}
+			if gap > limit || err == nil {
 				last = time.Now()
 			}
 		}
@@ -192,13 +197,7 @@ func (f *fixture) keepWriting(t *testing.T) {
 
 	t.Cleanup(func() {
 		client.Wait()
-
-		longest := slices.Max(append(gaps, 0))
 		t.Logf("the longest time between two writes was %.0f s", longest.Seconds())
-
-		if longest > limit {
-			t.Errorf("want at most %s", limit)
-		}
 	})
 }
 
