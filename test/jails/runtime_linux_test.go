@@ -182,4 +182,13 @@ func TestBesideOtherFirewalls(t *testing.T) {
 
 	node.must(node.Reboot(t.Context()))
 	works()
+
+	t.Log("an explicit deny, then with an exception for an office that has not visited yet")
+	node.sh("ip route replace default via 192.0.2.254; ufw route prepend deny to any port 80")
+	node.fails("keel jail-agent preflight", "to port 8080 ")
+	node.sh("ufw route prepend allow from 198.51.100.0/24; keel jail-agent preflight; ufw route delete allow from 198.51.100.0/24")
+	peer.fails("curl -sS -m 1 192.0.2.1:8080", "imed out|imeout")
+
+	node.sh("keel jail-agent preflight 2>&1 | grep -o 'ufw route.*' | sh -e; keel jail-agent preflight")
+	works()
 }

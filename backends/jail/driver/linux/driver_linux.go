@@ -79,7 +79,7 @@ func New(o Options) (driver.Driver, error) {
 	}
 
 	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions(), leftovers: leftovers}
-	s.firewall = firewall.New(o.RunDir)
+	s.firewall = newFirewall(o.RunDir, s.run)
 	s.local = &localServer{system: s}
 	s.cgroups.thawAll()
 	layers{s}.removeViews()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -142,7 +143,7 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 		t.Log("those of a node do")
 		must(t, d.ConfigureCluster(t.Context(), echoCluster(t, d), nil)) // again, for the new uplink
 
-		const remedy = `iifname "keel*" meta l4proto { tcp, udp } th dport 7625 accept`
+		const remedy = `iifname "keel*" tcp dport 7625 accept and iifname "keel*" udp dport 7625 accept`
 		expectWarning("from jails to the cluster's DNS")
 		expectWarning("chain inet site input")
 		expectWarning(remedy)
@@ -151,7 +152,10 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 			t.Error("the resolver answers through the firewall")
 		}
 
-		shell(t, "nft 'add rule inet site input "+remedy+"'")
+		for rule := range strings.SplitSeq(remedy, " and ") {
+			shell(t, "nft 'add rule inet site input "+rule+"'")
+		}
+
 		expectWarning("")
 
 		if !echoes(t, echoResolver, 4000, 20) {
@@ -184,6 +188,32 @@ func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 
 		if missing, err := firewall.Check(t.Context()); missing != "" || err != nil {
 			t.Errorf("after the remedy: got %q and %v, want no complaint", missing, err)
+		}
+	})
+}
+
+func TestPrerequisites_seeAFirewallBehindDockers(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "docker-root", Containers: true}, func(t *testing.T) {
+		const leftByAKill = `iptables -N KEEL-FORWARD; iptables -A KEEL-FORWARD -j ACCEPT
+			iptables -A FORWARD -i keel+ -j KEEL-FORWARD; iptables -A FORWARD -o keel+ -j ACCEPT`
+
+		before := shell(t, "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -S")
+
+		for _, step := range []struct{ script, want string }{
+			{"true", "^$"},
+			{leftByAKill, "^$"},
+			{"iptables -t mangle -P FORWARD DROP", "blocks connections between jails"},
+		} {
+			shell(t, step.script)
+
+			got, err := prerequisite("firewall", dataDir).Check(t.Context())
+			if err != nil || !regexp.MustCompile(step.want).MatchString(got) {
+				t.Errorf("%s: got %q, %v", step.script, got, err)
+			}
+
+			if after := shell(t, "iptables -S"); after != before {
+				t.Errorf("%s: it has left\n%s", step.script, after)
+			}
 		}
 	})
 }

@@ -160,8 +160,8 @@ func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, 
 		out.Blocked = "it is unknown whether the host's firewall blocks jails: " + own.ProbeErr.Error()
 	}
 
-	if effect := effectOf(own.Blocked, len(own.Config.Policy.Jails)); effect != "" {
-		out.Blocked = effect + ": " + others.remedy(own.Blocked, own.Config)
+	if effect := effectOf(own.Findings, len(own.Config.Policy.Jails)); effect != "" {
+		out.Blocked = effect + ": " + others.remedy(own.Findings, own.Config)
 	}
 
 	for link, attached := range out.Links {

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -61,6 +63,43 @@ func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewal
 	return o
 }
 
+// newFirewall returns Keel's own, whose probes also try the clients that the others name.
+func newFirewall(runDir string, run command.Runner) *firewall.Firewall {
+	own := firewall.New(runDir)
+
+	own.NamedClients = func(ctx context.Context) []netip.Addr {
+		ruleset, _ := run.Run(ctx, command.Cmd{Argv: []string{"nft", "list", "ruleset"}, Query: true}) // it need not be installed
+
+		return clientsIn(readOtherFirewalls(ctx, run).rules + string(ruleset))
+	}
+
+	return own
+}
+
+var (
+	addressInRule = regexp.MustCompile(`(\d+\.\d+\.\d+\.\d+)(/\d+)?`)
+	banningRule   = regexp.MustCompile(`(?im)^[^!\n]* (drop|reject)\b.*`)
+)
+
+// clientsIn returns an address of each of the first networks that rules name, other than to ban them. They are only
+// worth a probe, so it need not understand the rules.
+func clientsIn(rules string) (clients []netip.Addr) {
+	const maxMatches = 1000
+
+	for _, match := range addressInRule.FindAllStringSubmatch(banningRule.ReplaceAllString(rules, ""), maxMatches) {
+		address, _ := netip.ParseAddr(match[1]) // an invalid one is not unicast
+		if match[2] != "" && match[2] != "/32" {
+			address = address.Next()
+		}
+
+		if address.IsGlobalUnicast() && !slices.Contains(clients, address) {
+			clients = append(clients, address)
+		}
+	}
+
+	return clients
+}
+
 // An otherFirewallsCache keeps each listing from running iptables. It is safe for concurrent use.
 type otherFirewallsCache struct {
 	mu     sync.Mutex
@@ -94,14 +133,20 @@ func (o otherFirewalls) hasFirewalld() bool {
 
 // effectOf says what users notice of the blocked paths, or returns "". A firewall that only keeps jails from the
 // internet is taken as intended, and so is one that only keeps a lone jail from neighbours.
-func effectOf(blocked firewall.Blocked, jails int) string {
+func effectOf(found firewall.Findings, jails int) string {
+	blocked := found.Blocked
 	isOutboundBlocked, hasUplink := blocked[firewall.Outbound]
 	needsNoNeighbour := jails == 1 && hasUplink && !isOutboundBlocked
 
-	var effects []string
+	var effects, closed []string
 
-	if blocked[firewall.Inbound] {
-		effects = append(effects, "from other machines to published ports (if it admits some clients, connect from one to end this warning)")
+	for _, port := range found.Closed {
+		closed = append(closed, strconv.Itoa(port.HostPort))
+	}
+
+	if len(closed) > 0 {
+		effects = append(effects, "from other machines to port "+strings.Join(closed, ", ")+
+			" (if that is intended, publish on 127.0.0.1, or connect once from a client that it admits)")
 	}
 
 	if blocked[firewall.BetweenJails] && !needsNoNeighbour {
@@ -123,40 +168,93 @@ func effectOf(blocked firewall.Blocked, jails int) string {
 	return "the host's firewall blocks connections " + strings.Join(effects, ", and ")
 }
 
-// remedy returns how to open the blocked paths, also after a reboot.
-func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) string {
-	blocksForwarding := blocked[firewall.Inbound] || blocked[firewall.BetweenJails] || blocked[firewall.Outbound]
+// An opening is a rule that admits packets, in the syntax of each firewall.
+type opening struct {
+	hook     nftables.ChainHook
+	ufw      string
+	iptables string
+	nft      string
+}
+
+// openingsFor returns the rules that cure the findings, and the ports that they open to everyone, or "". Where clients
+// get in already, the operator's restrictions on them stay.
+func openingsFor(found firewall.Findings, inCluster bool) (all []opening, exposed string) {
+	input := *nftables.ChainHookInput
+	forward := *nftables.ChainHookForward
+
+	fromJails := opening{forward, "route allow in on keel+", "FORWARD -i keel+", `iifname "keel*"`}
+	toJails := opening{forward, "route allow out on keel+", "FORWARD -o keel+", `oifname "keel*"`}
+	toHost := opening{input, "allow in on keel+", "INPUT -i keel+", `iifname "keel*"`}
+
+	if found.Blocked[firewall.ToRelay] {
+		all = append(all, toHost.onlyTo("tcp", driver.RelayPort), toHost.onlyTo("udp", driver.RelayPort))
+	}
+
+	isInboundBlocked, wasProbed := found.Blocked[firewall.Inbound]
+	blocksJails := found.Blocked[firewall.BetweenJails]
+
+	if isInboundBlocked || (blocksJails && (!wasProbed || inCluster)) {
+		return append(all, fromJails, toJails), "all published ports"
+	}
+
+	if blocksJails {
+		all = append(all, fromJails)
+	}
+
+	// A firewall sees the port of the jail.
+	for _, port := range found.Closed {
+		all = append(all, toJails.onlyTo("tcp", port.ContainerPort))
+		exposed = "those ports of any jail that publishes them"
+	}
+
+	return slices.Compact(all), exposed
+}
+
+func (o opening) onlyTo(protocol string, port int) opening {
+	o.ufw += fmt.Sprintf(" to any port %d proto %s", port, protocol)
+	o.iptables += fmt.Sprintf(" -p %s --dport %d", protocol, port)
+	o.nft += fmt.Sprintf(" %s dport %d", protocol, port)
+
+	return o
+}
+
+// ufwDenial matches what ufw makes of an operator's deny or reject.
+var ufwDenial = regexp.MustCompile(`-A ufw-user-(input|forward) .*-j (DROP|REJECT)`)
+
+// ufwCommand puts a rule before those that may deny the same packets, because the first match wins.
+func (o otherFirewalls) ufwCommand(rule string) string {
+	with := func(verb string) string { return "ufw " + strings.Replace(rule, "allow", verb, 1) }
+
+	switch {
+	case !ufwDenial.MatchString(o.rules):
+		return with("allow")
+	case strings.Contains(o.rules, " keel+ "):
+		// ufw prepends no rule for the same packets as an existing one. The first command overwrites that.
+		return with("allow") + "; " + with("delete allow") + "; " + with("prepend allow")
+	default:
+		return with("prepend allow")
+	}
+}
+
+// remedy returns how to open the blocked paths, also after a reboot. The findings must have an effect.
+func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) string {
+	openings, exposed := openingsFor(found, own.Cluster.IsValid())
+	hook := openings[len(openings)-1].hook // it names one chain at a time
 
 	var ufw, iptables, nftRules []string
 
-	hook := *nftables.ChainHookInput
+	for _, rule := range openings {
+		ufw = append(ufw, o.ufwCommand(rule.ufw))
+		iptables = append(iptables, o.iptables+" -I "+rule.iptables+" -j ACCEPT")
 
-	if blocked[firewall.ToRelay] {
-		ufw = []string{fmt.Sprint("ufw allow in on keel+ to any port ", driver.RelayPort)}
-		nftRules = []string{fmt.Sprintf(`iifname "keel*" meta l4proto { tcp, udp } th dport %d accept`, driver.RelayPort)}
-
-		for _, protocol := range []string{"tcp", "udp"} {
-			rule := fmt.Sprintf(" -I INPUT -i keel+ -p %s --dport %d -j ACCEPT", protocol, driver.RelayPort)
-			iptables = append(iptables, o.iptables+rule)
+		if rule.hook == hook {
+			nftRules = append(nftRules, rule.nft+" accept")
 		}
 	}
 
-	if blocksForwarding {
-		hook = *nftables.ChainHookForward
-		ufw = append(ufw, "ufw route allow in on keel+")
-		nftRules = []string{`iifname "keel*" accept`}
-		iptables = append(iptables, o.iptables+" -I FORWARD -i keel+ -j ACCEPT")
-	}
-
-	// If clients get in already, the operator's restrictions on them must stay.
-	isInboundBlocked, wasProbed := blocked[firewall.Inbound]
 	purpose := ""
-
-	if blocksForwarding && (isInboundBlocked || !wasProbed || own.Cluster.IsValid()) {
-		purpose = "to allow them, which opens all published ports to everyone, "
-		ufw = append(ufw, "ufw route allow out on keel+")
-		nftRules = append(nftRules, `oifname "keel*" accept`)
-		iptables = append(iptables, o.iptables+" -I FORWARD -o keel+ -j ACCEPT")
+	if exposed != "" {
+		purpose = "to allow them, which opens " + exposed + " to everyone, "
 	}
 
 	// Any of several firewalls may be the one that blocks.
@@ -170,6 +268,8 @@ func (o otherFirewalls) remedy(blocked firewall.Blocked, own firewall.Config) st
 	isDockers := strings.Contains(o.rules, "-N DOCKER-USER") && len(remedies)+len(chains) > 0
 
 	switch {
+	case o.hasUFW() && ufwDenial.MatchString(o.rules):
+		remedies = append(remedies, "run "+strings.Join(ufw, "; ")+" # this overrides your deny rules for these packets")
 	case o.hasUFW():
 		remedies = append(remedies, "run "+strings.Join(ufw, "; "))
 	case o.iptables != "" && !isDockers:
@@ -242,16 +342,18 @@ COMMIT
 // dockerChange returns the input for iptables-restore that adds or removes the dockerExemption, or "". Once ufw is
 // enabled, the policy is the operator's own, and the exemption would admit the clients that ufw is meant to refuse.
 func (o otherFirewalls) dockerChange() string {
-	isExempt := strings.Contains(o.rules, "-A FORWARD -i keel+ -j KEEL-FORWARD\n-A FORWARD -o keel+ -j ACCEPT\n")
-
 	switch {
-	case isExempt && o.hasUFW():
+	case o.hasDockerExemption() && o.hasUFW():
 		return noDockerExemption
 	case o.needsDockerExemption():
 		return dockerExemption
 	default:
 		return ""
 	}
+}
+
+func (o otherFirewalls) hasDockerExemption() bool {
+	return strings.Contains(o.rules, "-A FORWARD -i keel+ -j KEEL-FORWARD\n-A FORWARD -o keel+ -j ACCEPT\n")
 }
 
 // needsDockerExemption reports whether Docker has set the policy to drop, and nobody has written rules for jails.
@@ -277,10 +379,12 @@ func (n network) passDocker(ctx context.Context) (err error) {
 		return nil
 	}
 
-	_, err = n.run.Run(ctx, command.Cmd{
-		Argv:  []string{others.iptables + "-restore", "-w", "--noflush"},
-		Stdin: []byte(others.dockerChange()),
-	})
+	return others.change(ctx, n.run, others.dockerChange())
+}
+
+// change takes the input for iptables-restore.
+func (o otherFirewalls) change(ctx context.Context, run command.Runner, input string) error {
+	_, err := run.Run(ctx, command.Cmd{Argv: []string{o.iptables + "-restore", "-w", "--noflush"}, Stdin: []byte(input)})
 
 	return err
 }

@@ -1,12 +1,14 @@
 package linux
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
 
 	"github.com/google/nftables"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
@@ -44,14 +46,14 @@ func TestOtherFirewalls_remedy(t *testing.T) {
 	}{
 		{"firewalld", otherFirewalls{chains: table("firewalld")}, "--add-interface=keel0; firewall-cmd --permanent --zone=trusted --add-source=10.78.0.0/16"},
 		{"firewalld and Docker", otherFirewalls{table("firewalld"), "iptables", dockerRules}, "run firewall-cmd"},
-		{"ufw", otherFirewalls{nil, "iptables", dockerRules + "-N ufw-user-input\n"}, "port 7625; ufw route allow in on keel+"},
+		{"ufw", otherFirewalls{nil, "iptables", dockerRules + "-N ufw-user-input\n"}, "port 7625 proto udp; ufw route allow in on keel+"},
 		{"legacy", otherFirewalls{nil, "iptables-legacy", "-P FORWARD DROP\n"}, "iptables-legacy -I FORWARD -o keel+"},
 		{"nftables", otherFirewalls{chains: table("site")}, "chain inet site routed"},
 		{"unknown", otherFirewalls{}, "the interfaces keel*"},
 	}
 	for _, tt := range tests {
 		blocked := firewall.Blocked{firewall.BetweenJails: true, firewall.ToRelay: true}
-		got := tt.others.remedy(blocked, firewall.Config{Cluster: netip.MustParsePrefix("10.78.0.0/16")})
+		got := tt.others.remedy(firewall.Findings{Blocked: blocked}, firewall.Config{Cluster: netip.MustParsePrefix("10.78.0.0/16")})
 
 		if !strings.Contains(got, tt.want) || strings.Contains(got, "if that does not help") {
 			t.Errorf("%s: got %q, want only %q", tt.name, got, tt.want)
@@ -67,7 +69,7 @@ func TestOtherFirewalls_keepTheRestrictionsOfUFW(t *testing.T) {
 	}
 
 	blocked := firewall.Blocked{firewall.BetweenJails: true, firewall.Inbound: false}
-	if got := others.remedy(blocked, firewall.Config{}); got != "run ufw route allow in on keel+" {
+	if got := others.remedy(firewall.Findings{Blocked: blocked}, firewall.Config{}); got != "run ufw route allow in on keel+" {
 		t.Errorf("the remedy for a host whose clients get in is %q", got)
 	}
 }
@@ -83,11 +85,41 @@ func TestEffectOf_isQuietAboutIntendedRules(t *testing.T) {
 		{"a lone jail", firewall.Blocked{firewall.BetweenJails: true, firewall.Outbound: false}, 1, true},
 		{"two jails", firewall.Blocked{firewall.BetweenJails: true, firewall.Outbound: false}, 2, false},
 		{"no default route", firewall.Blocked{firewall.BetweenJails: true}, 1, false},
-		{"published ports", firewall.Blocked{firewall.Inbound: true}, 1, false},
 	}
 	for _, tt := range tests {
-		if got := effectOf(tt.blocked, tt.jails); (got == "") != tt.wantQuiet {
+		if got := effectOf(firewall.Findings{Blocked: tt.blocked}, tt.jails); (got == "") != tt.wantQuiet {
 			t.Errorf("%s: got %q", tt.name, got)
 		}
+	}
+}
+
+func TestOtherFirewalls_openOnlyTheClosedPort(t *testing.T) {
+	found := firewall.Findings{Closed: []apijail.Port{{HostPort: 8443, ContainerPort: 443}}}
+
+	if got := effectOf(found, 1); !strings.Contains(got, "to port 8443 ") {
+		t.Errorf("the effect is %q", got)
+	}
+
+	for rules, want := range map[string]string{
+		"-A ufw-user-limit -j REJECT":          "run ufw route allow out on keel+ to any port 443 proto tcp",
+		"-A ufw-user-forward -j DROP":          "run ufw route prepend allow out on keel+ to any port 443 proto tcp #",
+		"-A ufw-user-forward -o keel+ -j DROP": "; ufw route delete allow out on keel+ to any port 443 proto tcp; ufw route prepend",
+	} {
+		others := otherFirewalls{iptables: "iptables", rules: "-N ufw-user-forward\n" + rules}
+
+		if got := others.remedy(found, firewall.Config{}); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q", rules, got)
+		}
+	}
+}
+
+func TestClientsIn(t *testing.T) {
+	const rules = `-A f2b-sshd -s 203.0.113.66/32 -j REJECT --reject-with icmp-port-unreachable
+-A ufw-user-forward -s 198.51.100.7/32 -j ACCEPT
+ip saddr != { 203.0.113.0/28, 198.51.100.7 } drop
+ip daddr 224.0.0.251 accept comment "1.2.3.999"`
+
+	if got := fmt.Sprint(clientsIn(rules)); got != "[198.51.100.7 203.0.113.1]" {
+		t.Errorf("got %s", got)
 	}
 }

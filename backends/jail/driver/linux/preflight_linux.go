@@ -3,13 +3,13 @@ package linux
 import (
 	"context"
 	"debug/elf"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
-	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
@@ -126,23 +126,32 @@ func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err
 		return "", err
 	}
 
-	own := firewall.New(RunDir)
+	run := command.Exec{}
+	own := newFirewall(RunDir, run)
+	others := readOtherFirewalls(ctx, run)
 
-	blocked, err := own.Preflight(ctx, subnet)
-	if err != nil {
-		return "", err
-	}
-
-	config, err := own.Config()
-	effect := effectOf(blocked, len(config.Policy.Jails))
-	if err != nil || effect == "" {
-		return "", err
-	}
-
-	others := readOtherFirewalls(ctx, command.Exec{})
+	// The agent will exempt its jails from Docker's policy, which would hide a second firewall from the probes.
 	if others.needsDockerExemption() {
-		return "", nil // the agent adds that, and then probes again
+		if err := others.change(ctx, run, dockerExemption); err != nil {
+			return "", err
+		}
 	}
 
-	return effect + ": " + others.remedy(blocked, config), nil
+	found, probeErr := own.Preflight(ctx, subnet)
+	config, err := own.Config()
+
+	// An exemption that no agent uses is from this run, or from one that was killed.
+	isExempt := others.needsDockerExemption() || others.hasDockerExemption()
+	if isExempt && err == nil && len(config.Bridges) == 0 {
+		const noChain = "*filter\n-F KEEL-FORWARD\n-X KEEL-FORWARD\nCOMMIT\n"
+
+		err = others.change(context.WithoutCancel(ctx), run, noDockerExemption+noChain)
+	}
+
+	effect := effectOf(found, len(config.Policy.Jails))
+	if err := errors.Join(probeErr, err); err != nil || effect == "" {
+		return "", err
+	}
+
+	return effect + ": " + others.remedy(found, config), nil
 }

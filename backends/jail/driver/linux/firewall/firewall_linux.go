@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"reflect"
@@ -62,7 +63,9 @@ type record struct {
 
 	Uplinks []uplink    `json:"uplinks,omitempty"`
 	Digests nft.Digests `json:"digests,omitempty"`
-	Visitor visitor     `json:"visitor,omitzero"`
+
+	// Clients has a client that gets through to a port of the host, where a stranger does not.
+	Clients map[int]netip.Addr `json:"clients,omitempty"`
 }
 
 func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
@@ -70,6 +73,9 @@ func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSi
 // A Firewall maintains Keel's nftables table. It sends the kernel only the rules that have changed. It is safe for
 // concurrent use, also with one of another process.
 type Firewall struct {
+	// NamedClients returns addresses that other firewalls may admit. It is optional, and must be set before the first use.
+	NamedClients func(context.Context) []netip.Addr
+
 	path string
 
 	mu       sync.Mutex
@@ -80,10 +86,14 @@ type Firewall struct {
 	table    *nft.Table  // made from saved; nil if it was not needed yet
 	verified uint32      // a generation of nftables in which the kernel had that table, or 0
 	probes   probeCache
+
+	lastProbe uint32 // it starts at random, because another process may probe too
 }
 
 // New returns a Firewall that keeps its state in dir. It does no I/O. dir is private, and disappears at a reboot.
-func New(dir string) *Firewall { return &Firewall{path: dir + "/firewall.json"} }
+func New(dir string) *Firewall {
+	return &Firewall{path: dir + "/firewall.json", lastProbe: rand.Uint32()}
+}
 
 // Config returns the Config of the last Update. Do not modify it.
 func (f *Firewall) Config() (Config, error) {
@@ -129,8 +139,8 @@ type Status struct {
 	Intact   bool // the Config is in effect
 	Refusals isolation.Refusals
 
-	// Blocked has what the other firewalls of the host do to probes, unless ProbeErr says why that is unknown.
-	Blocked  Blocked
+	// The Findings are unknown if there is a ProbeErr.
+	Findings
 	ProbeErr error
 	Probed   time.Time // when the probes were sent
 }
@@ -152,7 +162,7 @@ func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 		status.Refusals = f.refusals()
 
 		if status.Intact {
-			status.Blocked, status.ProbeErr = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
+			status.Findings, status.ProbeErr = f.probeAll(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
 			status.Probed = f.probes.probed
 		}
 

@@ -10,6 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
 const (
@@ -28,10 +30,13 @@ type probe struct {
 	from    netip.Addr
 	to      netip.AddrPort
 	ingress int // the index of the interface
+
+	published apijail.Port // for the path Inbound
+	passed    bool         // set once it is sent
 }
 
-// inject sends a probe out of a bridge, from where a temporary tc filter redirects it to its interface.
-func (p probe) inject(socket, bridge int) error {
+// inject sends probes out of a bridge, from where a temporary tc filter redirects them to the interface ingress.
+func inject(probes []probe, socket, bridge, ingress int) error {
 	const (
 		priority     = 0x6b65 // after the BridgeFilter
 		senderFromIP = sourceMAC - ipHeader
@@ -40,7 +45,7 @@ func (p probe) inject(socket, bridge int) error {
 	place := netlink.FilterAttrs{LinkIndex: bridge, Parent: netlink.HANDLE_MIN_EGRESS, Priority: priority, Protocol: unix.ETH_P_IP}
 	remove := func() { _ = netlink.FilterDel(&netlink.U32{FilterAttrs: place}) } // it only matches probes
 
-	redirect := netlink.NewMirredAction(p.ingress)
+	redirect := netlink.NewMirredAction(ingress)
 	redirect.MirredAction = netlink.TCA_INGRESS_REDIR
 
 	isProbe := netlink.TcU32Key{Off: senderFromIP, Val: binary.BigEndian.Uint32([]byte(probeMAC)), Mask: 1<<32 - 1}
@@ -57,12 +62,16 @@ func (p probe) inject(socket, bridge int) error {
 		return fmt.Errorf("add a tc filter, which needs the kernel modules cls_u32 and act_mirred: %w", err)
 	}
 
-	err = unix.Sendto(socket, p.frame(), 0, &unix.SockaddrLinklayer{Ifindex: bridge, Protocol: nl.Swap16(unix.ETH_P_IP)})
-	if errors.Is(err, unix.ENOBUFS) {
-		return nil // the interface has lost its carrier, so the probe does not enter and proves nothing
+	for _, p := range probes {
+		err := unix.Sendto(socket, p.frame(), 0, &unix.SockaddrLinklayer{Ifindex: bridge, Protocol: nl.Swap16(unix.ETH_P_IP)})
+
+		// With ENOBUFS the interface has lost its carrier, so the probe does not enter and proves nothing.
+		if err != nil && !errors.Is(err, unix.ENOBUFS) {
+			return err
+		}
 	}
 
-	return err
+	return nil
 }
 
 // frame returns an Ethernet frame with the headers of RFC 791 and RFC 9293.

@@ -20,25 +20,25 @@ const temporaryGroup = 0x6b656570
 
 // Preflight probes the paths of a host's jails. If there are no jails, it sets up just enough to probe the paths that
 // jails in the subnet would have, and removes that again. After a kill, the next call removes it.
-func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (blocked Blocked, err error) {
+func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (found Findings, err error) {
 	err = f.locked(ctx, func(loaded bool) (err error) {
 		removeTemporaryPort()
 
 		if loaded {
-			blocked, err = f.blockedPaths(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
+			found, err = f.probeAll(ctx, time.Now()) //nolint:forbidigo // the kernel's sets follow the real clock
 		}
 
-		if len(blocked) == 0 && err == nil {
-			blocked, err = f.probeWithoutJails(ctx, apijail.Gateway(subnet), loaded)
+		if len(found.Blocked) == 0 && err == nil {
+			found.Blocked, err = f.probeWithoutJails(ctx, apijail.Gateway(subnet), loaded)
 		}
 
 		return err
 	})
-	if err == nil && len(blocked) == 0 {
+	if err == nil && len(found.Blocked) == 0 {
 		err = errors.New("no test packet has entered the host: look for a tc filter or a routing rule that diverts them")
 	}
 
-	return blocked, err
+	return found, err
 }
 
 func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, loaded bool) (_ Blocked, err error) {
@@ -96,7 +96,10 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 
 	defer func() { err = errors.Join(err, netlink.RouteDel(route)) }()
 
-	return f.probeSubnet(ctx, table, gateway)
+	found := Findings{Blocked: Blocked{}}
+	err = f.probeSubnet(ctx, table, gateway, &found)
+
+	return found.Blocked, err
 }
 
 // isDefault reports whether a route leads where the default route does, or like it nowhere.

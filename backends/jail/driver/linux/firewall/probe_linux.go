@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -17,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -28,13 +27,21 @@ type Path int
 const (
 	BetweenJails Path = iota
 	Outbound          // from a jail along the default route
-	Inbound           // from the default route to a published TCP port
+	Inbound           // from the default route to the published TCP ports
 	ToRelay           // from a jail to the DNS and the virtual IPs of a cluster
 )
 
 // Blocked is true for each path on which the host has dropped all probes, and false if one has passed. It lacks the
 // paths that were not probed, such as Outbound on a host without a default route.
 type Blocked map[Path]bool
+
+// Findings say what the other firewalls of a host do to probes.
+type Findings struct {
+	Blocked Blocked
+
+	// Closed has the published TCP ports that no known client gets through to.
+	Closed []apijail.Port
+}
 
 const (
 	// These sets have the source ports of the probes that have entered the host, and that have passed all firewalls.
@@ -100,111 +107,81 @@ func (b builder) addProbes() {
 
 // A probeCache has the last result, so that an unchanged host is not probed at every listing.
 type probeCache struct {
-	blocked    Blocked
+	Findings
+
 	generation uint32
 	probed     time.Time
 }
 
-// blockedPaths needs the table to be loaded.
-func (f *Firewall) blockedPaths(ctx context.Context, now time.Time) (Blocked, error) {
+// probeAll needs the table to be loaded.
+func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error) {
 	last := f.probes
 
 	isCurrent := last.generation == f.verified && now.Sub(last.probed) < probeInterval
-	if isCurrent && len(last.blocked) > 0 {
-		return last.blocked, nil
+	if isCurrent && len(last.Blocked) > 0 {
+		return last.Findings, nil
 	}
 
-	blocked := Blocked{}
+	found := Findings{Blocked: Blocked{}}
 
 	for _, gateway := range f.saved.Config.gateways() {
-		ofSubnet, err := f.probeSubnet(ctx, f.table, gateway)
-		if err != nil {
-			return nil, err
-		}
-
-		for path, isBlocked := range ofSubnet {
-			blocked[path] = blocked[path] || isBlocked
+		if err := f.probeSubnet(ctx, f.table, gateway, &found); err != nil {
+			return Findings{}, err
 		}
 	}
 
-	f.probes = probeCache{blocked: blocked, generation: f.verified, probed: now}
+	f.probes = probeCache{Findings: found, generation: f.verified, probed: now}
 
-	return blocked, nil
+	return found, nil
 }
 
-// probeSubnet probes the paths of the jails behind a gateway. It returns nil if no jail is attached there.
-func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix) (Blocked, error) {
+// probeSubnet adds the findings for the jails behind a gateway. There are none if no jail is attached there.
+func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix, found *Findings) error {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
 	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
-		return nil, nil //nolint:nilerr // there is no route
+		return nil //nolint:nilerr // there is no route
 	}
 
 	config := f.saved.Config
 	bridge := link.Attrs().Index
-	probes := slices.Concat(config.probesFromJails(gateway, bridge), config.probesFrom(visitor{Address: stranger()}, gateway))
+	probes := slices.Concat(config.probesFromJails(gateway, bridge), probesFrom(stranger(), config.portsIn(gateway)...))
 
-	blocked, err := f.send(ctx, table, bridge, probes)
-	if err != nil || !blocked[Inbound] {
-		return blocked, err
+	entered, err := f.send(ctx, table, bridge, probes)
+	if err != nil {
+		return err
 	}
 
-	isAdmitted, err := f.admitsAVisitor(ctx, table, bridge, gateway)
-	blocked[Inbound] = !isAdmitted
+	search := clientSearch{firewall: f, bridge: bridge}
+	open := 0
 
-	return blocked, err
+	for _, p := range entered {
+		switch {
+		case p.path != Inbound:
+			found.Blocked[p.path] = found.Blocked[p.path] || !p.passed
+		case p.passed:
+			open++
+		default:
+			search.closed = append(search.closed, p.published)
+		}
+	}
+
+	if probed := open + len(search.closed); probed > 0 {
+		err = search.run(ctx)
+		found.Closed = append(found.Closed, search.closed...)
+		found.Blocked[Inbound] = found.Blocked[Inbound] || len(search.closed) == probed
+	}
+
+	return err
 }
 
 func hasCarrier(link netlink.Link) bool { return link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }
 
-// A visitor is another machine that has connected to a published port.
-type visitor struct {
-	Address netip.Addr `json:"address"`
-	Port    int        `json:"port"` // in the jail; 0 stands for all published ports
-}
-
-// admitsAVisitor repeats a few recent connections as probes, because a firewall may admit only some clients on purpose,
-// such as an office or a CDN. It remembers the visitor that gets through, who may not come again for days.
-func (f *Firewall) admitsAVisitor(ctx context.Context, table *nft.Table, bridge int, gateway netip.Prefix) (bool, error) {
-	const maxVisitors = 4
-
-	recent, err := table.Elements(f.conn.Conn, visitorSet)
-	if err != nil {
-		return false, err
-	}
-
-	visitors := []visitor{f.saved.Visitor}
-	for _, e := range recent[:min(len(recent), maxVisitors)] {
-		visitors = append(visitors, visitor{netip.AddrFrom4([4]byte(e.Key)), int(binary.BigEndian.Uint16(e.Key[4:]))})
-	}
-
-	for _, v := range visitors {
-		blocked, err := f.send(ctx, table, bridge, f.saved.Config.probesFrom(v, gateway))
-		if err != nil {
-			return false, err
-		}
-
-		if isBlocked, wasProbed := blocked[Inbound]; !wasProbed || isBlocked {
-			continue
-		}
-
-		if v == f.saved.Visitor {
-			return true, nil
-		}
-
-		next := f.saved
-		next.Visitor = v
-
-		return true, f.save(ctx, next)
-	}
-
-	return false, nil
-}
-
-// send injects probes through a bridge, and reads from the table what has become of them.
-func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probes []probe) (Blocked, error) {
-	first := 1024 + rand.N[uint16](60000)
+// send injects probes through a bridge, and returns those that have entered the host, with their results.
+func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probes []probe) (entered []probe, _ error) {
+	// The sets still have the IDs of the last two seconds.
 	for i := range probes {
-		probes[i].id = first + uint16(i)
+		f.lastProbe++
+		probes[i].id = uint16(1024 + f.lastProbe%60000)
 	}
 
 	err := injectAll(probes, bridge)
@@ -212,30 +189,30 @@ func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probe
 		return nil, err
 	}
 
-	var blocked Blocked
-
 	// The kernel has usually handled a probe when it is sent, but may leave that to another CPU.
 	err = wait.Poll{Interval: 5 * time.Millisecond, Timeout: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		entered, enteredErr := table.Elements(f.conn.Conn, enteredSet)
-		passed, passedErr := table.Elements(f.conn.Conn, passedSet)
+		atEntry, entryErr := table.Elements(f.conn.Conn, enteredSet)
+		atExit, exitErr := table.Elements(f.conn.Conn, passedSet)
 
-		blocked = Blocked{}
+		entered = nil
+		allPassed := true
 
 		for _, p := range probes {
-			if isBlocked, isKnown := blocked[p.path]; p.isIn(entered) && (isBlocked || !isKnown) {
-				blocked[p.path] = !p.isIn(passed)
+			p.passed = p.isIn(atExit)
+			allPassed = allPassed && p.passed
+
+			if p.passed || p.isIn(atEntry) {
+				entered = append(entered, p)
 			}
 		}
 
-		isPending := func(p probe) bool { return !p.isIn(entered) || blocked[p.path] }
-
-		return !slices.ContainsFunc(probes, isPending), errors.Join(enteredErr, passedErr)
+		return allPassed, errors.Join(entryErr, exitErr)
 	})
 	if errors.Is(err, wait.ErrTimeout) {
 		err = nil
 	}
 
-	return blocked, err
+	return entered, err
 }
 
 func (p probe) isIn(set []nftables.SetElement) bool {
@@ -281,28 +258,34 @@ func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) 
 	return all
 }
 
-// probesFrom returns the probes from a visitor to the published TCP ports of a subnet. It returns none if the host has no
-// route to the visitor.
-func (c Config) probesFrom(v visitor, gateway netip.Prefix) (all []probe) {
-	const maxProbes = 16
+// portsIn returns the public TCP ports of a subnet, or the lowest of very many.
+func (c Config) portsIn(gateway netip.Prefix) (all []apijail.Port) {
+	const maxPorts = 64
 
-	uplink := routeTo(v.Address)
-
-	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())
-	if !hasRoute {
-		return nil
+	for _, target := range c.Targets {
+		for _, port := range target.Ports {
+			if gateway.Contains(target.Address.Addr()) && port.Network() == "tcp" && !port.OnLoopback() {
+				all = append(all, port)
+			}
+		}
 	}
 
-	for _, link := range slices.Sorted(maps.Keys(c.Targets)) {
-		for _, port := range c.Targets[link].Ports {
-			isPublic := port.HostIP == "" || port.Address() == public || port.Address() == netip.IPv4Unspecified()
-			isInSubnet := gateway.Contains(c.Targets[link].Address.Addr())
-			isVisited := port.Network() == "tcp" && (v.Port == 0 || v.Port == port.ContainerPort)
+	slices.SortFunc(all, func(a, b apijail.Port) int { return a.HostPort - b.HostPort })
 
-			if isPublic && isInSubnet && isVisited && len(all) < maxProbes {
-				to := netip.AddrPortFrom(public, uint16(port.HostPort))
-				all = append(all, probe{path: Inbound, ingress: uplink.LinkIndex, from: v.Address, to: to})
-			}
+	return all[:min(len(all), maxPorts)]
+}
+
+// probesFrom returns the probes from a client to the ports that are published on the address that faces it.
+func probesFrom(client netip.Addr, ports ...apijail.Port) (all []probe) {
+	uplink := routeTo(client)
+	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())
+
+	for _, port := range ports {
+		isPublic := port.HostIP == "" || port.Address() == public || port.Address() == netip.IPv4Unspecified()
+
+		if hasRoute && isPublic {
+			to := netip.AddrPortFrom(public, uint16(port.HostPort))
+			all = append(all, probe{path: Inbound, ingress: uplink.LinkIndex, from: client, to: to, published: port})
 		}
 	}
 
@@ -322,8 +305,13 @@ func injectAll(probes []probe, bridge int) error {
 		return fmt.Errorf("mark a probe: %w", err)
 	}
 
+	byIngress := map[int][]probe{}
 	for _, p := range probes {
-		if err := p.inject(socket, bridge); err != nil {
+		byIngress[p.ingress] = append(byIngress[p.ingress], p)
+	}
+
+	for ingress, group := range byIngress {
+		if err := inject(group, socket, bridge, ingress); err != nil {
 			return err
 		}
 	}

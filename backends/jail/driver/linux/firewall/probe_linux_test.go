@@ -1,9 +1,11 @@
 package firewall
 
 import (
+	"context"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
@@ -113,6 +115,56 @@ func TestProbes_acceptAFirewallThatAdmitsSomeClients(t *testing.T) {
 	}
 }
 
+func TestProbes_findEachClosedPort(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	host.publish(host.jail("web", app("shop")), "", 8080)
+	host.publish(host.jail("admin", app("shop")), "", 8081)
+
+	searches := 0
+
+	host.firewall.NamedClients = func(context.Context) (all []netip.Addr) {
+		searches++
+
+		for address := range strings.FieldsSeq("10.78.1.9 172.17.0.1 198.51.100.7") {
+			all = append(all, netip.MustParseAddr(address))
+		}
+
+		return all
+	}
+
+	const toAdmin = "meta l4proto tcp ct original proto-dst 8081 "
+
+	for rules, want := range map[string][]int{
+		"accept":         nil,
+		toAdmin + "drop": {8081},
+
+		toAdmin + "ip saddr != 198.51.100.7 drop":             nil,
+		toAdmin + "ip saddr 198.51.100.7 accept; drop":        {8080},
+		"ip saddr { 10.0.0.0/8, 172.16.0.0/12 } accept; drop": {8080, 8081},
+	} {
+		host.setOtherFirewall(rules)
+		status := host.status()
+
+		var closed []int
+		for _, port := range status.Closed {
+			closed = append(closed, port.HostPort)
+		}
+
+		if !cmp.Equal(closed, want) || status.Blocked[Inbound] != (len(want) == 2) || status.ProbeErr != nil {
+			t.Errorf("%s: got %v, %v", rules, status.Findings, status.ProbeErr)
+		}
+
+		searches = 0
+		host.firewall.probes.probed = time.Time{}
+
+		if again := host.status(); !cmp.Equal(again.Findings, status.Findings) || searches > 0 {
+			t.Errorf("%s: the next round has found %v, with %d searches", rules, again.Findings, searches)
+		}
+	}
+}
+
 func TestProbes_noticeAFirewallThatOnlyAllowsTheWeb(t *testing.T) {
 	t.Parallel()
 
@@ -165,7 +217,11 @@ func TestPreflight_leavesAHostWithoutJailsAsItWas(t *testing.T) {
 
 	preflight := func(subnet string) (blocked Blocked, err error) {
 		host.do(func() error {
-			blocked, err = own.Preflight(t.Context(), netip.MustParsePrefix(subnet))
+			var found Findings
+
+			found, err = own.Preflight(t.Context(), netip.MustParsePrefix(subnet))
+			blocked = found.Blocked
+
 			return nil
 		})
 
@@ -222,9 +278,9 @@ func TestPreflight_worksOnABridgeWhoseJailsAreGone(t *testing.T) {
 	}
 
 	host.do(func() error {
-		blocked, err := host.firewall.Preflight(t.Context(), host.gateway.Masked())
-		if !blocked[BetweenJails] {
-			t.Errorf("got %v", blocked)
+		found, err := host.firewall.Preflight(t.Context(), host.gateway.Masked())
+		if !found.Blocked[BetweenJails] {
+			t.Errorf("got %v", found)
 		}
 
 		return err

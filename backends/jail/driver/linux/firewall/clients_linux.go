@@ -1,0 +1,117 @@
+package firewall
+
+import (
+	"context"
+	"encoding/binary"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// maxClients limits how many clients of one kind are tried on a port.
+const maxClients = 8
+
+// A clientSearch looks for clients that get through to the ports that are closed to a stranger. A firewall may admit
+// only some on purpose, such as an office or a CDN.
+type clientSearch struct {
+	firewall *Firewall
+	bridge   int
+	closed   []apijail.Port // those for which it has found none
+}
+
+func (s *clientSearch) run(ctx context.Context) error {
+	if len(s.closed) == 0 {
+		return nil
+	}
+
+	probes, err := s.fromVisitors()
+	if err != nil {
+		return err
+	}
+
+	if err := s.try(ctx, probes); err != nil {
+		return err
+	}
+
+	return s.try(ctx, s.fromNamedClients(ctx))
+}
+
+// fromVisitors repeats the connections that have got through before.
+func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
+	f := s.firewall
+	recent, err := f.table.Elements(f.conn.Conn, visitorSet)
+
+	for _, port := range s.closed {
+		ofPort := probesFrom(f.saved.Clients[port.HostPort], port)
+
+		for _, visit := range recent {
+			if int(binary.BigEndian.Uint16(visit.Key[4:])) == port.ContainerPort && len(ofPort) < maxClients {
+				ofPort = append(ofPort, probesFrom(netip.AddrFrom4([4]byte(visit.Key)), port)...)
+			}
+		}
+
+		probes = append(probes, ofPort...)
+	}
+
+	return probes, err
+}
+
+// fromNamedClients tries the addresses in the other firewalls' rules. It does so only after a change, because a firewall
+// may log each refusal under that address.
+func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
+	f := s.firewall
+
+	isNews := func(port apijail.Port) bool {
+		return f.probes.generation != f.verified || !slices.Contains(f.probes.Closed, port)
+	}
+
+	if f.NamedClients == nil || !slices.ContainsFunc(s.closed, isNews) {
+		return nil
+	}
+
+	for _, client := range f.NamedClients(ctx) {
+		if len(probes) < maxClients*len(s.closed) && f.saved.Config.isOutside(client) {
+			probes = append(probes, probesFrom(client, s.closed...)...)
+		}
+	}
+
+	return probes
+}
+
+// isOutside reports whether an address is on the internet, or on the host's LAN. A rule for another one is more likely
+// about containers than about clients.
+func (c Config) isOutside(address netip.Addr) bool {
+	route := routeTo(address)
+	isBehindUplink := route.Type == unix.RTN_UNICAST && route.LinkIndex == routeTo(stranger()).LinkIndex
+	isOnLAN := route.Gw == nil
+
+	return isBehindUplink && !c.Cluster.Contains(address) && (isOnLAN || !address.IsPrivate())
+}
+
+// try remembers the first client that gets through to each port, because a visitor may not come again for days.
+func (s *clientSearch) try(ctx context.Context, probes []probe) error {
+	f := s.firewall
+
+	next := f.saved
+	next.Clients = map[int]netip.Addr{}
+	maps.Copy(next.Clients, f.saved.Clients)
+
+	entered, err := f.send(ctx, f.table, s.bridge, probes)
+
+	for _, p := range entered {
+		if i := slices.Index(s.closed, p.published); p.passed && i >= 0 {
+			s.closed = slices.Delete(s.closed, i, i+1)
+			next.Clients[p.published.HostPort] = p.from
+		}
+	}
+
+	if err != nil || maps.Equal(next.Clients, f.saved.Clients) {
+		return err
+	}
+
+	return f.save(ctx, next)
+}
