@@ -1,35 +1,24 @@
 // Package primary elects the primary copy of a volume, the only one on which jails may start. Several nodes can have a
 // copy, for example after a move or after a lost node has returned. Its functions are pure.
 //
-// Nothing else makes that decision. A node only remembers the result, and a backup repository has no say. The first row
-// that applies decides:
-//
-//	record       evidence                                              result
-//	any          a copy is Pending and unrecorded, or its node revoked that copy is left out
-//	Unconfirmed  a node has not reported, and is not lost              wait
-//	Unconfirmed  each copy knows a Newer one, or is behind the record  missing
-//	Unconfirmed  several copies are at the highest epoch of their ID   split brain
-//	Unconfirmed  the newest is doubtful: see objectionTo               split brain
-//	Unconfirmed  one copy is the newest                                record it, and go on
-//	trusted      another copy has at least the recorded epoch          split brain
-//	trusted      the recorded node is lost, or has no copy             unchanged
-//	trusted      the recorded node reports a Problem                   blocked
-//	trusted      its copy is not the recorded one                      missing
-//	trusted      its copy is Fenced by an unknown move                 split brain
-//	trusted      anything else                                         it is the primary
-//
-// A record is Unconfirmed after the control plane was restored from a backup. No result stops a jail. An operator ends a
+// The table in rules.go makes that decision. A node only reports facts about its copy, which [jailapi.VolumeCopy]
+// describes, and remembers the result. A backup repository has no say. No result stops a jail, and an operator ends a
 // split brain with keel volume promote.
+//
+// Besides IDs and epochs, an election reads four independent facts. SplitBrain and BlockReason are its result.
+//
+//	fact         of      set by                                cleared by
+//	Pending      copy    the move or restore that creates it   an assignment with its identity, or a promotion
+//	Fenced       copy    a move, while it keeps jails off      the end of that move, or a promotion
+//	Newer        copy    an assignment with a higher epoch     a promotion or a restore
+//	Unconfirmed  record  a store that may lack some history    the election, a promotion or a restore
 package primary
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
@@ -76,11 +65,7 @@ func (e Evidence) Elect(volume string) state.VolumeRecord {
 		}
 	}
 
-	if c.record.Unconfirmed {
-		return c.confirm()
-	}
-
-	return c.check()
+	return c.decide()
 }
 
 // An election finds the primary of one volume.
@@ -92,122 +77,32 @@ type election struct {
 	copies []jailapi.NodeCopy
 }
 
-func (e election) verdict(splitBrain bool, blockReason string) state.VolumeRecord {
-	const maxLength = 1000
-
-	e.record.SplitBrain = splitBrain
-	e.record.BlockReason = document.Cut(blockReason, maxLength)
-
-	return e.record
-}
-
-func (e election) splitBrain(format string, args ...any) state.VolumeRecord {
-	var uses []string
-	for _, c := range e.copies {
-		uses = append(uses, c.UseText())
-	}
-
-	return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s (%s): compare them with keel volume copies %[1]s, "+
-		"and run keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies",
-		e.volume, fmt.Sprintf(format, args...), strings.Join(uses, "; ")))
-}
-
-func (e election) missing() state.VolumeRecord {
-	return e.verdict(false, fmt.Sprintf("no node reports the newest copy of volume %s: bring back the node or the disk that has it, "+
-		"which loses nothing; or go back to its last backup with keel volume restore %[1]s; see keel volume copies %[1]s", e.volume))
-}
-
-// check compares the copies with a record that is trusted.
-func (e election) check() state.VolumeRecord {
-	home := e.state.Nodes[e.record.Node]
-
-	// A new leader must not forget a split brain before it has heard the reason again.
-	if home == nil || (e.record.SplitBrain && e.unreachable != "") {
-		return e.record
-	}
-
-	index := slices.IndexFunc(e.copies, func(c jailapi.NodeCopy) bool { return c.Node == home.Name })
-	if index >= 0 && e.record.ID == "" && e.copies[index].Epoch >= e.record.Epoch {
-		e.record.VolumeIdentity = e.copies[index].VolumeIdentity
-	}
-
-	for _, other := range e.copies {
-		if e.conflicts(other) {
-			return e.splitBrain("the primary on %s has epoch %d, and the copy on %s has epoch %d",
-				home.Name, e.record.Epoch, other.Node, other.Epoch)
+func (e election) decide() state.VolumeRecord {
+	for _, row := range rules() {
+		if row.unconfirmed == e.record.Unconfirmed && row.applies(e) {
+			return row.result(e)
 		}
 	}
 
-	switch {
-	case !home.HasInventory() && !e.record.SplitBrain:
-		return e.record
-	case index < 0 || home.Fenced():
-		return e.verdict(false, "") // the node itself refuses to start without it
-	}
-
-	own := e.copies[index]
-	move := e.state.LastMove(e.volume)
-
-	switch {
-	case own.Problem != "":
-		return e.verdict(false, "node "+home.Name+": "+own.Problem)
-	case own.ID != e.record.ID, own.ID != "" && own.Epoch != e.record.Epoch:
-		return e.missing()
-	case own.Fenced && (move == nil || move.Ended()):
-		return e.splitBrain("its copy on %s is part of a move that this store does not know", home.Name)
-	default:
-		return e.verdict(false, "")
-	}
+	return e.record // each half of the table ends with a row that always applies
 }
 
-func (e election) conflicts(other jailapi.NodeCopy) bool {
-	node := e.state.Nodes[other.Node]
-	awaitsApproval := node.Status == clusterapi.AwaitingApproval
+// home returns the recorded node, or nil.
+func (e election) home() *state.Node { return e.state.Nodes[e.record.Node] }
 
-	switch {
-	case e.record.ID == "", node.Lost && !awaitsApproval:
-		return false
-	case other.ID != e.record.ID:
-		// It may be a local volume, but an unapproved node may also know of a new start.
-		return awaitsApproval && other.Cluster && other.Newer == 0 && other.Epoch >= e.record.Epoch
-	case other.Node == e.record.Node:
-		return other.Epoch > e.record.Epoch
-	default:
-		return other.Epoch >= e.record.Epoch
+// homeCopy returns the copy on the recorded node, or the zero value.
+func (e election) homeCopy() jailapi.NodeCopy {
+	for _, c := range e.copies {
+		if c.Node == e.record.Node {
+			return c
+		}
 	}
+
+	return jailapi.NodeCopy{}
 }
 
-// confirm finds the copy that has been in use since the record was written.
-func (e election) confirm() state.VolumeRecord {
-	if e.unreachable != "" {
-		return e.verdict(true, fmt.Sprintf("node %s has not reported its volumes, and may have the newest copy of %s: wait for it, "+
-			"or discard what only it has with keel cluster declare-lost %[1]s", e.unreachable, e.volume))
-	}
-
-	current := e.withoutReplaced()
-
-	switch {
-	case len(e.copies) == 0 && e.record.ID == "":
-		e.record.Unconfirmed = false
-		return e.verdict(false, "")
-	case len(current) == 0:
-		return e.missing()
-	case len(current) > 1:
-		return e.splitBrain("%s has %s, and %s has %s", current[0].Node, current[0].Text(), current[1].Node, current[1].Text())
-	}
-
-	newest := current[0]
-	if objection := e.objectionTo(newest); objection != "" {
-		return e.splitBrain("%s has the highest epoch, but %s", newest.Node, objection)
-	}
-
-	e.record = e.record.At(newest.Node, newest.VolumeIdentity)
-
-	return e.check()
-}
-
-// withoutReplaced returns the copies that are at the highest known epoch of their ID.
-func (e election) withoutReplaced() []jailapi.NodeCopy {
+// candidates returns the copies that are at the highest known epoch of their ID.
+func (e election) candidates() []jailapi.NodeCopy {
 	highest := map[string]uint64{}
 
 	for _, c := range e.copies {
@@ -221,46 +116,11 @@ func (e election) withoutReplaced() []jailapi.NodeCopy {
 	return slices.DeleteFunc(slices.Clone(e.copies), func(c jailapi.NodeCopy) bool { return c.Epoch < highest[c.ID] })
 }
 
-// objectionTo returns why a copy should not take over without an operator, or "". Any node can claim an epoch, and
-// would get the Secrets of the volume's jails.
-func (e election) objectionTo(newest jailapi.NodeCopy) string {
-	node := e.state.Nodes[newest.Node]
-	awaitsApproval := node.Status == clusterapi.AwaitingApproval
+// candidate returns the only one, and its node.
+func (e election) candidate() (jailapi.NodeCopy, *state.Node) {
+	only := e.candidates()[0]
 
-	used := slices.IndexFunc(e.copies, func(c jailapi.NodeCopy) bool { return c.InUse })
-	isAnother := e.record.ID != "" && newest.ID != e.record.ID
-
-	switch {
-	case used >= 0 && !newest.InUse:
-		return "the copy on " + e.copies[used].Node + " is the one in use"
-	case isAnother && (!awaitsApproval || !newest.InUse):
-		return "its ID is not the recorded one"
-	case e.lost != "" && e.wasFenced(node):
-		return "it has missed changes, and the lost node " + e.lost + " may have taken over"
-	case newest.Node == e.record.Node:
-		return ""
-	case !node.Restored:
-		return "the restored store did not expect news from that node"
-	}
-
-	for _, jail := range e.state.UsersOf([]string{e.volume}) {
-		if !node.Labels.Match(jail.Document.Spec.NodeSelector) {
-			return "it does not match the nodeSelector of jail " + jail.Name()
-		}
-	}
-
-	return ""
-}
-
-// wasFenced reports whether a node may have been declared lost before the restore, without hearing of it.
-func (e election) wasFenced(node *state.Node) bool {
-	for _, other := range e.state.Nodes {
-		if other.Status == clusterapi.AwaitingApproval && other.FirstSubnets != node.FirstSubnets {
-			return true
-		}
-	}
-
-	return false
+	return only, e.state.Nodes[only.Node]
 }
 
 // NextEpoch returns an epoch above all that copies of the volumes may have.

@@ -133,7 +133,8 @@ func TestElect(t *testing.T) {
 		"y2 | |":                                             {"unusable", "split brain"},
 		"x2 damaged | |":                                     {"unusable", "unusable"},
 		"x2 replaced damaged | x3 | lost unreachable":        {"split brain", "unusable"},
-		"| |": {"a x2", "unusable"},
+		"new x2 used | |":                                    {"a x2", "a x2"},
+		"| |":                                                {"a x2", "unusable"},
 	} {
 		for restored, want := range map[bool]string{false: want.normally, true: want.restored} {
 			s := newScene(t, restored)
@@ -142,6 +143,29 @@ func TestElect(t *testing.T) {
 			if got := s.evaluate(); got != want {
 				t.Errorf("%s, restored %v: got %s, want %s", nodes, restored, got, want)
 			}
+		}
+	}
+}
+
+func TestElect_fromOtherRecords(t *testing.T) {
+	for _, tt := range []struct {
+		record state.VolumeRecord
+		nodes  string
+		want   string
+	}{
+		{state.VolumeRecord{Node: "a", Unconfirmed: true}, "| |", "a 0"},
+		{state.VolumeRecord{Node: "a"}, "x1 | |", "a x1"},
+		{state.VolumeRecord{Node: "a"}, "x1 | x1 |", "split brain"},
+		{state.VolumeRecord{Node: "removed"}, "x1 | |", "removed 0"},
+		{state.VolumeRecord{Node: "a", BlockReason: "damaged"}, "unreachable | |", "unusable"},
+		{state.VolumeRecord{Node: "a", BlockReason: "damaged"}, "x1 | |", "a x1"},
+	} {
+		s := newScene(t, false)
+		s.record = tt.record
+		s.reportAll(tt.nodes)
+
+		if got := s.evaluate(); got != tt.want {
+			t.Errorf("%+v: got %s", tt, got)
 		}
 	}
 }

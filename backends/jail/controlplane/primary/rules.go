@@ -1,0 +1,214 @@
+package primary
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+type rule struct {
+	unconfirmed bool // the records that it is for
+	applies     func(election) bool
+	result      func(election) state.VolumeRecord
+}
+
+// rules returns the decision table. The first row that applies decides, so each may assume that those above it do not.
+//
+// A record is unconfirmed while it may be older than the copies, as after a restore of the control plane. Only
+// recordCandidate moves the primary to another node. Any node can claim an epoch, and would then get the Secrets of the
+// volume's jails, so the rows above it leave every doubt to an operator.
+func rules() []rule {
+	const unconfirmed, trusted = true, false
+
+	return []rule{
+		{unconfirmed, aNodeHasNotReported, waitForNode},
+		{unconfirmed, volumeIsNew, usable},
+		{unconfirmed, hasNoCandidate, missing},
+		{unconfirmed, hasSeveralCandidates, splitBrain("several copies may be the newest")},
+		{unconfirmed, onlyAnOlderCopyIsInUse, splitBrain("the newest copy is not the one in use")},
+		{unconfirmed, candidateIsAnotherVolume, splitBrain("the newest copy does not have the recorded ID")},
+		{unconfirmed, aLostNodeMayHaveTakenOver, splitBrain("a lost node may have taken over from the newest copy")},
+		{unconfirmed, candidateIsAtHome, recordCandidate},
+		{unconfirmed, candidateIsUnexpected, splitBrain("the restored store did not expect the node of the newest copy")},
+		{unconfirmed, aJailExcludesCandidate, splitBrain("a jail's nodeSelector excludes the node of the newest copy")},
+		{unconfirmed, otherwise, recordCandidate},
+
+		{trusted, hasNoHome, unchanged},
+		{trusted, splitBrainAwaitsAReport, unchanged},
+		{trusted, homeReportsFirstIdentity, recordIdentity},
+		{trusted, aCopyConflicts, splitBrain("a copy conflicts with the recorded primary")},
+		{trusted, homeHasNotReported, unchanged},
+		{trusted, homeIsLostOrLacksIt, usable}, // the node itself refuses to start without it
+		{trusted, homeReportsAProblem, blocked},
+		{trusted, homeHasAnotherCopy, missing},
+		{trusted, anUnknownMoveHasFencedIt, splitBrain("the primary is part of a move that this store does not know")},
+		{trusted, otherwise, usable},
+	}
+}
+
+// The conditions, in the order of the table.
+
+func aNodeHasNotReported(e election) bool { return e.unreachable != "" }
+
+func volumeIsNew(e election) bool { return len(e.copies) == 0 && e.record.ID == "" }
+
+func hasNoCandidate(e election) bool { return len(e.candidates()) == 0 }
+
+func hasSeveralCandidates(e election) bool { return len(e.candidates()) > 1 }
+
+func onlyAnOlderCopyIsInUse(e election) bool {
+	newest, _ := e.candidate()
+
+	return !newest.InUse && slices.ContainsFunc(e.copies, func(c jailapi.NodeCopy) bool { return c.InUse })
+}
+
+func candidateIsAnotherVolume(e election) bool {
+	newest, node := e.candidate()
+	isNewStart := node.Status == clusterapi.AwaitingApproval && newest.InUse
+
+	return e.record.ID != "" && newest.ID != e.record.ID && !isNewStart
+}
+
+// The candidate's node may have been declared lost before the restore, without hearing of it.
+func aLostNodeMayHaveTakenOver(e election) bool {
+	_, node := e.candidate()
+
+	for _, other := range e.state.Nodes {
+		if other.Status == clusterapi.AwaitingApproval && other.FirstSubnets != node.FirstSubnets {
+			return e.lost != ""
+		}
+	}
+
+	return false
+}
+
+func candidateIsAtHome(e election) bool {
+	_, node := e.candidate()
+
+	return node == e.home()
+}
+
+func candidateIsUnexpected(e election) bool {
+	_, node := e.candidate()
+
+	return !node.Restored
+}
+
+func aJailExcludesCandidate(e election) bool {
+	_, node := e.candidate()
+	excludes := func(jail *state.Jail) bool { return !node.Labels.Match(jail.Document.Spec.NodeSelector) }
+
+	return slices.ContainsFunc(e.state.UsersOf([]string{e.volume}), excludes)
+}
+
+func otherwise(election) bool { return true }
+
+func hasNoHome(e election) bool { return e.home() == nil }
+
+// A new leader must not forget a split brain before it has heard the reason again.
+func splitBrainAwaitsAReport(e election) bool { return e.record.SplitBrain && aNodeHasNotReported(e) }
+
+func homeReportsFirstIdentity(e election) bool {
+	return e.record.ID == "" && e.homeCopy().ID != "" && e.homeCopy().Epoch >= e.record.Epoch
+}
+
+func aCopyConflicts(e election) bool {
+	return slices.ContainsFunc(e.copies, func(other jailapi.NodeCopy) bool {
+		node := e.state.Nodes[other.Node]
+		awaitsApproval := node.Status == clusterapi.AwaitingApproval
+
+		switch {
+		case e.record.ID == "", node.Lost && !awaitsApproval:
+			return false
+		case other.ID != e.record.ID:
+			// It may be a local volume, but an unapproved node may also know of a new start.
+			return awaitsApproval && other.Cluster && other.Newer == 0 && other.Epoch >= e.record.Epoch
+		case other.Node == e.record.Node:
+			return other.Epoch > e.record.Epoch
+		default:
+			return other.Epoch >= e.record.Epoch
+		}
+	})
+}
+
+func homeHasNotReported(e election) bool { return !e.home().HasInventory() && !e.record.SplitBrain }
+
+func homeIsLostOrLacksIt(e election) bool { return e.home().Fenced() || e.homeCopy().Node == "" }
+
+func homeReportsAProblem(e election) bool { return e.homeCopy().Problem != "" }
+
+func homeHasAnotherCopy(e election) bool {
+	own := e.homeCopy()
+
+	return own.ID != e.record.ID || (own.ID != "" && own.Epoch != e.record.Epoch)
+}
+
+func anUnknownMoveHasFencedIt(e election) bool {
+	move := e.state.LastMove(e.volume)
+
+	return e.homeCopy().Fenced && (move == nil || move.Ended())
+}
+
+// The results. The first two go through the table again, with a record to which their rows no longer apply.
+
+func recordCandidate(e election) state.VolumeRecord {
+	newest, _ := e.candidate()
+	e.record = e.record.At(newest.Node, newest.VolumeIdentity)
+
+	return e.decide()
+}
+
+func recordIdentity(e election) state.VolumeRecord {
+	e.record.VolumeIdentity = e.homeCopy().VolumeIdentity
+
+	return e.decide()
+}
+
+func unchanged(e election) state.VolumeRecord { return e.record }
+
+func usable(e election) state.VolumeRecord {
+	e.record.Unconfirmed = false
+
+	return e.verdict(false, "")
+}
+
+func blocked(e election) state.VolumeRecord {
+	return e.verdict(false, "node "+e.record.Node+": "+e.homeCopy().Problem)
+}
+
+func missing(e election) state.VolumeRecord {
+	return e.verdict(false, fmt.Sprintf("no node reports the newest copy of volume %s: bring back the node or the disk that has it, "+
+		"which loses nothing; or go back to its last backup with keel volume restore %[1]s; see keel volume copies %[1]s", e.volume))
+}
+
+func waitForNode(e election) state.VolumeRecord {
+	return e.verdict(true, fmt.Sprintf("node %s has not reported its volumes, and may have the newest copy of %s: wait for it, "+
+		"or discard what only it has with keel cluster declare-lost %[1]s", e.unreachable, e.volume))
+}
+
+func splitBrain(cause string) func(election) state.VolumeRecord {
+	return func(e election) state.VolumeRecord {
+		facts := []string{fmt.Sprintf("recorded on %s at epoch %d", e.record.Node, e.record.Epoch)}
+		for _, c := range e.copies {
+			facts = append(facts, c.Text()+", "+c.UseText())
+		}
+
+		return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s (%s): compare them with keel volume copies %[1]s, "+
+			"and run keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies",
+			e.volume, cause, strings.Join(facts, "; ")))
+	}
+}
+
+func (e election) verdict(isSplitBrain bool, blockReason string) state.VolumeRecord {
+	const maxLength = 1000
+
+	e.record.SplitBrain = isSplitBrain
+	e.record.BlockReason = document.Cut(blockReason, maxLength)
+
+	return e.record
+}
