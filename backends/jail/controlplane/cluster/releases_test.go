@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -34,6 +35,37 @@ func TestUpdate_startsEachReplicaOnce(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestUpdate_withdrawsTheOldReplicaAtTheEndOfTheObservation(t *testing.T) {
+	for crashes, want := range []string{"v2", "v1"} {
+		s := serving(t, 1)
+		s.deploy("web", 1, "v2", func(spec *apijail.ServiceSpec) { spec.MinReadySeconds = new(20) })
+		s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Withdrawn != 0 })
+
+		web := s.state.Services["web"]
+		contains(t, s.state.Now-web.Replicas[1].Observed.ReadySince >= 16*time.Second, "true")
+		contains(t, s.state.Available(web, web.Replicas[1]), "false")
+		contains(t, len(s.state.Endpoints(web).Standby), "1")
+
+		before := s.starts()
+		s.hostOf("web-1").machine.processes["web-1"].restarts += crashes
+		s.serveUntil(t, s.webHasConverged)
+
+		contains(t, s.working("web", want), "1")
+		contains(t, s.starts()-before, "0")
+	}
+}
+
+func TestUpdate_withdrawsNoReplicaEarlyThatMayBeNeeded(t *testing.T) {
+	s := serving(t, 1)
+	s.deploy("web", 1, "v2", func(spec *apijail.ServiceSpec) {
+		spec.MinReadySeconds = new(20)
+		spec.DataPath = apijail.Kernel // it tries no standby
+	})
+	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Withdrawn != 0 })
+
+	contains(t, s.state.Available(s.state.Services["web"], s.state.Jails["web-1"]), "true")
 }
 
 func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
@@ -23,14 +24,21 @@ func (d *serviceDraft) replaceNext() {
 	var successor *state.Jail
 	paused := d.input.Frozen || d.relocating || d.failure != "" || d.awaited != ""
 	if update.next != nil && !update.halted && !paused {
-		if old := d.toRetire(); old != nil {
+		if old := d.toRetire(); old != nil && d.proven(d.extra()) {
 			d.add(Step{Action: Retire, Name: d.service.Name(), Jail: old})
-			d.restoreExcept(nil)
+			d.restoreExcept(old)
 
 			return
 		}
 
 		successor = d.successor(update)
+	}
+
+	if old := d.toWithdrawEarly(); old != nil && !paused {
+		d.restoreExcept(old)
+		d.withdraw(old)
+
+		return
 	}
 
 	if update.next != nil && d.awaited != "" {
@@ -92,7 +100,7 @@ func (d *serviceDraft) mayReplaceExtra() bool {
 // then starts on its node, so it prefers one on a node with few of them.
 func (d *serviceDraft) toRetire() *state.Jail {
 	extra := d.extra()
-	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template || !d.proven(extra) {
+	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template {
 		return nil
 	}
 
@@ -115,6 +123,32 @@ func (d *serviceDraft) toRetire() *state.Jail {
 	return slices.MinFunc(candidates, func(a, b *state.Jail) int {
 		return cmp.Or(cmp.Compare(d.unreliability(b), d.unreliability(a)), updated[a.Node]-updated[b.Node])
 	})
+}
+
+// toWithdrawEarly returns the replica that retires once the extra one has proved itself, if that is imminent. It can
+// finish its requests meanwhile. It keeps running, and the proxies fall back on it if no other replica answers.
+func (d *serviceDraft) toWithdrawEarly() *state.Jail {
+	spec := &d.service.Document.Spec
+	extra := d.extra()
+
+	if !d.surging || !d.cluster.Ready(extra) || d.proven(extra) || spec.DataPath == apijail.Kernel {
+		return nil
+	}
+
+	for index := range d.service.Indexes(false) {
+		if !d.proven(d.service.Replicas[index]) {
+			return nil
+		}
+	}
+
+	readyFor := d.cluster.Nodes[extra.Node].Heard - extra.Observed.ReadySince
+	isImminent := readyFor >= spec.MinReady()/2 && (spec.MinReady()-readyFor).Abs() <= d.input.MinWithdrawal
+
+	if !isImminent {
+		return nil
+	}
+
+	return d.toRetire()
 }
 
 // unreliability is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
