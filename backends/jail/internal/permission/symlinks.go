@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -108,6 +110,10 @@ type WritableDirs struct {
 
 const writableFile = "/writable-dirs.json"
 
+// writableMark is an extended attribute of those directories, which cp -a passes on to a copy. A jail can neither see
+// nor remove it.
+const writableMark = "trusted.keel.writable"
+
 // writableRecord is the content of writableFile.
 type writableRecord struct {
 	Dirs []string `json:"dirs"`
@@ -132,6 +138,8 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	if w == nil || isRegular(dir) || slices.Contains([]string{"/", "/etc", "/usr"}, dir) {
 		return nil
 	}
+
+	_ = unix.Lsetxattr(dir, writableMark, []byte("1"), 0) // only some systems can; the record covers the original
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -164,7 +172,10 @@ func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 		identity := volumefs.Identity(dir)
 		wasRenamed := identity != "" && slices.Contains(record.Identities, identity)
 
-		if wasRenamed || slices.Contains(record.Dirs, dir) {
+		_, markErr := unix.Lgetxattr(dir, writableMark, nil)
+		isMarked := markErr == nil
+
+		if wasRenamed || isMarked || slices.Contains(record.Dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}
