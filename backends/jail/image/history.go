@@ -59,14 +59,14 @@ func (h *history) touch(id string, now time.Time, fresh bool) {
 	})
 }
 
-func (h *history) run(workload, id string, now time.Time) {
+func (h *history) run(workload, id string, afterFailure bool, now time.Time) {
 	releases := h.Releases[workload]
 
-	if at := slices.Index(releases, id); at >= 0 {
-		// After a rollback, the releases that were undone are the first to go.
+	if at := slices.Index(releases, id); at >= 0 && afterFailure {
+		// A release that has failed is the first to go. One that an operator has undone may be wanted again.
 		releases = slices.Concat(releases[at+1:], releases[:at+1])
 	} else {
-		releases = append(releases, id)
+		releases = append(slices.DeleteFunc(releases, func(other string) bool { return other == id }), id)
 	}
 
 	h.Releases[workload] = releases[max(0, len(releases)-keptReleases):]

@@ -10,16 +10,17 @@ import (
 func TestHistory_keepsWhatIsNeeded(t *testing.T) {
 	// Each event pulls, imports or runs an image, or takes the workload down, or lets a month pass.
 	for events, want := range map[string]string{
-		"run:1 run:2 run:3 run:4 run:5":                   "3 4 5",
-		"run:1 run:2 run:3 month":                         "1 2 3",
-		"run:1 run:2 run:x run:2 run:y run:2 run:z run:2": "1 2 z",
-		"pull:9 import:8 run:1 run:2 run:3 run:4":         "9 8 2 3 4",
-		"run:1 pull:9 import:8 month":                     "1",
-		"run:1 month down":                                "1",
-		"run:1 down month":                                "",
-		"import:1 run:1 down month month":                 "1",
-		"import:1 assign:1 month month down":              "1",
-		"run:1 pull:1 run:2 run:3 run:4":                  "2 3 4",
+		"run:1 run:2 run:3 run:4 run:5":                      "3 4 5",
+		"run:1 run:2 run:3 month":                            "1 2 3",
+		"run:1 run:2 run:x back:2 run:y back:2 run:z back:2": "1 2 z",
+		"run:1 run:2 run:3 run:2 run:4":                      "2 3 4",
+		"pull:9 import:8 run:1 run:2 run:3 run:4":            "9 8 2 3 4",
+		"run:1 pull:9 import:8 month":                        "1",
+		"run:1 month down":                                   "1",
+		"run:1 down month":                                   "",
+		"import:1 run:1 down month month":                    "1",
+		"import:1 assign:1 month month down":                 "1",
+		"run:1 pull:1 run:2 run:3 run:4":                     "2 3 4",
 	} {
 		h := history{Images: map[string]imageHistory{}, Releases: map[string][]string{}}
 		now := time.Unix(1_800_000_000, 0)
@@ -34,8 +35,8 @@ func TestHistory_keepsWhatIsNeeded(t *testing.T) {
 			}
 
 			switch verb {
-			case "run":
-				h.run("web", id, now)
+			case "run", "back": // after a failure
+				h.run("web", id, verb == "back", now)
 				needs = Needs{Digests: []string{id}, Workloads: []string{"web"}}
 			case "assign":
 				needs = Needs{Digests: []string{id}}

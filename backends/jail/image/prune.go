@@ -13,12 +13,12 @@ import (
 const resumeTime = time.Hour
 
 // MarkRun records that a workload, such as a service of an application, begins to run an image. The next Collect
-// stores that.
-func (s *Store) MarkRun(workload string, img *Image) {
+// stores that. afterFailure says that this is the automatic rollback of a failed update.
+func (s *Store) MarkRun(workload string, img *Image, afterFailure bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.history.run(workload, img.ID(), s.o.Now())
+	s.history.run(workload, img.ID(), afterFailure, s.o.Now())
 }
 
 // Collect calls remove with the digest of each image that is no longer needed, and then removes the unused layers.

@@ -62,7 +62,7 @@ func (p *provisionPlan) cloneRoot() {
 		}
 
 		if p.t.rec.Image != nil && p.t.Images != nil {
-			p.t.Images.MarkRun(p.t.rec.workloadName(), p.t.rec.Image)
+			p.t.Images.MarkRun(p.t.rec.workloadName(), p.t.rec.Image, p.t.rec.FailedUpdate != "")
 		}
 
 		return datasets.Clone(ctx, image, root, quota)
