@@ -250,18 +250,42 @@ func (s *Standalone) desired(statusOf func(jail string) (jailapi.JailStatus, boo
 
 func (r standaloneRecord) desired(statusOf func(jail string) (jailapi.JailStatus, bool)) *desired {
 	backends := map[string]jailBackend{}
+	served := maps.Clone(r.Ingresses)
 
-	for _, stored := range r.Ingresses {
-		for _, route := range stored.Ingress.Spec.Routes() {
+	for name, stored := range r.Ingresses {
+		routes := stored.Ingress.Spec.Routes()
+
+		for i, route := range routes {
 			// The address of a jail that is being deleted will soon be that of another.
 			status, exists := statusOf(route.Backend.Service)
 			if exists && status.Record.Spec != nil && !status.Record.Deleting {
 				backends[route.Backend.Service] = backendOf(status)
+				routes[i].Backend.Port = portOf(status, *stored.Ingress.Spec.Request(route))
 			}
 		}
+
+		stored.Ingress = new(*stored.Ingress)
+		stored.Ingress.Spec.Backend = routes[0].Backend
+		stored.Ingress.Spec.Paths = routes[1:]
+		served[name] = stored
 	}
 
-	return &desired{Assignments: &clusterapi.Assignments{Ingresses: r.Ingresses}, jails: backends}
+	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
+}
+
+// portOf returns where a jail gets the requests of a route. After a rollback, the Ingress is still that of the failed
+// release, but the running version names the port on which it has answered them.
+func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
+	rollback := status.Record.Spec.Spec.AutoRollback
+	if status.FailedUpdate == "" || rollback == nil || rollback.HTTPGet == nil {
+		return request.Port
+	}
+
+	if answered := rollback.HTTPGet; answered.Host == request.Host && answered.Path == request.Path {
+		return answered.Port
+	}
+
+	return request.Port
 }
 
 // A jailBackend is a jail that gets requests, whether or not it is ready: there is no other.

@@ -128,3 +128,23 @@ func TestStandalone_comparesKeysWithoutShowingThem(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestStandalone_followsARollbackToThePreviousPort(t *testing.T) {
+	s, _ := openStandalone(t)
+	doc := toWeb("a", "a.example.com")
+	previous := apijail.Spec{AutoRollback: &apijail.AutoRollback{HTTPGet: doc.Spec.Request(doc.Spec.Routes()[0])}}
+
+	doc.Spec.Backend.Port = 81
+	doc.Spec.Paths = []apijail.Route{{Prefix: "/api", Backend: apijail.Backend{Service: "web", Port: 90}}}
+	must(s.Apply(t.Context(), doc))
+
+	for failure, want := range map[string]int{"": 81, "it was rolled back": 80} {
+		got := s.desired(func(string) (jailapi.JailStatus, bool) {
+			return jailapi.JailStatus{FailedUpdate: failure, Record: jailapi.Record{Spec: &apijail.Jail{Spec: previous}}}, true
+		}).Ingresses["a"].Ingress.Spec
+
+		if got.Backend.Port != want || got.Paths[0].Backend.Port != 90 {
+			t.Errorf("%q: got %v", failure, got.Routes())
+		}
+	}
+}
