@@ -7,7 +7,8 @@ const (
 	// GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first.
 	GetBackups = "GET /volumes/{name}/backups"
 	// TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The
-	// response is the []Backup that were made.
+	// response is the []Backup that were made. With ?retry=true it only repeats a scheduled backup that has
+	// failed, and responds with its error or an empty list. That backup outlasts the request.
 	TakeBackup = "POST /volumes/{name}/backups"
 	// VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without
 	// a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup

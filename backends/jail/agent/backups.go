@@ -23,6 +23,10 @@ func (h volumeHandlers) listBackups(_ http.ResponseWriter, r *http.Request) (any
 }
 
 func (h volumeHandlers) takeBackup(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if r.URL.Query().Get("retry") == "true" {
+		return []jailapi.Backup{}, h.volumes.Backups.Retry(r.Context(), r.PathValue("name"))
+	}
+
 	return h.volumes.Backups.Take(r.Context(), r.PathValue("name"))
 }
 

@@ -137,23 +137,6 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 	}
 }
 
-// adviseOnBackups passes on what the host of a stored workload says about them.
-func adviseOnBackups(ctx context.Context, env plugin.Env, server *Client, o application.Object) {
-	if !o.IsWorkload() || !slices.ContainsFunc(o.Spec.Volumes, hasBackup) {
-		return
-	}
-
-	name := o.Name
-	if o.Kind == apijail.ServiceKind {
-		name += "-0" // replicas with volumes are numbered
-	}
-
-	// It may have no node yet.
-	if jail, _ := fetch[jailapi.JailStatus](ctx, server.withoutNode(), jailapi.GetJail, name, nil); jail.Advice != "" {
-		warn(env, o.ID()+": "+jail.Advice)
-	}
-}
-
 func hasBackup(v apijail.Volume) bool { return v.Backup.IsSet() }
 
 // storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
@@ -315,7 +298,7 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 		result := stored[i].Result
 		result.Err = d.explain(o, d.await(ctx, o, stored[i]))
 		d.results.Add(result)
-		adviseOnBackups(ctx, d.env, d.server, o)
+		backups.advise(ctx, o)
 
 		if result.Err != nil {
 			d.failed = append(d.failed, o)

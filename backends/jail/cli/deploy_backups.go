@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"net/url"
 	"slices"
 	"time"
 
@@ -23,17 +23,13 @@ const backupWatchTimeout = 30 * time.Second
 type backupWatch struct {
 	deployment *deployment
 	objects    application.Objects // those that declare a backup or a repository
-	before     map[string]string   // the errors by volume
+	before     []jailapi.Volume
 }
 
 // watchBackups must be called before the documents are stored.
 func watchBackups(ctx context.Context, d *deployment) backupWatch {
-	w := backupWatch{deployment: d, objects: d.plan.Store.Where(concernsBackups), before: map[string]string{}}
-
-	volumes, _ := w.volumes(ctx) // any failure then counts as new
-	for name, status := range volumes {
-		w.before[name] = status.Error
-	}
+	w := backupWatch{deployment: d, objects: d.plan.Store.Where(concernsBackups)}
+	w.before, _ = w.volumes(ctx) // any failure then counts as new
 
 	return w
 }
@@ -46,11 +42,10 @@ func concernsBackups(o application.Object) bool {
 	return o.IsWorkload() && o.Spec != nil && slices.ContainsFunc(o.Spec.Volumes, hasBackup)
 }
 
-// volumes returns the state of the backups that the objects concern, by volume.
-func (w backupWatch) volumes(ctx context.Context) (map[string]jailapi.BackupStatus, error) {
-	statuses := map[string]jailapi.BackupStatus{}
+// volumes returns those whose backups the objects concern. Each has a Backup.
+func (w backupWatch) volumes(ctx context.Context) (concerned []jailapi.Volume, _ error) {
 	if len(w.objects) == 0 {
-		return statuses, nil
+		return nil, nil
 	}
 
 	all, err := fetch[[]jailapi.Volume](ctx, w.deployment.server.withoutNode(), jailapi.GetVolumes, "", nil)
@@ -59,13 +54,14 @@ func (w backupWatch) volumes(ctx context.Context) (map[string]jailapi.BackupStat
 		switch {
 		case !slices.ContainsFunc(w.objects, func(o application.Object) bool { return backsUp(o, v) }):
 		case v.Backup != nil:
-			statuses[v.Name] = *v.Backup
+			concerned = append(concerned, v)
 		case v.Node != "" && (len(v.Jails) > 0 || v.ID == ""):
-			statuses[v.Name] = jailapi.BackupStatus{Untried: true} // its node has yet to report it
+			v.Backup = &jailapi.BackupStatus{Untried: true} // its node has yet to report it
+			concerned = append(concerned, v)
 		}
 	}
 
-	return statuses, err
+	return concerned, err
 }
 
 func backsUp(o application.Object, v jailapi.Volume) bool {
@@ -79,40 +75,81 @@ func backsUp(o application.Object, v jailapi.Volume) bool {
 	})
 }
 
-// report waits for the attempts. One that has failed before the deployment is only a warning.
+// advise passes on what the host of a stored workload says about backups, unless it had some already.
+func (w backupWatch) advise(ctx context.Context, o application.Object) {
+	isKnown := func(v jailapi.Volume) bool { return backsUp(o, v) && v.Backup.Last != nil }
+	if !o.IsWorkload() || !concernsBackups(o) || slices.ContainsFunc(w.before, isKnown) {
+		return
+	}
+
+	name := o.Name
+	if o.Kind == apijail.ServiceKind {
+		name += "-0" // replicas with volumes are numbered
+	}
+
+	// It may have no node yet.
+	if jail, _ := fetch[jailapi.JailStatus](ctx, w.deployment.server.withoutNode(), jailapi.GetJail, name, nil); jail.Advice != "" {
+		warn(w.deployment.env, o.ID()+": "+jail.Advice)
+	}
+}
+
+// report waits for the attempts, and repeats those that have failed before the deployment.
 func (w backupWatch) report(ctx context.Context) {
 	d := w.deployment
 	if len(d.failed) > 0 {
 		return
 	}
 
-	statuses, err := w.await(ctx)
+	volumes, err := w.await(ctx)
 	if err != nil {
 		warn(d.env, "whether the backups work is unknown: "+report.OneLine(err))
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(statuses)) {
-		switch status := statuses[name]; {
-		case status.Untried:
-			_, _ = fmt.Fprintf(d.env.Err, "The backup of volume %s has not ended yet. keel status will report a failure.\n", name)
-		case status.Error == "":
-		case status.Error == w.before[name]:
-			warn(d.env, "the backups of volume "+name+" still fail: "+status.Error)
+	ctx, cancel := context.WithTimeout(ctx, backupWatchTimeout)
+	defer cancel()
+
+	for _, v := range volumes {
+		hasSameError := func(old jailapi.Volume) bool { return old.Name == v.Name && old.Backup.Error == v.Backup.Error }
+		mayBeDrill := v.Origin != "" && v.Backup.Last == nil
+
+		switch {
+		case v.Backup.Untried:
+			_, _ = fmt.Fprintf(d.env.Err, "The backup of volume %s has not ended yet. keel status will report a failure.\n", v.Name)
+		case v.Backup.Error == "":
+		case mayBeDrill:
+			warn(d.env, "the copy "+v.Name+" has no backups of its own, as expected with a read-only repository: "+v.Backup.Error)
+		case slices.ContainsFunc(w.before, hasSameError):
+			w.retry(ctx, v)
 		default:
-			d.results.Add(drift.Result{Target: "backup/" + name, Err: errors.New(status.Error)})
+			d.results.Add(drift.Result{Target: "backup/" + v.Name, Err: errors.New(v.Backup.Error)})
 		}
 	}
 }
 
-func (w backupWatch) await(ctx context.Context) (statuses map[string]jailapi.BackupStatus, err error) {
-	isUntried := func(status jailapi.BackupStatus) bool { return status.Untried }
+// retry is for a cause that may have been repaired elsewhere, such as the permissions of a key.
+func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
+	d := w.deployment
+
+	_, err := copyData[[]jailapi.Backup](ctx, d.server.withoutNode(), jailapi.TakeBackup, v.Name, url.Values{"retry": {"true"}}, nil)
+
+	switch {
+	case err == nil:
+	case ctx.Err() != nil:
+		warn(d.env, "the backup of volume "+v.Name+" has not ended yet, and the last one has failed: "+v.Backup.Error)
+	default:
+		d.results.Add(drift.Result{Target: "backup/" + v.Name, Err: errors.New(report.OneLine(err))}) // with the exit code of the first failure
+	}
+}
+
+func (w backupWatch) await(ctx context.Context) (volumes []jailapi.Volume, err error) {
+	isUntried := func(v jailapi.Volume) bool { return v.Backup.Untried }
 	poll := wait.Poll{Interval: 300 * time.Millisecond, Timeout: backupWatchTimeout}
 
-	_ = poll.Until(ctx, func() (bool, error) { // the statuses show a timeout
-		statuses, err = w.volumes(ctx)
+	_ = poll.Until(ctx, func() (bool, error) { // the volumes show a timeout
+		volumes, err = w.volumes(ctx)
 
-		return !slices.ContainsFunc(slices.Collect(maps.Values(statuses)), isUntried), err
+		return !slices.ContainsFunc(volumes, isUntried), err
 	})
 
-	return statuses, err
+	return volumes, err
 }

@@ -39,7 +39,8 @@ func restoreCommand() plugin.Command {
 latest backup. The repository is only read.
 
 If NAME exists, its jails are stopped meanwhile, and its content becomes a
-snapshot. Unless you name one of its own snapshots or backups, add --replace.
+snapshot. Unless you name one of its own snapshots or backups, add --replace. The
+command then waits until those jails are ready.
 
 If this host or cluster has lost NAME, it continues from the backup. In a cluster,
 first declare its node lost. The other volumes of its jails come along.
@@ -156,7 +157,66 @@ func (s *restoreSettings) restoreSnapshot(ctx context.Context, env plugin.Env, n
 		return err
 	}
 
-	return printRestored(env.Out, "restored", restored)
+	if err := printRestored(env.Out, "restored", restored); err != nil || restored.Kept == "" {
+		return err
+	}
+
+	return s.awaitUsers(ctx, env, restored.Volumes)
+}
+
+// awaitUsers waits until the jails that a restore has restarted work on the new content of their volumes.
+func (s *restoreSettings) awaitUsers(ctx context.Context, env plugin.Env, volumes []string) error {
+	for _, name := range volumes {
+		volume, err := fetch[jailapi.Volume](ctx, &s.Client, jailapi.GetVolume, name, nil)
+
+		// A control plane only knows the volumes that its jails have used.
+		if err != nil && exitCode(err) != report.ExitNotFound {
+			return fmt.Errorf("%s is restored, but whether its jails work is unknown: %w", name, err)
+		}
+
+		// The control plane may still have their status from before.
+		node := s.Client
+		node.Node = cmp.Or(s.Node, volume.Node)
+
+		for _, jail := range volume.Jails {
+			if err := node.awaitRestarted(ctx, env, jail); err != nil {
+				return fmt.Errorf("%s is restored, but jail %s is not ready: %w", name, jail, err)
+			}
+		}
+	}
+
+	return nil
+}
+
+// awaitRestarted does not wait for a jail that is stopped, or lacks something else, such as its next volume.
+func (c *Client) awaitRestarted(ctx context.Context, env plugin.Env, name string) error {
+	var first *jailapi.JailStatus
+
+	return c.poll(ctx, env, id(name), func(ctx context.Context) (string, bool, error) {
+		now, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, name, nil)
+		if err != nil {
+			return "", false, err
+		}
+
+		first = cmp.Or(first, &now)
+
+		if now.Unhealthy || now.Restarts >= first.Restarts+toleratedCrashes {
+			err = fmt.Errorf("%s (see keel logs %s)", state(&now), name)
+		}
+
+		return state(&now), now.Ready || now.Phase == jailapi.Stopped || now.Blocked || now.Waiting, err
+	})
+}
+
+// replacedIn returns the volumes that were restored in place.
+func replacedIn(recovered jailapi.Recovered) (names []string) {
+	for _, volume := range recovered.Volumes {
+		if volume.Kept != "" && len(recovered.Jails) == 0 {
+			names = append(names, volume.Name)
+		}
+	}
+
+	return names
 }
 
 // copySnapshot pipes an export into an import, which also works between nodes. A new volume goes to the node of the
@@ -203,7 +263,7 @@ func (s *restoreSettings) awaitRecovered(ctx context.Context, env plugin.Env, re
 		_, _ = fmt.Fprintf(env.Out, "jail %s is ready on %s\n", jail, recovered.Node)
 	}
 
-	return nil
+	return s.awaitUsers(ctx, env, replacedIn(recovered))
 }
 
 func printRecovered(out io.Writer, recovered jailapi.Recovered) {

@@ -160,6 +160,8 @@ func (a applicationRestore) isAvailable(ctx context.Context, volume jailapi.Volu
 }
 
 func (a applicationRestore) restore(ctx context.Context, planned map[string]jailapi.Backup) (failures error) {
+	var replaced []string
+
 	for _, name := range slices.Sorted(maps.Keys(planned)) {
 		chosen, isLeft := planned[name]
 		if !isLeft {
@@ -176,11 +178,12 @@ func (a applicationRestore) restore(ctx context.Context, planned map[string]jail
 
 		recovered, err := one.restoreBackup(ctx, a.env, name, chosen.ID)
 		failures = errors.Join(failures, err)
+		replaced = append(replaced, replacedIn(recovered)...)
 
 		for _, cameAlong := range recovered.Volumes {
 			delete(planned, cameAlong.Name)
 		}
 	}
 
-	return failures
+	return errors.Join(failures, a.settings.awaitUsers(ctx, a.env, replaced))
 }

@@ -1,10 +1,12 @@
 package cli_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -73,5 +75,27 @@ func TestRestore_takesOverNoDrillUnasked(t *testing.T) {
 	err := runOn(t, contextFile, "volume restore --Application shop --TakeOver --Replace --Yes")
 	if !strings.Contains(fmt.Sprint(err), "give an ID") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestRestore_inPlaceWaitsForTheJail(t *testing.T) {
+	for _, source := range []string{"4bba301e", "20261226-170102-manual"} {
+		for _, last := range []jailapi.JailStatus{{Ready: true}, {Phase: jailapi.Stopped}, {Unhealthy: true}, {Restarts: 5}} {
+			var polls atomic.Int32
+
+			contextFile := fakeControlPlane(t, map[string]any{
+				jailapi.GetVolume:     jailapi.Volume{Node: "a", Jails: []string{"db"}},
+				jailapi.RestoreBackup: jailapi.Recovered{Volumes: []jailapi.RecoveredVolume{{Name: "data", Kept: "before"}}},
+				jailapi.RestoreVolume: jailapi.Restored{Volumes: []string{"data"}, Kept: "before"},
+				"GET /nodes/a/jails/db": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					_ = json.NewEncoder(w).Encode([]jailapi.JailStatus{last, {}}[polls.Add(1)%2])
+				}),
+			})
+
+			err := runOn(t, contextFile, "volume restore --Yes data "+source)
+			if wantErr := last.Unhealthy || last.Restarts > 0; polls.Load() != 2 || (err != nil) != wantErr {
+				t.Errorf("%s: got %v after %d polls for %+v", source, err, polls.Load(), last)
+			}
+		}
 	}
 }

@@ -60,19 +60,25 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
 	doc := read(t, "s3.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: s3}, stringData: {RESTIC_REPOSITORY: /srv}}")
 
-	volumes := func(failure string, untried bool) []jailapi.Volume {
-		return []jailapi.Volume{{Name: "data", Backup: &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried}}}
-	}
-
 	for name, tt := range map[string]struct {
 		before     string
 		after      string
+		origin     string
+		retry      int // the status of its response
 		wantFailed int
 	}{
-		"it is repaired":       {"wrong key", "", 0},
-		"it breaks":            {"", "wrong key", 1},
-		"it has failed before": {"wrong key", "wrong key", 0},
+		"it is repaired":            {"wrong key", "", "", 0, 0},
+		"it breaks":                 {"", "wrong key", "", 0, 1},
+		"it fails again":            {"wrong key", "wrong key", "", http.StatusBadGateway, 1},
+		"it was repaired elsewhere": {"wrong key", "wrong key", "", http.StatusOK, 0},
+		"a drill cannot write":      {"", "read-only", "production", 0, 0},
 	} {
+		volumes := func(failure string, untried bool) []jailapi.Volume {
+			status := &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried}
+
+			return []jailapi.Volume{{Name: "data", VolumeCopy: jailapi.VolumeCopy{Origin: tt.origin}, Backup: status}}
+		}
+
 		kinds := cli.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Secret" })]
 
@@ -83,6 +89,7 @@ func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
 			respond(http.StatusOK, jailapi.SecretChange{}),
 			respond(http.StatusOK, volumes(tt.before, true)),
 			respond(http.StatusOK, volumes(tt.after, false)),
+			respond(tt.retry, []jailapi.Backup{}),
 		))
 
 		results := &report.Results{Out: io.Discard}

@@ -29,9 +29,14 @@ func TestNodeError_isNeitherSuccessNorStandby(t *testing.T) {
 
 // echoNode joins as the node x, whose agent answers each request with its method and path.
 func (f *fixture) echoNode(serving func(own pki.Credentials) pki.Credentials) {
-	agent := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	f.joinNode(serving, func(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(r.Method + " " + r.URL.Path)
-	}))
+	})
+}
+
+// joinNode returns a function that sends a heartbeat of the node x.
+func (f *fixture) joinNode(serving func(own pki.Credentials) pki.Credentials, handler http.HandlerFunc) func(images ...string) {
+	agent := httptest.NewUnstartedServer(handler)
 
 	address := netip.MustParseAddrPort(agent.Listener.Addr().String())
 	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
@@ -40,6 +45,47 @@ func (f *fixture) echoNode(serving func(own pki.Credentials) pki.Credentials) {
 	agent.TLS = pki.ServerTLS(func() pki.Credentials { return serving(joined.Credentials) })
 	agent.StartTLS()
 	f.Cleanup(agent.Close)
+
+	return func(images ...string) {
+		report := &clusterapi.Report{Images: images, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
+		beat := clusterapi.Heartbeat{Capability: 1, Address: address, Report: report}
+
+		must(0, f.client(joined.Credentials).Call(f.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
+	}
+}
+
+func TestApply_waitsUntilAnImportedImageIsReported(t *testing.T) {
+	const image = "localhost/app:1"
+
+	f := start(t)
+	resolved := make(chan struct{}, 1)
+
+	beat := f.joinNode(func(own pki.Credentials) pki.Credentials { return own }, func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(clusterapi.Image{Ref: image, Local: image})
+		resolved <- struct{}{}
+	})
+
+	beat()
+	f.eventually(func() error { return f.metric(`keel_cluster_nodes{status="Alive"} 1`) })
+
+	doc := jailDoc("web", "")
+	doc.Spec.Image = image
+
+	applied := make(chan error, 1)
+	go func() { applied <- f.operator.Call(t.Context(), jailapi.PutJail, "web", doc, new(any)) }()
+
+	select {
+	case err := <-applied:
+		t.Fatalf("before the report: got %v", err)
+	case <-time.After(300 * time.Millisecond):
+	}
+
+	<-resolved
+	beat(image)
+
+	if err := <-applied; err != nil {
+		t.Error(err)
+	}
 }
 
 func TestForward_followsTheTable(t *testing.T) {

@@ -54,6 +54,14 @@ func (a *attempts) failureOf(volume string) backupFailure {
 
 func (a *attempts) forget(volume string) { a.failures.Delete(volume) }
 
+// repeat makes the settings that have failed count as untried.
+func (a *attempts) repeat(volume string) {
+	if failure := a.failureOf(volume); failure.err != nil {
+		failure.settings = "none"
+		a.failures.Store(volume, failure)
+	}
+}
+
 // postponeRetention leaves it to the next round of the scheduler.
 func (a *attempts) postponeRetention(volume string) {
 	a.failures.Store(volume, backupFailure{err: errors.Join(errRetention, errUploading)})

@@ -34,6 +34,12 @@ type backupScheduler struct {
 	writer   string // see backup.History
 	attempts attempts
 	unsaved  sync.Map // the backup.History that a full disk has not taken, by jailapi.VolumeIdentity
+	running  sync.Map // the runningJob of each volume
+}
+
+type runningJob struct {
+	settings string // see backupPlan.settings
+	cancel   context.CancelFunc
 }
 
 func newBackupScheduler(o *store, guard *Guard, snapshots *snapshotter) *backupScheduler {
@@ -197,26 +203,51 @@ func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
 func (b *backupScheduler) run(ctx context.Context) {
 	for wait.Sleep(ctx, interval) == nil {
 		b.store.fillBallast(ctx)
+		b.cancelOutdated()
 
 		for _, job := range b.jobs(ctx) {
-			// One that is still running is not started again.
-			claim, err := b.guard.claimBackupSlots(job.plans)
-			if err != nil {
-				continue
-			}
+			b.start(job)
+		}
+	}
+}
 
-			started := b.store.Tasks.TryStart(func(ctx context.Context) {
-				defer claim.release()
+// start does nothing if the job is still running.
+func (b *backupScheduler) start(job backupJob) {
+	claim, err := b.guard.claimBackupSlots(job.plans)
+	if err != nil {
+		return
+	}
 
-				_ = task.Recovered(func() error {
-					job.perform(ctx)
-					return nil
-				})
-			})
+	started := b.store.Tasks.TryStart(func(ctx context.Context) {
+		defer claim.release()
 
-			if !started {
-				claim.release()
-			}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		for _, plan := range job.plans {
+			b.running.Store(plan.Volume, runningJob{settings: plan.settings(), cancel: cancel})
+			defer b.running.Delete(plan.Volume)
+		}
+
+		_ = task.Recovered(func() error {
+			job.perform(ctx)
+			return nil
+		})
+	})
+
+	if !started {
+		claim.release()
+	}
+}
+
+// cancelOutdated makes way for new settings. restic tries a wrong URL for a quarter of an hour.
+func (b *backupScheduler) cancelOutdated() {
+	for volume, stored := range b.running.Range {
+		job := stored.(runningJob)
+
+		plan, _ := b.store.planOf(volume.(string)) // without one, it has no values
+		if plan.Values != nil && plan.settings() != job.settings {
+			job.cancel()
 		}
 	}
 }

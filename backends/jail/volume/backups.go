@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -239,7 +240,7 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 	}
 
 	if len(source.backups) == 0 {
-		return nil
+		return b.checkNotMoved(ctx, declared)
 	}
 
 	last := source.backups[len(source.backups)-1]
@@ -247,6 +248,54 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s, from %.64q: get a copy with "+
 		"keel volume restore %[1]s --yes, and add --take-over if the original is gone for good",
 		declared.Volume, last.Created.Format(time.RFC3339), last.Host)
+}
+
+// checkNotMoved fails if an empty directory of the host seems to have backups from another path. keel compose ends the
+// name of such a volume with a hash of its path.
+func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) error {
+	if declared.HostPath == "" || hasFiles(declared.HostPath) {
+		return nil
+	}
+
+	source, err := b.source(ctx, declared, jailapi.AllVolumes)
+	if err != nil {
+		return fmt.Errorf("volume %s is new here, and may have backups: %w: repair that", declared.Volume, err)
+	}
+
+	for _, other := range slices.Backward(source.backups) {
+		jail, _, _ := strings.Cut(other.Schedule, "/")
+
+		isOfService := replicaIndex.ReplaceAllString(jail, "") == replicaIndex.ReplaceAllString(declared.Jail, "")
+		isNamesake := pathHash.ReplaceAllString(other.Volume, "") == pathHash.ReplaceAllString(declared.Volume, "")
+
+		if other.Directory && isOfService && isNamesake && len(usersOf(b.store.Jails.List(), other.Volume)) == 0 {
+			return jailapi.Conflict.Errorf("%s is empty, but a directory of that name at another path has backups up to %s, from %.64q: "+
+				"get a copy with keel volume restore %s --from %s",
+				declared.HostPath, other.Created.Format(time.RFC3339), other.Host, declared.Volume, other.Volume)
+		}
+	}
+
+	return nil
+}
+
+// The endings of names that may differ on another host.
+var (
+	pathHash     = regexp.MustCompile(`-[0-9a-f]{6}$`)
+	replicaIndex = regexp.MustCompile(`-\d+$`)
+)
+
+// Retry has the scheduler repeat a failed backup without its pause, and returns the result.
+func (b *Backups) Retry(ctx context.Context, volume string) error {
+	b.scheduler.attempts.repeat(volume)
+
+	return wait.Poll{Interval: 200 * time.Millisecond, Timeout: CopyTimeout}.Until(ctx, func() (bool, error) {
+		status := b.Statuses()[volume]
+		if !status.Untried && status.Error != "" {
+			return true, jailapi.UpstreamFailed.Errorf("%s", status.Error)
+		}
+
+		return !status.Untried, nil
+	})
 }
 
 // Take backs up a volume at once, with the other volumes of its jail that have a backup. No retention removes these.

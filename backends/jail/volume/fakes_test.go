@@ -128,6 +128,7 @@ type fakeRepository struct {
 	during func() error // each transfer
 
 	unreachable bool
+	hangs       bool
 	prunes      int
 	onPrune     func(context.Context) error
 }
@@ -157,6 +158,11 @@ func (r *fakeRepository) Store(ctx context.Context, dir string, b restic.Backup)
 func (r *fakeRepository) StoreDump(ctx context.Context, dump restic.Dump, b restic.Backup) (string, int64, error) {
 	if !r.exists {
 		return "", 0, restic.ErrMissing
+	}
+
+	if r.hangs {
+		<-ctx.Done()
+		return "", 0, ctx.Err()
 	}
 
 	var archive bytes.Buffer

@@ -272,9 +272,8 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 		r.deferLoad(&next)
 		return r.store.adopt(ctx, r.Volume, declared.HostPath, next)
 	case !r.exists && r.chosen.Directory && r.chosen.Volume == r.Volume && declared.Jail == "":
-		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first, with the same path; "+
-			"for another path, find its name in keel get volumes, and run keel volume restore NAME --from %[1]s --replace --yes",
-			r.Volume)
+		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first; "+
+			"for another path, then run keel volume restore NEW --from %[1]s, with the name that the jail has for it", r.Volume)
 	case r.chosen.Dump:
 		r.deferLoad(&next)
 		_, err = r.store.create(ctx, r.Volume, 0, func(string) (metadata.Volume, error) { return next, nil })

@@ -148,6 +148,27 @@ func TestRestore_copies(t *testing.T) {
 			f.has("data", "dumped")
 		},
 
+		"an empty directory waits for its backups from another path": func(f *fixture) {
+			f.repository.backups = []restic.Backup{{Volume: "shop-files-aaaaaa", Schedule: "db-0/1h", Directory: true}}
+
+			admit := func(jail, dir string, volumes ...string) error {
+				use := volume.Use{DeclaredBackup: f.declare(volumes...).Backups[0]}
+				use.Jail = jail
+				use.HostPath = dir
+
+				f.is(f.Admission.AdmitNew(use), volume.ErrPreparing)
+				synctest.Wait()
+
+				return f.Admission.AdmitNew(use)
+			}
+
+			f.fails(admit("db", f.TempDir(), "shop-files-000001"), "restore shop-files-000001 --from shop-files-aaaaaa")
+			f.do(admit("db", f.path("data"), "shop-files-000002"))
+			f.do(admit("db", f.TempDir(), "shop-files-000003", "shop-files-aaaaaa"))
+			f.do(admit("db", f.TempDir(), "shop-logs-000004"))
+			f.do(admit("web", f.TempDir(), "shop-files-000005"))
+		},
+
 		"encryption is not lost unasked": func(f *fixture) {
 			f.options.Driver.Datasets = encrypted{f.options.Driver.Datasets, dataset("data")}
 			f.restart()
@@ -183,6 +204,44 @@ func TestBackups_routine(t *testing.T) {
 			f.secret = good
 			f.hasMade(2, 0)
 			f.hasMade(2, time.Minute)
+		},
+
+		"only other settings end an attempt that hangs": func(f *fixture) {
+			f.declare("data")
+			f.repository.hangs = true
+			f.runFor(time.Minute)
+
+			f.repository.hangs = false
+			f.runFor(time.Minute)
+			f.equal("with the same settings", len(f.repository.backups), 0)
+
+			f.secret = maps.Clone(f.secret)
+			f.secret[apijail.PasswordKey] = []byte("corrected")
+			f.runFor(time.Minute)
+			f.equal("with others", len(f.repository.backups), 1)
+		},
+
+		"a retry does not wait for the pause": func(f *fixture) {
+			f.declare("data")
+			f.repository.during = func() error { return errFault }
+			f.hasMade(0, 0)
+
+			retry := func() error {
+				result := make(chan error)
+				go func() { result <- f.Backups.Retry(f.ctx, "data") }()
+
+				synctest.Wait()
+				f.BackUpWhatIsDue(f.ctx)
+
+				return <-result
+			}
+
+			f.fails(retry(), "injected")
+
+			f.repository.during = nil
+			f.do(retry())
+			f.do(retry())
+			f.hasMade(1, 0)
 		},
 
 		"the lock of another host is only an error if it lasts": func(f *fixture) {

@@ -420,6 +420,10 @@ func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (s
 		return "", clusterapi.Missing("node", request.Node)
 	}
 
+	if len(jails) == 0 {
+		request.Node = cmp.Or(request.Node, onlyNode(r.state))
+	}
+
 	if request.Volume == jailapi.AllVolumes && request.Node == "" {
 		return "", jailapi.Invalid.Errorf("a node has to read the repository, and gets its password: choose one with --node")
 	}

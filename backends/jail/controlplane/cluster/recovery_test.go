@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/test/cases"
 )
 
@@ -453,4 +454,14 @@ func TestLostNode_discardsItsStandaloneJails(t *testing.T) {
 	s.run(3)
 	contains(t, s.state.Ready(s.state.Jails["stateless"]), "true")
 	contains(t, s.state.Jails["pinned"] == nil, "true")
+}
+
+func TestRecovery_needsNoNodeOnASingleServer(t *testing.T) {
+	for nodes, want := range map[int]string{1: "node-1<nil>", 2: "with --node"} {
+		s := simulate(nodes)
+
+		node, _, err := s.Recoveries().Locate(RecoveryRequest{Volume: jailapi.AllVolumes, Secret: "from-env", Values: apijail.SecretData{}})
+		contains(t, fmt.Sprint(node, err), want)
+		contains(t, fmt.Sprint(s.Volumes().LocateImport("new", "")), want)
+	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -78,6 +79,9 @@ func (v Volumes) Locate(name, node string) (string, error) {
 // would use.
 func (v Volumes) LocateImport(name, node string) (string, error) {
 	nodes := v.state.Volumes.Nodes(name)
+	if len(nodes) == 0 {
+		node = cmp.Or(node, onlyNode(v.state))
+	}
 
 	switch {
 	case len(nodes) == 0 && node == "":
@@ -88,6 +92,15 @@ func (v Volumes) LocateImport(name, node string) (string, error) {
 	}
 
 	return v.Locate(name, node)
+}
+
+// onlyNode returns the name of a single server, or "" if there is a choice.
+func onlyNode(cluster *state.State) string {
+	if len(cluster.Nodes) != 1 {
+		return ""
+	}
+
+	return state.SortedKeys(cluster.Nodes)[0]
 }
 
 // CheckUnused fails if a jail that is assigned to the node declares the volume.

@@ -282,6 +282,16 @@ func TestRestore(t *testing.T) {
 			p.refused(p.state(), "unfinished")
 		},
 
+		"a volume with a key is listed as encrypted": func(p *usedPool) {
+			for root, want := range map[string]bool{"-": false, webVolume: true} {
+				p.zfs("set", "encryptionroot="+root, webVolume)
+
+				if all, err := p.Datasets.List(p.ctx); err != nil || all[webVolume].Encrypted != want {
+					p.Errorf("%s: got %v, %v", root, all[webVolume], err)
+				}
+			}
+		},
+
 		"an import has the key of its volume, and outlasts a hold": func(p *usedPool) {
 			p.zfs("set", "encryptionroot="+webVolume, webVolume)
 
