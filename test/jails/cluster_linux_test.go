@@ -34,7 +34,7 @@ const (
 func (h host) commands(page, heading string) string {
 	h.Helper()
 
-	return withTestRegistry(doctest.Section(h, page, heading).Blocks(h, "sh")[0])
+	return withTestRegistry(doctest.Section(h, page, heading).Blocks(h, "sh")[0]) + fromDocs
 }
 
 func (h host) install(path string) {

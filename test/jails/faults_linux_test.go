@@ -72,8 +72,8 @@ func TestFaults(t *testing.T) {
 		node.fails(node.declare("comma", "sleep 1d", "env: [{name: P, value: a,hunter2, sensitive: true}]"), `env\[0\]: has an unknown key`)
 	})
 	run("a volume that the runtime would hide is rejected", func(node host) {
-		node.fails(node.declare("hidden", "sleep 1d", "volumes: [{name: hidden, mountPath: /sys/data, size: 1M}]"), "/sys would hide")
-		node.sh("keel delete jail/hidden --wait")
+		node.fails(node.declare("hidden", "sleep 1d", "volumes: [{name: hidden, mountPath: /sys/data, size: 1M}]"), "has its own /sys/data")
+		node.fails("keel get jail/hidden", "there is no jail")
 	})
 	run("a removed file disappears, unless the image has it", func(node host) {
 		node.sh("touch /var/db/keel/data/base+busybox/fs/empty")

@@ -52,7 +52,15 @@ type host struct {
 	*machine.Host
 }
 
+// fromDocs marks a script that has commands of the documentation. A user runs all of it with sudo, as a reader would.
+const fromDocs = "# from the documentation\n"
+
 func (h host) try(script string) (string, error) {
+	// The root with Docker has no sudo.
+	if _, err := os.Lstat(h.Root() + "/usr/bin/sudo"); err == nil && strings.Contains(script, fromDocs) {
+		script = withSudo(script)
+	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 4*time.Minute)
 	defer cancel()
 	argv := h.Argv("sh", "-ec", "cd /root; "+script)

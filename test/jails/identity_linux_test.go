@@ -29,6 +29,7 @@ func TestVolumeIdentity(t *testing.T) {
 
 	node.prints(apply, "cannot take snapshots")
 	node.sh("keel exec app -- sh -c 'echo precious >/data/rows'; keel volume backup data")
+	node.sh("! " + apply + " 2>&1 | grep 'cannot take snapshots'")
 
 	for _, fault := range []struct{ do, undo, want string }{
 		{"mv $d /root/disk", "mv /root/disk $d", "had data, and is missing"},
@@ -57,6 +58,7 @@ func TestVolumeIdentity(t *testing.T) {
 	node.sh("keel restart app --wait")
 	node.prints(read, "precious")
 	node.sh("keel volume promote data --yes; keel volume backup data")
+	node.sh("! " + apply + " 2>&1 | grep 'cannot take snapshots'")
 
 	t.Log("only the repository is left")
 

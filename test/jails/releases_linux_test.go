@@ -179,6 +179,13 @@ func TestReleases_onOneHost(t *testing.T) {
 	s.compose("exec web sh -c 'echo $DB_PASSWORD'", "^hunter2-1$")
 	s.fails("keel status", "rolled back")
 
+	t.Log("the Ingress goes back to the previous port")
+
+	s.sh("sed -i 's/port: 80/port: 81/' shop/compose.yaml")
+	s.publish(crashes)
+	s.refuses("up --wait", "rolled back")
+	s.serves(1)
+
 	t.Log("a version that keeps crashing after it has passed")
 
 	s.declare(shortMonitor)
@@ -304,6 +311,14 @@ x-keel: {secrets: {backups: {RESTIC_REPOSITORY: /srv/backups/shop, RESTIC_PASSWO
 
 	s.compose("down -v web && keel compose up -d && keel compose exec web ls /data", "")
 	s.serves(s.versions)
+
+	t.Log("the project gets another path, without its data")
+
+	s.prints("RESTIC_REPOSITORY=/srv/backups/shop RESTIC_PASSWORD=example keel volume backups --from-env", volume)
+	s.compose("down; mkdir -p ../new/shop; cp compose.yaml .env ../new/shop", "")
+	s.sh(s.prelude + `cd ../new/shop; keel compose up --wait --wait-timeout 20 db 2>&1 | tee printed
+		$(grep -om1 'keel volume restore [^,]*' printed)`)
+	s.eventually("grep precious new/shop/db/row")
 }
 
 // BenchmarkRollingUpdate measures up -d with the default timings, for replicas that start in three seconds.

@@ -99,8 +99,8 @@ func testStagingCopy(node host) {
 	node.fails("keel volume restore notes-data --from staging-data --yes", "has other data")
 
 	node.sh("keel volume restore staging --application --from notes --replace --yes")
-	node.eventually(inDatabase("staging", "table rows") + "keel status")
 	node.prints(inDatabase("staging", "table rows"), "^1\n2$")
+	node.eventually("keel status")
 	node.eventually("cd notes; keel compose -p staging down --volumes")
 }
 
@@ -110,6 +110,7 @@ func testNewCredentials(node host) {
 		"s/--if-exists/--typo/":    "backup/notes-data.*unrecognized option",
 	} {
 		node.fails("cd notes; sed -i.good "+edit+" compose.override.yaml; keel compose up --wait db", cause)
+		node.fails("cd notes; keel compose up --wait db", cause)
 		node.fails("keel status", "Backup failing")
 		node.sh("! systemctl start keel-ping.service; cd notes; mv compose.override.yaml.good compose.override.yaml")
 	}
