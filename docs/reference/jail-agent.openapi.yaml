@@ -2457,7 +2457,7 @@ paths:
                     description: An error
             summary: GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first
         post:
-            description: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The response is the []Backup that were made.
+            description: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The response is the []Backup that were made. With ?retry=true it only repeats a scheduled backup that has failed, and responds with its error or an empty list. That backup outlasts the request.
             parameters:
                 - in: path
                   name: name

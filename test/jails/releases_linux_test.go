@@ -317,7 +317,7 @@ x-keel: {secrets: {backups: {RESTIC_REPOSITORY: /srv/backups/shop, RESTIC_PASSWO
 	s.prints("RESTIC_REPOSITORY=/srv/backups/shop RESTIC_PASSWORD=example keel volume backups --from-env", volume)
 	s.compose("down; mkdir -p ../new/shop; cp compose.yaml .env ../new/shop", "")
 	s.sh(s.prelude + `cd ../new/shop; keel compose up --wait --wait-timeout 20 db 2>&1 | tee printed
-		$(grep -om1 'keel volume restore [^,]*' printed)`)
+		$(grep -om1 'keel volume restore [^,]*' printed) $(grep -owE '[0-9a-f]{8}' /root/backup)`) // the host has had two names
 	s.eventually("grep precious new/shop/db/row")
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -72,9 +73,13 @@ func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
 		"it fails again":            {"wrong key", "wrong key", "", http.StatusBadGateway, 1},
 		"it was repaired elsewhere": {"wrong key", "wrong key", "", http.StatusOK, 0},
 		"a drill cannot write":      {"", "read-only", "production", 0, 0},
+		"a copy that had backups":   {"", "wrong key", "long ago", 0, 1},
 	} {
 		volumes := func(failure string, untried bool) []jailapi.Volume {
 			status := &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried}
+			if tt.origin == "long ago" {
+				status.Last = new(time.Now())
+			}
 
 			return []jailapi.Volume{{Name: "data", VolumeCopy: jailapi.VolumeCopy{Origin: tt.origin}, Backup: status}}
 		}

@@ -138,12 +138,17 @@ func TestStandalone_followsARollbackToThePreviousPort(t *testing.T) {
 	doc.Spec.Paths = []apijail.Route{{Prefix: "/api", Backend: apijail.Backend{Service: "web", Port: 90}}}
 	must(s.Apply(t.Context(), doc))
 
-	for failure, want := range map[string]int{"": 81, "it was rolled back": 80} {
-		got := s.desired(func(string) (jailapi.JailStatus, bool) {
-			return jailapi.JailStatus{FailedUpdate: failure, Record: jailapi.Record{Spec: &apijail.Jail{Spec: previous}}}, true
-		}).Ingresses["a"].Ingress.Spec
+	admin := toWeb("b", "b.example.com")
+	admin.Spec.Backend.Port = 91
+	must(s.Apply(t.Context(), admin))
 
-		if got.Backend.Port != want || got.Paths[0].Backend.Port != 90 {
+	for failure, want := range map[string]int{"": 81, "it was rolled back": 80} {
+		served := s.desired(func(string) (jailapi.JailStatus, bool) {
+			return jailapi.JailStatus{FailedUpdate: failure, Record: jailapi.Record{Spec: &apijail.Jail{Spec: previous}}}, true
+		}).Ingresses
+
+		got := served["a"].Ingress.Spec
+		if got.Backend.Port != want || got.Paths[0].Backend.Port != 90 || served["b"].Ingress.Spec.Backend.Port != 91 {
 			t.Errorf("%q: got %v", failure, got.Routes())
 		}
 	}

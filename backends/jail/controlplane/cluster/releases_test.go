@@ -58,14 +58,24 @@ func TestUpdate_withdrawsTheOldReplicaAtTheEndOfTheObservation(t *testing.T) {
 }
 
 func TestUpdate_withdrawsNoReplicaEarlyThatMayBeNeeded(t *testing.T) {
-	s := serving(t, 1)
-	s.deploy("web", 1, "v2", func(spec *apijail.ServiceSpec) {
-		spec.MinReadySeconds = new(20)
-		spec.DataPath = apijail.Kernel // it tries no standby
-	})
-	s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Withdrawn != 0 })
+	for name, prepare := range map[string]func(*simulation, *apijail.ServiceSpec){
+		"the kernel tries no standby": func(_ *simulation, spec *apijail.ServiceSpec) { spec.DataPath = apijail.Kernel },
+		"another is not ready": func(s *simulation, _ *apijail.ServiceSpec) {
+			s.hostOf("web-1").machine.processes["web-1"].age = -1000
+		},
+	} {
+		s := serving(t, 2)
+		s.deploy("web", 2, "v2", func(spec *apijail.ServiceSpec) {
+			spec.MinReadySeconds = new(20)
+			prepare(s, spec)
+		})
 
-	contains(t, s.state.Available(s.state.Services["web"], s.state.Jails["web-1"]), "true")
+		s.serveUntil(t, func() bool { return s.state.Jails["web-0"].Withdrawn+s.state.Jails["web-1"].Withdrawn != 0 })
+
+		if !s.state.Available(s.state.Services["web"], s.state.Jails["web-2"]) {
+			t.Errorf("%s: the new replica is not proven", name)
+		}
+	}
 }
 
 func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {
