@@ -78,6 +78,14 @@ func TestUpdate_withdrawsNoReplicaEarlyThatMayBeNeeded(t *testing.T) {
 	}
 }
 
+func TestUpdate_retiresNoReplicaForOneWithoutANode(t *testing.T) {
+	s := serving(t, 1)
+	s.deploy("web", 1, fitsNoNode)
+	s.run(3)
+
+	contains(t, s.state.Services["web"].Declares(0), "true")
+}
+
 func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {
 	tests := map[string]struct {
 		service  string
