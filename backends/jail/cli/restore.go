@@ -179,7 +179,8 @@ func (s *restoreSettings) awaitUsers(ctx context.Context, env plugin.Env, volume
 		node.Node = cmp.Or(s.Node, volume.Node)
 
 		for _, jail := range volume.Jails {
-			if err := node.awaitRestarted(ctx, env, jail); err != nil {
+			// It may have been deleted since the last report.
+			if err := node.awaitRestarted(ctx, env, jail); err != nil && exitCode(err) != report.ExitNotFound {
 				return fmt.Errorf("%s is restored, but jail %s is not ready: %w", name, jail, err)
 			}
 		}
