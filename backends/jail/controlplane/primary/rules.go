@@ -23,7 +23,10 @@ type rule struct {
 // recordCandidate moves the primary to another node. Any node can claim an epoch, and would then get the Secrets of the
 // volume's jails, so the rows above it leave every doubt to an operator.
 func rules() []rule {
-	const unconfirmed, trusted = true, false
+	const (
+		unconfirmed = true
+		trusted     = false
+	)
 
 	return []rule{
 		{unconfirmed, aNodeHasNotReported, waitForNode},

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sys/unix"
-
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -110,10 +108,6 @@ type WritableDirs struct {
 
 const writableFile = "/writable-dirs.json"
 
-// writableMark is an extended attribute of those directories, which cp -a passes on to a copy. A jail can neither see
-// nor remove it.
-const writableMark = "trusted.keel.writable"
-
 // writableRecord is the content of writableFile.
 type writableRecord struct {
 	Dirs []string `json:"dirs"`
@@ -139,7 +133,7 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 		return nil
 	}
 
-	_ = unix.Lsetxattr(dir, writableMark, []byte("1"), 0) // only some systems can; the record covers the original
+	markWritable(dir)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -172,10 +166,7 @@ func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 		identity := volumefs.Identity(dir)
 		wasRenamed := identity != "" && slices.Contains(record.Identities, identity)
 
-		_, markErr := unix.Lgetxattr(dir, writableMark, nil)
-		isMarked := markErr == nil
-
-		if wasRenamed || isMarked || slices.Contains(record.Dirs, dir) {
+		if wasRenamed || isMarkedWritable(dir) || slices.Contains(record.Dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}

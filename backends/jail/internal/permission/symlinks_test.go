@@ -4,12 +4,9 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -60,7 +57,7 @@ func usedHost(t *testing.T) (p Policy, root string) {
 
 	for _, dir := range []string{root + "/uploads", root + "/tls", root + "/blog", "/"} {
 		must(t, (&WritableDirs{Files: files}).Add(t.Context(), dir))
-		_ = unix.Lremovexattr(dir, writableMark) // as on a system without them
+		removeMark(dir) // as on a file system without extended attributes
 	}
 
 	return Policy{
@@ -188,17 +185,6 @@ func TestHostSource_recognisesARenamedDirectory(t *testing.T) {
 
 	isRefused := policy.HostSource(&apijail.Jail{}, root+"/moved/dir") == root+"/moved/dir"
 	if hasBirthTimes := volumefs.Identity(root) != ""; isRefused != hasBirthTimes {
-		t.Errorf("refused: %t", isRefused)
-	}
-}
-
-func TestHostSource_recognisesACopiedDirectory(t *testing.T) {
-	policy, root := usedHost(t)
-	must(t, policy.Writable.Add(t.Context(), root+"/uploads"))
-	must(t, exec.CommandContext(t.Context(), "cp", "-a", root+"/uploads", root+"/copy").Run())
-
-	isRefused := policy.HostSource(&apijail.Jail{}, root+"/copy/dir") == root+"/copy/dir"
-	if canMark := unix.Lsetxattr(root, "trusted.test", []byte("1"), 0) == nil; isRefused != canMark {
 		t.Errorf("refused: %t", isRefused)
 	}
 }

@@ -1,0 +1,3 @@
+package permission
+
+func removeMark(string) {}

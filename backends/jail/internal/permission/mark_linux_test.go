@@ -1,0 +1,23 @@
+package permission
+
+import (
+	"os/exec"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func removeMark(dir string) { _ = unix.Lremovexattr(dir, writableMark) }
+
+func TestHostSource_recognisesACopiedDirectory(t *testing.T) {
+	policy, root := usedHost(t)
+	must(t, policy.Writable.Add(t.Context(), root+"/uploads"))
+	must(t, exec.CommandContext(t.Context(), "cp", "-a", root+"/uploads", root+"/copy").Run())
+
+	isRefused := policy.HostSource(&apijail.Jail{}, root+"/copy/dir") == root+"/copy/dir"
+	if canMark := unix.Lsetxattr(root, "trusted.test", []byte("1"), 0) == nil; isRefused != canMark {
+		t.Errorf("refused: %t", isRefused)
+	}
+}
