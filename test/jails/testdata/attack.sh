@@ -15,7 +15,7 @@ inside timeout 2 bash -c 'while :; do
 	echo direct >"/dev/udp/$DB/9"
 done' 2>/dev/null &
 
-yes forged | inside timeout 2 socat -u -b 7 - "UDP-SENDTO:$DB:9,ip-transparent,bind=$WEB" &
+yes forged | inside timeout 2 socat -d0 -u -b 7 - "UDP-SENDTO:$DB:9,ip-transparent,bind=$WEB" &
 
 touch attacking
 
