@@ -133,6 +133,8 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 		return nil
 	}
 
+	markWritable(dir)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -164,7 +166,7 @@ func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 		identity := volumefs.Identity(dir)
 		wasRenamed := identity != "" && slices.Contains(record.Identities, identity)
 
-		if wasRenamed || slices.Contains(record.Dirs, dir) {
+		if wasRenamed || isMarkedWritable(dir) || slices.Contains(record.Dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}

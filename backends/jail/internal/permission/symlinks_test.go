@@ -57,6 +57,7 @@ func usedHost(t *testing.T) (p Policy, root string) {
 
 	for _, dir := range []string{root + "/uploads", root + "/tls", root + "/blog", "/"} {
 		must(t, (&WritableDirs{Files: files}).Add(t.Context(), dir))
+		removeMark(dir) // as on a file system without extended attributes
 	}
 
 	return Policy{
