@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"net/http"
 	"strings"
@@ -125,9 +126,11 @@ func (c *campaign) rollOutToControlPlane(t *testing.T, change hostChange) (out s
 		slots[n.Name] = c.nodeState(t, n).Status.AcceptedSlotID
 	}
 
-	c.applySpec(t, "change", fmt.Sprintf(spec, change.resource, change.services))
+	// Under a name that was used before, the earlier change would be reported as orphaned.
+	name := fmt.Sprint("change-", crc32.ChecksumIEEE([]byte(change.name)))
+	c.applySpec(t, name, fmt.Sprintf(spec, change.resource, change.services))
 
-	out, err = c.shell(t.Context(), "keel rollout status change")
+	out, err = c.shell(t.Context(), "keel rollout status "+name)
 	t.Log(out)
 
 	for _, n := range c.Nodes {
@@ -140,7 +143,7 @@ func (c *campaign) rollOutToControlPlane(t *testing.T, change hostChange) (out s
 	c.run(t, `kubectl -n kube-system wait pods -l tier=control-plane --for=condition=Ready --timeout=1m
 kubectl create job proof --image=busybox:stable -- true
 kubectl wait job/proof --for=condition=Complete --timeout=2m
-kubectl delete job/proof nodeconfig/change`)
+kubectl delete job/proof nodeconfig/`+name)
 
 	return out, touched, err
 }
