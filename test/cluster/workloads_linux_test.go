@@ -302,14 +302,18 @@ func TestSoakFalseAlarms(t *testing.T) {
 				d.start(t)
 			}
 
-			f.applySpec(t, "good", fmt.Sprintf(`{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}},
-  type: file, params: {path: /etc/good, content: "%d"}, rollout: {minReadySeconds: 20}}`, n.Name, i))
+			// The command keeps the checks from passing before the disturbance has begun.
+			f.applySpec(t, "good", fmt.Sprintf(`{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [
+  {name: good, type: file, params: {path: /etc/good, content: "%d"}},
+  {name: pause, type: command, params: {command: "until rm /run/disturbed; do sleep 0.2; done", onChange: good}}],
+  rollout: {minReadySeconds: 20}}`, n.Name, i))
 			kubetest.Await(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == fmt.Sprint(i) })
 
 			if !d.early {
 				d.start(t)
 			}
 
+			n.Exec(t, "touch", "/run/disturbed")
 			f.run(t, "keel rollout status good")
 			expectMatch(t, f.rolloutReport(t, n, "good").Message, d.report)
 		})

@@ -113,7 +113,7 @@ func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1
 
 // isRefusal reports whether the API server has answered that it will not admit an object. A webhook may use any code.
 func isRefusal(err error) bool {
-	_, hasAnswered := err.(apierrors.APIStatus) //nolint:errorlint // the client does not wrap it
+	_, hasAnswered := err.(apierrors.APIStatus) // the client does not wrap it
 	isBusy := apierrors.IsTooManyRequests(err) || apierrors.IsServiceUnavailable(err)
 
 	return hasAnswered && !isBusy

@@ -79,7 +79,11 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 	}
 
 	if purpose == v1alpha1.PurposeCanary {
-		if err := cmp.Or(p.awaitWorkers(r, n), p.awaitOnlyAPIServer(n)); err != nil {
+		if err := p.awaitWorkers(r, n); err != nil {
+			return err
+		}
+
+		if err := p.awaitOnlyAPIServer(n); err != nil {
 			return err
 		}
 	}

@@ -97,7 +97,7 @@ jails() {
 	in_cluster get | grep db
 	answers 200 GET /jails/db
 	answers 409 DELETE /volumes/data
-	if in_cluster delete-volume data --node node-1; then exit 1; fi
+	in_cluster delete-volume data --node node-1 2>&1 | grep 'jail.*db' | grep 'volume.*data'
 
 	in_cluster delete db
 	await 'answers 404 GET /jails/db'
