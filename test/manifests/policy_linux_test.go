@@ -25,7 +25,7 @@ func deploy(t *testing.T) *kubetest.Server {
 	t.Helper()
 	s := server(t)
 	deployed.Do(func() {
-		s.Kubectl(t, "", "apply", "-f", "namespace.yaml")
+		s.Kubectl(t, "", "apply", "-f", "namespace.yaml", "-f", "controller/checks.yaml")
 		s.Kubectl(t, "", "apply", "-k", ".", "--dry-run=server")
 		s.Kubectl(t, "", "apply", "-k", ".")
 		nodeConfig(t, s, "policy-works")

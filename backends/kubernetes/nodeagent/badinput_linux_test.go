@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math/bits"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -127,6 +128,7 @@ func TestCluster_badInput(t *testing.T) {
 		{"outside", body{"type": "setting", "params": params("x"), "configMaps": reads("kube-system", "x")}, "add kube-system to source-namespaces"},
 		{"loud", body{"type": "loud"}, "it says: no no"},
 	}
+	started := time.Now()
 	w.start(t)
 	w.apply(t, "bad-good", body{"type": "setting", "params": body{"path": "/etc/good", "value": "one"}})
 	for _, row := range rows {
@@ -153,8 +155,9 @@ func TestCluster_badInput(t *testing.T) {
 	w.after(t, time.Hour)
 	for _, row := range rows {
 		most := 1
-		if row.name == "loud" { // it backs off
-			most = 4
+		if row.name == "loud" {
+			// It runs at each jump of the clock, and with a doubling backoff in the time that really passes.
+			most = 3 + bits.Len(uint(time.Since(started).Seconds())+1)
 		}
 		if n := w.runs("bad-" + row.name); n > most {
 			t.Errorf("%s: %d runs within an hour", row.name, n)
