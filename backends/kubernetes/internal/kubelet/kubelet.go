@@ -23,6 +23,19 @@ type Settings struct {
 	ContainerRuntimeEndpoint string `json:"containerRuntimeEndpoint"`
 	ResolvConf               string `json:"resolvConf"`
 	StaticPodPath            string `json:"staticPodPath"`
+
+	TLSCertFile       string `json:"tlsCertFile"`
+	TLSPrivateKeyFile string `json:"tlsPrivateKeyFile"`
+	Authentication    struct {
+		X509 struct {
+			ClientCAFile string `json:"clientCAFile"`
+		} `json:"x509"`
+	} `json:"authentication"`
+}
+
+// PEMFiles returns the certificates and keys without which the kubelet does not start. Those that are not set are "".
+func (s Settings) PEMFiles() []string {
+	return []string{s.TLSCertFile, s.TLSPrivateKeyFile, s.Authentication.X509.ClientCAFile}
 }
 
 // Read returns the settings of the kubelet on the host at root, from its defaults, its configuration
@@ -67,16 +80,19 @@ func load(view *host.View, p process.Process) (Settings, error) {
 		}
 	}
 
-	if value, ok := p.Flag("container-runtime-endpoint"); ok {
-		s.ContainerRuntimeEndpoint = value
+	flags := map[string]*string{
+		"container-runtime-endpoint": &s.ContainerRuntimeEndpoint,
+		"resolv-conf":                &s.ResolvConf,
+		"pod-manifest-path":          &s.StaticPodPath,
+		"tls-cert-file":              &s.TLSCertFile,
+		"tls-private-key-file":       &s.TLSPrivateKeyFile,
+		"client-ca-file":             &s.Authentication.X509.ClientCAFile,
 	}
 
-	if value, ok := p.Flag("resolv-conf"); ok {
-		s.ResolvConf = value
-	}
-
-	if value, ok := p.Flag("pod-manifest-path"); ok {
-		s.StaticPodPath = value
+	for name, setting := range flags {
+		if value, ok := p.Flag(name); ok {
+			*setting = value
+		}
 	}
 
 	return s, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -116,6 +117,41 @@ func TestEffectChecks(t *testing.T) {
 			if err != nil && !health.IsDecisive(err) {
 				t.Error("waiting would not help")
 			}
+		})
+	}
+}
+
+func TestEffectChecks_protectTheNextStart(t *testing.T) {
+	const link = "/etc/systemd/system/multi-user.target.wants/worker.service"
+
+	for command, want := range map[string]string{
+		"echo garbage >ca.crt":  "changed /ca.crt",
+		"echo garbage >tls.key": "changed /tls.key",
+		"chmod 600 ca.crt":      "",
+		"chmod 644 bin/kubelet": "changed /bin/kubelet",
+		"chmod 700 bin/kubelet": "",
+		"rm ." + link:           "worker.service is no longer enabled",
+		"rm -r proc/7 ." + link: "",
+	} {
+		t.Run(command, func(t *testing.T) {
+			root := newHost(t)
+			write(t, root, files{
+				"/kubelet.yaml": "{authentication: {x509: {clientCAFile: /ca.crt}}, tlsPrivateKeyFile: /tls.key}",
+				"/kubelet.d/a":  "",
+				"/ca.crt":       "valid",
+				"/bin/kubelet":  strings.Repeat("x", maxFileSize+1),
+				link:            "",
+			})
+			must(t, os.Chmod(root+"/bin/kubelet", 0o755))
+
+			before := Baseline{Boot: process.Boot(root)}
+			must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+
+			change := exec.CommandContext(t.Context(), "sh", "-c", command)
+			change.Dir = root
+			must(t, change.Run())
+
+			expectError(t, before.effectChecks(root, time.Now)[0].Run(t.Context(), true), want)
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubelet"
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/host"
@@ -27,6 +28,8 @@ const maxFileSize = 1 << 20
 type Program struct {
 	Name string `json:"name"`
 	Unit string `json:"unit"`
+	// Enabled is set if multi-user.target wants the unit.
+	Enabled bool `json:"enabled,omitempty"`
 	// Started tells the process from a later one.
 	Started string `json:"started"`
 	// Patterns are paths, whose last element may have wildcards.
@@ -107,7 +110,12 @@ func findPrograms(root string, view *host.View) (programs []Program, err error) 
 
 	for _, p := range running {
 		program := Program{Name: p.Name, Unit: cmp.Or(p.Unit(), p.Name+".service"), Started: p.Started()}
-		program.Patterns = slices.Concat(usualFiles()[p.Name], namedFiles(view, p), unitFiles(view, program.Unit))
+		program.Patterns = slices.Concat(usualFiles()[p.Name], namedFiles(root, view, p), unitFiles(view, program.Unit))
+
+		program.Enabled, err = isEnabled(view, program.Unit)
+		if err != nil {
+			return nil, err
+		}
 
 		program.Files, err = fingerprints(view, program.Patterns)
 		if err != nil {
@@ -120,8 +128,17 @@ func findPrograms(root string, view *host.View) (programs []Program, err error) 
 	return programs, nil
 }
 
+func isEnabled(view *host.View, unit string) (bool, error) {
+	_, err := view.Lstat("/etc/systemd/system/multi-user.target.wants/" + unit)
+	if host.IsMissing(err) {
+		return false, nil
+	}
+
+	return err == nil, err
+}
+
 // namedFiles returns the program of a process, and the files that its command line leads to.
-func namedFiles(view *host.View, p process.Process) []string {
+func namedFiles(root string, view *host.View, p process.Process) []string {
 	patterns := []string{p.Args[0]}
 
 	for _, name := range []string{"config", "kubeconfig", "image-credential-provider-config"} {
@@ -131,6 +148,11 @@ func namedFiles(view *host.View, p process.Process) []string {
 
 	if dir, _ := p.Flag("config-dir"); dir != "" {
 		patterns = append(patterns, dir+"/*.conf")
+	}
+
+	if p.Name == "kubelet" {
+		settings, _ := kubelet.Read(root) // a broken file names nothing, and fingerprints reports an unreadable one
+		patterns = append(patterns, settings.PEMFiles()...)
 	}
 
 	if p.Name == "containerd" {
@@ -226,6 +248,10 @@ func fingerprints(view *host.View, patterns []string) (map[string]string, error)
 	for _, file := range files {
 		if info, err := view.Stat(file); err == nil && info.Size() > maxFileSize { // a program
 			prints[file] = fmt.Sprint(info.Size(), info.ModTime().UnixNano())
+			if info.Mode()&0o111 == 0 {
+				prints[file] += " not executable"
+			}
+
 			continue
 		}
 
@@ -288,13 +314,38 @@ func (p Program) unreadFile(root string, view *host.View, now func() time.Time) 
 	return "", nil
 }
 
-// checkPrograms fails if a program has not restarted since one of its files has changed.
+// checkStillEnabled fails if the other checks pass only because the host has not booted yet.
+func (p Program) checkStillEnabled(root string, view *host.View) error {
+	if !p.Enabled {
+		return nil
+	}
+
+	enabled, err := isEnabled(view, p.Unit)
+	if err != nil || enabled {
+		return err
+	}
+
+	running, err := process.Find(root, p.Name)
+	if err != nil || len(running) == 0 {
+		return err
+	}
+
+	const format = `%s is no longer enabled, so %s may not start at the next boot: to test that, set "disruption: Reboot"`
+
+	return &health.DecisiveError{Err: fmt.Errorf(format, p.Unit, p.Name)}
+}
+
+// checkPrograms fails if a program has not restarted since one of its files has changed, or was disabled.
 func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Time) error {
 	if b.Boot != process.Boot(root) {
 		return nil
 	}
 
 	for _, p := range b.Programs {
+		if err := p.checkStillEnabled(root, view); err != nil {
+			return err
+		}
+
 		file, err := p.unreadFile(root, view, now)
 		if err != nil {
 			return err
