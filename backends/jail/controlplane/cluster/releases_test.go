@@ -86,6 +86,27 @@ func TestUpdate_retiresNoReplicaForOneWithoutANode(t *testing.T) {
 	contains(t, s.state.Services["web"].Declares(0), "true")
 }
 
+func TestUpdate_inheritsNoRootFromAnAbandonedVersion(t *testing.T) {
+	s := serving(t, 1)
+	s.deploy("web", 1, neverReady)
+	s.run(5)
+
+	abandoned := s.state.Jails["web-1"].Template
+	wasDeleted := false
+
+	s.deploy("web", 1, "v2")
+	s.serveUntil(t, func() bool {
+		if replica := s.state.Jails["web-1"]; replica != nil && replica.Template == abandoned {
+			wasDeleted = replica.Deleting
+		}
+
+		return s.webHasConverged()
+	})
+
+	contains(t, wasDeleted, "true")
+	contains(t, s.working("web", "v2"), "1")
+}
+
 func TestUpdate_isRolledBackInItsSoakPeriod(t *testing.T) {
 	tests := map[string]struct {
 		service  string

@@ -54,9 +54,20 @@ func (d *serviceDraft) replaceNext() {
 	d.restoreExcept(old)
 
 	if d.withdraw(old) {
-		d.save(Replace, old, successor)
-		d.setReplica(old.Index, successor)
+		d.replace(old, successor)
 	}
+}
+
+// replace ends a withdrawn replica. A successor with the same name and image would keep its root, and with it whatever
+// broke an abandoned version. So that version's extra replica is deleted, and a later plan creates another.
+func (d *serviceDraft) replace(old, successor *state.Jail) {
+	if old.Index == d.service.SurgeIndex() && d.service.AbandonedRevision(old) != 0 {
+		d.setReplica(old.Index, d.remove(old))
+		return
+	}
+
+	d.save(Replace, old, successor)
+	d.setReplica(old.Index, successor)
 }
 
 // progress starts with the replica that can be relied on least.
