@@ -81,6 +81,9 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 				inside(apart("rm /bin/vi; touch /new /data/new; chown 71 /etc/group /new /data/new"))
 			}
 
+			// Start returns when the init process runs, which has yet to execute the command.
+			shell(t, "timeout 30 sh -c 'until pgrep -x sleep; do :; done' || :")
+
 			expect(shell(t, "cat /var/db/keel/run/ka/output 2>/dev/null || :; ps -o uid= -C sleep || :; stat -c %u /dev/null "+root), hostID+" 0 "+hostID)
 			expect(inside(driver.Command{Argv: []string{"sh", "-c", owners}}), "0 0 70 71 71 71")
 

@@ -41,7 +41,7 @@ func TestState_storedFormat(t *testing.T) {
 			Allocatable: map[string]int64{"pods": 110},
 			Boot:        "0f/12",
 			Programs: []healthcheck.Program{
-				{Name: "kubelet", Unit: "kubelet.service", Started: "7", Patterns: []string{"/etc/k*"}, Files: map[string]string{"/etc/k": "3f"}},
+				{Name: "kubelet", Unit: "kubelet.service", Enabled: true, Started: "7", Patterns: []string{"/etc/k*"}, Files: map[string]string{"/etc/k": "3f"}},
 			},
 			StaticPods: healthcheck.StaticPods{
 				Dir:     "/etc/kubernetes/manifests",
