@@ -89,6 +89,11 @@ func (f *fixture) testKata(t *testing.T) {
 	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "io.containerd.kata.v2")
 	expectK0sRestarts(t, selected, 1)
 
+	kubetest.Await(t, "the restarted kubelet serves logs again", func() bool {
+		_, err := f.shell(t.Context(), "kubectl -n 5spot-system logs daemonset/keel-kata-agent")
+		return err == nil
+	})
+
 	expectMatch(t, f.follow(t, "guides/kata-troubleshooting.md", "The file is not delivered"), "KataConfigChanged")
 
 	manual.RunK0sStandIn(t)
