@@ -15,6 +15,9 @@ type CheckPodRequest struct {
 	// +kubebuilder:validation:items:Minimum=1
 	// +kubebuilder:validation:items:Maximum=65535
 	Ports []int `json:"ports"`
+	// Exec asks the controller to run a command in the Pod.
+	// +optional
+	Exec bool `json:"exec"`
 	// Sensitive keeps the errors of the kubelet out of the result, because they may quote a Secret.
 	// +optional
 	Sensitive bool `json:"sensitive"`
@@ -40,6 +43,9 @@ type CheckPodResult struct {
 	// Report is what the Pod has found.
 	// +optional
 	Report CheckPodReport `json:"report,omitzero"`
+	// Exec says whether the controller could run a command in the Pod. It is empty if the cluster does not allow that.
+	// +optional
+	Exec Outcome `json:"exec,omitempty"`
 	// Connections says for each port of the request whether the controller could connect to it. It is empty
 	// if the controller runs on this node.
 	// +optional

@@ -21,6 +21,7 @@ const (
 	CheckImagePull       = "image pull"
 	CheckReadyPods       = "Ready pods"
 	CheckPodLogs         = "pod logs"
+	CheckPodExec         = "pod exec"
 )
 
 // SkippableChecks returns the valid items of Rollout.SkipChecks.
@@ -40,6 +41,7 @@ func SkippableChecks() []string {
 		CheckImagePull,
 		CheckReadyPods,
 		CheckPodLogs,
+		CheckPodExec,
 	}
 }
 

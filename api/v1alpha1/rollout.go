@@ -80,7 +80,7 @@ type Rollout struct {
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=16
-	// +kubebuilder:validation:items:Enum="Node status";"static pods";"control plane";"configuration in effect";"kernel arguments";"IP forwarding";"new pod";"pod ports";"Service";"cluster DNS";"node DNS";"image pull";"Ready pods";"pod logs"
+	// +kubebuilder:validation:items:Enum="Node status";"static pods";"control plane";"configuration in effect";"kernel arguments";"IP forwarding";"new pod";"pod ports";"Service";"cluster DNS";"node DNS";"image pull";"Ready pods";"pod logs";"pod exec"
 	SkipChecks []string `json:"skipChecks,omitempty"`
 
 	// MinReadySeconds is how long all checks must pass before a node commits. Defaults to 30.

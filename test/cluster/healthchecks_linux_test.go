@@ -39,6 +39,7 @@ func TestHealthChecks(t *testing.T) {
 	f.keepImage(t)
 
 	t.Run("missing-runtime", f.testMissingRuntime)
+	t.Run("broken-exec", f.testBrokenExec)
 	t.Run("disk-pressure", f.testDiskPressure)
 	t.Run("ip-forwarding", f.testIPForwarding)
 	t.Run("late-exit", f.testLateExit)
@@ -130,6 +131,14 @@ func (f *fixture) testMissingRuntime(t *testing.T) {
 	content := hostFile(t, f.Nodes[0], containerdConfig) + `BinaryName = "/usr/local/bin/crun"`
 
 	f.expectFileContained(t, containerdConfig, content, "containerd", "/usr/local/bin/crun")
+}
+
+// The kubelet does not trust the certificate that containerd then makes for itself.
+func (f *fixture) testBrokenExec(t *testing.T) {
+	content := hostFile(t, f.Nodes[0], containerdConfig)
+	content = strings.Replace(content, "sandbox_image", "enable_tls_streaming = true\nsandbox_image", 1)
+
+	f.expectFileContained(t, containerdConfig, content, "containerd", "pod exec: ")
 }
 
 // The runtime starts such a sandbox without an error. It then looks like one that the kubelet has stopped.

@@ -26,6 +26,8 @@ type CheckPodReconciler struct {
 	client.Client
 	APIReader client.Reader
 	Observer  observation.Observer
+	// Exec is that of a checkpod.Executor.
+	Exec func(context.Context, *corev1.Pod) v1alpha1.Outcome
 	// Namespace is that of the check Pods.
 	Namespace string
 	// Agents provide the image.
@@ -158,6 +160,10 @@ func (r *CheckPodReconciler) evaluate(ctx context.Context, pod *corev1.Pod, requ
 	switch {
 	case result.Start == v1alpha1.OutcomePassed:
 		result.Connections = r.Observer.ConnectTo(ctx, pod, request.Ports)
+
+		if request.Exec {
+			result.Exec = r.Exec(ctx, pod)
+		}
 	case result.Start == v1alpha1.OutcomeFailed && request.Sensitive:
 		result.Message = "it did not run"
 	}

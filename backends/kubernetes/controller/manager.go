@@ -122,6 +122,7 @@ func newManager(
 		Client:    c,
 		APIReader: apiReader,
 		Observer:  observer,
+		Exec:      checkpod.Executor{Config: config, Core: observing.CoreV1().RESTClient()}.Exec,
 		Namespace: checkpod.Namespace(s.LeaseNamespace),
 		Agents:    []AgentPods{{Namespace: s.LeaseNamespace, Name: NodeAgent}, {Namespace: kata.DefaultNamespace, Name: KataAgent}},
 	}

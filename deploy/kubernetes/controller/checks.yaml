@@ -16,6 +16,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [create, delete]
+  # For the health check "pod exec".
+  - apiGroups: [""]
+    resources: [pods/exec]
+    verbs: [create]
   # They say why a Pod does not start.
   - apiGroups: [""]
     resources: [events]

@@ -344,6 +344,7 @@ spec:
                       - image pull
                       - Ready pods
                       - pod logs
+                      - pod exec
                       type: string
                     maxItems: 16
                     type: array

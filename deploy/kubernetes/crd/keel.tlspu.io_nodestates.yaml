@@ -130,6 +130,11 @@ spec:
                       type: string
                     type: array
                     x-kubernetes-list-type: atomic
+                  exec:
+                    description: Exec says whether the controller could run a command
+                      in the Pod. It is empty if the cluster does not allow that.
+                    maxLength: 16
+                    type: string
                   ip:
                     description: IP is the Pod's address.
                     type: string
@@ -370,6 +375,10 @@ spec:
                 description: CheckPodRequest asks the controller to start a Pod on
                   the node during an update.
                 properties:
+                  exec:
+                    description: Exec asks the controller to run a command in the
+                      Pod.
+                    type: boolean
                   id:
                     description: ID differs from that of all earlier requests. 0 asks
                       for no Pod, and removes the last one.

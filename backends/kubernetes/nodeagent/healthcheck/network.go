@@ -38,11 +38,12 @@ const (
 	fromRunningPod = "running pod"
 	fromNewPod     = "new pod"
 	fromOtherNode  = "other node"
+	fromAPIServer  = "API server"
 )
 
 // A Path is a network connection that worked before an update, such as from a pod to cluster DNS.
 type Path struct {
-	// Check is CheckNewPod, CheckService, CheckClusterDNS or CheckPodPorts.
+	// Check is CheckNewPod, CheckService, CheckClusterDNS, CheckPodPorts or CheckPodExec.
 	Check string `json:"check"`
 	From  string `json:"from"`
 	// Pod is the UID of the running pod.
@@ -51,7 +52,9 @@ type Path struct {
 	Port int `json:"port,omitempty"`
 }
 
-func (p Path) needsNewPod() bool { return p.From == fromNewPod || p.Port != 0 }
+func (p Path) needsNewPod() bool {
+	return p.From == fromNewPod || p.From == fromAPIServer || p.Port != 0
+}
 
 // kind is the same for the paths of all sample pods.
 func (p Path) kind() Path {
@@ -61,7 +64,7 @@ func (p Path) kind() Path {
 
 // name returns the name of the check that a path belongs to.
 func (p Path) name() string {
-	if p.Check == v1alpha1.CheckNewPod {
+	if p.Check == v1alpha1.CheckNewPod || p.Check == v1alpha1.CheckPodExec {
 		return p.Check
 	}
 
@@ -103,7 +106,7 @@ type network struct {
 }
 
 func (g Checker) network(before PodNetwork, spec Update) *network {
-	request := v1alpha1.CheckPodRequest{Ports: before.Ports, Sensitive: spec.Sensitive}
+	request := v1alpha1.CheckPodRequest{Ports: before.Ports, Exec: !spec.Skips(v1alpha1.CheckPodExec), Sensitive: spec.Sensitive}
 
 	return &network{
 		before:    before,
@@ -159,7 +162,7 @@ func (b *PodNetwork) record(paths []Path, r results) {
 	}
 
 	for _, p := range paths {
-		isBroken := r[p] != nil && !errors.Is(r[p], errBesideController) && !works[p.name()]
+		isBroken := r[p] != nil && !errors.Is(r[p], health.ErrUnusable) && !works[p.name()]
 
 		if isBroken && !slices.Contains(b.Broken, p.name()) {
 			b.Broken = append(b.Broken, p.name())
@@ -200,6 +203,7 @@ func (n *network) newPodPaths() []Path {
 		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
 		{Check: v1alpha1.CheckService, From: fromNewPod},
 		{Check: v1alpha1.CheckClusterDNS, From: fromNewPod},
+		{Check: v1alpha1.CheckPodExec, From: fromAPIServer},
 	}
 
 	for _, port := range n.before.Ports {
@@ -318,6 +322,8 @@ func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh 
 	switch {
 	case p.needsNewPod() && fresh.Start != v1alpha1.OutcomePassed:
 		return errors.New(fresh.Message)
+	case p.Check == v1alpha1.CheckPodExec:
+		return execError(fresh.Exec)
 	case p.Check == v1alpha1.CheckPodPorts:
 		return n.tryPort(ctx, p, samplePod, fresh)
 	case p.From == fromRunningPod && p.Check == v1alpha1.CheckService:
@@ -330,6 +336,17 @@ func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh 
 		return errors.New(fresh.Report.DNSError)
 	default:
 		return nil
+	}
+}
+
+func execError(outcome v1alpha1.Outcome) error {
+	switch outcome {
+	case v1alpha1.OutcomePassed:
+		return nil
+	case v1alpha1.OutcomeFailed:
+		return errors.New("kubectl exec no longer works in the pods of this node")
+	default:
+		return health.UnusableError("the cluster does not allow kubectl exec")
 	}
 }
 
@@ -368,6 +385,7 @@ func (n *network) checks() (checks []health.Check) {
 		{Check: v1alpha1.CheckPodPorts, From: fromNode},
 		{Check: v1alpha1.CheckPodPorts, From: fromRunningPod},
 		{Check: v1alpha1.CheckPodPorts, From: fromOtherNode},
+		{Check: v1alpha1.CheckPodExec, From: fromAPIServer},
 	} {
 		paths := slices.DeleteFunc(slices.Clone(n.before.Paths), func(p Path) bool { return p.name() != kind.name() })
 		if len(paths) == 0 && !slices.Contains(n.before.Broken, kind.name()) {

@@ -42,7 +42,7 @@ func (c *podController) RemoveCheckPod(context.Context) { c.hasPod = false }
 
 // healthyNetwork returns the network of a node without pods, before its survey.
 func healthyNetwork(ports ...int) (*network, *podController) {
-	c := &podController{result: podResult{Start: "Passed", IP: "127.0.0.1", Connections: []v1alpha1.Outcome{"Passed"}}}
+	c := &podController{result: podResult{Start: "Passed", Exec: "Passed", IP: "127.0.0.1", Connections: []v1alpha1.Outcome{"Passed"}}}
 	c.result.Report.DNS.Server = "10.0.0.10"
 
 	n := Checker{Controller: c, Now: time.Now}.network(PodNetwork{Ports: ports}, Update{Rollout: new(v1alpha1.Rollout)})
@@ -67,6 +67,7 @@ func TestCheckPod_afterTheChange(t *testing.T) {
 		"refused":    {change: func(r *podResult) { *r = podResult{Message: "quota"} }, want: "^new pod: no check Pod .*quota.*skipChecks"},
 		"no Service": {change: func(r *podResult) { r.Report.ServiceError = "dropped" }, want: `^Service \(new pod\): dropped$`},
 		"no DNS":     {change: func(r *podResult) { r.Report.DNSError = "dropped" }, want: `^cluster DNS \(new pod\): dropped$`},
+		"no exec":    {change: func(r *podResult) { r.Exec = "Failed" }, want: "^pod exec: kubectl exec no longer works"},
 		"DNS outage": {change: func(r *podResult) { r.Report.DNSError = "dropped" }, isDNSDown: true, want: "cannot be used"},
 		"wrong clusterDNS in an outage": {isDNSDown: true, want: "dropped$", change: func(r *podResult) {
 			r.Report = v1alpha1.CheckPodReport{DNSError: "dropped", DNS: v1alpha1.ClusterDNS{Server: "10.0.0.53"}}
@@ -124,6 +125,14 @@ func TestCheckPod_beforeTheChange(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCheckPod_aBanOnExecIsNoProblem(t *testing.T) {
+	n, c := healthyNetwork()
+	c.result.Exec = ""
+
+	n.survey(t.Context(), nil)
+	expectError(t, runAll(t, n.checks()), "")
 }
 
 func TestCheckPod_silenceChangesNoVerdict(t *testing.T) {

@@ -1,0 +1,77 @@
+package checkpod
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+const execTimeout = 10 * time.Second
+
+// An Executor takes the path of kubectl exec: through the API server and the kubelet, to the runtime's streaming server.
+type Executor struct {
+	Config *rest.Config
+	// Core is a client of the core API group.
+	Core rest.Interface
+}
+
+// Exec runs a command in a check Pod. The outcome is empty if the cluster does not allow that.
+func (e Executor) Exec(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
+	ctx, cancel := context.WithTimeout(ctx, execTimeout)
+	defer cancel()
+
+	options := &corev1.PodExecOptions{Container: listenContainer, Command: []string{"/usr/bin/keel", "version"}, Stdout: true}
+	request := e.Core.Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("exec")
+	url := request.VersionedParams(options, scheme.ParameterCodec).URL()
+
+	var detector refusalDetector
+
+	config := rest.CopyConfig(e.Config)
+	config.Wrap(detector.wrap)
+
+	session, err := remotecommand.NewSPDYExecutor(config, http.MethodPost, url)
+	if err == nil {
+		err = session.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: io.Discard})
+	}
+
+	switch {
+	case err == nil:
+		return v1alpha1.OutcomePassed
+	case detector.isRefused:
+		return ""
+	default:
+		return v1alpha1.OutcomeFailed
+	}
+}
+
+// A refusalDetector notes whether the API server has refused a request. The errors of remotecommand lack the status.
+type refusalDetector struct {
+	next      http.RoundTripper
+	isRefused bool
+}
+
+func (d *refusalDetector) wrap(next http.RoundTripper) http.RoundTripper {
+	d.next = next
+	return d
+}
+
+func (d *refusalDetector) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := d.next.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+
+	isClientError := response.StatusCode >= http.StatusBadRequest && response.StatusCode < http.StatusInternalServerError
+	isFromAPIServer := response.Header.Get("Content-Type") == "application/json" // a kubelet answers in plain text
+	d.isRefused = isClientError && isFromAPIServer
+
+	return response, nil
+}
