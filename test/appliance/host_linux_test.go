@@ -1,16 +1,14 @@
 package appliance
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 	"github.com/tlspu/keel/test/usedhost"
@@ -136,16 +134,7 @@ func (h host) must(err error) {
 func (h host) eventually(check func() error) {
 	h.t.Helper()
 
-	ctx, cancel := context.WithTimeout(h.t.Context(), 2*time.Minute)
-	defer cancel()
-
-	var last error
-	_ = wait.Poll{Interval: 200 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		last = check()
-		return last == nil, nil
-	})
-
-	h.must(last)
+	await.Success(h.t, check)
 }
 
 // await waits until a script succeeds.

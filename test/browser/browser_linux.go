@@ -3,6 +3,7 @@ package browser
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -12,15 +13,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
-
-// awaitTimeout is long, because a busy machine may stall for a minute.
-const awaitTimeout = 3 * time.Minute
 
 // Keys that have no character.
 const (
@@ -110,32 +107,27 @@ func start(t testing.TB, cmd *exec.Cmd, pattern string) string {
 		return string(text)
 	}
 
-	return await(t, cmd.String(), output, pattern)[1]
+	return awaitMatch(t, cmd.String(), output, pattern)[1]
 }
 
-// await returns the groups of a pattern, once a text matches it.
-func await(t testing.TB, what string, read func() string, pattern string) []string {
+// awaitMatch returns the groups of a pattern, once a text matches it.
+func awaitMatch(t testing.TB, what string, read func() string, pattern string) (match []string) {
 	t.Helper()
 
 	re := regexp.MustCompile(pattern)
-	began := time.Now()
 
-	for {
+	await.Success(t, func() error {
 		text := read()
-		if match := re.FindStringSubmatch(text); match != nil {
-			return match
+
+		match = re.FindStringSubmatch(text)
+		if match == nil {
+			return fmt.Errorf("%s does not match %s:\n%.5000s", what, pattern, text)
 		}
 
-		waited := time.Since(began)
-		if waited > awaitTimeout {
-			t.Fatalf("%s does not match %s:\n%.5000s", what, pattern, text)
-		}
+		return nil
+	})
 
-		// Long waits poll less often, or they would take the CPU from what they wait for.
-		if err := wait.Sleep(t.Context(), min(20*time.Millisecond+waited/10, time.Second)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	return match
 }
 
 // call sends a POST, or a GET if body is nil.
@@ -193,7 +185,7 @@ func (b *Browser) Text(t testing.TB, selector string) string {
 // Await waits until the Text of an element matches a pattern.
 func (b *Browser) Await(t testing.TB, selector, pattern string) {
 	t.Helper()
-	await(t, selector, func() string { return b.Text(t, selector) }, pattern)
+	awaitMatch(t, selector, func() string { return b.Text(t, selector) }, pattern)
 }
 
 // Command waits for a problem whose command matches a pattern, and returns the command.
@@ -204,7 +196,7 @@ func (b *Browser) Command(t testing.TB, pattern string) string {
 		return b.Eval(t, `[...document.querySelectorAll("#problems code")].map(code => code.textContent).join("\n")`)
 	}
 
-	return await(t, "the commands", commands, `(?m)^.*`+pattern+`.*$`)[0]
+	return awaitMatch(t, "the commands", commands, `(?m)^.*`+pattern+`.*$`)[0]
 }
 
 // Press types keys, wherever the focus is.
@@ -240,7 +232,7 @@ func (b *Browser) Follow(t testing.TB, path string) {
 
 	b.TabTo(t, `a[href$="/`+path+`"]`)
 	b.Press(t, Enter)
-	await(t, "the URL", func() string { return b.Eval(t, "location.pathname") }, "/"+regexp.QuoteMeta(path)+"$")
+	awaitMatch(t, "the URL", func() string { return b.Eval(t, "location.pathname") }, "/"+regexp.QuoteMeta(path)+"$")
 }
 
 // Clipboard returns what the page has copied.

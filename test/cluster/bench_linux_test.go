@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // BenchmarkHealthChecks times updates that restart nothing and need not stay healthy for long. Apart from
@@ -19,7 +19,7 @@ func BenchmarkHealthChecks(b *testing.B) {
 	f.startResidents(b)
 
 	awaitPhase := func(phase v1alpha1.Phase) time.Time {
-		kubetest.Await(b, "the node is "+string(phase), func() bool {
+		await.Until(b, "the node is "+string(phase), func() bool {
 			return f.rolloutReport(b, f.Nodes[0], "checks").Phase == phase
 		})
 
@@ -63,7 +63,7 @@ func BenchmarkJoin(b *testing.B) {
 		}
 
 		n := f.addNewNode(b)
-		kubetest.Await(b, "its agent reports", func() bool { return f.nodeState(b, n).Name != "" })
+		await.Until(b, "its agent reports", func() bool { return f.nodeState(b, n).Name != "" })
 
 		start := time.Now()
 		f.awaitJoin(b, n)

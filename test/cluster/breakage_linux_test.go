@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -97,7 +98,7 @@ func (f *fixture) testBreakage(t *testing.T, n *kubetest.Node, b breakage) {
 		f.applyNodeConfig(t, n, b.name, v1alpha1.NodeConfigSpec{
 			Type: "file", Params: map[string]string{"path": b.path, "content": content}, Services: []string{b.unit + ".service"},
 		})
-		kubetest.Await(t, "the agent writes "+b.path, func() bool { return hostFile(t, n, b.path) == content })
+		await.Until(t, "the agent writes "+b.path, func() bool { return hostFile(t, n, b.path) == content })
 	}
 
 	apply(strings.Replace(original, b.from, b.to, 1))
@@ -105,7 +106,7 @@ func (f *fixture) testBreakage(t *testing.T, n *kubetest.Node, b breakage) {
 	if b.cause != "" {
 		f.expectCrashReport(t, object, b.cause)
 	} else {
-		kubetest.Await(t, "the agent reports success and the Node turns NotReady", func() bool {
+		await.Until(t, "the agent reports success and the Node turns NotReady", func() bool {
 			var nc v1alpha1.NodeConfig
 			err := f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+object, nil, &nc)
 			result := nc.Status.Nodes[n.Name]
@@ -143,7 +144,7 @@ func (f *fixture) testBrokenKata(t *testing.T) {
 	original := hostFile(t, n, kataFile)
 	apply := func(content string) {
 		f.Kubectl(t, "", "-n", kata.DefaultNamespace, "patch", "configmap/kata-containerd", "-p", fmt.Sprintf(`{"data":{%q:%q}}`, kata.DefaultKey, content))
-		kubetest.Await(t, "the agent writes the drop-in", func() bool { return hostFile(t, n, kataFile) == content })
+		await.Until(t, "the agent writes the drop-in", func() bool { return hostFile(t, n, kataFile) == content })
 	}
 	apply("[grpc]\nuid = \"root\"\n")
 	f.expectCrashReport(t, "kataconfigs/kata", "failed to unmarshal TOML")
@@ -158,13 +159,13 @@ func (f *fixture) testBrokenNetwork(t *testing.T) {
 	n := f.Nodes[1]
 	setForwarding := func(value string) {
 		f.applyNodeConfig(t, n, "forwarding", v1alpha1.NodeConfigSpec{Type: "sysctl", Params: map[string]string{"key": "net.ipv4.ip_forward", "value": value}})
-		kubetest.Await(t, "ip_forward is "+value, func() bool { return n.Exec(t, "cat", "/proc/sys/net/ipv4/ip_forward") == value })
+		await.Until(t, "ip_forward is "+value, func() bool { return n.Exec(t, "cat", "/proc/sys/net/ipv4/ip_forward") == value })
 	}
 	setForwarding("0")
 	setForwarding("1")
 
 	n.Exec(t, "rm", "/etc/cni/net.d/10-pods.conflist")
-	kubetest.Await(t, "the Node is NotReady without CNI", func() bool { return !f.NodeReady(t, n) })
+	await.Until(t, "the Node is NotReady without CNI", func() bool { return !f.NodeReady(t, n) })
 	n.Exec(t, "nft", "table ip services { chain c { type filter hook output priority raw; ip daddr 10.0.0.0/24 drop; }; }")
 	f.follow(t, "guides/install.md", "Reach the API server without kube-proxy") // starts new agent pods
 	setForwarding("0")

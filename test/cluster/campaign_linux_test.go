@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -190,7 +191,7 @@ func (c *campaign) try(t *testing.T, n *kubetest.Node, m mutation) {
 
 	var report v1alpha1.NodeRollout
 
-	kubetest.Await(t, n.Name+" commits or rolls back", func() bool {
+	await.Until(t, n.Name+" commits or rolls back", func() bool {
 		ready := c.isReady(t, object)
 		status := c.nodeState(t, n).Status
 		report = status.Rollouts[reportName]

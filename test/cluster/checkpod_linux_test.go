@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -54,7 +55,7 @@ func TestCheckPod_badInput(t *testing.T) {
 			f.applySpec(t, "good", fmt.Sprintf(`{nodeSelector: {matchLabels: {kubernetes.io/hostname: node-2}}, %s, resources: [
   {name: good, type: file, params: {path: /etc/good, content: %s}},
   {name: then, type: command, params: {command: "until rm /go; do sleep 0.2; done", undo: "true", onChange: good}}]}`, instantRollout, tt.name))
-			kubetest.Await(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == tt.name })
+			await.Until(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == tt.name })
 
 			f.run(t, tt.during)
 			n.Exec(t, "touch", "/go")
@@ -66,7 +67,7 @@ func TestCheckPod_badInput(t *testing.T) {
 				t.Errorf("got %+v", report)
 			}
 
-			kubetest.Await(t, "no Pod stays", func() bool { return f.run(t, inChecks+"get pods -o name") == "" })
+			await.Until(t, "no Pod stays", func() bool { return f.run(t, inChecks+"get pods -o name") == "" })
 			f.run(t, tt.after)
 		})
 	}
@@ -80,10 +81,10 @@ func TestRegistryOutage(t *testing.T) {
 	n := f.Nodes[1]
 
 	f.applySpec(t, "text", "{type: file, params: {path: /etc/text, content: x}, rollout: {minReadySeconds: 20, unhealthySeconds: 15}}")
-	kubetest.Await(t, "the change is made", func() bool { return hostFile(t, n, "/etc/text") == "x" })
+	await.Until(t, "the change is made", func() bool { return hostFile(t, n, "/etc/text") == "x" })
 	f.Registry.Status.Store(http.StatusServiceUnavailable)
 
-	kubetest.Await(t, "the node rolls back", func() bool { return f.rolloutReport(t, n, "text").Phase != v1alpha1.PhaseUpdating })
+	await.Until(t, "the node rolls back", func() bool { return f.rolloutReport(t, n, "text").Phase != v1alpha1.PhaseUpdating })
 	f.run(t, "until keel rollout status text --timeout=2s | grep 'also fails without the change: image pull'; do :; done")
 	f.expectOnAllNodes(t, "/etc/text", "^$")
 

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
@@ -166,7 +167,7 @@ func (f *fixture) writeFile(t testing.TB, name, content string) {
 // the given status for the current generation.
 func (f *fixture) awaitCondition(t testing.TB, path, conditionType string, status metav1.ConditionStatus) (c *metav1.Condition) {
 	t.Helper()
-	kubetest.Await(t, fmt.Sprintf("%s has %s=%s", path, conditionType, status), func() bool {
+	await.Until(t, fmt.Sprintf("%s has %s=%s", path, conditionType, status), func() bool {
 		var obj struct {
 			Metadata metav1.ObjectMeta
 			Status   struct{ Conditions []metav1.Condition }

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -269,5 +270,5 @@ kubectl label node node-2 agent-`)
 	expectMatch(t, ready.Message, "node-2: its agent has no ready Pod")
 
 	f.run(t, "kubectl label node node-2 agent=yes")
-	kubetest.Await(t, "the new agent counts", func() bool { return f.isReady(t, "nodeconfigs/motd") })
+	await.Until(t, "the new agent counts", func() bool { return f.isReady(t, "nodeconfigs/motd") })
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // k0sFixture is a cluster of k0s workers with the KataConfig kata.
@@ -143,7 +143,7 @@ func (f *k0sFixture) testRestartCounts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	kubetest.Await(t, "the edit is reverted", func() bool { return hostFile(t, f.Nodes[0], kataFile) == f.format })
+	await.Until(t, "the edit is reverted", func() bool { return hostFile(t, f.Nodes[0], kataFile) == f.format })
 
 	f.deliver(t, "null", f.format+"# second\n")
 	f.expectRestarts(t, 1, 1)
@@ -172,7 +172,7 @@ func (f *k0sFixture) testRejectedWithoutRollout(t *testing.T) {
 	expectMatch(t, stalled.Message, "containerd: .*(toml|TOML).*containerd does not answer")
 
 	for _, n := range f.Nodes {
-		kubetest.Await(t, n.Name+" is NotReady", func() bool { return !f.NodeReady(t, n) })
+		await.Until(t, n.Name+" is NotReady", func() bool { return !f.NodeReady(t, n) })
 	}
 
 	f.deliver(t, "null", f.format)
@@ -183,7 +183,7 @@ func (f *k0sFixture) testRejectedWithRollout(t *testing.T) {
 	f.offer(t, timings(), f.format)
 
 	for _, n := range f.Nodes {
-		kubetest.Await(t, n.Name+" adopts the content that it has", func() bool {
+		await.Until(t, n.Name+" adopts the content that it has", func() bool {
 			return f.rolloutReport(t, n, "kataconfig:kata").Phase == v1alpha1.PhaseUpdated
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -41,7 +42,7 @@ func (f *fixture) hasJoined(t testing.TB, n *kubetest.Node) bool {
 
 func (f *fixture) awaitJoin(t testing.TB, n *kubetest.Node) {
 	t.Helper()
-	kubetest.Await(t, n.Name+" loses its taints", func() bool { return f.hasJoined(t, n) })
+	await.Until(t, n.Name+" loses its taints", func() bool { return f.hasJoined(t, n) })
 }
 
 func (f *fixture) removeNode(t testing.TB, n *kubetest.Node) {
@@ -140,7 +141,7 @@ func (f *fixture) testJoin(t *testing.T) {
 	f.rollOut(t, "app-data", instantRollout+", type: directory, params: {path: /srv/app, owner: app}")
 
 	lost := f.addNewNode(t)
-	kubetest.Await(t, "its update begins", func() bool { return f.nodeState(t, lost).Status.AcceptedSlotID > 0 })
+	await.Until(t, "its update begins", func() bool { return f.nodeState(t, lost).Status.AcceptedSlotID > 0 })
 	f.removeNode(t, lost)
 
 	n := f.addNewNode(t)
@@ -209,7 +210,7 @@ systemctl enable nftables; touch /run/reboot-required`)
 	f.Nodes[0].Exec(t, "touch", "/run/reboot-required")
 
 	f.expectFailure(t, "keel rollout status os-reboots", "halted: node-2")
-	kubetest.Await(t, "the node gives up", func() bool { return f.rolloutReport(t, n, "os-reboots").Unhealthy })
+	await.Until(t, "the node gives up", func() bool { return f.rolloutReport(t, n, "os-reboots").Unhealthy })
 	expectMatch(t, f.run(t, "kubectl get nodes"), `(?s)node-1 +Ready .*node-2 +Ready,SchedulingDisabled`)
 
 	n.Exec(t, "systemctl", "disable", "--now", "nftables")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -50,7 +51,7 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 		t.Helper()
 
 		want := fmt.Sprintf(`"maxPods":%d max_concurrent_downloads = %d`, maxPods, downloads)
-		kubetest.Await(t, n.Name+" has "+want, func() bool { return f.tuning(t, n) == want })
+		await.Until(t, n.Name+" has "+want, func() bool { return f.tuning(t, n) == want })
 	}
 
 	apply("services: [containerd, kubelet], resources: [" + maxPods + ", " + downloads + "]")
@@ -60,7 +61,7 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 	expect(f.Nodes[0], 77, 7)
 
 	for _, report := range []string{"nodeconfig tuning -o json", "events -A --field-selector reason=Orphaned"} {
-		kubetest.Await(t, report+" names the key", func() bool {
+		await.Until(t, report+" names the key", func() bool {
 			return strings.Contains(f.run(t, "kubectl get "+report), "orphaned: key maxPods in "+kubeletConfig)
 		})
 	}
@@ -76,7 +77,7 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 	expect(f.Nodes[1], 110, 3)
 
 	for i, n := range f.Nodes {
-		kubetest.Await(t, "the rollout is over", func() bool { return len(f.nodeState(t, n).Status.Rollouts) == 0 })
+		await.Until(t, "the rollout is over", func() bool { return len(f.nodeState(t, n).Status.Rollouts) == 0 })
 		f.expectRunsPods(t, n)
 
 		if got := files(n); got != original[i] {
@@ -94,7 +95,7 @@ func (f *fixture) testHarmfulPruning(t *testing.T) {
 	before := f.changeTimes(t, "/etc/needed")
 	f.run(t, "kubectl delete nodeconfig needed")
 
-	kubetest.Await(t, "the pruning halts", func() bool {
+	await.Until(t, "the pruning halts", func() bool {
 		return f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}") == "Halted"
 	})
 
@@ -110,7 +111,7 @@ func (f *fixture) testUninstallPrunesNothing(t *testing.T) {
 	f.run(t, "kubectl delete crd nodeconfigs.keel.tlspu.io; kubectl apply -f keel/deploy/kubernetes/crd")
 
 	// Without its record, the controller can never assign a slot for the pruning.
-	kubetest.Await(t, "the controller has dropped its record", func() bool {
+	await.Until(t, "the controller has dropped its record", func() bool {
 		return !strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.prunable}"), "stays")
 	})
 

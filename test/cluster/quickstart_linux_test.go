@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -44,7 +45,7 @@ curl -fsS "$(grep ^http ui.url)"`)
 	modTime := func() string { return n.Exec(t, "stat", "-c", "%y", "/etc/motd") }
 	content, written := hostFile(t, n, "/etc/motd"), modTime()
 	f.followAndCompare(t, quickStart, "4. Break the file")
-	kubetest.Await(t, "the file is overwritten and repaired", func() bool { return modTime() != written && hostFile(t, n, "/etc/motd") == content })
+	await.Until(t, "the file is overwritten and repaired", func() bool { return modTime() != written && hostFile(t, n, "/etc/motd") == content })
 	expectMatch(t, f.followAndCompare(t, quickStart, "5. See it repaired"), `(?s)node-1 of cluster .*Changed`)
 
 	repaired := modTime()
@@ -89,7 +90,7 @@ func (f *fixture) testKata(t *testing.T) {
 	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "io.containerd.kata.v2")
 	expectK0sRestarts(t, selected, 1)
 
-	kubetest.Await(t, "the restarted kubelet serves logs again", func() bool {
+	await.Until(t, "the restarted kubelet serves logs again", func() bool {
 		_, err := f.shell(t.Context(), "kubectl -n 5spot-system logs daemonset/keel-kata-agent")
 		return err == nil
 	})
@@ -102,7 +103,7 @@ func (f *fixture) testKata(t *testing.T) {
 	f.follow(t, kataGuide, "Change the content")
 	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "privileged_without_host_devices")
 	expectK0sRestarts(t, selected, 2)
-	kubetest.Await(t, "the manual delivery is torn down", func() bool { return hostFile(t, manual, kataFile) == "" })
+	await.Until(t, "the manual delivery is torn down", func() bool { return hostFile(t, manual, kataFile) == "" })
 }
 
 // helmUpgrade returns the first command of the upgrade guide.

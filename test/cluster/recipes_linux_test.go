@@ -25,6 +25,7 @@ import (
 	"golang.org/x/crypto/openpgp/armor"  //nolint:staticcheck // likewise
 	"golang.org/x/crypto/openpgp/packet" //nolint:staticcheck // likewise
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -64,7 +65,7 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 	events := func() string {
 		return f.run(t, "kubectl get events -A --field-selector involvedObject.kind=NodeConfig -o custom-columns=:.type,:.reason,:.count,:.message")
 	}
-	kubetest.Await(t, "each recipe has reported its change", func() bool { return strings.Count(events(), "Changed") >= 5 })
+	await.Until(t, "each recipe has reported its change", func() bool { return strings.Count(events(), "Changed") >= 5 })
 	expectMatch(t, events(), `certificate-debian\.content`)
 	f.checkRecipes(t, n, "before")
 
@@ -86,11 +87,11 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 
 	// Held packages that depend on each other's exact version move together.
 	f.run(t, `kubectl -n keel-system patch configmap vendor-packages -p '{"data": {"version": "1.34.2-*"}}'`)
-	kubetest.Await(t, "the packages are upgraded", func() bool { return kubePackages(t, n) == strings.Repeat("hi 1.34.2-1;", 3) })
+	await.Until(t, "the packages are upgraded", func() bool { return kubePackages(t, n) == strings.Repeat("hi 1.34.2-1;", 3) })
 
 	f.run(t, `echo '{"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": {"name": "broken"}, "spec": {"resources":
 [{"name": "setup", "type": "command", "params": {"command": "echo no licence; exit 3", "creates": "/opt/x"}}]}}' | kubectl create -f -`)
-	kubetest.Await(t, "an Event names the failed resource", func() bool { return strings.Contains(events(), "setup: no licence") })
+	await.Until(t, "an Event names the failed resource", func() bool { return strings.Contains(events(), "setup: no licence") })
 
 	f.follow(t, "guides/install.md", "Uninstall with kubectl")
 	expectMatch(t, f.run(t, "kubectl -n keel-system get daemonsets,deployments,roles -o name"), "^$")

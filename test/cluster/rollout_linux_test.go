@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/kubetest"
 )
@@ -117,7 +118,7 @@ func (f *fixture) rolloutReport(t testing.TB, n *kubetest.Node, name string) v1a
 func (f *fixture) awaitRollback(t *testing.T, n *kubetest.Node, name string) string {
 	t.Helper()
 	var r v1alpha1.NodeRollout
-	kubetest.Await(t, n.Name+" finishes its update", func() bool {
+	await.Until(t, n.Name+" finishes its update", func() bool {
 		r = f.rolloutReport(t, n, name)
 		return r.Phase != "" && r.Phase != v1alpha1.PhaseWaiting && r.Phase != v1alpha1.PhaseUpdating
 	})
@@ -138,19 +139,19 @@ func (f *fixture) testFleetRollback(t *testing.T) {
 	f.Nodes[1].Exec(t, "touch", "/fragile")
 	f.run(t, `keel rollout status token; kubectl -n keel-system patch secret token -p '{"stringData": {"value": "second-secret"}}'`)
 	for _, n := range f.Nodes {
-		kubetest.Await(t, n.Name+" waits", func() bool { return f.rolloutReport(t, n, "token").Phase == v1alpha1.PhaseWaiting })
+		await.Until(t, n.Name+" waits", func() bool { return f.rolloutReport(t, n, "token").Phase == v1alpha1.PhaseWaiting })
 	}
 	f.Nodes[2].Exec(t, "rm", "/etc/token")
-	kubetest.Await(t, "a waiting node restores its current revision", func() bool { return hostFile(t, f.Nodes[2], "/etc/token") == "first-secret" })
+	await.Until(t, "a waiting node restores its current revision", func() bool { return hostFile(t, f.Nodes[2], "/etc/token") == "first-secret" })
 
 	// A cordoned node uses up the budget, so it goes first.
 	f.run(t, "kubectl cordon node-3; keel rollout resume token")
-	kubetest.Await(t, "node-3 commits", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseUpdated })
+	await.Until(t, "node-3 commits", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseUpdated })
 	f.run(t, "until keel rollout status token --watch=false | grep 'budget.*node-3 is cordoned'; do :; done; kubectl uncordon node-3")
 	f.awaitRollback(t, f.Nodes[1], "token")
-	kubetest.Await(t, "node-3 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseRolledBack })
+	await.Until(t, "node-3 rolls back too", func() bool { return f.rolloutReport(t, f.Nodes[2], "token").Phase == v1alpha1.PhaseRolledBack })
 	for _, n := range f.Nodes {
-		kubetest.Await(t, n.Name+" has the first value", func() bool { return hostFile(t, n, "/etc/token") == "first-secret" })
+		await.Until(t, n.Name+" has the first value", func() bool { return hostFile(t, n, "/etc/token") == "first-secret" })
 	}
 	if out := f.run(t, "kubectl get keel,events -o yaml; kubectl -n keel-system logs -l app.kubernetes.io/name --tail=-1"); strings.Contains(out, "second-secret") {
 		t.Error("the Secret appears in the API or a log")
@@ -162,7 +163,7 @@ func (f *fixture) testFleetRollback(t *testing.T) {
 // awaitReboot plays the firmware: a reboot ends the host's PID namespace.
 func awaitReboot(t *testing.T, n *kubetest.Node) {
 	t.Helper()
-	kubetest.Await(t, n.Name+" shuts down", func() bool { return hostFile(t, n, "/etc/hostname") == "" })
+	await.Until(t, n.Name+" shuts down", func() bool { return hostFile(t, n, "/etc/hostname") == "" })
 	if err := n.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +190,7 @@ kubectl create pdb db --selector=app=db --min-available=1; kubectl rollout statu
 	// A pod lands on the node after its drain, as if someone had uncordoned it for a moment.
 	n.Exec(t, "touch", "/hold")
 	f.run(t, "kubectl delete pdb db")
-	kubetest.Await(t, "the update begins", func() bool { return hostFile(t, n, "/etc/tmpfiles.d/boot.conf") != "" })
+	await.Until(t, "the update begins", func() bool { return hostFile(t, n, "/etc/tmpfiles.d/boot.conf") != "" })
 	f.run(t, `kubectl create deployment late --image=busybox:stable --replicas=0
 kubectl create pdb late --selector=app=late --min-available=1
 kubectl patch deployment late -p '{"spec": {"replicas": 1, "template": {"spec": {"terminationGracePeriodSeconds": 0, "nodeName": "node-3"}}}}'
@@ -284,7 +285,7 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 	var slot int64
 	f.applySpec(t, name, fmt.Sprintf("{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: {%s, healthChecks: [%q]}}",
 		n.Name, c.resources, c.services, timeouts, cmp.Or(c.check, "true")))
-	kubetest.Await(t, "the agent changes "+c.path, func() bool {
+	await.Until(t, "the agent changes "+c.path, func() bool {
 		changed, state := content() != original, f.nodeState(t, n)
 		slot = state.Status.AcceptedSlotID
 		return slot > 0 && (changed || state.Status.Rollouts[name].Phase == v1alpha1.PhaseRolledBack)
@@ -301,9 +302,9 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		}
 	}
 	start := time.Now()
-	kubetest.Await(t, "the file is restored", func() bool { return content() == original })
+	await.Until(t, "the file is restored", func() bool { return content() == original })
 	restored := time.Now()
-	kubetest.Await(t, "the kubelet renews its Lease, and the Node is Ready", func() bool {
+	await.Until(t, "the kubelet renews its Lease, and the Node is Ready", func() bool {
 		var lease coordinationv1.Lease
 		err := f.Do(t.Context(), f.Admin(), http.MethodGet, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"+n.Name, nil, &lease)
 		return err == nil && lease.Spec.RenewTime.After(restored) && f.NodeReady(t, n)
@@ -317,7 +318,7 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 	if n.Exec(t, "sh", "-c", "ssh-keyscan localhost && getent ahostsv4 "+n.Name); elapsed > 90*time.Second {
 		t.Errorf("recovery took %s", elapsed)
 	}
-	kubetest.Await(t, "the slot is freed", func() bool {
+	await.Until(t, "the slot is freed", func() bool {
 		var policy v1alpha1.RolloutPolicy
 		err := f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+"rolloutpolicies/default", nil, &policy)
 		return err == nil && !slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Node == n.Name })

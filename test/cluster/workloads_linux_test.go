@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -307,7 +308,7 @@ func TestSoakFalseAlarms(t *testing.T) {
   {name: good, type: file, params: {path: /etc/good, content: "%d"}},
   {name: pause, type: command, params: {command: "until rm /run/disturbed; do sleep 0.2; done", onChange: good}}],
   rollout: {minReadySeconds: 20}}`, n.Name, i))
-			kubetest.Await(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == fmt.Sprint(i) })
+			await.Until(t, "the change is made", func() bool { return hostFile(t, n, "/etc/good") == fmt.Sprint(i) })
 
 			if !d.early {
 				d.start(t)

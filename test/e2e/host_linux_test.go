@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -58,7 +58,7 @@ func bootUnits(t *testing.T, name string, units map[string]string) *machine.Host
 // awaitOutput waits until a script on the host prints the expected text.
 func awaitOutput(t *testing.T, h *machine.Host, what, script, want string) {
 	t.Helper()
-	kubetest.Await(t, what, func() bool { return h.Exec(t, "sh", "-c", script+" 2>/dev/null || true") == want })
+	await.Until(t, what, func() bool { return h.Exec(t, "sh", "-c", script+" 2>/dev/null || true") == want })
 }
 
 // The real systemctl passes the same contract as its fakes.
@@ -277,7 +277,7 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 	first := invocation(t, k.host, "ok.service")
 	write("1")
 	agent, log := k.start()
-	kubetest.Await(t, "the status says that version 1 is there", func() bool { return k.status("ok") == want })
+	await.Until(t, "the status says that version 1 is there", func() bool { return k.status("ok") == want })
 	second := invocation(t, k.host, "ok.service")
 	if second == first {
 		t.Error("the service was not restarted")
@@ -287,7 +287,7 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 	}
 
 	write("2")
-	kubetest.Await(t, "version 2 runs", func() bool { return environment() == "VERSION=2" && invocation(t, k.host, "ok.service") != second })
+	await.Until(t, "version 2 runs", func() bool { return environment() == "VERSION=2" && invocation(t, k.host, "ok.service") != second })
 	if err := agent.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
@@ -318,12 +318,12 @@ func TestDirAgent_killedInARestart(t *testing.T) {
 	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
 	before := invocation(t, k.host, "ok.service")
 	agent, log := k.start()
-	kubetest.Await(t, "systemd is asked to restart it", func() bool { return invocation(t, k.host, "ok.service") != before })
+	await.Until(t, "systemd is asked to restart it", func() bool { return invocation(t, k.host, "ok.service") != before })
 	agent.Kill()
 	if left := k.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "ok.json" {
 		t.Fatalf("the agent was killed too late, journals: %q\n%s", left, log)
 	}
-	kubetest.Await(t, "the restart ends", func() bool {
+	await.Until(t, "the restart ends", func() bool {
 		return k.host.Exec(t, "systemctl", "show", "--value", "-p", "ActiveState", "ok.service") == "active"
 	})
 	after := invocation(t, k.host, "ok.service")

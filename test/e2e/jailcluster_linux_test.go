@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -36,7 +36,7 @@ func runWithDaemons(t *testing.T, file string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = log.Close() }()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), await.Timeout())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", string(script))
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, &syscall.SysProcAttr{Setpgid: true}

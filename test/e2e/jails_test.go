@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/await"
 )
 
 // jailHost is a simulated host and the built binary.
@@ -106,15 +108,16 @@ func (h *jailHost) ends(code int, args ...string) string {
 	return out
 }
 
+// until polls much faster than await.Until, to catch an operation in its middle.
 func (h *jailHost) until(what string, f func() bool) {
 	h.Helper()
-	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
+	late, poll := time.NewTimer(await.Timeout()), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
 	defer poll.Stop()
 	for !f() {
 		select {
 		case <-late.C:
-			h.Fatalf("after a minute: not %s", what)
+			h.Fatalf("timed out waiting until %s", what)
 		case <-poll.C:
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -176,7 +177,7 @@ func newKataFixture(t *testing.T) *kataFixture {
 			t.Logf("the file holds %q, and the Node has %v", w.file(), w.last)
 		}
 	})
-	kubetest.Await(t, "the policies work", func() bool {
+	await.Until(t, "the policies work", func() bool {
 		err := c.Do(t.Context(), c.Admin(), http.MethodPost, "/api/v1/namespaces/5spot-system/pods?dryRun=All", object{
 			"metadata": object{"name": "x"}, "spec": object{"serviceAccountName": "keel-kata-agent", "containers": []object{{"name": "x", "image": "x"}}},
 		}, nil)
@@ -279,7 +280,7 @@ func (w *kataFixture) awaitRuns() {
 	const synced = "fivespot_kata_config_last_sync_timestamp_seconds"
 	for range 2 {
 		last := w.metric(synced)
-		kubetest.Await(w.T, "the agent runs again", func() bool { w.kubelet(); return w.metric(synced) > last })
+		await.Until(w.T, "the agent runs again", func() bool { w.kubelet(); return w.metric(synced) > last })
 	}
 }
 
@@ -302,7 +303,7 @@ func (w *kataFixture) kill(random *rand.Rand) {
 // means no file.
 func (w *kataFixture) awaitConverged(content string, delivered bool) {
 	w.Helper()
-	kubetest.Await(w.T, fmt.Sprintf("the host has %q", content), func() bool {
+	await.Until(w.T, fmt.Sprintf("the host has %q", content), func() bool {
 		w.kubelet()
 		keys := w.keys()
 		rec, _ := kata.ParseRestarted(keys[kata.RestartedAnnotation])

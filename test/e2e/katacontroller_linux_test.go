@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -55,7 +55,7 @@ func (w *kataFixture) deleteKataConfig() {
 // awaitDeleted waits until the deleted KataConfig is gone: after the agent has removed the file.
 func (w *kataFixture) awaitDeleted() {
 	w.Helper()
-	kubetest.Await(w.T, "the KataConfig is gone", func() bool {
+	await.Until(w.T, "the KataConfig is gone", func() bool {
 		w.kubelet()
 		return w.Do(w.Context(), w.Admin(), http.MethodGet, kataConfig, nil, nil) != nil
 	})

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // pausingProxy is a proxy that can pause the agent around its Node patches. Patch n has two
@@ -118,7 +118,7 @@ func (w *kataFixture) pauseAt(at int, change func()) {
 	w.Helper()
 	w.pausingProxy.stop(at)
 	change()
-	kubetest.Await(w.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
+	await.Until(w.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
 		w.kubelet()
 		select {
 		case <-w.pausingProxy.stopped:
@@ -236,6 +236,6 @@ func (w *kataFixture) bothAtOnce() (end func()) {
 func (w *kataFixture) released() (end func()) {
 	w.Helper()
 	end = w.controller()
-	kubetest.Await(w.T, "the controller removes the reference", func() bool { return w.keys()[kata.RefAnnotation] == "" })
+	await.Until(w.T, "the controller removes the reference", func() bool { return w.keys()[kata.RefAnnotation] == "" })
 	return end
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -25,7 +25,7 @@ func (a *agent) write(name, text string) {
 // The log must do so once.
 func (a *agent) refused(what string, words ...string) {
 	a.Helper()
-	kubetest.Await(a.T, a.node+" reports why it is not ready", func() bool {
+	await.Until(a.T, a.node+" reports why it is not ready", func() bool {
 		code, text := a.ready()
 		return code == http.StatusServiceUnavailable && contains(text, words) && len(a.output.lines(append(words, "level=ERROR")...)) > 0 || a.ended()
 	})
@@ -113,7 +113,7 @@ func TestKube_badAccess(t *testing.T) {
 		a := agents[i]
 		if !tt.unready {
 			a.awaitReady()
-			kubetest.Await(t, a.node+" is kept", func() bool { return a.on("etc/access") == a.node+"\n" && c.succeeded("access", a.node) })
+			await.Until(t, a.node+" is kept", func() bool { return a.on("etc/access") == a.node+"\n" && c.succeeded("access", a.node) })
 		}
 		if err := a.stop(); err != nil {
 			t.Errorf("%s exited with %v\n%s", a.node, err, a.output)
@@ -142,13 +142,13 @@ func TestKube_missingCRDsAndPermissions(t *testing.T) {
 	install()
 	a.awaitReady()
 	c.apply("rights", fileSpec("/etc/rights", "one"))
-	kubetest.Await(t, "it is applied", func() bool { return c.succeeded("rights", "rights-1") })
+	await.Until(t, "it is applied", func() bool { return c.succeeded("rights", "rights-1") })
 
 	// The agent keeps running, but cannot report its result.
 	c.kubectl("", "delete", "clusterrolebinding", "keel-node-agent")
 	c.edit("rights", object{"params": object{"content": "two\n"}})
-	kubetest.Await(t, "the edit is made", func() bool { return a.on("etc/rights") == "two\n" })
-	kubetest.Await(t, "the missing permission is logged", func() bool {
+	await.Until(t, "the edit is made", func() bool { return a.on("etc/rights") == "two\n" })
+	await.Until(t, "the missing permission is logged", func() bool {
 		return len(a.output.lines("failed to send statuses", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
 	})
 	if err := a.stop(); err != nil {
@@ -158,7 +158,7 @@ func TestKube_missingCRDsAndPermissions(t *testing.T) {
 	a.refused("resource=nodeconfigs", "nodeconfigs.keel.tlspu.io is forbidden", "give the agent's ServiceAccount get, list and watch on nodeconfigs")
 	install()
 	a.awaitReady()
-	kubetest.Await(t, "its status is reported", func() bool { return c.succeeded("rights", "rights-1") })
+	await.Until(t, "its status is reported", func() bool { return c.succeeded("rights", "rights-1") })
 	if err := a.stop(); err != nil {
 		t.Errorf("the agent exited with %v\n%s", err, a.output)
 	}
@@ -180,7 +180,7 @@ func TestKube_outage(t *testing.T) {
 		a.start()
 		a.awaitReady()
 	}
-	kubetest.Await(t, "it is applied", func() bool { return c.succeeded("outage", "outage-1") && c.succeeded("outage-data", "outage-1") })
+	await.Until(t, "it is applied", func() bool { return c.succeeded("outage", "outage-1") && c.succeeded("outage-data", "outage-1") })
 	before, starts := c.nodeConfig("outage").Status.Nodes["outage-1"], len(h.starts("web"))
 
 	c.API.Stop()
@@ -191,7 +191,7 @@ func TestKube_outage(t *testing.T) {
 	}()
 	h.Exec(t, "sh", "-c", "echo by hand >/etc/web.conf")
 	a.refused("resource=nodeconfigs", "read nodeconfigs:")
-	kubetest.Await(t, "the service is restarted without an API server", func() bool { return len(h.starts("web")) > starts })
+	await.Until(t, "the service is restarted without an API server", func() bool { return len(h.starts("web")) > starts })
 	if err := other.stop(); err != nil {
 		t.Errorf("an agent that was stopped in an outage exited with %v\n%s", err, other.output)
 	}
@@ -199,7 +199,7 @@ func TestKube_outage(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.awaitReady()
-	kubetest.Await(t, "the status follows", func() bool {
+	await.Until(t, "the status follows", func() bool {
 		s := c.nodeConfig("outage").Status.Nodes["outage-1"]
 		return s.LastRunTime.After(before.LastRunTime.Time) && s.Changed
 	})

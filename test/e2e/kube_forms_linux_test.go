@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -77,7 +78,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 	}
 	say := func(what string, want map[string]string) {
 		t.Helper()
-		kubetest.Await(t, what, func() bool { return cmp.Equal(want, results()) })
+		await.Until(t, what, func() bool { return cmp.Equal(want, results()) })
 		c.narrate("%s: %v", what, want)
 	}
 	say("both are there", map[string]string{"state-a": "success 1 configuration applied", "state-b": "success 1 configuration applied"})
@@ -206,7 +207,7 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 				c.edit(name, object{"params": object{"content": fmt.Sprintf("%d\n", i)}})
 			}
 		}
-		kubetest.Await(t, "both have seen every edit", func() bool {
+		await.Until(t, "both have seen every edit", func() bool {
 			ok := true
 			for _, name := range services {
 				ok = ok && c.succeeded(name, "twice-1") && h.read("/run/"+name+".running") == fmt.Sprint(i)
@@ -217,7 +218,7 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 	// In the end both report success.
 	for i, a := range agents {
 		runs := a.metric(`keel_runs_total{handler="file"}`)
-		kubetest.Await(t, "they run again", func() bool { return a.metric(`keel_runs_total{handler="file"}`) >= runs+float64(len(services)) })
+		await.Until(t, "they run again", func() bool { return a.metric(`keel_runs_total{handler="file"}`) >= runs+float64(len(services)) })
 		if err := a.stop(); err != nil || len(a.output.lines("level=ERROR")) > 0 {
 			t.Errorf("agent %d exited with %v\n%s", i, err, a.output)
 		}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 const (
@@ -202,7 +202,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 	}
 
 	a.start()
-	kubetest.Await(t, "everything is as it was declared", func() bool {
+	await.Until(t, "everything is as it was declared", func() bool {
 		return !slices.ContainsFunc(l.names, func(name string) bool { return !l.succeeded(name, "killed-1") })
 	})
 	states := l.states()

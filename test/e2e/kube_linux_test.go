@@ -22,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
@@ -85,7 +86,7 @@ func (c *cluster) deploy() {
 	c.apply("policy-works", "  type: file\n")
 	mine := c.WithToken(c.NodeToken(c, system, account, "policy-works-1"))
 	theirs := object{"status": object{"nodes": object{"policy-works-2": object{"lastRunTime": "2026-10-15T12:00:00Z", "lastResult": "error"}}}}
-	kubetest.Await(c.T, "the policies work", func() bool {
+	await.Until(c.T, "the policies work", func() bool {
 		err := c.Do(c.Context(), mine, http.MethodPatch, nodeConfigs+"policy-works/status?dryRun=All", theirs, nil)
 		return err != nil && strings.Contains(err.Error(), "of no other node")
 	})
@@ -249,7 +250,7 @@ func (a *agent) ready() (code int, text string) { return a.get("health-addr", "/
 // awaitReady waits until the agent is ready.
 func (a *agent) awaitReady() {
 	a.Helper()
-	kubetest.Await(a.T, "the agent of "+a.node+" is ready", func() bool {
+	await.Until(a.T, "the agent of "+a.node+" is ready", func() bool {
 		code, _ := a.ready()
 		return code == http.StatusOK || a.ended()
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -101,7 +101,7 @@ func TestKube_severalNodes(t *testing.T) {
 	say := func(what string, want map[string]map[string]string) {
 		t.Helper()
 		var got map[string]map[string]string
-		kubetest.Await(t, what, func() bool {
+		await.Until(t, what, func() bool {
 			got = map[string]map[string]string{}
 			for name := range want {
 				got[name] = c.results(name)
@@ -146,7 +146,7 @@ func TestKube_severalNodes(t *testing.T) {
 	// A change of referenced data is applied without an edit of the NodeConfig.
 	c.kubectl("", "patch", "configmap", "-n", system, "site", "-p", `{"data": {"greeting": "welcome to"}}`)
 	c.kubectl("", "patch", "secret", "-n", system, "db", "-p", `{"stringData": {"key": "*******"}}`)
-	kubetest.Await(t, "the new values are everywhere", func() bool {
+	await.Until(t, "the new values are everywhere", func() bool {
 		ok := core2.on("etc/db.key") == "*******"
 		for _, a := range all {
 			ok = ok && strings.HasPrefix(a.on("etc/motd"), "welcome to "+a.node)
@@ -185,7 +185,7 @@ func TestKube_anotherNodesName(t *testing.T) {
 	c.apply("motd", "  type: file\n  params: {path: /etc/motd, content: \"{{ .Node.Name }}\\n\"}\n  interval: 10s\n")
 	honest, forger := c.agent("own-2", nil, parts.Debian(t)), c.agent("own-1", nil, parts.Debian(t))
 	honest.start()
-	kubetest.Await(t, "own-2 has a result", func() bool { return c.succeeded("motd", "own-2") })
+	await.Until(t, "own-2 has a result", func() bool { return c.succeeded("motd", "own-2") })
 	if err := honest.stop(); err != nil {
 		t.Error(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -85,9 +85,9 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	var last v1alpha1.NodeStatus
 	applied := func(version string) {
 		t.Helper()
-		kubetest.Await(t, "the service was restarted", func() bool { return len(h.starts("web")) > len(starts) })
+		await.Until(t, "the service was restarted", func() bool { return len(h.starts("web")) > len(starts) })
 		before := last
-		kubetest.Await(t, "the status reports it", func() bool {
+		await.Until(t, "the status reports it", func() bool {
 			last = c.nodeConfig("web").Status.Nodes["edge-1"]
 			return c.succeeded("web", "edge-1") && !cmp.Equal(last, before)
 		})
@@ -137,7 +137,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 
 	// Runs without changes write nothing.
 	at, runs, writes := c.nodeConfig("web").ResourceVersion, a.metric(`keel_runs_total{handler="file"}`), a.metric(`keel_api_writes_total{kind="status",result="done"}`)
-	kubetest.Await(t, "a run has nothing to do", func() bool { return a.metric(`keel_runs_total{handler="file"}`) > runs })
+	await.Until(t, "a run has nothing to do", func() bool { return a.metric(`keel_runs_total{handler="file"}`) > runs })
 	if rv, n := c.nodeConfig("web").ResourceVersion, a.metric(`keel_api_writes_total{kind="status",result="done"}`); rv != at || n != writes || len(h.starts("web")) != len(starts) {
 		t.Errorf("a run with nothing to do wrote: resourceVersion %s -> %s, %v -> %v writes, %d starts", at, rv, writes, n, len(h.starts("web")))
 	}
@@ -146,7 +146,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	h.Exec(t, "sh", "-ec", "echo by hand >/etc/web.conf; chmod 600 /etc/web.conf")
 	c.narrate("edge-1 $ echo by hand >/etc/web.conf; chmod 600 /etc/web.conf")
 	applied("2")
-	kubetest.Await(t, "an Event names the drift", func() bool {
+	await.Until(t, "an Event names the drift", func() bool {
 		return strings.Contains(c.kubectl("", events...), "edge-1: configuration applied, services restarted; drifted: /etc/web.conf (content, mode)")
 	})
 	show(events...)
@@ -165,7 +165,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 		c.apply(one.name, one.spec)
 		c.narrate("$ kubectl apply -f %s.yaml\n%s", one.name, one.spec)
 	}
-	kubetest.Await(t, "the package and the service", func() bool { return c.succeeded("tool", "edge-1") && c.succeeded("report", "edge-1") })
+	await.Until(t, "the package and the service", func() bool { return c.succeeded("tool", "edge-1") && c.succeeded("report", "edge-1") })
 	is := h.Exec(t, "sh", "-c", "dpkg-query -W keel-tool; systemctl is-enabled report; systemctl is-active report")
 	if is != "keel-tool\t1-1\nenabled\nactive" {
 		t.Errorf("the host has %q", is)
@@ -173,7 +173,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	c.narrate("edge-1: the package keel-tool is installed; report.service is enabled and active")
 
 	show("delete", "nodeconfig", "web")
-	kubetest.Await(t, "the agent knows", func() bool { return len(a.output.lines("NodeConfig deleted", "target=web")) == 1 })
+	await.Until(t, "the agent knows", func() bool { return len(a.output.lines("NodeConfig deleted", "target=web")) == 1 })
 	if n := a.metric(`keel_nodeconfig_success{nodeconfig="web"}`); n != -1 {
 		t.Errorf("a NodeConfig that is gone has the metric %v", n)
 	}

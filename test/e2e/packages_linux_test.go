@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -49,12 +49,12 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 		}
 		k.write("motd", "  type: file\n  params: {path: /etc/motd, content: new}\n")
 		agent, log = k.start()
-		kubetest.Await(t, "another NodeConfig is applied", func() bool { return k.status("motd").LastResult == "success" })
+		await.Until(t, "another NodeConfig is applied", func() bool { return k.status("motd").LastResult == "success" })
 		if got := k.host.Exec(t, "systemctl", "show", "--value", "-p", "ActiveState", "keel-packages.service"); got != "active" {
 			t.Errorf("the transaction is %s\n%s", got, log)
 		}
 		k.apt("echo go >/run/go")
-		kubetest.Await(t, "the package is installed", func() bool { return k.status("slow").LastResult == "success" })
+		await.Until(t, "the package is installed", func() bool { return k.status("slow").LastResult == "success" })
 		if got := k.apt("dpkg-query -W -f '${db:Status-Abbrev}' keel-slow; cat /usr/share/keel-slow/*; dpkg --audit"); got != "ii 2" {
 			t.Errorf("dpkg reports %q", got)
 		}
@@ -80,7 +80,7 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 		k.write("tool", "  type: package\n  params: {name: keel-tool, ensure: absent}\n")
 		k.write("motd", "  type: file\n  params: {path: /etc/motd, content: newer}\n")
 		agent, log = k.start()
-		kubetest.Await(t, "the agent has run", func() bool { return k.host.Exec(t, "cat", "/etc/motd") == "newer" })
+		await.Until(t, "the agent has run", func() bool { return k.host.Exec(t, "cat", "/etc/motd") == "newer" })
 		var diff bytes.Buffer
 		cmd := exec.Command("/usr/bin/keel", "diff", "--root=/host", "-f", "/etc/keel/nodeconfigs/tool.yaml")
 		cmd.Stdout, cmd.Stderr = &diff, &diff
@@ -88,7 +88,7 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 			t.Errorf("keel diff: %v\n%s", err, &diff)
 		}
 		k.apt("echo go >/run/go; while systemctl is-active --quiet keel-packages; do sleep 0.1; done")
-		kubetest.Await(t, "the status claims success", func() bool { return k.status("tool").LastResult == "success" })
+		await.Until(t, "the status claims success", func() bool { return k.status("tool").LastResult == "success" })
 		if got := k.apt("dpkg-query -W -f '${db:Status-Abbrev}' keel-tool || true"); got != "" && got != "un " {
 			t.Errorf("dpkg reports %q\n%s", got, log)
 		}
@@ -99,7 +99,7 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 
 	t.Run("a lock that is held for 20 s", func(t *testing.T) {
 		k.apt("systemd-run -q --unit=admin apt-get -y install keel-late")
-		kubetest.Await(t, "apt-get has the lock", func() bool {
+		await.Until(t, "apt-get has the lock", func() bool {
 			_, err := os.Stat(filepath.Join(k.host.Root(), "run/late"))
 			return err == nil
 		})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -177,12 +177,12 @@ func TestApply_killedWhileASocketIsDown(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	kubetest.Await(t, "the service stops", func() bool { return state("s.service") == "deactivating" })
+	await.Until(t, "the service stops", func() bool { return state("s.service") == "deactivating" })
 	h.Exec(t, "sh", "-c", "kill -9 $(cat /run/keel.pid)")
 	if err := cmd.Wait(); err == nil {
 		t.Error("keel exited before it was killed")
 	}
-	kubetest.Await(t, "both run again", func() bool { return state("s.socket") == "active" && state("s.service") == "active" })
+	await.Until(t, "both run again", func() bool { return state("s.socket") == "active" && state("s.service") == "active" })
 	if out, err := applyRestarting(h, "new", "s.socket", 1); err != nil {
 		t.Errorf("the next run: %v\n%s", err, out)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 )
 
@@ -124,7 +124,7 @@ func TestApply_stabilityWindow(t *testing.T) {
 			u.keel("diff", other, 0, "")
 			u.write("/etc/"+state+".sh", crashScript)
 			h.Exec(t, "systemctl", "restart", state)
-			kubetest.Await(t, "the crash", func() bool { return u.property("Result") == "exit-code" })
+			await.Until(t, "the crash", func() bool { return u.property("Result") == "exit-code" })
 			invocation := u.property("InvocationID")
 			u.keel(diffFailing, other, report.ExitDrift, state+" -> active")
 			u.keel(applyFailing, other, report.ExitFailed, crashError)
@@ -241,12 +241,12 @@ func TestAgent_correctionInterruptsWait(t *testing.T) {
 	for i, script := range []string{"exec sleep infinity", healthyScript, crashScript, healthyScript} {
 		marker, edited := fmt.Sprint("/run/version", i), time.Now()
 		u.write("/etc/keel/nodeconfigs/app.yaml", u.config("touch "+marker+"; "+script))
-		kubetest.Await(t, marker, func() bool { _, err := os.Stat(h.Root() + marker); return err == nil })
+		await.Until(t, marker, func() bool { _, err := os.Stat(h.Root() + marker); return err == nil })
 		if took := time.Since(edited); took > 45*time.Second {
 			t.Errorf("edit %d took %s", i, took)
 		}
 		if script == crashScript {
-			kubetest.Await(t, "the failure in the status", func() bool {
+			await.Until(t, "the failure in the status", func() bool {
 				var s v1alpha1.NodeStatus
 				data, _ := os.ReadFile(h.Root() + "/var/lib/keel/node-agent/app.json")
 				return json.Unmarshal(data, &s) == nil && s.Reason == v1alpha1.ReasonUnitFailed && strings.Contains(s.Message, crashError)

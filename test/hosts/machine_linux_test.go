@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/plugins/all"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/hosttest"
 	"github.com/tlspu/keel/test/machine"
@@ -140,16 +141,10 @@ func (h *host) must(script string) string {
 func (h *host) await(script string) {
 	h.t.Helper()
 
-	ctx, cancel := context.WithTimeout(h.t.Context(), 2*time.Minute)
-	defer cancel()
-
-	err := wait.Poll{Interval: 200 * time.Millisecond}.Until(ctx, func() (bool, error) {
+	await.Until(h.t, script+" succeeds", func() bool {
 		_, code := h.sh(script)
-		return code == 0, nil
+		return code == 0
 	})
-	if err != nil {
-		h.t.Fatalf("%s: %v", script, err)
-	}
 }
 
 func (h *host) awaitWatchdogs() { h.await("! ls /etc/systemd/system/keel-*rollback.service") }

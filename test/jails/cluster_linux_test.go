@@ -5,11 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	_ "github.com/tlspu/keel/backends/jail/controlplane" // so that a change invalidates cached results
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
@@ -194,15 +196,18 @@ func TestSoakCluster_highAvailability(t *testing.T) {
 		n.sh("systemctl daemon-reload\n" + n.commands(haGuide, "Start the control planes"))
 	}
 	leader := func() host {
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(500 * time.Millisecond) {
-			for _, n := range c.nodes {
-				if _, err := n.try("curl -f -m 1 127.0.0.1:7624/readyz"); err == nil {
-					return n
-				}
-			}
-		}
-		t.Fatal("no control plane leads")
-		return host{}
+		var i int
+
+		await.Until(t, "a control plane leads", func() bool {
+			i = slices.IndexFunc(c.nodes, func(n host) bool {
+				_, err := n.try("curl -f -m 1 127.0.0.1:7624/readyz")
+				return err == nil
+			})
+
+			return i >= 0
+		})
+
+		return c.nodes[i]
 	}
 	c.write(operatorContext, leader().sh("cat "+operatorContext))
 	c.deploy("192.0.2.11:7620,192.0.2.12:7620,192.0.2.13:7620")

@@ -31,7 +31,7 @@ import (
 
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
 	_ "github.com/tlspu/keel/backends/jail/cli"
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
@@ -61,7 +61,7 @@ func (h host) try(script string) (string, error) {
 		script = withSudo(script)
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 2*await.Timeout())
 	defer cancel()
 	argv := h.Argv("sh", "-ec", "cd /root; "+script)
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -105,15 +105,15 @@ func (h host) fails(script, want string) {
 
 func (h host) eventually(script string) {
 	h.Helper()
-	start := time.Now()
-	defer h.logIfSlow(script, start)
-	// Starting keel costs 50 ms of CPU time, so long waits poll less often.
-	for ; time.Since(start) < time.Minute; <-time.After(min(200*time.Millisecond+time.Since(start)/4, time.Second)) {
-		if _, err := h.try(script); err == nil {
-			return
+	defer h.logIfSlow(script, time.Now())
+
+	await.Success(h, func() error {
+		if out, err := h.try(script); err != nil {
+			return fmt.Errorf("%s: %w\n%s", script, err, out)
 		}
-	}
-	h.sh(script)
+
+		return nil
+	})
 }
 
 // shutDown powers the host off cleanly. No command of ours may run meanwhile: systemd suspends all
@@ -122,10 +122,10 @@ func (h host) shutDown() {
 	h.Helper()
 	h.sh("systemd-run --on-active=2 --timer-property=AccuracySec=100ms systemctl poweroff")
 
-	h.must(wait.Poll{Interval: 200 * time.Millisecond, Timeout: 2 * time.Minute}.Until(h.Context(), func() (bool, error) {
+	await.Until(h, "the host is off", func() bool {
 		_, err := os.Stat(h.Root())
-		return err != nil, nil
-	}))
+		return err != nil
+	})
 }
 
 func (h host) must(err error) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	_ "github.com/tlspu/keel/plugins/dns" // so that a change invalidates cached results
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -253,7 +254,7 @@ func (w website) renewUnderLoad() {
 	}
 	defer time.AfterFunc(3*time.Minute, func() { _ = socket.Close() }).Reset(0)
 
-	ctx, cancel := context.WithTimeout(w.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(w.Context(), await.Timeout())
 	var clients sync.WaitGroup
 	var requests atomic.Int64
 	defer clients.Wait()

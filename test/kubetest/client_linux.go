@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -126,7 +127,7 @@ func (s *Server) AwaitStorage(t testing.TB) {
 	t.Helper()
 
 	for _, resource := range []string{"kataconfigs", "nodeconfigs", "nodestates"} {
-		Await(t, resource+" can be listed", func() bool {
+		await.Until(t, resource+" can be listed", func() bool {
 			err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/"+resource, nil, nil)
 			status, responded := errors.AsType[*StatusError](err)
 			notInDir := responded && status.Code == http.StatusNotFound

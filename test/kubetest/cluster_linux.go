@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -89,7 +90,7 @@ func StartCluster(t testing.TB, nodes, controlPlanes int) *Cluster {
 	}
 
 	for _, n := range c.Nodes {
-		Await(t, n.Name+" is Ready", func() bool { return c.NodeReady(t, n) })
+		await.Until(t, n.Name+" is Ready", func() bool { return c.NodeReady(t, n) })
 	}
 
 	c.ScaleDNS(t, min(controlPlanes, 2))

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/await"
 )
 
 // k0sSetting names a k0s binary to test with instead of the stand-in. Programs that it does not embed,
@@ -88,7 +90,7 @@ func (n *Node) startK0s(t testing.TB, command string) {
 	n.writeFile(t, "/etc/systemd/system/k0sworker.service", fmt.Sprintf(k0sUnit, command))
 	n.Exec(t, "systemctl", "start", "k0sworker")
 
-	Await(t, "k0s starts the kubelet of "+n.Name, func() bool {
+	await.Until(t, "k0s starts the kubelet of "+n.Name, func() bool {
 		return n.Exec(t, "sh", "-c", "pgrep -x kubelet || true") != ""
 	})
 }

@@ -18,12 +18,10 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
-
-// startTimeout allows for a heavily loaded machine. Startup normally takes 5 s.
-const startTimeout = 5 * time.Minute
 
 //go:embed audit.yaml
 var auditPolicy []byte
@@ -261,7 +259,7 @@ func (d *Daemon) Start(ctx context.Context) error {
 
 	d.process = p
 
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*await.Timeout())
 	defer cancel()
 
 	if err := d.await(ctx); err != nil {

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -88,7 +89,7 @@ func TestNodeToken_isBoundToItsNode(t *testing.T) {
 		t.Errorf("a forged token: %v", err)
 	}
 	var mine []Request
-	Await(t, "the audit log has the response", func() bool {
+	await.Until(t, "the audit log has the response", func() bool {
 		mine = nil
 		for _, r := range s.Requests(t, from) {
 			if r.UserAgent == "keel-test" {
@@ -215,8 +216,8 @@ func TestStart_stopsWithItsProcess(t *testing.T) {
 		url, err := os.ReadFile(name)
 		return err == nil && get(t.Context(), insecure, string(url)+"/version") == nil
 	}
-	Await(t, "the child's server is up", up)
+	await.Until(t, "the child's server is up", up)
 	_ = child.Process.Kill()
 	_ = child.Wait()
-	Await(t, "the server ends", func() bool { return !up() })
+	await.Until(t, "the server ends", func() bool { return !up() })
 }

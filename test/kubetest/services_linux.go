@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/registry"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -79,7 +80,7 @@ func (c *Cluster) ScaleDNS(t testing.TB, replicas int) {
 	t.Helper()
 
 	c.Kubectl(t, "", "-n", "kube-system", "scale", "deployment/coredns", fmt.Sprint("--replicas=", replicas))
-	c.Kubectl(t, "", "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout="+awaitTimeout.String())
+	c.Kubectl(t, "", "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout="+await.Timeout().String())
 }
 
 // Registry is the container registry of a test Cluster, which nodes reach as registry.test.

@@ -17,11 +17,9 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
-
-// bootTimeout allows for a heavily loaded machine. Booting normally takes 3 s.
-const bootTimeout = 2 * time.Minute
 
 //go:embed boot.sh
 var bootScript string
@@ -299,7 +297,7 @@ func (h *Host) powerOn(ctx context.Context) error {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
+	ctx, cancel := context.WithTimeout(ctx, await.Timeout())
 	defer cancel()
 
 	if err := h.awaitBoot(ctx, systemd.exited); err != nil {

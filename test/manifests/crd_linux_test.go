@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestCRD_isServed(t *testing.T) {
@@ -162,7 +162,7 @@ func TestParamsPolicy_admitsWhatFilesMayHold(t *testing.T) {
 		return s.Do(t.Context(), s.Admin(), http.MethodPost, nodeConfigs+"?dryRun=All", doc, nil)
 	}
 
-	kubetest.Await(t, "the policy works", func() bool {
+	await.Until(t, "the policy works", func() bool {
 		return create(document("params", object{"type": "file", "params": object{"mode": 420}})) != nil
 	})
 

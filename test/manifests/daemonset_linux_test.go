@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -126,7 +127,7 @@ func TestDaemonSet_makesPods(t *testing.T) {
 	const pods = "/api/v1/namespaces/keel-system/pods"
 	var got corev1.Pod
 	quota := initQuota(t, s)
-	kubetest.Await(t, "the quota is known", func() bool {
+	await.Until(t, "the quota is known", func() bool {
 		err := s.Do(t.Context(), s.Admin(), http.MethodPost, pods, pod, &got)
 		if err != nil && !strings.Contains(err.Error(), "status unknown for quota") {
 			t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // Only agents' status patches go through the dedicated priority level.
@@ -32,7 +32,7 @@ func TestFlow_queuesResultsInNodeConfigs(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			kubetest.Await(t, "the API server follows the FlowSchema", func() bool {
+			await.Until(t, "the API server follows the FlowSchema", func() bool {
 				return (flowOf(t, s.URL, tt.who, tt.method, tt.path, tt.body) == flow.Metadata.UID) == tt.want
 			})
 		})

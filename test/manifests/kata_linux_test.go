@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -43,7 +44,7 @@ func deployKata(t *testing.T) *kubetest.Server {
 		}
 		s.Kubectl(t, "", "create", "clusterrolebinding", "5spot-agents", "--clusterrole="+kataAgent, "--serviceaccount="+spot+":"+spotAgent, "--serviceaccount="+spot+":"+reclaim)
 		c := kataClient(t, s, kataAgent, "kata-works")
-		kubetest.Await(t, "the policies work", func() bool {
+		await.Until(t, "the policies work", func() bool {
 			node := s.Do(t.Context(), c, http.MethodPatch, nodes+"kata-works?dryRun=All", withLabels(object{"a": "b"}), nil)
 			pod := s.Do(t.Context(), s.Admin(), http.MethodPost, spotPods+"?dryRun=All", &corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Name: "x"},

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -31,7 +32,7 @@ func deploy(t *testing.T) *kubetest.Server {
 		nodeConfig(t, s, "policy-works")
 		c := unbound(t, s)
 		bound := func(err error) bool { return err == nil || !strings.Contains(err.Error(), "not bound to a node") }
-		kubetest.Await(t, "the policies work", func() bool {
+		await.Until(t, "the policies work", func() bool {
 			return !bound(s.Do(t.Context(), c, http.MethodPatch, nodeConfigs+"/policy-works/status?dryRun=All", entries(object{"n1": node("")}), nil)) &&
 				!bound(s.Do(t.Context(), c, http.MethodPost, nodeStates+"?dryRun=All", nodeState("n1"), nil))
 		})

@@ -7,6 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -130,7 +131,7 @@ func TestRBAC_singleConfigMaps(t *testing.T) {
 	s.Kubectl(t, "", "create", "rolebinding", "data", "-n", ns, "--role=data", "--serviceaccount=keel-system:keel-node-agent")
 	c := agent(t, s, "single-1")
 	path := "/api/v1/namespaces/" + ns + "/configmaps"
-	kubetest.Await(t, "the Role is in effect", func() bool { return s.Do(t.Context(), c, http.MethodGet, path+"/site", nil, nil) == nil })
+	await.Until(t, "the Role is in effect", func() bool { return s.Do(t.Context(), c, http.MethodGet, path+"/site", nil, nil) == nil })
 	for query, want := range map[string]int{
 		"?fieldSelector=metadata.name%3Dsite":                                 0,
 		"?fieldSelector=metadata.name%3Dsite&watch=true&timeoutSeconds=1":     0,

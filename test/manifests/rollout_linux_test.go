@@ -13,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/checkpod"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -90,7 +91,7 @@ func TestRequireRollout(t *testing.T) {
 		return s.Do(t.Context(), s.Admin(), http.MethodPatch, configs+"/old?dryRun=All", patch, nil)
 	}
 
-	kubetest.Await(t, "an edit is refused", func() bool {
+	await.Until(t, "an edit is refused", func() bool {
 		return strings.Contains(fmt.Sprint(edit(object{"spec": object{"type": "line"}})), "requires a rollout")
 	})
 

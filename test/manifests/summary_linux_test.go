@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -26,7 +27,7 @@ func controlplane(t *testing.T, s *kubetest.Server, node string) *rest.Config {
 	s.Kubectl(t, "", "apply", "-k", "controller")
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
 	c := s.WithToken(s.NodeToken(t, "keel-system", "keel-controlplane", node))
-	kubetest.Await(t, "the controller has its permissions", func() bool {
+	await.Until(t, "the controller has its permissions", func() bool {
 		return s.Do(t.Context(), c, http.MethodPatch, nodeConfigs+"/"+node+"/status?dryRun=All", summary(1), nil) == nil
 	})
 	return c

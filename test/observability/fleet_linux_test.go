@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/browser"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/parts"
@@ -144,7 +145,7 @@ func (f *fleet) sh(t *testing.T, script string) {
 
 func (f *fleet) eventually(t *testing.T, script string) {
 	t.Helper()
-	kubetest.Await(t, script, func() bool { return f.command(script).Run() == nil })
+	await.Until(t, script, func() bool { return f.command(script).Run() == nil })
 }
 
 // process is a daemon that runs until the test ends.
@@ -177,7 +178,7 @@ func (p *process) signal(s syscall.Signal) { _ = syscall.Kill(-p.Process.Pid, s)
 func (p *process) await(t *testing.T, pattern string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
-	kubetest.Await(t, "the output matches "+pattern, func() bool { p.output += p.log.Drain(); return re.MatchString(p.output) })
+	await.Until(t, "the output matches "+pattern, func() bool { p.output += p.log.Drain(); return re.MatchString(p.output) })
 	return re.FindStringSubmatch(p.output)[1]
 }
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -45,7 +45,7 @@ func (p prometheus) hasResult(t *testing.T, query string, at time.Time) bool {
 
 func (p prometheus) await(t *testing.T, query string) {
 	t.Helper()
-	kubetest.Await(t, query+" has a result", func() bool { return p.hasResult(t, query, time.Now()) })
+	await.Until(t, query+" has a result", func() bool { return p.hasResult(t, query, time.Now()) })
 }
 
 func (f *fleet) testPrometheus(t *testing.T) {

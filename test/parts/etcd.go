@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/await"
 )
 
 // StartEtcd starts a single member that stops with the test, and returns its client URL.
@@ -28,17 +30,11 @@ func StartEtcd(t testing.TB) string {
 	t.Cleanup(func() { _ = cmd.Wait() })
 
 	client := http.Client{Timeout: 10 * time.Second}
-	deadline := time.Now().Add(time.Minute)
 
-	for time.Now().Before(deadline) {
+	await.Until(t, "etcd is healthy", func() bool {
 		res, err := client.Get(endpoint + "/health")
-		if err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK {
-			return endpoint
-		}
+		return err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK
+	})
 
-		<-time.After(50 * time.Millisecond)
-	}
-
-	t.Fatal("etcd did not become healthy")
-	return ""
+	return endpoint
 }

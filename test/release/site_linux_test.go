@@ -9,9 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/browser"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -66,12 +65,7 @@ func expectDiagrams(t *testing.T, b *browser.Browser, url string) {
 	const allDrawn = `!document.querySelector(".diagram:not(:has(> svg[aria-roledescription]))")`
 
 	b.Open(t, url)
-	err := wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(t.Context(), func() (bool, error) {
-		return b.Eval(t, allDrawn) == "true", nil
-	})
-	if err != nil {
-		t.Errorf("%s: waiting for the diagrams: %v", url, err)
-	}
+	await.Until(t, url+" shows its diagrams", func() bool { return b.Eval(t, allDrawn) == "true" })
 
 	// Mermaid draws its errors, such as that about a label that looks like a list.
 	drawn := b.Eval(t, `[...document.querySelectorAll(".diagram")].map(diagram => diagram.textContent)`)

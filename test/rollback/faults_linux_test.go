@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // victims are what a fault kills. The agent is restarted in every case.
@@ -28,7 +28,7 @@ func TestSoakKilledAtAnyMoment(t *testing.T) {
 	}
 	for i := range rounds {
 		n.interruptUpdate(i%2 == 1, victims[i%len(victims)], func() {
-			kubetest.Await(t, "the update begins", func() bool { return strings.Contains(n.read(stateDir+"state"), `"attempt"`) || n.reported() })
+			await.Until(t, "the update begins", func() bool { return strings.Contains(n.read(stateDir+"state"), `"attempt"`) || n.reported() })
 			<-time.After(rand.N(4 * time.Second)) // the moment of the fault
 		})
 	}
@@ -97,7 +97,7 @@ func (n *node) interruptAtStep(bad bool, victim string, step int) bool {
 	watch()
 	n.interruptUpdate(bad, victim, func() {
 		buffer := make([]byte, 4096)
-		for start := time.Now(); step > 0 && !n.reported() && time.Since(start) < 3*time.Minute; watch() {
+		for start := time.Now(); step > 0 && !n.reported() && time.Since(start) < await.Timeout(); watch() {
 			if ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 100); ready <= 0 {
 				continue
 			}

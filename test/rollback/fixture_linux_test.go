@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/machine"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -77,7 +77,7 @@ func (n *node) read(path string) string {
 
 func (n *node) awaitFile(path, want string) {
 	n.t.Helper()
-	kubetest.Await(n.t, fmt.Sprintf("%s holds %q", path, want), func() bool { return n.read(path) == want })
+	await.Until(n.t, fmt.Sprintf("%s holds %q", path, want), func() bool { return n.read(path) == want })
 }
 
 func (n *node) applySpec(spec string) {
@@ -103,7 +103,7 @@ func (n *node) reported() bool { return n.status().ObservedGeneration == n.gener
 // expectStatus waits for the result of the latest generation and matches "Reason: message".
 func (n *node) expectStatus(pattern string) {
 	n.t.Helper()
-	kubetest.Await(n.t, "the agent reports", n.reported)
+	await.Until(n.t, "the agent reports", n.reported)
 	if s := n.status(); !regexp.MustCompile("^" + pattern).MatchString(string(s.Reason) + ": " + s.Message) {
 		n.t.Fatalf("got status %s: %s\nwant %s", s.Reason, s.Message, pattern)
 	}
@@ -112,7 +112,7 @@ func (n *node) expectStatus(pattern string) {
 // expectRunning checks what the service has read, once the watchdog has removed itself.
 func (n *node) expectRunning(version string) {
 	n.t.Helper()
-	kubetest.Await(n.t, "the watchdog is uninstalled", func() bool {
+	await.Until(n.t, "the watchdog is uninstalled", func() bool {
 		_, err := os.Stat(n.Root() + "/var/lib/keel/keel-rollback")
 		return err != nil
 	})

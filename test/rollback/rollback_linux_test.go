@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestCrashIsRolledBack(t *testing.T) {
@@ -84,7 +84,7 @@ func TestRollbackThatDoesNotHeal(t *testing.T) {
 	n.expectRunning("original")
 
 	n.sh("rm /damage")
-	kubetest.Await(t, "the agent corrects its report", func() bool { return n.status().Reason == "RolledBack" })
+	await.Until(t, "the agent corrects its report", func() bool { return n.status().Reason == "RolledBack" })
 }
 
 func TestRollbackRepeatsOnChangeCommandsInOrder(t *testing.T) {
@@ -220,7 +220,7 @@ func TestAuditAndImmediateRepair(t *testing.T) {
 	n.applySpec(fmt.Sprintf(spec, "Audit"))
 	n.expectStatus("Drifted: drift found in Audit mode")
 	n.sh("mkdir /etc/app.d; printf declared >/etc/app.d/conf")
-	kubetest.Await(t, "the audit passes", func() bool { return n.status().Reason == v1alpha1.ReasonApplied })
+	await.Until(t, "the audit passes", func() bool { return n.status().Reason == v1alpha1.ReasonApplied })
 
 	n.applySpec(fmt.Sprintf(spec, "Enforce"))
 	n.expectStatus("Applied")
@@ -229,7 +229,7 @@ func TestAuditAndImmediateRepair(t *testing.T) {
 		n.awaitFile("/etc/app.d/conf", "declared") // long before the interval of 10 minutes
 	}
 	n.sh("systemd-run sh -c 'while sleep 0.2; do grep -q rival /etc/app.d/conf || { echo rival >/etc/app.d/conf; echo >>/rounds; }; done'")
-	kubetest.Await(t, "the agent backs off", func() bool { return n.status().Reason == v1alpha1.ReasonConflict })
+	await.Until(t, "the agent backs off", func() bool { return n.status().Reason == v1alpha1.ReasonConflict })
 	n.expectStatus("Conflict: another program keeps changing /etc/app.d/conf")
 	n.sh("test $(wc -l </rounds) -le 6")
 }

@@ -25,7 +25,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // createPod creates a running and ready pod of a ReplicaSet, and returns its path.
@@ -219,7 +219,7 @@ func TestNodeIsReadyOnlyWithAnAgentPod(t *testing.T) {
 	awaitReady := func(want int32) {
 		t.Helper()
 
-		kubetest.Await(t, fmt.Sprint(want, " nodes are ready"), func() bool {
+		await.Until(t, fmt.Sprint(want, " nodes are ready"), func() bool {
 			var nc v1alpha1.NodeConfig
 			e.do(http.MethodGet, nodeConfigPath+"/agentless", nil, &nc)
 
@@ -304,7 +304,7 @@ func TestDrainer_keepsDamagedPodsOnlyForARepair(t *testing.T) {
 
 	d := drainer{evictor: evictor{clientset: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})}}
 	d.sync(t.Context(), decision, map[string]*corev1.Node{"a": {}, "b": {}})
-	kubetest.Await(t, "both are attempted", func() bool { return len(d.results()) == 2 })
+	await.Until(t, "both are attempted", func() bool { return len(d.results()) == 2 })
 
 	if got := d.results(); got[1] != nil || got[2] == nil {
 		t.Errorf("got %v", got)

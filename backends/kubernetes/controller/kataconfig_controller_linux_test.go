@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -53,7 +54,7 @@ func TestKataConfig(t *testing.T) {
 	e.do(http.MethodDelete, sources+"/dropin", nil, nil)
 	e.simulateAgent("kata-1")
 	for _, name := range []string{"kata-1", "kata-2"} {
-		kubetest.Await(t, name+" has no reference", func() bool { return e.getNode(name).ref == "" })
+		await.Until(t, name+" has no reference", func() bool { return e.getNode(name).ref == "" })
 		e.simulateAgent(name)
 		e.awaitAssignment(name, assignment{})
 	}
@@ -79,7 +80,7 @@ func TestKataConfig(t *testing.T) {
 func (e testEnv) expectIdle(source string) {
 	e.t.Helper()
 	from := time.Now()
-	kubetest.Await(e.t, "the controller reads the source three times", func() bool {
+	await.Until(e.t, "the controller reads the source three times", func() bool {
 		reads := 0
 		for _, r := range e.Requests(e.t, from) {
 			if r.User != "system:serviceaccount:keel-system:"+component {
@@ -122,7 +123,7 @@ func TestKataConfig_conflicts(t *testing.T) {
 	e.awaitAssignment("both", assigned("one", "shared"))
 
 	created := e.awaitCondition("one", reasonPending).CreationTimestamp
-	kubetest.Await(t, "the next second has begun, so that their ages differ", func() bool { return time.Since(created.Time) > time.Second })
+	await.Until(t, "the next second has begun, so that their ages differ", func() bool { return time.Since(created.Time) > time.Second })
 	e.createKataConfig("two", "two", "shared")
 	e.createKataConfig("three", "three", "shared")
 	e.awaitCondition("two", reasonConflict, "both: owned by KataConfig one, which is older")
@@ -156,7 +157,7 @@ func TestKataConfig_deletedWithoutAgents(t *testing.T) {
 	e.awaitCondition("silent", reasonWriteFailed, "silent: timed out waiting for the agent to write the content")
 	e.do(http.MethodDelete, kataConfigPath+"/silent", nil, nil)
 	e.awaitDeleted("silent")
-	kubetest.Await(t, "an Event names the Node", func() bool { return e.hasEvent("default", "silent", "TearDownIncomplete", "node silent") })
+	await.Until(t, "an Event names the Node", func() bool { return e.hasEvent("default", "silent", "TearDownIncomplete", "node silent") })
 	e.awaitAssignment("silent", assignment{kata.Enabled, "", releasedBy("silent"), ""}) // its agent tears down later
 }
 
@@ -248,7 +249,7 @@ func TestPermissions(t *testing.T) {
 			}
 			want := map[bool]int{true: 0, false: http.StatusForbidden}[tt.allowed]
 			// A new policy applies after a moment.
-			kubetest.Await(t, tt.name+" gets the expected response", func() bool { return statusCode() == want })
+			await.Until(t, tt.name+" gets the expected response", func() bool { return statusCode() == want })
 		})
 	}
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -54,7 +55,7 @@ func TestManager_noWritesAfterLosingLeadership(t *testing.T) {
 	// Only the Lease becomes unreachable, so the old leader could still see and patch Nodes.
 	partitioned.Store(true)
 	e.startManager()
-	kubetest.Await(t, "the standby takes over", func() bool { return holder() != before && len(leader.exited) > 0 })
+	await.Until(t, "the standby takes over", func() bool { return holder() != before && len(leader.exited) > 0 })
 	deposed.Store(true)
 	if err := <-leader.exited; err == nil {
 		t.Error("the old leader exited without an error")
@@ -165,7 +166,7 @@ func TestManager_optimisticLocks(t *testing.T) {
 				return resp, err
 			}
 			e.startManager()
-			kubetest.Await(t, "a retry succeeds", succeeded.Load)
+			await.Until(t, "a retry succeeds", succeeded.Load)
 		})
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
@@ -29,7 +29,7 @@ func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
 		e.do(http.MethodGet, "/api/v1/nodes/"+name, nil, &n)
 		return n.Spec.Taints
 	}
-	kubetest.Await(t, "only the startup taint is removed", func() bool { return slices.Equal(taints("startup-done"), []corev1.Taint{other}) })
+	await.Until(t, "only the startup taint is removed", func() bool { return slices.Equal(taints("startup-done"), []corev1.Taint{other}) })
 	if len(taints("startup-pending")) != 2 {
 		t.Error("a node without a result lost its taint")
 	}
@@ -59,7 +59,7 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 	e.startManager()
 	for i, name := range nodes {
 		var state v1alpha1.NodeState
-		kubetest.Await(t, name+" gets a slot", func() bool {
+		await.Until(t, name+" gets a slot", func() bool {
 			e.do(http.MethodGet, statePath+"/"+name, nil, &state)
 			return state.Spec.Slot != nil
 		})
@@ -69,7 +69,7 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 		e.do(http.MethodDelete, statePath+"/"+name, nil, nil) // first, so that a slow machine cannot miss the deadline
 		e.do(http.MethodDelete, "/api/v1/nodes/"+name, nil, nil)
 	}
-	kubetest.Await(t, "the second node halts the rollout and frees its slot", func() bool {
+	await.Until(t, "the second node halts the rollout and frees its slot", func() bool {
 		var policy v1alpha1.RolloutPolicy
 		e.do(http.MethodGet, policyPath, nil, &policy)
 		p := rollout.Progress(&policy, &nc)

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -78,7 +79,7 @@ func TestScheduledMachines(t *testing.T) {
 	machine("first", "worker-1", "dropin")
 	event := func(name, reason, word string) {
 		t.Helper()
-		kubetest.Await(t, name+" has an Event "+reason+" "+word, func() bool { return e.hasEvent(namespace, name, reason, word) })
+		await.Until(t, name+" has an Event "+reason+" "+word, func() bool { return e.hasEvent(namespace, name, reason, word) })
 	}
 	event("first", "ClusterUnreachable", "no kubeconfig for cluster edge")
 	kubeconfig, err := os.ReadFile(edge.Kubeconfig(t, edge.Admin()))
@@ -111,7 +112,7 @@ func TestScheduledMachines(t *testing.T) {
 	if err := edge.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	kubetest.Await(t, "the Node has the other service", func() bool { return strings.Contains(edge.getNode("worker-1").ref, "k0scontroller.service") })
+	await.Until(t, "the Node has the other service", func() bool { return strings.Contains(edge.getNode("worker-1").ref, "k0scontroller.service") })
 	e.do(http.MethodPatch, machinePath(namespace)+"/first", object{"spec": object{"kata": object{"restartService": nil}}}, nil)
 
 	// The older of two machines owns their Node.

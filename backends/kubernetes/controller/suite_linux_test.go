@@ -20,6 +20,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -82,7 +83,7 @@ type runningManager struct {
 func (e testEnv) startManager() runningManager {
 	e.t.Helper()
 	config := e.WithToken(e.NodeToken(e.t, "keel-system", component, "control-plane"))
-	kubetest.Await(e.t, "RBAC is in effect", func() bool {
+	await.Until(e.t, "RBAC is in effect", func() bool {
 		status, ok := errors.AsType[*kubetest.StatusError](e.Do(e.t.Context(), config, http.MethodGet, sources+"/none", nil, nil))
 		return ok && status.Code == http.StatusNotFound && e.Do(e.t.Context(), config, http.MethodGet, kataConfigPath, nil, nil) == nil
 	})
@@ -152,7 +153,7 @@ func (e testEnv) do(method, path string, body, into any) {
 func (e testEnv) deleteOnCleanup(path string) {
 	e.t.Cleanup(func() {
 		ctx := context.WithoutCancel(e.t.Context())
-		kubetest.Await(e.t, path+" is gone", func() bool {
+		await.Until(e.t, path+" is gone", func() bool {
 			missing := (*kubetest.StatusError)(nil)
 			_ = e.Do(ctx, e.Admin(), http.MethodPatch, path, object{"metadata": object{"finalizers": nil}}, nil)
 			return errors.As(e.Do(ctx, e.Admin(), http.MethodDelete, path, nil, nil), &missing) && missing.Code == http.StatusNotFound
@@ -183,7 +184,7 @@ func (e testEnv) getNode(name string) *nodeInfo {
 // awaitAssignment waits until a Node has the given assignment.
 func (e testEnv) awaitAssignment(name string, want assignment) {
 	e.t.Helper()
-	kubetest.Await(e.t, fmt.Sprintf("Node %s has %+v", name, want), func() bool { return e.getNode(name).assignment() == want })
+	await.Until(e.t, fmt.Sprintf("Node %s has %+v", name, want), func() bool { return e.getNode(name).assignment() == want })
 }
 
 // simulateAgent performs one run of the kata agent: it applies what the Node refers to, or tears down.
@@ -215,7 +216,7 @@ func (e testEnv) simulateAgent(name string) {
 func (e testEnv) awaitCondition(name, reason string, words ...string) *v1alpha1.KataConfig {
 	e.t.Helper()
 	var c *v1alpha1.KataConfig
-	kubetest.Await(e.t, "KataConfig "+name+" is "+reason+" "+strings.Join(words, " "), func() bool {
+	await.Until(e.t, "KataConfig "+name+" is "+reason+" "+strings.Join(words, " "), func() bool {
 		c = new(v1alpha1.KataConfig)
 		e.do(http.MethodGet, kataConfigPath+"/"+name, nil, c)
 		is := meta.FindStatusCondition(c.Status.Conditions, v1alpha1.KataConfigReady)
@@ -257,7 +258,7 @@ const sources = "/api/v1/namespaces/" + kata.DefaultNamespace + "/configmaps"
 // awaitDeleted waits until a KataConfig does not exist any more.
 func (e testEnv) awaitDeleted(name string) {
 	e.t.Helper()
-	kubetest.Await(e.t, "KataConfig "+name+" is gone", func() bool {
+	await.Until(e.t, "KataConfig "+name+" is gone", func() bool {
 		return e.Do(e.t.Context(), e.Admin(), http.MethodGet, kataConfigPath+"/"+name, nil, nil) != nil
 	})
 }

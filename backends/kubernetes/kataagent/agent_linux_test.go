@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -105,7 +106,7 @@ func (x *apiFixture) start(s settings) (a *agent, stop func()) {
 // await waits until the content is on the host and recorded on the Node.
 func (x *apiFixture) await(content string) {
 	x.Helper()
-	kubetest.Await(x, fmt.Sprintf("the host has %q", content), func() bool {
+	await.Until(x, fmt.Sprintf("the host has %q", content), func() bool {
 		text, _ := os.ReadFile(x.fixture.path())
 		rec, err := kata.ParseRestarted(x.keys()[kata.RestartedAnnotation])
 		return string(text) == content && err == nil && rec.Hash == kata.Hash([]byte(content)) && rec.State == kata.Done
@@ -131,7 +132,7 @@ func TestAgent_delivers(t *testing.T) {
 			}
 			x.start(settings{Poll: 1})
 			x.annotate(nil)
-			kubetest.Await(t, "the Node is released", func() bool { return len(x.keys()) == 0 })
+			await.Until(t, "the Node is released", func() bool { return len(x.keys()) == 0 })
 			if _, err := os.Stat(x.fixture.path()); !os.IsNotExist(err) || x.restarts(t) != 1 {
 				t.Errorf("the file: %v, want that it is gone, and one restart", err)
 			}
@@ -164,7 +165,7 @@ func TestAgent_oneshot(t *testing.T) {
 		t.Errorf("valid content: %v", err)
 	}
 	x.await(string(dropIn("A")))
-	kubetest.Await(t, "the Node has an Event", func() bool {
+	await.Until(t, "the Node has an Event", func() bool {
 		events := x.Kubectl(t, "", "get", "events", "-n", "default", "--field-selector", "involvedObject.name="+x.node, "-o", "jsonpath={.items[*].message}")
 		return strings.Contains(events, "restart "+service) && strings.Contains(events, "is not valid TOML")
 	})
@@ -198,7 +199,7 @@ func TestAgent_manualEdits(t *testing.T) {
 		t.Errorf("the first check: %+v", res)
 	}
 	x.write(t, "by hand")
-	kubetest.Await(t, "the file is restored", restored)
+	await.Until(t, "the file is restored", restored)
 	stop()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("the loop exited: %v", err)
@@ -215,7 +216,7 @@ func TestAgent_manualEdits(t *testing.T) {
 	var delays []string
 	for range 8 {
 		x.write(t, "by a program")
-		kubetest.Await(t, "the agent sees the change", a.touched.Load)
+		await.Until(t, "the agent sees the change", a.touched.Load)
 		began := now
 		for a.loop.Pass(t.Context()); !restored(); a.loop.Pass(t.Context()) {
 			now, _ = a.loop.Schedule.Next()

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 // The shipped RBAC allows get but not watch on the source. The agent tries once, then
@@ -32,7 +32,7 @@ func TestAgent_mayNotWatchTheSource(t *testing.T) {
 	x.Kubectl(t, "", "create", "role", "agent", "-n", namespace, "--verb=get", "--resource=configmaps")
 	x.Kubectl(t, "", "create", "rolebinding", "agent", "-n", namespace, "--role=agent", who)
 	x.access = x.WithToken(x.NodeToken(t, namespace, "agent", x.node))
-	kubetest.Await(t, "the permissions work", func() bool {
+	await.Until(t, "the permissions work", func() bool {
 		return x.Do(t.Context(), x.access, http.MethodGet, "/api/v1/nodes/"+x.node, nil, nil) == nil
 	})
 	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: string(dropIn("A"))}})
@@ -195,7 +195,7 @@ func TestAgent_outage(t *testing.T) {
 	x.await(string(dropIn("A")))
 	x.API.Stop()
 	x.write(t, "edited")
-	kubetest.Await(t, "the agent is not ready", func() bool { return a.health.Ready() != nil })
+	await.Until(t, "the agent is not ready", func() bool { return a.health.Ready() != nil })
 	if text, err := os.ReadFile(x.fixture.path()); err != nil || string(text) != "edited" {
 		t.Errorf("during the outage the file has %q, %v", text, err)
 	}
@@ -203,7 +203,7 @@ func TestAgent_outage(t *testing.T) {
 		t.Fatal(err)
 	}
 	x.await(string(dropIn("A")))
-	kubetest.Await(t, "the agent is ready", func() bool { return a.health.Ready() == nil })
+	await.Until(t, "the agent is ready", func() bool { return a.health.Ready() == nil })
 	if n := x.restarts(t); n != 1 {
 		t.Errorf("%d restarts, want only the first", n)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 	filehandler "github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 	"github.com/tlspu/keel/test/nodetest"
 )
@@ -139,7 +140,7 @@ func (w *kubeFixture) status(t *testing.T, name string) (v1alpha1.NodeStatus, bo
 // until waits for a condition.
 func (w *kubeFixture) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	kubetest.Await(t, what, ok)
+	await.Until(t, what, ok)
 }
 
 func (w *kubeFixture) content(name string) string {

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -96,7 +97,7 @@ func startController(b *testing.B, s *kubetest.Server) *agent {
 	}
 	addr := fmt.Sprint("127.0.0.1:", ports[0])
 	a := startBinary(b, dir, exec.Command(keel, "controlplane", "--backend=kubernetes", "--kubeconfig", access, "--metrics-addr", addr, "--health-addr", "0"))
-	kubetest.Await(b, "the metrics server listens", func() bool {
+	await.Until(b, "the metrics server listens", func() bool {
 		conn, err := net.Dial("tcp", addr)
 		return err == nil && conn.Close() == nil
 	})

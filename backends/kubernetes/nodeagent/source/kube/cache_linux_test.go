@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/nodeconfig/facts"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -63,13 +64,13 @@ func do(t *testing.T, s *kubetest.Server, method, path string, content any) {
 func TestCluster_facts(t *testing.T) {
 	s := server(t)
 	c := started(t, s, s.Admin(), Options{Node: "facts-1"})
-	kubetest.Await(t, "no such Node", func() bool {
+	await.Until(t, "no such Node", func() bool {
 		err := c.SetFacts(new(facts.Facts))
 		return err != nil && strings.Contains(err.Error(), "no Node facts-1 in the cluster: check --node-name")
 	})
 	s.Node(t, node("facts-1"))
 	var f facts.Facts
-	kubetest.Await(t, "facts", func() bool { return c.SetFacts(&f) == nil })
+	await.Until(t, "facts", func() bool { return c.SetFacts(&f) == nil })
 	first := c.NodeUID()
 	if f.Node.Labels["role"] != "web" || f.Cluster.ID == "" || !strings.Contains(s.Kubectl(t, "", "version"), "Server Version: "+f.Cluster.Version+"\n") || f.Cluster.Server != s.URL || f.Cluster.Platform == "" || first == "" {
 		t.Errorf("facts %+v", f)
@@ -77,13 +78,13 @@ func TestCluster_facts(t *testing.T) {
 
 	edition := c.FactsVersion()
 	do(t, s, http.MethodPatch, "/api/v1/nodes/facts-1", body{"metadata": body{"labels": body{"role": "db"}}})
-	kubetest.Await(t, "another label", func() bool {
+	await.Until(t, "another label", func() bool {
 		return c.FactsVersion() != edition && c.SetFacts(&f) == nil && f.Node.Labels["role"] == "db"
 	})
 
 	// The facts of a deleted Node stay known, but do not apply to its successor.
 	do(t, s, http.MethodDelete, "/api/v1/nodes/facts-1", nil)
-	kubetest.Await(t, "the Node is gone", func() bool { return c.NodeUID() == "" })
+	await.Until(t, "the Node is gone", func() bool { return c.NodeUID() == "" })
 	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "no Node facts-1") {
 		t.Errorf("error %v", err)
 	}
@@ -91,7 +92,7 @@ func TestCluster_facts(t *testing.T) {
 		t.Errorf("without a Node: %v, %+v", err, f.Node)
 	}
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "facts-1"}})
-	kubetest.Await(t, "the successor", func() bool { return c.NodeUID() != "" })
+	await.Until(t, "the successor", func() bool { return c.NodeUID() != "" })
 	err := c.SetFacts(&f)
 	_, hasLabel := f.Node.Labels["role"]
 	if _, missing := f.Lookup("Node.KubeletVersion"); err != nil || hasLabel || c.NodeUID() == first || missing == nil || !strings.Contains(missing.Error(), "not reported") {
@@ -116,7 +117,7 @@ func TestCluster_nodeConfigs(t *testing.T) {
 		changes, deleted, _ = c.Drain()
 		return len(changes)+len(deleted) > 0
 	}
-	kubetest.Await(t, "the first list", take)
+	await.Until(t, "the first list", take)
 	if len(changes) != 1 || changes[0].Name != "watched" || changes[0].Document.Err != nil || changes[0].Document.NodeConfig.Spec.Params["content"] != "one\n" || changes[0].Document.NodeConfig.CreationTimestamp.IsZero() {
 		t.Fatalf("changes %+v", changes)
 	}
@@ -125,7 +126,7 @@ func TestCluster_nodeConfigs(t *testing.T) {
 		"n1": body{"lastRunTime": "2026-10-15T12:00:00Z", "lastResult": "error", "message": "m"},
 		"n2": body{"lastRunTime": "2026-10-15T12:00:00Z", "lastResult": "success"},
 	}}})
-	kubetest.Await(t, "the status", func() bool {
+	await.Until(t, "the status", func() bool {
 		k, _ := c.Metadata("watched")
 		return k.Status != nil && k.Status.Message == "m" && k.Observed == 1 && k.Size > 100
 	})
@@ -133,12 +134,12 @@ func TestCluster_nodeConfigs(t *testing.T) {
 		t.Errorf("a status counts as a change: %+v", changes)
 	}
 	do(t, s, http.MethodPatch, nodeConfigs+"/watched", body{"spec": body{"suspend": true}})
-	kubetest.Await(t, "the edit", take)
+	await.Until(t, "the edit", take)
 	if len(changes) != 1 || !changes[0].Document.NodeConfig.Spec.Suspend || changes[0].Generation != 2 || changes[0].Status == nil {
 		t.Errorf("changes %+v", changes)
 	}
 	do(t, s, http.MethodDelete, nodeConfigs+"/watched", nil)
-	kubetest.Await(t, "the end", func() bool { _, existing := c.Metadata("watched"); return !existing })
+	await.Until(t, "the end", func() bool { _, existing := c.Metadata("watched"); return !existing })
 	if _, deleted, synced := c.Drain(); !slices.Equal(deleted, []string{"watched"}) || !synced {
 		t.Errorf("gone %v, synced %v", deleted, synced)
 	}
@@ -162,7 +163,7 @@ func TestCluster_data(t *testing.T) {
 		t.Errorf("outside: %v", err)
 	}
 	for _, key := range []string{config, secret} {
-		kubetest.Await(t, "forbidden", func() bool {
+		await.Until(t, "forbidden", func() bool {
 			_, err := c.Data(key)
 			return err != nil && !errors.Is(err, source.ErrNotSynced)
 		})
@@ -181,12 +182,12 @@ func TestCluster_data(t *testing.T) {
 		"roleRef":  body{"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "read"},
 		"subjects": []any{body{"kind": "ServiceAccount", "name": "agent", "namespace": space}}})
 	for _, key := range []string{config, secret} {
-		kubetest.Await(t, "allowed", func() bool { d, err := c.Data(key); return d == nil && err == nil })
+		await.Until(t, "allowed", func() bool { d, err := c.Data(key); return d == nil && err == nil })
 	}
 	c.DrainData()
 	do(t, s, http.MethodPost, "/api/v1/namespaces/"+space+"/configmaps", body{"metadata": body{"name": "a"}, "data": body{"k": "v"}, "binaryData": body{"b": "/w=="}})
 	do(t, s, http.MethodPost, "/api/v1/namespaces/"+space+"/secrets", body{"metadata": body{"name": "b"}, "data": body{"k": "AP8="}})
-	kubetest.Await(t, "both are there", func() bool {
+	await.Until(t, "both are there", func() bool {
 		a, _ := c.Data(config)
 		b, _ := c.Data(secret)
 		return a != nil && a.Values["k"] == "v" && a.Values["b"] == "\xff" && b != nil && b.Values["k"] == "\x00\xff" && b.UID != "" && b.ResourceVersion != ""
@@ -200,7 +201,7 @@ func TestCluster_data(t *testing.T) {
 		t.Errorf("no more wanted: %v", err)
 	}
 	do(t, s, http.MethodDelete, "/api/v1/namespaces/"+space+"/secrets/b", nil)
-	kubetest.Await(t, "it is gone", func() bool { d, err := c.Data(secret); return d == nil && err == nil })
+	await.Until(t, "it is gone", func() bool { d, err := c.Data(secret); return d == nil && err == nil })
 
 	for _, r := range s.Requests(t, began) {
 		if !strings.HasSuffix(r.UserAgent, t.Name()) || r.Resource != "configmaps" && r.Resource != "secrets" {
@@ -231,14 +232,14 @@ func TestCluster_troubles(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c := started(t, s, tt.access, Options{Node: "n1"})
-			kubetest.Await(t, tt.want, func() bool {
+			await.Until(t, tt.want, func() bool {
 				err := c.Err()
 				return err != nil && strings.Contains(err.Error(), "nodeconfigs") && strings.Contains(err.Error(), tt.want)
 			})
 			if _, _, synced := c.Drain(); synced {
 				t.Error("nothing was read, and it reports that everything was")
 			}
-			kubetest.Await(t, "facts", func() bool {
+			await.Until(t, "facts", func() bool {
 				err := c.SetFacts(new(facts.Facts))
 				return err != nil && strings.Contains(err.Error(), tt.want)
 			})
@@ -254,13 +255,13 @@ func TestCluster_outage(t *testing.T) {
 	c := started(t, s, s.Admin(), Options{Node: "n1", Namespaces: []string{"default"}})
 	do(t, s, http.MethodPost, "/api/v1/namespaces/default/configmaps", body{"metadata": body{"name": "a"}, "data": body{"k": "v"}})
 	c.WatchData([]string{"ConfigMap default/a"})
-	kubetest.Await(t, "everything is known", func() bool {
+	await.Until(t, "everything is known", func() bool {
 		d, err := c.Data("ConfigMap default/a")
 		_, _, synced := c.Drain()
 		return d != nil && err == nil && synced && c.SetFacts(new(facts.Facts)) == nil
 	})
 	s.API.Stop()
-	kubetest.Await(t, "the trouble", func() bool { return c.Err() != nil })
+	await.Until(t, "the trouble", func() bool { return c.Err() != nil })
 	if d, err := c.Data("ConfigMap default/a"); d == nil || err != nil || c.SetFacts(new(facts.Facts)) != nil {
 		t.Errorf("away: %v, %v", d, err)
 	}
@@ -272,8 +273,8 @@ func TestCluster_outage(t *testing.T) {
 		t.Fatal(err)
 	}
 	do(t, s, http.MethodPatch, "/api/v1/namespaces/default/configmaps/a", body{"data": body{"k": "w"}})
-	kubetest.Await(t, "the trouble has ended", func() bool { return c.Err() == nil })
-	kubetest.Await(t, "what changed", func() bool {
+	await.Until(t, "the trouble has ended", func() bool { return c.Err() == nil })
+	await.Until(t, "what changed", func() bool {
 		a, _ := c.Data("ConfigMap default/a")
 		b, err := c.Data("ConfigMap default/b")
 		return a != nil && a.Values["k"] == "w" && b == nil && err == nil

@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -41,7 +42,7 @@ func apply(t *testing.T, s *kubetest.Server) {
 	s.Kubectl(t, "", "apply", "-k", deployed)
 	config(t, s, "policy-works")
 	token := s.NodeToken(t, "keel-system", "keel-node-agent", "no-node")
-	kubetest.Await(t, "the policy works", func() bool {
+	await.Until(t, "the policy works", func() bool {
 		err := s.Do(t.Context(), s.WithToken(token), http.MethodPatch, nodeConfigs+"/policy-works/status?dryRun=All",
 			body{"status": body{"observedGeneration": 2}}, nil)
 		return err != nil && strings.Contains(err.Error(), "is newer than the NodeConfig")
@@ -116,7 +117,7 @@ func (a *agent) known(name string) (kubesource.Metadata, bool) {
 // freeze makes the watch show the current state of a NodeConfig until it is thawed.
 func (a *agent) freeze(t *testing.T, name string) {
 	t.Helper()
-	kubetest.Await(t, "it is known", func() bool { _, ok := a.watch.Metadata(name); return ok })
+	await.Until(t, "it is known", func() bool { _, ok := a.watch.Metadata(name); return ok })
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.stale[name], _ = a.watch.Metadata(name)
@@ -180,7 +181,7 @@ func (a *agent) send(t *testing.T, name string, st v1alpha1.NodeStatus) {
 func (a *agent) enqueue(t *testing.T, name string, st v1alpha1.NodeStatus) {
 	t.Helper()
 	var k kubesource.Metadata
-	kubetest.Await(t, "it is known", func() (ok bool) { k, ok = a.known(name); return ok })
+	await.Until(t, "it is known", func() (ok bool) { k, ok = a.known(name); return ok })
 	a.Enqueue(name, k.UID, st)
 }
 
@@ -198,7 +199,7 @@ func (a *agent) writes(t *testing.T, s *kubetest.Server, from time.Time) (list [
 func (a *agent) wrote(t *testing.T, s *kubetest.Server, from time.Time, want ...string) {
 	t.Helper()
 	var got []string
-	kubetest.Await(t, strings.Join(want, ", "), func() bool {
+	await.Until(t, strings.Join(want, ", "), func() bool {
 		got = a.writes(t, s, from)
 		return len(got) >= len(want)
 	})

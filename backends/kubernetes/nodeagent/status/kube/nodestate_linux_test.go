@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestStore_node(t *testing.T) {
@@ -20,7 +20,7 @@ func TestStore_node(t *testing.T) {
 	access := s.WithToken(s.NodeToken(t, "keel-system", "keel-node-agent", "state-1.example"))
 	began := time.Now()
 	a, stop := agentOn(t, s, access, "state-1.example", ModeNode)
-	kubetest.Await(t, "it is synced", a.synced)
+	await.Until(t, "it is synced", a.synced)
 	a.send(t, "motd", statusOf("first", 1))
 	a.enqueue(t, "sshd", statusOf("first", 1))
 	a.enqueue(t, "issue", statusOf("first", 1))
@@ -30,7 +30,7 @@ func TestStore_node(t *testing.T) {
 		got.OwnerReferences[0].UID != a.watch.NodeUID() || got.OwnerReferences[0].Kind != "Node" {
 		t.Errorf("NodeState %+v", got)
 	}
-	kubetest.Await(t, "the audit log has it", func() bool { return len(a.writes(t, s, began)) >= 3 })
+	await.Until(t, "the audit log has it", func() bool { return len(a.writes(t, s, began)) >= 3 })
 	writes := a.writes(t, s, began)
 	if writes[0] != "create nodestates state-1.example 201" || len(writes) > 5 {
 		t.Errorf("wrote:\n%s", strings.Join(writes, "\n"))
@@ -43,21 +43,21 @@ func TestStore_node(t *testing.T) {
 
 	// Simulate garbage collection.
 	do(t, s, http.MethodDelete, path, nil)
-	kubetest.Await(t, "it is recreated with all entries", func() bool {
+	await.Until(t, "it is recreated with all entries", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return got != nil && len(got.Status.Configs) == 3
 	})
 	// A removed entry is restored by the next run.
 	do(t, s, http.MethodPatch, path+"/status", body{"status": body{"configs": body{"issue": nil}}})
-	kubetest.Await(t, "the watch shows it", func() bool { _, ok := a.Current("issue"); return !ok })
+	await.Until(t, "the watch shows it", func() bool { _, ok := a.Current("issue"); return !ok })
 
 	// A NodeConfig is deleted while no agent runs.
 	stop()
 	do(t, s, http.MethodDelete, nodeConfigs+"/sshd", nil)
 	a, _ = agentOn(t, s, access, "state-1.example", ModeNode)
-	kubetest.Await(t, "it is synced", func() bool { _, _, synced := a.watch.Drain(); return synced && a.synced() })
+	await.Until(t, "it is synced", func() bool { _, _, synced := a.watch.Drain(); return synced && a.synced() })
 	a.wakeups.Notify()
-	kubetest.Await(t, "its entry is removed", func() bool {
+	await.Until(t, "its entry is removed", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return len(got.Status.Configs) == 1 && got.Status.Configs["motd"].Message == "second"
 	})
@@ -69,13 +69,13 @@ func TestStore_node(t *testing.T) {
 	before := a.watch.NodeUID()
 	do(t, s, http.MethodDelete, "/api/v1/nodes/state-1.example", nil)
 	s.Node(t, node("state-1.example"))
-	kubetest.Await(t, "the new Node", func() bool { return a.watch.NodeUID() != before && a.watch.NodeUID() != "" })
+	await.Until(t, "the new Node", func() bool { return a.watch.NodeUID() != before && a.watch.NodeUID() != "" })
 	if st, ok := a.Current("motd"); ok {
 		t.Errorf("the new Node has a status of the old one: %+v", st)
 	}
 	began = time.Now()
 	a.send(t, "issue", statusOf("third", 1))
-	kubetest.Await(t, "the new Node owns the NodeState", func() bool {
+	await.Until(t, "the new Node owns the NodeState", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return got.OwnerReferences[0].UID == a.watch.NodeUID()
 	})
@@ -97,7 +97,7 @@ func TestStore_idle(t *testing.T) {
 	for _, mode := range []Mode{ModeMap, ModeNode} {
 		started := time.Now()
 		a := deployedAgent(t, s, "rest-"+string(mode), mode)
-		kubetest.Await(t, "the watches", func() bool {
+		await.Until(t, "the watches", func() bool {
 			watched := map[string]bool{}
 			for _, r := range s.Requests(t, started) {
 				if r.UserAgent == a.name && r.Verb == "watch" {
@@ -107,7 +107,7 @@ func TestStore_idle(t *testing.T) {
 			return watched["nodes"] && watched["nodeconfigs"]
 		})
 		a.send(t, "rest", statusOf("m", 1))
-		kubetest.Await(t, "the watch shows it", func() bool {
+		await.Until(t, "the watch shows it", func() bool {
 			k, _ := a.watch.Metadata("rest")
 			return mode == ModeNode || k.Status != nil
 		})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
+	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -20,20 +21,20 @@ func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 	c := started(t, s)
 	r := c.store(t, ModeMap)
 	declare(t, s, "edited", "x")
-	known := await(t, c, "edited")
+	known := awaitMetadata(t, c, "edited")
 	s.API.Stop()
 	stopped := time.Now()
 	r.Enqueue("edited", known.UID, statusOf("m", known.Generation))
-	kubetest.Await(t, "that both fail shows", func() bool { return c.Err() != nil && r.Err() != nil })
-	kubetest.Await(t, "an outage of 20 s", func() bool { return time.Since(stopped) > 20*time.Second })
+	await.Until(t, "that both fail shows", func() bool { return c.Err() != nil && r.Err() != nil })
+	await.Until(t, "an outage of 20 s", func() bool { return time.Since(stopped) > 20*time.Second })
 	if err := s.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	back := time.Now()
 	do(t, s, http.MethodPatch, nodeConfigs+"/edited", body{"spec": body{"params": body{"content": "y"}}})
-	kubetest.Await(t, "the edit", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
+	await.Until(t, "the edit", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
 	edit := time.Since(back)
-	kubetest.Await(t, "the status", func() bool { return r.Err() == nil && r.Flush(t.Context()) == nil })
+	await.Until(t, "the status", func() bool { return r.Err() == nil && r.Flush(t.Context()) == nil })
 	status := time.Since(back)
 	t.Logf("edit after %s, status after %s", edit, status)
 	if edit > soon || status > soon {
@@ -60,26 +61,26 @@ func TestCluster_etcdIsRestored(t *testing.T) {
 	declare(t, s, "edited", "x")
 	restore := s.Backup(t)
 	c := started(t, s)
-	await(t, c, "edited")
+	awaitMetadata(t, c, "edited")
 	do(t, s, http.MethodPatch, nodeConfigs+"/edited", body{"spec": body{"params": body{"content": "y"}}})
 	for i := range 50 { // keeps the versions from catching up
 		declare(t, s, fmt.Sprint("undone-", i), "x")
 	}
-	kubetest.Await(t, "everything", func() bool {
+	await.Until(t, "everything", func() bool {
 		k, _ := c.Metadata("edited")
 		_, last := c.Metadata("undone-49")
 		return k.Generation == 2 && last
 	})
 	restore()
 	declare(t, s, "new", "x")
-	kubetest.Await(t, "what the backup holds", func() bool {
+	await.Until(t, "what the backup holds", func() bool {
 		k, _ := c.Metadata("edited")
 		_, undone := c.Metadata("undone-0")
 		_, existing := c.Metadata("new")
 		return k.Generation == 1 && !undone && existing
 	})
 	do(t, s, http.MethodPatch, nodeConfigs+"/edited", body{"spec": body{"params": body{"content": "z"}}})
-	kubetest.Await(t, "an edit after it", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
+	await.Until(t, "an edit after it", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
 }
 
 func declare(t *testing.T, s *kubetest.Server, name, content string) {
@@ -90,9 +91,9 @@ func declare(t *testing.T, s *kubetest.Server, name, content string) {
 	})
 }
 
-// await waits until a NodeConfig is known.
-func await(t *testing.T, c *watcher, name string) (k kubesource.Metadata) {
+// awaitMetadata waits until a NodeConfig is known.
+func awaitMetadata(t *testing.T, c *watcher, name string) (k kubesource.Metadata) {
 	t.Helper()
-	kubetest.Await(t, name, func() (ok bool) { k, ok = c.Metadata(name); return ok })
+	await.Until(t, name, func() (ok bool) { k, ok = c.Metadata(name); return ok })
 	return k
 }

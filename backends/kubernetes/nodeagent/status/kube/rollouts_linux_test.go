@@ -7,7 +7,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestAccept_revokedSlot(t *testing.T) {
@@ -19,7 +19,7 @@ func TestAccept_revokedSlot(t *testing.T) {
 	a.send(t, name, statusOf("waiting", 1))
 	deliver := func(g v1alpha1.SlotSpec) *v1alpha1.NodeState {
 		do(t, s, http.MethodPatch, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+name, body{"spec": body{"slot": g}})
-		kubetest.Await(t, "the agent sees the slot", func() bool { _, open := a.Slot(); return open != g.Revoked })
+		await.Until(t, "the agent sees the slot", func() bool { _, open := a.Slot(); return open != g.Revoked })
 		return stateOf(t, s, name)
 	}
 	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: name, Revision: "r"}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/await"
 )
 
 func TestStore_map(t *testing.T) {
@@ -26,18 +26,18 @@ func TestStore_map(t *testing.T) {
 		t.Errorf("status %+v", got)
 	}
 	first.wrote(t, s, began, "patch nodeconfigs/status motd 200", "patch nodeconfigs/status motd 200")
-	kubetest.Await(t, "the watch shows it", func() bool {
+	await.Until(t, "the watch shows it", func() bool {
 		k, _ := first.watch.Metadata("motd")
 		st, ok := first.Current("motd")
 		return k.Status != nil && *k.Status == got.Nodes["map-1.example"] && ok && st == *k.Status
 	})
 
 	// The first agent's cache is old when the second has seen the next generation.
-	kubetest.Await(t, "what the first agent knows", func() bool { k, _ := first.watch.Metadata("motd"); return k.Observed == 1 })
+	await.Until(t, "what the first agent knows", func() bool { k, _ := first.watch.Metadata("motd"); return k.Observed == 1 })
 	do(t, s, http.MethodPatch, nodeConfigs+"/motd", body{"spec": body{"suspend": true}})
 	do(t, s, http.MethodPatch, nodeConfigs+"/motd", body{"spec": body{"suspend": false}})
-	kubetest.Await(t, "generation 3", func() bool { k, _ := second.watch.Metadata("motd"); return k.Generation == 3 })
-	kubetest.Await(t, "generation 3", func() bool { k, _ := first.watch.Metadata("motd"); return k.Generation == 3 })
+	await.Until(t, "generation 3", func() bool { k, _ := second.watch.Metadata("motd"); return k.Generation == 3 })
+	await.Until(t, "generation 3", func() bool { k, _ := first.watch.Metadata("motd"); return k.Generation == 3 })
 	first.freeze(t, "motd")
 	second.send(t, "motd", statusOf("third generation", 3))
 	began = time.Now()
@@ -80,7 +80,7 @@ func TestStore_nodeConfigRecreated(t *testing.T) {
 		t.Error(err)
 	}
 	a.thaw("recreated")
-	kubetest.Await(t, "the watch shows the new one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == again && k.Status != nil })
+	await.Until(t, "the watch shows the new one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == again && k.Status != nil })
 	if st, ok := a.Current("recreated"); !ok || st.Message != "of the old" {
 		t.Errorf("the status that the first run is compared with is %+v", st)
 	}
@@ -105,8 +105,8 @@ func TestStore_nodeConfigRecreated(t *testing.T) {
 	do(t, s, http.MethodDelete, nodeConfigs+"/recreated", nil)
 	last := config(t, s, "recreated")
 	a.Enqueue("recreated", again, statusOf("of generation 5", 5))
-	kubetest.Await(t, "it is refused", func() bool { return strings.Contains(a.log.Drain(), "is newer than the NodeConfig") })
-	kubetest.Await(t, "the watch shows the last one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == last })
+	await.Until(t, "it is refused", func() bool { return strings.Contains(a.log.Drain(), "is newer than the NodeConfig") })
+	await.Until(t, "the watch shows the last one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == last })
 	a.thaw("recreated")
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err)
@@ -188,7 +188,7 @@ func TestStore_outage(t *testing.T) {
 					}
 					return n
 				}
-				kubetest.Await(t, "the audit log has it", func() bool { return good() >= want })
+				await.Until(t, "the audit log has it", func() bool { return good() >= want })
 				if got := a.writes(t, s, ended); good() != want || len(got) > want+3 {
 					t.Errorf("wrote:\n%s", strings.Join(got, "\n"))
 				}
@@ -215,7 +215,7 @@ func TestStore_forbidden(t *testing.T) {
 		a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, space, "agent", "rights-1")), "rights-1", mode)
 		a.enqueue(t, "rights", statusOf("m", 1))
 		var log string
-		kubetest.Await(t, want, func() bool { log += a.log.Drain(); return strings.Contains(log, want) })
+		await.Until(t, want, func() bool { log += a.log.Drain(); return strings.Contains(log, want) })
 		if err := a.Flush(deadline(t, time.Millisecond)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", mode, err)
 		}
@@ -230,7 +230,7 @@ func TestStore_tooLargeForTheServer(t *testing.T) {
 	a := deployedAgent(t, s, "large-1", ModeMap)
 	a.send(t, "large", statusOf("fits", 1))
 	do(t, s, http.MethodPatch, nodeConfigs+"/large", body{"spec": body{"params": body{"content": strings.Repeat("x", 1_399_900)}}})
-	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size > 1_399_900 })
+	await.Until(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size > 1_399_900 })
 	began := time.Now()
 	a.enqueue(t, "large", statusOf("does not fit", 2))
 	if err := a.Flush(deadline(t, time.Minute)); err == nil || !strings.Contains(err.Error(), "--status=node") {
@@ -242,7 +242,7 @@ func TestStore_tooLargeForTheServer(t *testing.T) {
 	}
 	a.mu.Unlock()
 	do(t, s, http.MethodPatch, nodeConfigs+"/large", body{"spec": body{"params": nil}})
-	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size < 1000 })
+	await.Until(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size < 1000 })
 	a.send(t, "large", statusOf("fits again", 3))
 	a.wrote(t, s, began, "patch nodeconfigs/status large 200")
 }
