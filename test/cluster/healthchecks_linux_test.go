@@ -174,7 +174,10 @@ func (f *fixture) testIPForwarding(t *testing.T) {
 		n.Exec(t, "touch", "/etc/hardened") // its time shows which nodes the change has reached
 	}
 
-	f.expectContained(t, "nodeconfigs/hardening", "/etc/hardened", "ip_forward is 0", func() {
+	// The network plugin turns it on again for each pod of the observer, and may do so before Keel has read it back.
+	const cause = "(ip_forward is 0|declared 0, observed 1)"
+
+	f.expectContained(t, "nodeconfigs/hardening", "/etc/hardened", cause, func() {
 		f.applySpec(t, "hardening", `{rollout: `+timings()+`, resources: [{type: file, params: {path: /etc/hardened, content: "yes"}},
   {type: sysctl, params: {key: net.ipv4.ip_forward, value: "0"}}]}`)
 	})
