@@ -82,7 +82,7 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 	n.Exec(t, "sed", "-i", "$d", "/etc/ssl/certs/ca-certificates.crt")
 	drift, _ := f.shell(t.Context(), "kubectl -n keel-system get nodeconfig/private-ca configmap/private-ca -o yaml | "+
 		strings.Join(n.Argv("/opt/keel", "diff", "-f", "-"), " "))
-	expectMatch(t, drift, `(?s)update-debian\.state.*drift found`)
+	expectMatch(t, drift, `(?s)update-debian: .*state: pending -> done.*drift found`)
 	n.Exec(t, "update-ca-certificates", "--fresh")
 
 	// Held packages that depend on each other's exact version move together.
