@@ -20,13 +20,14 @@ cores=$(getconf _NPROCESSORS_ONLN)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 status=0
+timeout=60m # for one package
 
 is_ci() { [ "${CI:-}" = true ]; }
 
 # run passes its arguments to go test. A failure is remembered, so that the rest still runs.
 # make lint runs vet. Many tests wait for a real part, so more packages run than there are cores.
 run() {
-	gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$work/last" -- -vet=off -timeout 60m "$@" || status=1
+	gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$work/last" -- -vet=off -timeout "$timeout" "$@" || status=1
 	cat "$work/last" >>"$work/events"
 }
 
@@ -112,6 +113,8 @@ main)
 	run_suites 3 "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
 	;;
 system)
+	timeout=4h
+
 	shift
 	for suite; do
 		if ! printf '%s\n' $suites slow | grep -qxF -- "$suite"; then

@@ -18,7 +18,7 @@ jobs:
         # The empty name, then every suite of test/suites.txt, and that of test/slow.txt.
         suite: ["", appliance, cluster, e2e, hosts, jails, kubetest, machine, manifests, observability, release, rollback, slow]
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
         with:

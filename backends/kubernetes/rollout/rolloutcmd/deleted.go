@@ -103,7 +103,7 @@ func (s *session) progressOfPruning(
 
 		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 	case len(pending) > 0 && progress != nil:
-		return fmt.Sprintf("it is deleted, and %d nodes have yet to prune it; %s", len(pending), progress.Message), false, nil
+		return fmt.Sprintf("it is deleted; nodes left to prune it: %d; %s", len(pending), progress.Message), false, nil
 	case len(pending) > 0:
 		return "it is deleted; waiting for " + handler.Listed(pending), false, nil
 	case deleted.Rollout == nil && s.now().Sub(deleted.DeletionTime.Time) < noticeTime:
