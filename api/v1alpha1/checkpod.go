@@ -46,8 +46,8 @@ type CheckPodResult struct {
 	// Exec says whether the controller could run a command in the Pod. It is empty if the cluster does not allow that.
 	// +optional
 	Exec Outcome `json:"exec,omitempty"`
-	// Connections says for each port of the request whether the controller could connect to it. It is empty
-	// if the controller runs on this node.
+	// Connections says for each port of the request whether another node could connect to it. It is empty
+	// if none could be asked.
 	// +optional
 	// +listType=atomic
 	Connections []Outcome `json:"connections,omitempty"`

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/utils/keymutex"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -27,6 +28,8 @@ type liveControlPlane struct {
 	config    *rest.Config
 	agents    AgentPods
 	now       func() time.Time
+	// asking has a lock for each node, because a NodeState holds one ConnectionRequest.
+	asking keymutex.KeyMutex
 }
 
 func (c liveControlPlane) Includes(ctx context.Context, name string) (bool, error) {
@@ -61,6 +64,9 @@ func (c liveControlPlane) Peers(ctx context.Context, of string) (member, worker 
 }
 
 func (c liveControlPlane) ConnectFrom(ctx context.Context, node string, addresses []string) []v1alpha1.Outcome {
+	c.asking.LockKey(node)
+	defer c.asking.UnlockKey(node) //nolint:errcheck // it never fails
+
 	request := v1alpha1.ConnectionRequest{ID: c.now().UnixMicro(), Addresses: addresses}
 	state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: node}}
 

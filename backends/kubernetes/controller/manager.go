@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/keymutex"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -116,7 +117,14 @@ func newManager(
 		drainer:   drainer{evictor: evictor{clientset: clientset, ownNamespace: s.LeaseNamespace}},
 	}
 
-	observer := newObserver(liveControlPlane{cached: c, clientset: observing, config: config, agents: nodeAgents, now: timing.Now}, s)
+	observer := newObserver(liveControlPlane{
+		cached:    c,
+		clientset: observing,
+		config:    config,
+		agents:    nodeAgents,
+		now:       timing.Now,
+		asking:    keymutex.NewHashed(observationWorkers),
+	}, s)
 
 	checkPods := &CheckPodReconciler{
 		Client:    c,

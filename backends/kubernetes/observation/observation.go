@@ -169,18 +169,37 @@ func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome
 
 // ConnectTo returns CheckPodResult.Connections.
 func (o Observer) ConnectTo(ctx context.Context, pod *corev1.Pod, ports []int) []v1alpha1.Outcome {
-	if pod.Spec.NodeName == o.Node {
-		return nil
+	var addresses []string
+	for _, port := range ports {
+		addresses = append(addresses, net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(port)))
 	}
 
-	connections := make([]v1alpha1.Outcome, len(ports))
+	if pod.Spec.NodeName == o.Node && len(addresses) > 0 {
+		return o.connectFromPeer(ctx, addresses)
+	}
 
-	drift.Parallel(len(ports), len(ports), func(i int) {
-		address := net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(ports[i]))
-		connections[i] = outcomeOf(netprobe.IsRoutable(address) && o.Network.Connect(ctx, address) == nil)
+	connections := make([]v1alpha1.Outcome, len(addresses))
+
+	drift.Parallel(len(addresses), len(addresses), func(i int) {
+		connections[i] = outcomeOf(netprobe.IsRoutable(addresses[i]) && o.Network.Connect(ctx, addresses[i]) == nil)
 	})
 
 	return connections
+}
+
+// connectFromPeer has another node stand in for the controller's. It returns nil if none answers.
+func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1alpha1.Outcome {
+	ctx, cancel := context.WithTimeout(ctx, controlPlaneTimeout)
+	defer cancel()
+
+	member, worker, err := o.ControlPlane.Peers(ctx, o.Node)
+
+	peer := cmp.Or(worker, member)
+	if err != nil || peer == "" {
+		return nil
+	}
+
+	return o.ControlPlane.ConnectFrom(ctx, peer, addresses)
 }
 
 // allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.

@@ -209,7 +209,7 @@ func TestObserve_hashesThePoliciesOfAPod(t *testing.T) {
 	}
 }
 
-func TestConnectTo_onlyPodsOfOtherNodes(t *testing.T) {
+func TestConnectTo_fromAnotherNode(t *testing.T) {
 	c := newCluster()
 	c.unreachable = []string{"10.1.0.1:81"}
 
@@ -228,8 +228,11 @@ func TestConnectTo_onlyPodsOfOtherNodes(t *testing.T) {
 	}
 
 	c.Node = "a"
-	if got := c.ConnectTo(t.Context(), &c.pods[0], []int{80}); got != nil {
-		t.Errorf("from its own node: got %v", got)
+	c.pods[0].Status.PodIP = "10.1.0.1"
+	c.ControlPlane = &controlPlane{blocked: []string{"worker 10.1.0.1:80"}}
+
+	if got := c.ConnectTo(t.Context(), &c.pods[0], []int{80, 81}); fmt.Sprint(got) != "[Failed Passed]" {
+		t.Errorf("on the controller's own node: got %v", got)
 	}
 }
 

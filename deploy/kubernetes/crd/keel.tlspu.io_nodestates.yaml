@@ -120,8 +120,8 @@ spec:
                 properties:
                   connections:
                     description: |-
-                      Connections says for each port of the request whether the controller could connect to it. It is empty
-                      if the controller runs on this node.
+                      Connections says for each port of the request whether another node could connect to it. It is empty
+                      if none could be asked.
                     items:
                       description: |-
                         Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if

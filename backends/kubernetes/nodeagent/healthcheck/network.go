@@ -315,8 +315,8 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-// errBesideController is the outcome of a path from another node, if the controller runs on this one.
-const errBesideController = health.UnusableError("the controller has moved to this node")
+// errNoOtherNode is the outcome of a path from another node, if the controller runs on this one and no agent answers.
+const errNoOtherNode = health.UnusableError("no other node could be asked to connect")
 
 func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
 	switch {
@@ -353,7 +353,7 @@ func execError(outcome v1alpha1.Outcome) error {
 func (n *network) tryPort(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
 	if p.From == fromOtherNode {
 		if len(fresh.Connections) != len(n.before.Ports) {
-			return errBesideController
+			return errNoOtherNode
 		}
 		if fresh.Connections[slices.Index(n.before.Ports, p.Port)] != v1alpha1.OutcomePassed {
 			return fmt.Errorf("port %d of a new pod cannot be reached from another node", p.Port)

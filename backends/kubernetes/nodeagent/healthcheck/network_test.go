@@ -165,7 +165,7 @@ func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 
 	c.result.Connections = nil
 	must(t, listener.Close())
-	expectError(t, runAll(t, n.checks()), "^pod ports .node.* cannot be reached\n.*the controller has moved")
+	expectError(t, runAll(t, n.checks()), "^pod ports .node.* cannot be reached\n.*no other node")
 }
 
 func TestMergePorts(t *testing.T) {
