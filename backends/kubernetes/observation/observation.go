@@ -187,7 +187,8 @@ func (o Observer) ConnectTo(ctx context.Context, pod *corev1.Pod, ports []int) [
 	return connections
 }
 
-// connectFromPeer has another node stand in for the controller's. It returns nil if none answers.
+// connectFromPeer has another node stand in for the controller's. It returns nil if there is none, and
+// empty outcomes without an answer.
 func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1alpha1.Outcome {
 	ctx, cancel := context.WithTimeout(ctx, controlPlaneTimeout)
 	defer cancel()
@@ -199,7 +200,10 @@ func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1a
 		return nil
 	}
 
-	return o.ControlPlane.ConnectFrom(ctx, peer, addresses)
+	connections := make([]v1alpha1.Outcome, len(addresses))
+	copy(connections, o.ControlPlane.ConnectFrom(ctx, peer, addresses))
+
+	return connections
 }
 
 // allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.

@@ -315,7 +315,7 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-// errNoOtherNode is the outcome of a path from another node, if the controller runs on this one and no agent answers.
+// errNoOtherNode is the outcome of a path from another node, if the controller runs on the only healthy one.
 const errNoOtherNode = health.UnusableError("no other node could be asked to connect")
 
 func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
@@ -355,11 +355,15 @@ func (n *network) tryPort(ctx context.Context, p Path, samplePod cri.Sandbox, fr
 		if len(fresh.Connections) != len(n.before.Ports) {
 			return errNoOtherNode
 		}
-		if fresh.Connections[slices.Index(n.before.Ports, p.Port)] != v1alpha1.OutcomePassed {
-			return fmt.Errorf("port %d of a new pod cannot be reached from another node", p.Port)
-		}
 
-		return nil
+		switch fresh.Connections[slices.Index(n.before.Ports, p.Port)] {
+		case v1alpha1.OutcomePassed:
+			return nil
+		case v1alpha1.OutcomeFailed:
+			return fmt.Errorf("port %d of a new pod cannot be reached from another node", p.Port)
+		default: // after a restart of the API server, that node's agent takes a while to reconnect
+			return health.ErrUnconfirmed
+		}
 	}
 
 	from := netprobe.Own

@@ -160,6 +160,9 @@ func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	n.survey(t.Context(), nil)
 	expectError(t, runAll(t, n.checks()), "")
 
+	c.result.Connections[0] = ""
+	expectError(t, runAll(t, n.checks()), "not confirmed")
+
 	c.result.Connections[0] = "Failed"
 	expectError(t, runAll(t, n.checks()), "^pod ports .other node.* from another node$")
 
