@@ -57,6 +57,7 @@ func (g Checker) staticWatch(before StaticPods, spec *v1alpha1.Rollout) *staticW
 		now:            g.Now,
 		before:         before,
 		requiresEffect: !spec.Skips(v1alpha1.CheckInEffect),
+		restart:        restartGrace{downSince: map[string]time.Time{}},
 		unblocked:      map[string]time.Time{},
 		firstCrash:     map[string]string{},
 	}
@@ -261,12 +262,12 @@ func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) erro
 	}
 
 	if w.isBackingOff(m, pod) {
-		w.restart.extend(w.now())
+		w.restart.extend(m.Name, w.now())
 	}
 
 	isTouched := func(m manifest) bool { return w.isTouched(s, m) }
 	if slices.ContainsFunc(s.manifests, isTouched) || w.hasRestarted(pod) {
-		w.restart.noteDown(w.now())
+		w.restart.noteDown(m.Name, w.now())
 	}
 
 	return err
@@ -362,16 +363,17 @@ const restartTimeout = 2 * time.Minute
 // A restartGrace is the time in which checks may fail, because a part of the control plane restarts. It lasts as long
 // again as that was down, because its clients have been doubling their pauses.
 type restartGrace struct {
-	downSince time.Time
+	// downSince is by pod, because one restart can cause the next.
+	downSince map[string]time.Time
 	until     time.Time
 }
 
-func (g *restartGrace) noteDown(now time.Time) {
-	if g.downSince.IsZero() {
-		g.downSince = now
+func (g *restartGrace) noteDown(pod string, now time.Time) {
+	if g.downSince[pod].IsZero() {
+		g.downSince[pod] = now
 	}
 
-	down := now.Sub(g.downSince)
+	down := now.Sub(g.downSince[pod])
 
 	if until := now.Add(down + health.Timeout); down >= restartTimeout {
 		g.until = time.Time{}
@@ -381,8 +383,8 @@ func (g *restartGrace) noteDown(now time.Time) {
 }
 
 // extend starts restartTimeout anew, and leaves time for a leader election.
-func (g *restartGrace) extend(now time.Time) {
-	g.downSince = now
+func (g *restartGrace) extend(pod string, now time.Time) {
+	g.downSince[pod] = now
 	g.until = now.Add(restartTimeout / 2)
 }
 

@@ -151,6 +151,22 @@ func TestStaticPods_slowAPIServer(t *testing.T) {
 	c.expect(restartTimeout, "is not running$")
 }
 
+// A slow restart of etcd fails the liveness probe of the API server, which then restarts too.
+func TestStaticPods_eachHasItsOwnTimeToRestart(t *testing.T) {
+	c := newControlPlane(t)
+	c.edit(apiServer, "--good")
+
+	delete(c.pods, "default/kube-apiserver-a")
+	delete(c.pods, "default/kube-scheduler-a")
+	c.expect(0, "kube-apiserver is not running, excused")
+	c.expect(100*time.Second, "kube-apiserver is not running, excused")
+
+	c.run(apiServer, true)
+	c.expect(0, "kube-scheduler is not running, excused")
+	c.expect(100*time.Second, "kube-scheduler is not running, excused")
+	c.expect(20*time.Second, "kube-scheduler is not running$")
+}
+
 func TestStaticPods_changes(t *testing.T) {
 	remove := func(file string) func(*controlPlane) {
 		return func(c *controlPlane) { must(t, os.Remove(c.root+file)) }
