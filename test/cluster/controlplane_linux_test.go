@@ -222,7 +222,13 @@ func TestSoakOnlyAPIServer(t *testing.T) {
 
 	c := withControlPlanes(t, 1)
 
-	c.each(t, []hostChange{addedFlag("kube-apiserver", "--typo=1").because("keeps exiting: .*typo")}, c.expectStopsAtOneMember)
+	mistakes := []hostChange{
+		// No NodeConfig has ever selected the worker.
+		firewallRule("input", "ip saddr "+c.Nodes[1].IP+" tcp dport 6443 tcp flags == syn drop").because("6443 from a worker"),
+		addedFlag("kube-apiserver", "--typo=1").because("keeps exiting: .*typo"),
+	}
+
+	c.each(t, mistakes, c.expectStopsAtOneMember)
 
 	t.Run("guide", func(t *testing.T) {
 		c.writeFile(t, "event-ttl.yaml", codeBlocks(t, controlPlaneGuide, "Add a flag", "yaml"))

@@ -50,9 +50,15 @@ func (c liveControlPlane) Peers(ctx context.Context, of string) (member, worker 
 		return "", "", err
 	}
 
+	states, err := listNodeStates(ctx, c.cached)
+	if err != nil {
+		return "", "", err
+	}
+
 	for i := range nodes.Items {
 		switch n := rollout.NewNode(&nodes.Items[i]); {
 		case n.Name == of, !n.Ready, n.Starting, n.Protected, isDown(n.Name):
+		case states[n.Name] == nil: // its agent cannot be asked
 		case n.IsControlPlane():
 			member = max(member, n.Name)
 		default:

@@ -259,7 +259,7 @@ func (a *agent) sync(ctx context.Context) error {
 		a.scheduler.update(name, a.catalog.entries[name], now)
 
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
-			a.candidates = append(a.candidates, name)
+			a.noteRollout(c)
 		}
 	}
 

@@ -61,6 +61,16 @@ func (a *agent) openUpdates() {
 	}
 }
 
+// noteRollout takes a new or changed NodeConfig that has a rollout.
+func (a *agent) noteRollout(c *nodeconfig.Config) {
+	a.candidates = append(a.candidates, c.Name)
+
+	// A worker has nothing to report about a change of the control plane, but must test it.
+	if c.Excluded && a.backend.coordinator != nil {
+		a.backend.coordinator.Register()
+	}
+}
+
 // advanceUpdates performs the updates that may start, and schedules the runs that report them.
 func (a *agent) advanceUpdates(ctx context.Context) {
 	slices.Sort(a.candidates)

@@ -361,7 +361,7 @@ func (n *network) tryPort(ctx context.Context, p Path, samplePod cri.Sandbox, fr
 			return nil
 		case v1alpha1.OutcomeFailed:
 			return fmt.Errorf("port %d of a new pod cannot be reached from another node", p.Port)
-		default: // after a restart of the API server, that node's agent takes a while to reconnect
+		default: // that node's agent has not answered yet
 			return health.ErrUnconfirmed
 		}
 	}

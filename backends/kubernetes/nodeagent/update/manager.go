@@ -20,6 +20,8 @@ type Coordinator interface {
 	Slot() (v1alpha1.SlotSpec, bool)
 	// Accept publishes reports in phase Updating, by NodeConfig name. It fails if the slot was revoked.
 	Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error
+	// Register lets the controller ask this node to probe others, even if it has no report.
+	Register()
 	// SetRollout publishes a report in the background. nil removes it.
 	SetRollout(name string, r *v1alpha1.NodeRollout)
 	// Rollouts returns the names of the NodeConfigs that have a report.

@@ -78,6 +78,7 @@ func (n *node) Names() []string                              { return slices.Sor
 func (n *node) Invalidate(string)                            {}
 func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Slot() (v1alpha1.SlotSpec, bool)              { return n.slot, n.slot.ID > 0 }
+func (*node) Register()                                      {}
 func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
 
 func (n *node) PodPorts(context.Context) []int { return n.podPorts }

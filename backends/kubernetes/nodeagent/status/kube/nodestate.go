@@ -23,10 +23,11 @@ const maxEntries = 1000
 
 // state caches this node's NodeState.
 type state struct {
-	synced  bool                // the initial list is complete
-	object  *v1alpha1.NodeState // the newest version from the watch or a write, if any
-	version string              // the last known resourceVersion, also after a deletion
-	lost    int                 // number of deletions
+	synced   bool                // the initial list is complete
+	object   *v1alpha1.NodeState // the newest version from the watch or a write, if any
+	version  string              // the last known resourceVersion, also after a deletion
+	lost     int                 // number of deletions
+	required bool                // it must exist even without entries
 }
 
 func (s *state) configs() map[string]v1alpha1.NodeStatus {
@@ -163,7 +164,9 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	if len(orphaned) > 0 {
 		status["orphaned"] = orphaned
 	}
-	if !now.synced || (len(status) == 0 && !foreign) {
+
+	isMissing := now.required && now.object == nil
+	if !now.synced || (len(status) == 0 && !foreign && !isMissing) {
 		return time.Hour, nil // until woken by the watch or Enqueue
 	}
 

@@ -27,6 +27,15 @@ func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	}
 }
 
+// Register creates the NodeState in the background, if that is missing.
+func (r *Store) Register() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.state.required = true
+	r.wakeups.Notify()
+}
+
 // Rollouts returns the names of the NodeConfigs with a queued or published report.
 func (r *Store) Rollouts() []string {
 	r.mu.Lock()

@@ -39,3 +39,13 @@ func TestAccept_revokedSlot(t *testing.T) {
 		t.Errorf("Accept() with a stale cache = %v, want a conflict", err)
 	}
 }
+
+func TestRegister_withoutAReport(t *testing.T) {
+	const name = "unselected"
+
+	s := server(t)
+	deploy(t, s)
+	deployedAgent(t, s, name, ModeNode).Register()
+
+	await.Until(t, "the NodeState exists", func() bool { return stateOf(t, s, name) != nil })
+}
