@@ -174,6 +174,7 @@ type session struct {
 	lease           controller.LeaseWatch
 	leaseNamespaces []string
 	leaseSearchErr  error
+	controllerSeen  time.Time
 }
 
 // argument returns how a command line names the object.

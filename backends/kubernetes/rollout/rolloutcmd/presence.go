@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -13,6 +14,9 @@ import (
 
 // defaultNamespace is where the manifests put the controller.
 const defaultNamespace = "keel-system"
+
+// electionTime is how long the controller may lack a leader, when a rollout restarts the etcd behind its API server.
+const electionTime = 3 * time.Minute
 
 var errNoController = errors.New("no controller is running, so no node gets a slot and the status stands still: " +
 	"see kubectl get pods -A -l " + controller.NameLabel + "=" + controller.LeaseName)
@@ -33,12 +37,18 @@ func (s *session) lacksController(ctx context.Context) bool {
 	presence, err := s.lease.Read(ctx, s, s.now(), s.leaseNamespaces...)
 	mayBeElsewhere := s.leaseSearchErr != nil && presence.Renewed.IsZero()
 
+	if presence.Running {
+		s.controllerSeen = s.now()
+	}
+
 	return err == nil && !presence.Running && !presence.Forbidden && !mayBeElsewhere
 }
 
 // warnOfMissingController is for commands whose work the controller does.
 func (s *session) warnOfMissingController(ctx context.Context) {
-	if !s.outage.isRecent(s.now()) && s.lacksController(ctx) {
+	mayBeElecting := s.outage.isRecent(s.now()) || s.now().Sub(s.controllerSeen) < electionTime
+
+	if s.lacksController(ctx) && !mayBeElecting {
 		s.warn(errNoController.Error())
 	}
 }
