@@ -108,6 +108,9 @@ main)
 	prebuild
 	run_unit_tests
 
+	# A main scenario may leave some cases of a long table to its full suite.
+	export KEEL_TEST_SAMPLE=1
+
 	scenarios=$(awk '/^[a-z]/ { for (i = 2; i <= NF; i++) print $i }' test/suites.txt | paste -s -d '|' -)
 	run_suites 3 "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
 	;;

@@ -142,6 +142,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 	pending := h.pending(id, FileName(c.Name), c.sensitive)
 	s.prunes = prunes
 	pending.Final = prunes // a unit may go with its file or its package
+	pending.Stops = books.stoppedUnits()
 
 	restarting := pending.After(change, units, files)
 	if s.end == len(s.resources) {

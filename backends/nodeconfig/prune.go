@@ -71,6 +71,21 @@ func (l *inventorySync) withPruned(units restart.Units, files []string) (_ resta
 	return units, files, prunes
 }
 
+// stoppedUnits returns the units that were declared active, and that pruning may therefore stop.
+func (l *inventorySync) stoppedUnits() (units []string) {
+	if l == nil {
+		return nil
+	}
+
+	for _, e := range l.left() {
+		if e.Claim.Kind == handler.KindUnit && e.PruneEarly && l.prunes(e) {
+			units = append(units, e.Claim.Name)
+		}
+	}
+
+	return units
+}
+
 // A pruner is a target that also reports or prunes the orphaned objects of its NodeConfig.
 type pruner struct {
 	drift.Planner
@@ -228,9 +243,8 @@ func (p pruner) rank(e inventory.Entry) int {
 // belongTogether reports whether a handler restores two objects in one step, as it does keys and packages.
 func (p pruner) belongTogether(a, b inventory.Entry) bool {
 	h, _ := p.inv.host.env.Handlers.Lookup(a.Handler)
-	_, restores := h.(handler.Restorer)
 
-	return restores && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
+	return handler.HasStates(h) && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
 func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, error) {

@@ -69,7 +69,7 @@ type Object struct {
 	// PruneEarly is set if another object may need its place, such as a line's or a unit's port. It is pruned
 	// before the next change to its file, or else to an object of its kind, instead of after all resources.
 	PruneEarly bool
-	// PruneTogether asks for one call of Restorer.Restore for neighbouring objects with the same files.
+	// PruneTogether asks for one write, or one call of Restorer.Restore, for neighbouring objects with the same files.
 	PruneTogether bool
 }
 

@@ -3,7 +3,10 @@ package handler
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"path"
 
 	"github.com/tlspu/keel/core/command"
@@ -27,6 +30,20 @@ type ObjectState map[string]string
 
 // Absent reports whether the object does not exist.
 func (s ObjectState) Absent() bool { return s["ensure"] == "absent" }
+
+// Digest returns a text that is the same only for equal states.
+func (s ObjectState) Digest() string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", s))
+	return hex.EncodeToString(sum[:16])
+}
+
+// HasStates reports whether h is a Restorer or an Editor.
+func HasStates(h Handler) bool {
+	_, restores := h.(Restorer)
+	_, edits := h.(Editor)
+
+	return restores || edits
+}
 
 // A Restorer is a Describer that prunes an object by returning it to a state that it captured earlier. Packages and
 // users need that, because restoring files would not undo them. For a handler that is neither a Restorer nor an
@@ -87,11 +104,14 @@ func (c Call) Validate(ctx context.Context, h Handler, validator, file string, c
 	})
 }
 
-// An Editor is a Restorer whose objects are parts of a text, such as keys. Its methods are Capture and Restore for a
-// text in memory, so that an undo and a rollback revert a part exactly as pruning does. They are used for the files
-// that it writes with host.Attr.Reversal.
+// An Editor is a Describer whose objects are parts of a file, such as keys. It only edits texts in memory: package
+// revert decides what goes back. Its parameters and states name the file in "path", and it writes with
+// host.Attr.Reversal.
 type Editor interface {
-	// PartIn returns the state of a part in a text. part is one of host.Reversal.Objects, or an earlier result.
+	// Identify returns a state without its values, for host.Reversal.Objects.
+	Identify(state ObjectState) map[string]string
+	// PartIn returns the state of a part in a text, or nil if the changed lines suffice. part is its Object.Params,
+	// its identity, or an earlier result.
 	PartIn(part map[string]string, text []byte) (ObjectState, error)
 	// WithPart returns a text in which a part has that state, and all else is as it was.
 	WithPart(state ObjectState, text []byte) ([]byte, error)
@@ -150,7 +170,7 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	}
 
 	objects := Describe(t.spec.Handler, t.spec.Params).Objects
-	if _, restores := t.spec.Handler.(Restorer); restores || len(objects) < 2 {
+	if HasStates(t.spec.Handler) || len(objects) < 2 {
 		objects = []Object{{Params: t.spec.Params}}
 	}
 

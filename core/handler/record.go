@@ -45,6 +45,14 @@ func (t *target) Record(ctx context.Context, c host.Change) error {
 	c.Subject = t.subject()
 	c.Secret = t.spec.Sensitive
 
+	if c.Rerun || c.Irreversible != "" {
+		for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
+			if o.Script != nil {
+				c.Script = o.Script.Text
+			}
+		}
+	}
+
 	if c.Command != nil {
 		c.Redo = t.redo
 		t.redo = nil

@@ -402,9 +402,9 @@ func (w *write) access() (acl, fs.FileMode) {
 }
 
 // noteLosses reports the attributes that were lost with the old file. It may read the mounts of every
-// container on the host, so it does nothing unless someone gets the notes.
+// container on the host, so it does nothing unless someone gets the notes, nor for Keel's own files.
 func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
-	if w.old == nil || t.notes == nil {
+	if w.old == nil || t.notes == nil || OwnPath(w.entry.path) {
 		return
 	}
 

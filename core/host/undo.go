@@ -29,6 +29,8 @@ type UndoRecord struct {
 	Rerun bool `json:"rerun,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`
+	// InSnapshot is set for a script that only changes what a snapshot of the running kernel restores, such as nft -f.
+	InSnapshot bool `json:"inSnapshot,omitempty"`
 	// Reversal is set if the handler that made the change has a part in reverting it.
 	Reversal *Reversal `json:"reversal,omitempty"`
 
@@ -64,6 +66,8 @@ type Reversal struct {
 	// Objects are in a form that only the handler knows. For a file they identify the parts that have changed, such
 	// as keys, without their values. Otherwise they are the earlier states of objects such as packages.
 	Objects []map[string]string `json:"objects,omitempty"`
+	// Left has the digest of the state in which the change leaves each such package, by its name, or "" if that is open.
+	Left map[string]string `json:"left,omitempty"`
 	// Validator is the command that must accept the content of the file, or "".
 	Validator string `json:"validator,omitempty"`
 }
@@ -132,6 +136,8 @@ type Change struct {
 	Removal bool
 	// Uncopied is the path of a file that is too large to copy. The change is then Irreversible.
 	Uncopied string
+	// Script is the shell script that makes the change, if it has no undo script.
+	Script string
 }
 
 // Texts returns the content of a shared file before and after the change.

@@ -55,6 +55,7 @@ func (Block) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:         handler.Part(params["path"], "block", cmp.Or(params["marker"], defaultMarker)),
 		Absent:     params["ensure"] == "absent",
+		Validator:  params["validate"],
 		PruneEarly: true,
 	})
 }

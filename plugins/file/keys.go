@@ -92,6 +92,7 @@ func describeKey(params map[string]string, param, line string) handler.Object {
 		ID:            handler.Part(params["path"], "key", name),
 		Params:        handler.Replace(params, map[string]string{param: line}, "set", "remove"),
 		Absent:        absent,
+		Validator:     params["validate"],
 		PruneTogether: true,
 	}
 }

@@ -2,14 +2,11 @@ package file
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/structured"
@@ -22,44 +19,39 @@ import (
 func (p filePart) reversal(params map[string]string) *host.Reversal {
 	r := &host.Reversal{Handler: Line{}.Name(), Validator: params["validate"]}
 
-	add := func(h handler.Handler, identity map[string]string) {
-		maps.Copy(identity, pick(params, "path", "format", "match", "marker", "before", "after"))
+	add := func(h handler.Handler, part map[string]string) {
 		r.Handler = h.Name()
-		r.Objects = append(r.Objects, identity)
+		r.Objects = append(r.Objects, identify(part))
 	}
 
 	switch part := p.part.(type) {
 	case settings:
 		for _, one := range part.list {
-			add(Keys{}, map[string]string{"key": one.key.String()})
-		}
-	case *earlierKeys:
-		for _, state := range part.states {
-			add(Keys{}, pick(state, "key"))
+			add(Keys{}, handler.Replace(params, map[string]string{"key": one.key.String()}))
 		}
 	case block:
-		add(Block{}, map[string]string{})
-	case word, earlierWords:
-		add(Line{}, map[string]string{"word": cmp.Or(wordName(params["word"]), params["word"])})
+		add(Block{}, params)
+	case word:
+		add(Line{}, params)
 	}
 
 	return r
 }
 
-// capture returns the state of a part in its file. A missing file is empty.
-func capture(h handler.Editor, req handler.Request) (handler.ObjectState, error) {
-	content, err := req.Files.Read(req.Params["path"], maxText)
-	if err != nil && !host.IsMissing(err) {
-		return nil, err
+func identify(part map[string]string) map[string]string {
+	identity := pick(part, "path", "format", "key", "match", "marker", "before", "after")
+	if word := part["word"]; word != "" {
+		identity["word"] = cmp.Or(wordName(word), word)
 	}
 
-	state, err := h.PartIn(req.Params, content)
-	if err != nil {
-		return nil, &handler.ParamError{Key: req.Params["path"], Err: err}
-	}
-
-	return state, nil
+	return identity
 }
+
+// Identify implements handler.Editor.
+func (partHandler) Identify(state handler.ObjectState) map[string]string { return identify(state) }
+
+// Identify implements handler.Editor.
+func (Keys) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
 // readState returns the part that a state describes. Errors quote none of its values.
 func (read partHandler) readState(state map[string]string) (filePart, error) {
@@ -77,30 +69,39 @@ func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]b
 	return edited.join(), err
 }
 
-// Capture implements handler.Restorer.
-func (h Keys) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
-	return capture(h, req)
+// WithPart implements handler.Editor.
+func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err error) {
+	key, format := keyOf(state)
+
+	if state.Absent() {
+		content, err = format.Remove(content, key)
+	} else {
+		content, err = format.SetSource(content, key, state["source"], state["value"])
+	}
+
+	if err != nil { // it may quote the value
+		return nil, &handler.KeptError{Reason: "Keel cannot write its earlier value"}
+	}
+
+	return content, nil
 }
 
-// WithPart implements handler.Editor.
-func (Keys) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
-	earlier := &earlierKeys{states: []handler.ObjectState{state}}
-	content, err := partHandler(earlier.read).withPart(state, content)
+func keyOf(part map[string]string) (structured.Key, structured.Format) {
+	key, _, _ := structured.CutKey(cmp.Or(part["key"], part["set"], part["remove"]))
 
-	return content, cmp.Or(err, earlier.kept)
+	return key, cmp.Or(structured.Format(part["format"]), structured.FormatOf(part["path"]))
 }
 
 // PartIn implements handler.Editor.
 func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
-	key, _, _ := structured.CutKey(cmp.Or(params["key"], params["set"], params["remove"]))
-	format := cmp.Or(structured.Format(params["format"]), structured.FormatOf(params["path"]))
+	key, format := keyOf(params)
 
 	content, err := format.Parse(text)
 	if err != nil {
 		return nil, err
 	}
 
-	state := pick(params, "path", "format", "validate")
+	state := pick(params, "path", "format")
 	state["key"] = key.String()
 
 	value, exists := content.Get(key)
@@ -118,119 +119,6 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 	return state, nil
 }
 
-// Restore implements handler.Restorer. It writes the file once.
-func (Keys) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	earlier := &earlierKeys{states: states}
-	err := partHandler(earlier.read).restore(ctx, c, states[0])
-
-	return cmp.Or(err, earlier.kept)
-}
-
-// PreviewPrune implements handler.PrunePreviewer.
-func (Keys) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
-	earlier := &earlierKeys{states: states}
-	preview, err := partHandler(earlier.read).previewRestore(req, states[0])
-
-	return preview, cmp.Or(err, earlier.kept)
-}
-
-// earlierKeys is the part that returns keys to their states.
-type earlierKeys struct {
-	settings
-	states []handler.ObjectState
-	kept   error // a *handler.KeptError for those that edit has left alone
-}
-
-func (e *earlierKeys) read(p *params) (filePart, error) {
-	want := desired{absent: true} // a missing file stays so
-	p.path(&want)
-	p.validate(&want)
-
-	e.format = cmp.Or(p.Format(), structured.FormatOf(want.path))
-
-	return filePart{desired: want, part: e}, p.Err()
-}
-
-func (e *earlierKeys) edit(t text) (edited text, at []int, err error) {
-	content := t.join()
-	kept := &handler.KeptError{Reason: "Keel cannot write its earlier value"}
-
-	for _, state := range e.states {
-		next, err := e.restoreKey(content, state)
-		if err != nil {
-			kept.Only = append(kept.Only, "key "+state["key"]+" in "+state["path"])
-			e.kept = kept
-
-			continue
-		}
-
-		content = next
-	}
-
-	return split(content), nil, nil
-}
-
-func (e *earlierKeys) restoreKey(content []byte, state handler.ObjectState) ([]byte, error) {
-	key, err := structured.ParseKey(state["key"])
-
-	switch {
-	case err != nil:
-		return nil, err
-	case state.Absent():
-		return e.format.Remove(content, key)
-	default:
-		return e.format.SetSource(content, key, state["source"], state["value"])
-	}
-}
-
-// previewRestore shows what restore would do.
-func (read partHandler) previewRestore(req handler.Request, state handler.ObjectState) (handler.Preview, error) {
-	req.Params = state
-
-	p, err := read(&params{req.Values()})
-	if err != nil {
-		return handler.Preview{}, err
-	}
-
-	edit, err := p.load(req.Files)
-	if err != nil {
-		return handler.Preview{}, err
-	}
-
-	restored := edit.next
-	if state.Absent() {
-		restored = nil
-	}
-
-	if err := structured.CheckMerge(p.path, restored, edit.content, edit.next); err != nil {
-		return handler.Preview{}, &handler.KeptError{Reason: err.Error()}
-	}
-
-	onlyRemoves := state["word"] != "" && state["words"] == ""
-	if !onlyRemoves && accounts.Grants(p.path, string(edit.content), string(edit.next)) {
-		return handler.Preview{}, &handler.KeptError{Reason: handler.WouldGrant}
-	}
-
-	return handler.Preview{Texts: partTexts(req, p), Effects: p.effects(req.Files)}, nil
-}
-
-// restore returns a part to a state, unless that lets someone in.
-func (read partHandler) restore(ctx context.Context, c handler.Call, state handler.ObjectState) error {
-	if _, err := read.previewRestore(c.Request, state); err != nil {
-		return err
-	}
-
-	c.Params = state
-
-	_, err := read.Ensure(ctx, c)
-	return err
-}
-
-// Capture implements handler.Restorer.
-func (h Block) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
-	return capture(h, req)
-}
-
 // WithPart implements handler.Editor.
 func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return h.withPart(state, content)
@@ -238,7 +126,7 @@ func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, erro
 
 // PartIn implements handler.Editor.
 func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
-	state := pick(params, "path", "marker", "validate", "before", "after")
+	state := pick(params, "path", "marker", "before", "after")
 	state["ensure"] = "absent"
 
 	p, err := h.readState(state)
@@ -266,25 +154,6 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 	return state, nil
 }
 
-// Restore implements handler.Restorer.
-func (h Block) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	return h.restore(ctx, c, states[0])
-}
-
-// PreviewPrune implements handler.PrunePreviewer.
-func (h Block) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
-	return h.previewRestore(req, states[0])
-}
-
-// Capture implements handler.Restorer.
-func (h Line) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
-	if req.Params["word"] == "" {
-		return nil, nil
-	}
-
-	return capture(h, req)
-}
-
 // WithPart implements handler.Editor, for a word.
 func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return partHandler(readEarlierWords).withPart(state, content)
@@ -293,6 +162,10 @@ func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) 
 // PartIn implements handler.Editor, for a word. Its "words" has a line for each line that matches, with
 // the words of the same name. If all are equal it has one, which stands for any number of lines.
 func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
+	if params["word"] == "" {
+		return nil, nil
+	}
+
 	p, err := h.readState(params)
 	if err != nil {
 		return nil, err
@@ -310,20 +183,14 @@ func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState
 		lists = distinct
 	}
 
-	state := pick(params, "path", "match", "validate", "word")
+	state := pick(params, "path", "match", "word")
 	state["words"] = strings.Join(lists, "\n")
 
+	if state["words"] == "" {
+		state["ensure"] = "absent"
+	}
+
 	return state, nil
-}
-
-// Restore implements handler.Restorer.
-func (Line) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	return partHandler(readEarlierWords).restore(ctx, c, states[0])
-}
-
-// PreviewPrune implements handler.PrunePreviewer.
-func (Line) PreviewPrune(_ context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
-	return partHandler(readEarlierWords).previewRestore(req, states[0])
 }
 
 // earlierWords is the part that returns the words of one name to a state.
@@ -339,7 +206,6 @@ func readEarlierWords(p *params) (filePart, error) {
 	}
 
 	part.part = earlierWords{word: part.part.(word), lists: strings.Split(p.Params["words"], "\n")}
-	part.absent = true // a missing file stays so
 
 	return part, nil
 }

@@ -1,27 +1,29 @@
 package file
 
 import (
-	"bytes"
 	"context"
-	"errors"
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
 )
 
-type restoringHandler interface {
+type editor interface {
 	handler.Handler
-	handler.Restorer
+	handler.Editor
 }
 
-func TestRestore_parts(t *testing.T) {
+func TestPrune_parts(t *testing.T) {
 	const block = "# BEGIN Keel\nann\n# END Keel\n"
 
 	for name, tt := range map[string]struct {
-		handler restoringHandler
+		handler editor
 		params  map[string]string
 		before  string
 		later   string // what someone writes after Keel
@@ -51,6 +53,13 @@ func TestRestore_parts(t *testing.T) {
 			before:  "AllowUsers bob ann\n",
 			kept:    true,
 		},
+		"a word that keeps someone out": {
+			handler: NewLine(),
+			params:  map[string]string{"path": "/sshd_config", "match": "^D", "word": "ann"},
+			before:  "DenyUsers bob\n",
+			kept:    true,
+		},
+		"the only key": {handler: Keys{}, params: map[string]string{"path": "/a.toml", "remove": "a"}, before: "a = 1\n"},
 		"words of other lines": {
 			handler: NewLine(),
 			params:  map[string]string{"path": "/a", "match": "^A", "word": "a=3", "all": "true"},
@@ -66,7 +75,7 @@ func TestRestore_parts(t *testing.T) {
 
 			c := contract.Call(t, root, nil, tt.params)
 
-			state, captureErr := tt.handler.Capture(t.Context(), c.Request)
+			state, captureErr := tt.handler.PartIn(tt.params, []byte(tt.before))
 			if changed, err := tt.handler.Ensure(t.Context(), c); !changed || captureErr != nil {
 				t.Fatal(captureErr, err)
 			}
@@ -75,71 +84,30 @@ func TestRestore_parts(t *testing.T) {
 				contract.Files(file, tt.later)(t, root)
 			}
 
-			want := []byte(tt.before)
-			if tt.kept {
-				want, _ = os.ReadFile(root + file)
-			}
+			text, _ := os.ReadFile(root + file)
+			left, _ := tt.handler.PartIn(state, text)
+			edit := revert.Edit{Path: file, Editor: tt.handler, Parts: []revert.Object{{Before: state, Left: left.Digest()}}}
 
-			err := tt.handler.Restore(t.Context(), c, []handler.ObjectState{state})
-
-			got, _ := os.ReadFile(root + file)
-			if !bytes.Equal(got, want) || errors.As(err, new(*handler.KeptError)) != tt.kept {
-				t.Errorf("got %q, %v; want %q", got, err, want)
+			d, err := revert.Decide(revert.Prune, host.NewDraft(c.Files), revert.Change{Edit: &edit})
+			if err != nil || (d.Verb == revert.Keep) != tt.kept || (!tt.kept && string(d.File.WantText) != tt.before) {
+				t.Errorf("got %s %q (%s), %v", d.Verb, d.File.WantText, d.Reason, err)
 			}
 		})
 	}
 }
 
-type restorerCase struct {
-	params  map[string]string
-	handler restoringHandler
-}
+func TestParts_canBeValidatedAndIdentifiedWithoutTheirValues(t *testing.T) {
+	rejects := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, &command.ExitError{Code: 1} })
+	params := map[string]string{"path": "/a", "set": "a = secret", "content": "secret", "word": "a=secret", "validate": "check %s"}
 
-func restorers() []restorerCase {
-	return []restorerCase{
-		{map[string]string{"path": "/a.yaml", "set": "b = 1"}, Keys{}},
-		{map[string]string{"path": "/a.yaml", "content": "b: 1"}, NewBlock()},
-		{map[string]string{"path": "/a.yaml", "match": "^a", "word": "b"}, NewLine()},
-	}
-}
+	for _, h := range []editor{Keys{}, NewBlock(), NewLine()} {
+		validator := handler.Describe(h, params).Objects[0].Validator
 
-// Pruning would remove a part that was captured as absent.
-func TestCapture_unreadableIsNotAbsent(t *testing.T) {
-	root := t.TempDir()
-	contract.Files("a.yaml/x", "", "broken.json", "{")(t, root)
-
-	all := append(restorers(), restorerCase{map[string]string{"path": "/broken.json", "set": "b = 1"}, Keys{}})
-
-	for _, tt := range all {
-		if state, err := tt.handler.Capture(t.Context(), contract.Call(t, root, nil, tt.params).Request); err == nil {
-			t.Errorf("%v: got %v", tt.params, state)
+		if contract.Call(t, t.TempDir(), rejects, nil).Validate(t.Context(), h, validator, "/a", nil) == nil {
+			t.Errorf("%s accepts a file that is rejected", h.Name())
 		}
-	}
-}
-
-func TestRestore_runsTheValidator(t *testing.T) {
-	for _, tt := range restorers() {
-		root := t.TempDir()
-		contract.Files("a.yaml", "a: 1\n")(t, root)
-
-		var verdict error
-
-		tt.params["validate"] = "check %s"
-		run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, verdict })
-		c := contract.Call(t, root, run, tt.params)
-
-		state, captureErr := tt.handler.Capture(t.Context(), c.Request)
-		if _, err := tt.handler.Ensure(t.Context(), c); err != nil || captureErr != nil {
-			t.Fatal(captureErr, err)
-		}
-
-		verdict = &command.ExitError{Code: 1}
-
-		if tt.handler.Restore(t.Context(), c, []handler.ObjectState{state}) == nil {
-			t.Errorf("%s writes a file that is rejected", tt.handler.Name())
-		}
-		if NewLine().Check(t.Context(), c, "check %s", "/a.yaml") == nil {
-			t.Error("Check accepts it")
+		if identity := fmt.Sprint(h.Identify(params)); strings.Contains(identity, "secret") {
+			t.Errorf("%s: got %s", h.Name(), identity)
 		}
 	}
 }
@@ -170,11 +138,8 @@ func TestOverlaps_findsWhatAnotherStillDeclares(t *testing.T) {
 	}
 }
 
-func TestCapture_brokenMarkersAreNoAbsentBlock(t *testing.T) {
-	root := t.TempDir()
-	contract.Files("a", "# BEGIN Keel\ntheirs\n")(t, root)
-
-	got, err := NewBlock().Capture(t.Context(), contract.Call(t, root, nil, map[string]string{"path": "/a"}).Request)
+func TestPartIn_brokenMarkersAreNoAbsentBlock(t *testing.T) {
+	got, err := NewBlock().PartIn(map[string]string{"path": "/a"}, []byte("# BEGIN Keel\ntheirs\n"))
 	if got["markers"] != "broken" {
 		t.Errorf("got %v, %v", got, err)
 	}

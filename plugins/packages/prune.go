@@ -44,6 +44,17 @@ func (s packageState) captured() handler.ObjectState {
 	return state
 }
 
+// outcome returns the digest of the declared state, or "" with a hold: that is a second step, which may not be reached.
+func (s packageState) outcome() string {
+	if s.want.hold != nil {
+		return ""
+	}
+
+	s.Present = !s.want.absent
+
+	return s.captured().Digest()
+}
+
 // Reversible implements handler.Reverter. Packages can be removed and installed again, but a version does not return.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
@@ -57,11 +68,12 @@ func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 
 // undoRecord returns the record with the states of the packages that are about to change.
 func (j *job) undoRecord() host.Change {
-	reversal := &host.Reversal{Handler: j.Name()}
+	reversal := &host.Reversal{Handler: j.Name(), Left: map[string]string{}}
 
 	for _, found := range j.found {
 		if changesHold := j.want.hold != nil && *j.want.hold != found.Held; changesHold || !found.met() {
 			reversal.Objects = append(reversal.Objects, found.captured())
+			reversal.Left[found.pin.name] = found.outcome()
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 	"path"
 
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -97,7 +98,7 @@ func idsOfHomes(files *host.View) map[int]bool {
 // ownerOfHome returns the UID of the person who owns a directory, or 0.
 func ownerOfHome(files *host.View, home string) int {
 	info, err := files.Lstat(home)
-	if err != nil || !info.IsDir() || info.UID < firstUser || info.UID > lastUser {
+	if err != nil || !info.IsDir() || !tools.IsPerson(info.UID) {
 		return 0
 	}
 

@@ -189,14 +189,3 @@ func (Group) Preview(_ context.Context, req handler.Request) (handler.Preview, e
 
 	return handler.Preview{Commands: [][]string{g.command(gidForNewGroup(req.Files, groups))}}, err
 }
-
-// withPrimaryGroup returns the names of the users whose primary group has an ID.
-func withPrimaryGroup(users accounts.List, gid string) (names []string) {
-	for entry := range users.Entries() {
-		if len(entry) > gidField && entry[gidField] == gid {
-			names = append(names, entry[0])
-		}
-	}
-
-	return names
-}

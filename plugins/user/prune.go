@@ -4,15 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 )
 
 // entryKey holds the line of the account in an ObjectState, so that any change to it shows.
@@ -69,30 +71,24 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-// A pruning is the declaration that reverts the changes to an account.
-type pruning struct {
-	params map[string]string // nil: there is nothing to do
-	ifBusy map[string]string // instead of params, if the user has processes
-	kept   error             // a *handler.KeptError, or nil
-	loss   string            // see handler.Preview
-}
-
 // Restore implements handler.Restorer. A home directory stays.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	p, err := planPruning(ctx, c.Request, states[0])
-	if err == nil && p.params != nil {
-		c.Params = p.params
-		_, err = h.Ensure(ctx, c)
+	p, err := planUser(ctx, c.Request, states[0])
+	if err == nil {
+		err = p.run(ctx, c)
 	}
 
 	// She may be the one who prunes. A failure would keep sshd from reading the files that are already restored.
-	if p.ifBusy != nil && isBusy(err) {
-		c.Params = p.ifBusy
-		p.kept = &handler.KeptError{Reason: "it has running processes, so it is only locked"}
+	if p.Verb == revert.Remove && isBusy(err) {
+		p.OnlyLock("it has running processes")
+		err = p.run(ctx, c)
+	}
+
+	if c.Params = p.revokedKeys(); err == nil && c.Params != nil {
 		_, err = h.Ensure(ctx, c)
 	}
 
-	return cmp.Or(err, p.kept)
+	return cmp.Or(err, p.kept())
 }
 
 // isBusy reports whether userdel has refused to remove a user who has processes.
@@ -110,99 +106,122 @@ func (h Handler) PreviewPrune(
 	req handler.Request,
 	states []handler.ObjectState,
 ) (preview handler.Preview, err error) {
-	p, err := planPruning(ctx, req, states[0])
-	if err == nil && p.params != nil {
-		req.Params = p.params
+	p, err := planUser(ctx, req, states[0])
+	if req.Params = p.revokedKeys(); err == nil && req.Params != nil {
 		preview, err = h.Preview(ctx, req)
 	}
 
-	preview.Loss = p.loss
+	preview.Commands = p.commands()
 
-	return preview, cmp.Or(err, p.kept)
-}
-
-func planPruning(ctx context.Context, req handler.Request, before handler.ObjectState) (pruning, error) {
-	found, err := desired{name: before["name"], absent: true}.observe(ctx, req)
-
-	switch {
-	case err != nil:
-		return pruning{}, err
-	case found.entry == nil && before.Absent():
-		return pruning{}, nil
-	case found.entry == nil:
-		return pruning{kept: &handler.KeptError{Reason: "a removed user is not created again"}}, nil
-	case !before.Absent():
-		return planReturn(req, found.entry, before)
-	case isMembership(before):
-		others := slices.DeleteFunc(found.member, func(group string) bool { return group == before["groups"] })
-		return pruning{params: map[string]string{"name": before["name"], "groups": strings.Join(others, ",")}}, nil
-	default:
-		return planRemoval(ctx, req, found.entry), nil
+	if p.Verb == revert.Remove && !p.Partial && p.Account.Now.HasPassword() {
+		preview.Loss = "its password is lost"
 	}
+
+	return preview, cmp.Or(err, p.kept())
 }
 
-// planReturn restores those properties of a user that give it no more than it has now.
-func planReturn(req handler.Request, entry []string, before handler.ObjectState) (pruning, error) {
-	name := entry[0]
+// A pruning is the decision of package revert about an account.
+type pruning struct {
+	revert.Decision
+	hasKeys bool
+}
 
-	ownGroup, err := groupEntry(req, name)
+// plan decides how much may happen of what a command would do, which returns an account to its earlier state.
+func plan(ctx context.Context, req handler.Request, argv ...string) (p pruning, err error) {
+	back, err := tools.Predict(req.Files, argv)
+	if err := cmp.Or(req.CheckIdle(ctx, unit), err); err != nil {
+		return p, err
+	}
+
+	made := host.AccountState{Kind: back.Kind, Name: back.Name, Before: back.After, After: back.Before}
+
+	p.Decision, err = revert.Decide(revert.Prune, host.NewDraft(req.Files), revert.Change{Record: &host.UndoRecord{Account: &made}})
+	p.SearchFiles(ctx, req.Query)
+
+	return p, err
+}
+
+func planUser(ctx context.Context, req handler.Request, before handler.ObjectState) (pruning, error) {
+	found, err := desired{name: before["name"], absent: true}.observe(ctx, req)
 	if err != nil {
 		return pruning{}, err
 	}
 
-	wasInOwnGroup := ownGroup != nil && before["group"] == ownGroup[uidField]
-	grants := map[string]bool{
-		"group":          before["group"] != entry[gidField] && !wasInOwnGroup,
-		"shell":          accounts.IsShell(before["shell"]) && !accounts.IsShell(entry[shellField]),
-		"passwordLocked": before["passwordLocked"] == "false",
-	}
+	var argv []string
 
-	p := pruning{params: map[string]string{"name": name}}
-	kept := &handler.KeptError{Reason: handler.WouldGrant}
-
-	for _, key := range slices.Sorted(maps.Keys(grants)) {
-		switch {
-		case before[key] == "": // it was not managed
-		case grants[key]:
-			kept.Only = append(kept.Only, key+" of user "+name)
-			p.kept = kept
-		default:
-			p.params[key] = before[key]
+	switch {
+	case before.Absent() && isMembership(before):
+		others := slices.DeleteFunc(found.member, func(group string) bool { return group == before["groups"] })
+		argv = []string{"usermod", "-G", strings.Join(others, ",")}
+	case before.Absent():
+		argv = []string{"userdel"}
+	case found.entry == nil:
+		argv = []string{"useradd"}
+	default:
+		if argv, err = usermodTo(req.Files, found, before); err != nil {
+			return pruning{}, err
 		}
 	}
 
-	return p, nil
+	p, err := plan(ctx, req, append(argv, "--", before["name"])...)
+	p.hasKeys = found.entry != nil && mayHaveKeys(req.Files, found.entry)
+
+	return p, err
 }
 
-// planRemoval removes a user, or locks it if the next account would get its UID, and with that its files.
-func planRemoval(ctx context.Context, req handler.Request, entry []string) pruning {
-	name := entry[0]
-	uid := entry[uidField]
+// usermodTo returns the command that gives a user the properties of a state, without her name.
+func usermodTo(files *host.View, found *observation, state handler.ObjectState) ([]string, error) {
+	shell := cmp.Or(state["shell"], found.entry[shellField])
+	argv := []string{"usermod", "-g", cmp.Or(state["group"], found.entry[gidField]), "-s", shell}
 
-	locked := map[string]string{"name": name, "passwordLocked": "true", "groups": ""}
-	if mayHaveKeys(req.Files, entry) {
-		locked["authorizedKeys"] = ""
+	if _, err := files.Stat(shell); err != nil && shell != found.entry[shellField] {
+		return nil, fmt.Errorf("user %s could not log in: %w: install the shell first", state["name"], err)
 	}
 
-	removal := pruning{params: map[string]string{"name": name, "ensure": "absent"}, ifBusy: locked}
-
-	if hash, err := passwordHash(req.Files, entry); err != nil || accounts.WithoutLock(hash) != "" {
-		removal.loss = "its password is lost"
+	if locked, isManaged := state["passwordLocked"]; isManaged {
+		want := desired{locked: new(locked == "true")}
+		found.passwordLock(want, files)
+		argv = append(argv, want.lockOption(found)...)
 	}
 
-	// See uidForNewUser.
-	home := "/home/" + name
-	if homeReservesUID := strconv.Itoa(ownerOfHome(req.Files, home)) == uid; homeReservesUID {
-		removal.kept = &handler.KeptError{Only: []string{home}, Reason: "the files of the removed user still have UID " + uid}
-		return removal
+	return argv, nil
+}
+
+func (p pruning) commands() (all [][]string) {
+	if p.Acts() {
+		for _, c := range p.Account.Commands() {
+			all = append(all, c.Argv)
+		}
 	}
 
-	reason := tools.FindOwned(ctx, req.Query, "-user", uid)
-	if reason == "" {
-		return removal
+	return all
+}
+
+func (p pruning) run(ctx context.Context, c handler.Call) error {
+	for _, argv := range p.commands() {
+		if err := transaction(ctx, c, argv...); err != nil {
+			return err
+		}
 	}
 
-	return pruning{params: locked, kept: &handler.KeptError{Reason: reason + ", so it is only locked"}}
+	return nil
+}
+
+// revokedKeys returns the parameters that take away the keys of a user who is locked instead of removed, or nil.
+func (p pruning) revokedKeys() map[string]string {
+	if p.Verb != revert.Remove || !p.Partial || !p.hasKeys {
+		return nil
+	}
+
+	return map[string]string{"name": p.Account.Name, "authorizedKeys": ""}
+}
+
+func (p pruning) kept() error {
+	if p.Reason == "" {
+		return nil
+	}
+
+	return &handler.KeptError{Reason: p.Reason, Only: p.Only}
 }
 
 // Capture implements handler.Restorer.
@@ -218,36 +237,18 @@ func (Group) Capture(_ context.Context, req handler.Request) (handler.ObjectStat
 }
 
 // Restore implements handler.Restorer.
-func (h Group) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	c.Params = states[0]
-
-	entry, err := groupEntry(c.Request, c.Params["name"])
-	if err == nil && entry != nil && states[0].Absent() {
-		err = checkUnused(ctx, c.Request, entry)
-	}
-	if err != nil {
-		return err
+func (Group) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	argv := []string{"groupadd", "-g", states[0]["gid"]}
+	if states[0].Absent() {
+		argv = []string{"groupdel"}
 	}
 
-	_, err = h.Ensure(ctx, c)
-	return err
-}
-
-// checkUnused returns a *handler.KeptError if a group has members or files.
-func checkUnused(ctx context.Context, req handler.Request, group []string) error {
-	users, err := usersOf(req, group)
-	if err != nil {
-		return err
-	}
-	if len(users) > 0 {
-		return &handler.KeptError{Reason: "it has members: " + handler.Listed(users)}
+	p, err := plan(ctx, c.Request, append(argv, "--", states[0]["name"])...)
+	if err == nil {
+		err = p.run(ctx, c)
 	}
 
-	if reason := tools.FindOwned(ctx, req.Query, "-group", group[uidField]); reason != "" {
-		return &handler.KeptError{Reason: reason}
-	}
-
-	return nil
+	return cmp.Or(err, p.kept())
 }
 
 // groupEntry returns the line of a group, or nil.
@@ -264,16 +265,4 @@ func groupEntry(req handler.Request, name string) ([]string, error) {
 	}
 
 	return nil, nil
-}
-
-// usersOf returns the members of a group, and the users whose primary group it is.
-func usersOf(req handler.Request, group []string) ([]string, error) {
-	users, err := accounts.Users().Load(req.Files)
-	if err != nil {
-		return nil, err
-	}
-
-	names := slices.DeleteFunc(accounts.Members(group), func(name string) bool { return name == "" })
-
-	return append(names, withPrimaryGroup(users, group[uidField])...), nil
 }

@@ -68,9 +68,9 @@ func TestPreviewPrune(t *testing.T) {
 		kept     bool
 		loss     bool
 	}{
-		"without files":     {entry: plain, before: created, commands: "[[userdel -- eve]]"},
-		"with a password":   {entry: active, before: created, commands: "[[userdel -- eve]]", loss: true},
-		"with a locked one": {entry: barred, before: created, commands: "[[userdel -- eve]]", loss: true},
+		"without files":     {entry: plain, before: created, commands: "[[usermod -G  -- eve] [userdel -- eve]]"},
+		"with a password":   {entry: active, before: created, commands: "[[usermod -G  -- eve] [userdel -- eve]]", loss: true},
+		"with a locked one": {entry: barred, before: created, commands: "[[usermod -G  -- eve] [userdel -- eve]]", loss: true},
 		"with files":        {entry: active, before: created, run: fake{owned: "./srv\n"}, commands: lock, kept: true},
 		"find fails":        {entry: active, before: created, run: fake{findErr: io.EOF}, commands: lock, kept: true},
 		"a membership": {
@@ -79,6 +79,7 @@ func TestPreviewPrune(t *testing.T) {
 			commands: "[[usermod -G adm -- eve]]",
 		},
 		"another shell":     {entry: active, before: with("eve", "shell", "/bin/sh"), commands: "[[usermod -s /bin/sh -- eve]]"},
+		"its shell is gone": {entry: active, before: with("eve", "shell", "/bin/zsh"), commands: "[]"},
 		"was locked":        {entry: active, before: with("eve", "passwordLocked", "true"), commands: "[[usermod -L -- eve]]"},
 		"had a shell":       {entry: barred, before: with("eve", "shell", "/bin/sh"), commands: "[]", kept: true},
 		"was not locked":    {entry: barred, before: with("eve", "passwordLocked", "false"), commands: "[]", kept: true},
@@ -96,12 +97,12 @@ func TestPreviewPrune(t *testing.T) {
 	}
 }
 
-func TestPlanRemoval_takesTheKeysOfALockedUser(t *testing.T) {
-	req := contract.Call(t, ownAccount(t), fake{owned: "./srv"}, nil).Request
+func TestPlanUser_takesTheKeysOfALockedUser(t *testing.T) {
+	req := contract.Call(t, ownAccount(t, "etc/passwd", passwd+"eve:!:999:4::/home/bob:/bin/sh\n"), fake{owned: "./srv"}, nil).Request
 
-	p := planRemoval(t.Context(), req, strings.Split("eve:!:999:4::/home/bob:/bin/sh", ":"))
-	if keys, ok := p.params["authorizedKeys"]; !ok || keys != "" {
-		t.Errorf("got %v", p.params)
+	p, err := planUser(t.Context(), req, with("eve", "ensure", "absent"))
+	if keys, ok := p.revokedKeys()["authorizedKeys"]; !ok || keys != "" {
+		t.Errorf("got %+v, %v", p, err)
 	}
 }
 
@@ -152,12 +153,12 @@ func TestPrune_unreadableAccountsAreNotAbsent(t *testing.T) {
 	contract.Files("etc/passwd/x", "", "etc/group/x", "")(t, root)
 
 	req := contract.Call(t, root, fake{}, nil).Request
-	errs := map[string]error{"members": checkUnused(ctx, req, []string{"adm", "x", "4", ""})}
+	errs := map[string]error{}
 
 	_, errs["user"] = Handler{}.Exists(ctx, req, handler.Claim{Kind: kindUser, Name: "bob"})
 	_, errs["group"] = Group{}.Exists(ctx, req, handler.Claim{Name: "adm"})
-	_, errs["removal"] = planPruning(ctx, req, with("bob", "ensure", "absent"))
-	_, errs["return"] = planReturn(req, strings.Split("bob:x:1:1::/:/bin/sh", ":"), with("bob"))
+	_, errs["removal"] = planUser(ctx, req, with("bob", "ensure", "absent"))
+	_, errs["members"] = plan(ctx, req, "groupdel", "--", "adm")
 
 	for name, err := range errs {
 		if err == nil {
@@ -173,8 +174,8 @@ func TestPrune_anUnreadablePasswordIsNotEmpty(t *testing.T) {
 		t.Errorf("captured %v", got)
 	}
 
-	if p := planRemoval(t.Context(), req, strings.Split("eve:x:999:4::/srv/eve:/bin/sh", ":")); p.loss == "" {
-		t.Error("the removal announces no loss")
+	if _, err := planUser(t.Context(), req, with("bob", "ensure", "absent")); err == nil {
+		t.Error("the removal goes ahead")
 	}
 }
 
@@ -193,28 +194,30 @@ func TestMayHaveKeys(t *testing.T) {
 	}
 }
 
-func TestPrune_searchesForTheFilesOfTheRightNumber(t *testing.T) {
-	ran := ""
-	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
-		ran += c.String()
-		return nil, nil
+func TestRestore_locksAUserWhoHasProcesses(t *testing.T) {
+	root := ownAccount(t, "etc/passwd", passwd+"eve:hash:999:4::/srv/eve:/bin/sh\n")
+	run := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "userdel" {
+			return nil, &command.ExitError{Code: 8}
+		}
+
+		return fake{root: root}.Run(ctx, c)
 	})
-	req := contract.Call(t, ownAccount(t, "etc/passwd", passwd), run, nil).Request
 
-	planRemoval(t.Context(), req, strings.Split("bob:!:7:8::/home/bob:/bin/sh", ":"))
-	must(t, checkUnused(t.Context(), req, []string{"web", "x", "9", ""}))
+	err := Handler{}.Restore(t.Context(), contract.Call(t, root, run, nil), []handler.ObjectState{with("eve", "ensure", "absent")})
 
-	if !strings.Contains(ran, "-user 7 ") || !strings.Contains(ran, "-group 9 ") {
-		t.Errorf("ran %s", ran)
+	users, _ := os.ReadFile(root + "/etc/passwd")
+	if !errors.As(err, new(*handler.KeptError)) || !strings.Contains(string(users), "eve:!hash") {
+		t.Errorf("got %v and\n%s", err, users)
 	}
 }
 
-func TestPlanReturn_givesBackOnlyTheUsersOwnGroup(t *testing.T) {
-	req := contract.Call(t, ownAccount(t), nil, nil).Request
+func TestPlanUser_givesBackOnlyTheUsersOwnGroup(t *testing.T) {
+	req := contract.Call(t, ownAccount(t, "etc/passwd", "bob:x:1000:4::/:/bin/sh\n"), nil, nil).Request
 
 	for gid, kept := range map[string]bool{"1000": false, "27": true} {
-		p, err := planReturn(req, strings.Split("bob:x:1000:4::/:/bin/sh", ":"), with("bob", "group", gid))
-		if err != nil || (p.params["group"] == "") != kept {
+		p, err := planUser(t.Context(), req, with("bob", "group", gid))
+		if err != nil || p.Acts() == kept {
 			t.Errorf("GID %s: got %+v, %v", gid, p, err)
 		}
 	}

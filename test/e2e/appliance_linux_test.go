@@ -83,7 +83,7 @@ func (a appliance) firstBoot(t *testing.T) {
 
 func (a appliance) manualEdits(t *testing.T) {
 	const loaded, ruleset = "derived.firewall.loaded: drift", " /etc/keel/firewall/keel-manifest.nft"
-	for _, tt := range []struct{ edit, want string }{
+	for i, tt := range []struct{ edit, want string }{
 		{"echo shop >/etc/hostname", "instance.hostname: drift"},
 		{"hostname shop", "instance.hostname: drift (declared blog, observed shop; running state"},
 		{"sed -i s/blog.example.org/shop.example.org/ /etc/hosts", "instance.fqdn: drift"},
@@ -115,6 +115,10 @@ func (a appliance) manualEdits(t *testing.T) {
 		{"sed 's/tcp dport {/tcp dport != {/'" + ruleset + " | nft -f -", loaded},
 		{"sed 's/wg0/wg0*/'" + ruleset + " | nft -f -", loaded},
 	} {
+		if isSample := os.Getenv("KEEL_TEST_SAMPLE") != ""; isSample && i%3 != 0 {
+			continue
+		}
+
 		a.expect(t, tt.edit+"; keel diff", 14, tt.want)
 		a.converge(t)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -25,9 +26,19 @@ import (
 // TestSoakScratchHistories runs histories on roots that are not booted: 2,000 with KEEL_SOAK=1. A campaign resumes
 // with -run 'TestSoakScratchHistories/seed=(7|8|9)$'.
 func TestSoakScratchHistories(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(1000))
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // a history is sequential, and waking threads is not free
 
-	campaign(t, 100, 20, func(s scope) *host { return newScratchHost(inMemory{s}) })
+	campaign(t, 200, 10, func(s scope) *host {
+		h := newScratchHost(inMemory{s})
+
+		// No history needs these, and each removal of an account would search them.
+		for _, dir := range []string{"/usr/share", "/usr/lib/x86_64-linux-gnu/perl", "/usr/lib/x86_64-linux-gnu/perl-base", "/var/lib/dpkg/info"} {
+			_ = syscall.Mount("tmpfs", h.dir+dir, "tmpfs", 0, "mode=755") // some are missing on other architectures
+		}
+
+		return h
+	})
 }
 
 // TestSoakBootedHistories runs them on hosts in use, where sshd and sudo check the result: 50 with KEEL_SOAK=1.

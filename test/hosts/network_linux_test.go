@@ -34,6 +34,11 @@ func TestConfirm_restoresTheRunningFirewallAndNetwork(t *testing.T) {
 		h.expect("apply --confirm-within 4s -f "+h.declare("x", "{"+spec+"}"), 0)
 		t.Log(h.must(show))
 		h.awaitWatchdogs()
+
+		if out, _ := h.keel("history"); strings.Contains(spec, "nft -f") && !strings.Contains(out, "rolled back") {
+			t.Error(out)
+		}
+
 		t.Log(h.keel("confirm"))
 
 		if after := h.must(show); after != before {
@@ -45,8 +50,17 @@ func TestConfirm_restoresTheRunningFirewallAndNetwork(t *testing.T) {
 
 	h.must("apt-get install -y nftables ufw; ufw logging off")
 
-	h.expect("apply -f "+h.declare("x", "{"+resources(rules, "type: assert, params: {command: 'false'}")+"}"), 16, "roll")
+	h.expect("apply -f "+h.declare("x", "{"+resources(rules, "type: assert, params: {command: 'false'}")+"}"), 16, "rolled back")
 	h.expectAdministrator()
+
+	const guarded = "{type: command, params: {command: nft add table inet site, unless: nft list table inet site}}"
+
+	if out := h.expect("apply --confirm-within 1h -f "+h.declare("x", guarded), 0); strings.Contains(out, "Warning") {
+		t.Error(out)
+	}
+
+	h.expect("undo", 0, "rolled back")
+	h.must("! nft list table inet site")
 
 	const enable = "name: ufw, type: command, params: {command: ufw --force enable, unless: grep ENABLED=yes /etc/ufw/ufw.conf"
 

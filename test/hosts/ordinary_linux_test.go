@@ -48,7 +48,10 @@ func TestUndo_ofAnInstallation(t *testing.T) {
 	h.must("dpkg -i /repo/plugin.deb")
 
 	t.Log(h.expect("undo", 16, "package vault: other packages need it"))
-	h.must("grep PASSWORD /etc/vault.conf; dpkg -r plugin")
+	h.must("grep PASSWORD /etc/vault.conf; dpkg -r plugin; apt-mark hold vault")
+
+	h.expect("undo", 16, "package vault: it has changed since", "--force")
+	h.must("apt-mark unhold vault")
 
 	t.Log(h.expect("undo", 0, "remove package vault"))
 	h.must("! systemctl is-active vault && ! grep PASSWORD /etc/vault.conf")
@@ -200,5 +203,29 @@ func TestPrune_ofASettingThatHasMovedToAFile(t *testing.T) {
 		}
 
 		h.must("grep 1 /proc/sys/net/ipv4/ip_forward")
+	}
+}
+
+func TestPruneAndUndo_leaveAListedUnitStopped(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+
+	for unit, service := range map[string]string{
+		"plain":   "ExecStart=sleep infinity",
+		"oneshot": "Type=oneshot\nRemainAfterExit=yes\nExecStart=true",
+		"unclean": "ExecStart=sleep infinity\nExecStop=false",
+	} {
+		h.write("/etc/systemd/system/"+unit+".service", "[Service]\n"+service+"\n")
+	}
+
+	const all = "plain, oneshot, unclean"
+
+	spec := "{services: [" + all + "], " + resources(file("/etc/app.conf", ""), "type: service, params: {units: '"+all+"', active: 'true'}") + "}"
+
+	for _, back := range []string{"node prune x", "undo"} {
+		h.expect("apply -f "+h.declare("x", spec), 0)
+		t.Log(h.expect(back, 0))
+		h.must("! systemctl is-active plain oneshot unclean")
 	}
 }

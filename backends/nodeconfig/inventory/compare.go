@@ -96,18 +96,14 @@ func (o *Object) editCondition() (worst revert.Condition, err error) {
 
 func (o *Object) stateCondition(ctx context.Context) (revert.Condition, error) {
 	now, err := o.capture(ctx, o.Before)
-
-	switch {
-	case err != nil:
+	if err != nil {
 		return revert.Modified, err
-	case maps.Equal(now, o.Before):
-		return revert.Reverted, nil
-	case digest(now) == o.After:
-		return revert.Intact, nil
-	default:
-		return revert.Modified, nil
 	}
+
+	return o.states().Compare(now), nil
 }
+
+func (o *Object) states() revert.Object { return revert.Object{Before: o.Before, Left: o.After} }
 
 func (o *Object) hasCommands() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.Command != nil })

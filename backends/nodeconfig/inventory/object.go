@@ -26,7 +26,7 @@ type history struct {
 	// Validator is the latest handler.Object.Validator.
 	Validator string `json:"validator,omitempty"`
 
-	// Before is the state that a handler.Restorer found, and After a digest of the one that it left.
+	// Before is the state that a handler.Restorer or Editor found, and After a digest of the one that it left.
 	Before handler.ObjectState `json:"before,omitempty"`
 	After  string              `json:"after,omitempty"`
 
@@ -68,7 +68,7 @@ type sealedFile struct {
 type edit struct {
 	Path    []byte `json:"path"`
 	Created bool   `json:"created,omitempty"`
-	// Both are empty if a handler.Restorer prunes the edit.
+	// Both are empty if Before has the state of the part.
 	Before []byte `json:"before,omitempty"`
 	After  []byte `json:"after,omitempty"`
 }
@@ -92,15 +92,13 @@ type Object struct {
 }
 
 // ID returns an object ID that is derived from the given strings.
-func ID(identity ...string) string { return digest(identity) }
+func ID(identity ...string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", identity))
+	return hex.EncodeToString(sum[:16])
+}
 
 // IDOf returns the ID of the object that a claim identifies.
 func IDOf(claim handler.Claim) string { return ID(string(claim.Kind), claim.Name, claim.In) }
-
-func digest(value any) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", value))
-	return hex.EncodeToString(sum[:16])
-}
 
 // Object loads the history of an object, which is empty if Keel has never changed it. req gives its
 // handler access to the host.
@@ -220,17 +218,33 @@ func (o *Object) discardLog() error {
 	return tree.RemoveFlat(trash)
 }
 
-// capture returns the state of the object for a handler.Restorer, and otherwise nil.
+// capture returns the state of the object for a handler.Restorer or Editor, and otherwise nil.
 func (o *Object) capture(ctx context.Context, params map[string]string) (handler.ObjectState, error) {
-	restorer, ok := o.handler.(handler.Restorer)
-	if !ok {
-		return nil, nil
-	}
-
 	request := o.request
 	request.Params = params
 
-	return restorer.Capture(ctx, request)
+	switch h := o.handler.(type) {
+	case handler.Restorer:
+		return h.Capture(ctx, request)
+	case handler.Editor:
+		return o.capturePart(h, params)
+	default:
+		return nil, nil
+	}
+}
+
+func (o *Object) capturePart(h handler.Editor, params map[string]string) (handler.ObjectState, error) {
+	text, err := o.text([]byte(params["path"]))
+	if err != nil {
+		return nil, err
+	}
+
+	state, err := h.PartIn(params, text)
+	if err != nil {
+		return nil, &handler.ParamError{Key: params["path"], Err: err}
+	}
+
+	return state, nil
 }
 
 // fileRecords returns the records of the log for each path, and the paths, oldest first.

@@ -26,10 +26,11 @@ type Preview struct {
 
 // PreviewOf returns what Restore would do with the restorations, and appends to the Kept of each what would stay.
 func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
+	if err := p.addEdits(all); err != nil {
+		return p, err
+	}
+
 	for _, r := range all {
-		if err := p.addEdits(r); err != nil {
-			return p, err
-		}
 		if err := p.addLog(r); err != nil {
 			return p, err
 		}
@@ -40,17 +41,28 @@ func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 	return p, err
 }
 
-func (p *Preview) addEdits(r *Restoration) error {
-	for _, e := range r.Edits {
-		d, err := r.decide(e.change())
+func (p *Preview) addEdits(all []*Restoration) error {
+	r := all[0]
+
+	for _, change := range editsOf(all...) {
+		d, err := r.decide(change)
 		if err != nil {
 			return err
 		}
 
-		if file := string(e.Path); d.Acts() {
+		if file := change.Edit.Path; d.Acts() {
 			p.addTexts(r, drift.Texts{Name: file, Observed: d.File.NowText, Declared: d.File.WantText})
-			p.Effects = append(p.Effects, drift.Effect{Path: file, Base: d.File.NowText, Content: d.File.WantText, Validator: r.Validator})
+			p.Effects = append(p.Effects, drift.Effect{
+				Path:      file,
+				Follow:    true,
+				Base:      d.File.NowText,
+				Content:   d.File.WantText,
+				Validator: r.Validator,
+			})
 		}
+	}
+
+	for _, e := range r.Edits {
 		if e.Created {
 			p.add("remove %s if it is empty", e.Path)
 		}
@@ -122,14 +134,7 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 }
 
 func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
-	var states []handler.ObjectState
-
-	for _, r := range all {
-		if r.Before != nil {
-			states = append(states, r.Before)
-		}
-	}
-
+	states := statesOf(all)
 	first := all[0]
 	previewer, canPreview := first.handler.(handler.PrunePreviewer)
 

@@ -74,8 +74,8 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return r, nil
 	}
 
-	for _, e := range o.Edits {
-		if d, err := o.decide(e.change()); err != nil || d.Verb == revert.Keep {
+	for _, e := range editsOf(r) {
+		if d, err := o.decide(e); err != nil || d.Verb == revert.Keep {
 			r.keep(label, d.Reason)
 			return r, err
 		}
@@ -157,9 +157,13 @@ func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 		if err := r.begin(ctx, c); err != nil {
 			return err
 		}
-		if err := r.restoreEdits(ctx, c); err != nil {
-			return err
-		}
+	}
+
+	if err := restoreEdits(ctx, c, all); err != nil {
+		return err
+	}
+
+	for _, r := range all {
 		if err := r.restoreLog(ctx, c); err != nil {
 			return err
 		}
@@ -208,26 +212,64 @@ func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
 	return r.save(ctx)
 }
 
-func (r *Restoration) restoreEdits(ctx context.Context, c handler.Call) error {
-	for _, e := range r.Edits {
-		d, err := r.decide(e.change())
+// editsOf returns the changes to shared files. Keys of one file are one change, because they may only be valid together.
+func editsOf(all ...*Restoration) (changes []revert.Change) {
+	var parts revert.Edit
+
+	for _, r := range all {
+		for _, e := range r.Edits {
+			changes = append(changes, e.change())
+		}
+
+		if editor, ok := r.handler.(handler.Editor); ok && r.Before != nil {
+			parts = revert.Edit{Path: r.Before["path"], Editor: editor, Parts: append(parts.Parts, r.states())}
+		}
+	}
+
+	if parts.Editor == nil {
+		return changes
+	}
+
+	return append(changes, revert.Change{Edit: &parts})
+}
+
+func restoreEdits(ctx context.Context, c handler.Call, all []*Restoration) error {
+	for _, change := range editsOf(all...) {
+		d, err := all[0].decide(change)
+		if err == nil && d.Acts() {
+			err = all[0].write(ctx, c, change.Edit, d.File)
+		}
 		if err != nil {
 			return err
 		}
-		if !d.Acts() {
-			continue
-		}
 
-		if err := c.Validate(ctx, r.handler, r.Validator, string(e.Path), d.File.WantText); err != nil {
-			return fmt.Errorf("restore %s: %w", e.Path, err)
-		}
-
-		if _, err := c.Tree.Put(ctx, string(e.Path), bytes.NewReader(d.File.WantText), host.Attr{Base: d.File.NowText}); err != nil {
-			return err
+		if d.Verb == revert.Keep {
+			noteKept(all, &handler.KeptError{Reason: d.Reason})
 		}
 	}
 
 	return nil
+}
+
+func (r *Restoration) write(ctx context.Context, c handler.Call, e *revert.Edit, f *revert.FileReversal) error {
+	if err := c.Validate(ctx, r.handler, r.Validator, e.Path, f.WantText); err != nil {
+		return fmt.Errorf("restore %s: %w", e.Path, err)
+	}
+
+	attr := host.Attr{Base: f.NowText}
+
+	if e.Editor != nil {
+		attr.Last = host.Follow
+		attr.Reversal = &host.Reversal{Handler: r.handler.Name(), Validator: r.Validator}
+
+		for _, part := range e.Parts {
+			attr.Reversal.Objects = append(attr.Reversal.Objects, e.Editor.Identify(part.Before))
+		}
+	}
+
+	_, err := c.Tree.Put(ctx, e.Path, bytes.NewReader(f.WantText), attr)
+
+	return err
 }
 
 // restoreLog reverts the records, newest first, except those of new directories.
@@ -308,14 +350,19 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) er
 	return err
 }
 
-func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) error {
-	var states []handler.ObjectState
-
+// statesOf returns the states to which a handler.Restorer returns its objects.
+func statesOf(all []*Restoration) (states []handler.ObjectState) {
 	for _, r := range all {
-		if r.Before != nil {
+		if _, restores := r.handler.(handler.Restorer); restores && r.Before != nil {
 			states = append(states, r.Before)
 		}
+	}
 
+	return states
+}
+
+func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) error {
+	for _, r := range all {
 		if undoer, ok := r.handler.(handler.Undoer); ok && r.Ran {
 			c.Params = r.Params
 			c.StillNeeded = r.Successor != ""
@@ -324,6 +371,7 @@ func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) e
 		}
 	}
 
+	states := statesOf(all)
 	if len(states) == 0 {
 		return nil
 	}

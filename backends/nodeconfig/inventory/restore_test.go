@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	files "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -700,7 +701,7 @@ func TestRestore_anUnreadableFileIsNotEmpty(t *testing.T) {
 	must(t, os.Symlink("a", f.root+file))
 
 	c := f.store.host.Call(ctx, f.spec)
-	errs := map[string]error{"edit": r.restoreEdits(ctx, c)}
+	errs := map[string]error{"edit": restoreEdits(ctx, c, []*Restoration{r})}
 
 	_, errs["access"] = r.decide(r.Edits[0].change())
 	_, errs["preview"] = PreviewOf(ctx, []*Restoration{r})
@@ -931,6 +932,21 @@ func TestIDOf_tellsObjectsApart(t *testing.T) {
 	} {
 		if IDOf(other) == IDOf(handler.Part("/a", "line", "x")) {
 			t.Errorf("%v shares the history of another object", other)
+		}
+	}
+}
+
+// Pruning would remove a part that was captured as absent.
+func TestChange_anUnreadablePartIsNotAbsent(t *testing.T) {
+	f := newFixture(t)
+	f.spec.Handler = files.Keys{}
+	contract.Files("directory.json/x", "", "broken.json", "{")(t, f.root)
+
+	for name, wantErr := range map[string]bool{"/directory.json": true, "/broken.json": true, "/missing.json": false} {
+		f.options.Declared.Params = map[string]string{"path": name, "set": "a = 1"}
+
+		if _, err := f.object().Change(t.Context(), f.options); (err != nil) != wantErr {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

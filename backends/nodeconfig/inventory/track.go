@@ -156,7 +156,7 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 		}
 	}
 
-	// One call of a handler.Restorer changes all objects of its resource.
+	// One call of a handler with states changes all objects of its resource.
 	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile) &&
 		!slices.Contains(c.Declared.Rewrites, change.Path())
 
@@ -327,8 +327,7 @@ func (c *Change) noteParams() {
 // Seal stores the state in which the object is now, so that later changes by others can be told from
 // Keel's. After a failure it leaves out what the handler has not touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
-	_, restores := c.handler.(handler.Restorer)
-	unrecorded := !c.Repair && !c.Changed() && !restores
+	unrecorded := !c.Repair && !c.Changed() && !handler.HasStates(c.handler)
 
 	if !changed && c.isAnotherScript() {
 		c.Ran = false // its undo would destroy something that Keel has not made
@@ -392,7 +391,7 @@ func (c *Change) sealState(ctx context.Context, isOwnChange bool) error {
 		return err
 	}
 
-	c.After = digest(now)
+	c.After = now.Digest()
 
 	if maps.Equal(now, c.Before) {
 		c.Before = nil

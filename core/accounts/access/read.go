@@ -73,12 +73,12 @@ func Read(from Source) (h LoginPolicy, err error) {
 			continue
 		}
 
-		account := newAccount(entry, groups)
-		account.Password = passwords[account.Name]
-
-		if from.OnlyLogins && !accounts.IsShell(account.Shell) && account.UID != 0 {
+		if uid, _ := accounts.Number(entry[2]); from.OnlyLogins && !accounts.IsShell(entry[6]) && uid != 0 {
 			continue
 		}
+
+		account := newAccount(entry, groups)
+		account.Password = passwords[account.Name]
 
 		for _, file := range h.keyFiles(account) {
 			text, err := from.KeyFiles.Read(file, maxKeyFile)

@@ -3,43 +3,51 @@ package tools
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path"
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
 )
 
-// searchTimeout bounds the search for the files of an account.
-const searchTimeout = 20 * time.Second
+// searchTimeout bounds the search for the files of an account. On a busy host, even a minimal system takes a minute.
+const searchTimeout = 3 * time.Minute
 
-// FindOwned returns why an ID must not be reused, or "" if no file has it. test is -user or -group.
-func FindOwned(ctx context.Context, run command.Runner, test, id string) string {
+// FindOwned returns why the ID of the account must not be reused, or "" if no file has it.
+func (r *Reversal) FindOwned(ctx context.Context, run command.Runner) string {
 	const withoutVolatile = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o"
 
-	argv := append(strings.Fields(withoutVolatile), test, id, "-print", "-quit") // it runs in the host's root
+	defer wait.Announce(ctx, "look for files of "+r.String())()
+
+	argv := append(strings.Fields(withoutVolatile), "-"+r.Kind, r.Now[r.idKey()], "-print", "-quit") // it runs in the host's root
 	out, err := run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: searchTimeout})
 
 	switch {
 	case len(out) > 0:
 		return fmt.Sprintf("it owns %q", path.Join("/", strings.TrimSpace(string(out))))
 	case err != nil:
-		return "it may own files that find did not reach"
+		return fmt.Sprintf("it may own files that the search did not reach (%v)", err)
 	default:
 		return ""
 	}
 }
 
-// KeepOwner keeps an account that still owns files from being removed, because the next new account would get its ID
-// and so its files. Only its memberships are removed then. It returns the reason, or "".
-func (r *Reversal) KeepOwner(ctx context.Context, run command.Runner) string {
-	reason := FindOwned(ctx, run, "-"+r.Kind, r.Now[r.idKey()])
-
-	if reason != "" {
-		r.Want = maps.Clone(r.Now)
-		maps.DeleteFunc(r.Want, func(key, _ string) bool { return strings.HasPrefix(key, memberPrefix) })
+// Users returns the members of a group, and the users whose primary group it is. For a user it returns nil.
+func (r *Reversal) Users(files accounts.Files) ([]string, error) {
+	if r.Kind != Group {
+		return nil, nil
 	}
 
-	return reason
+	names := r.Now.members()
+
+	users, err := readTable(files, passwdFile)
+	for _, user := range users {
+		if user[3] == r.Now[gidKey] && !accounts.IsComment(user[0]) {
+			names = append(names, user[0])
+		}
+	}
+
+	return names, err
 }

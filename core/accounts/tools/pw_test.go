@@ -83,7 +83,7 @@ func TestReverse_withPW(t *testing.T) {
 
 		r, err := tools.Reverse(draft, changes[0])
 		h.Must(err)
-		r.KeepLater()
+		r.Keep(r.Overwrites...)
 
 		if got := fmt.Sprint(r.Overwrites, r.Commands()); got != tt.want {
 			t.Errorf("%s, then %s:\n got %s\nwant %s", tt.change, tt.since, got, tt.want)

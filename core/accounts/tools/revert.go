@@ -22,6 +22,7 @@ type Reversal struct {
 	Overwrites []string
 
 	usesPW bool
+	lock   string // see lockOf
 }
 
 // Reverse plans how to undo a change to an account. Fields that the change left alone stay as they are. It fails if
@@ -29,6 +30,7 @@ type Reversal struct {
 func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err error) {
 	r.Account = AccountOf(change)
 	r.usesPW = accounts.UsesPW(files)
+	r.lock = lockOf(files)
 
 	before := State(change.Before)
 	after := State(change.After)
@@ -50,7 +52,7 @@ func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err e
 		r.planRemoval(before, after, change.Predicted)
 		return r, nil
 	case !after.Exists():
-		r.planCreation(before, lockOf(files))
+		r.planCreation(before)
 	case !r.Now.Exists():
 		return r, fmt.Errorf("the %s was removed since", r.Kind)
 	default:
@@ -82,14 +84,14 @@ func (r *Reversal) planRemoval(before, after State, predicted bool) {
 	}
 }
 
-func (r *Reversal) planCreation(before State, noPassword string) {
+func (r *Reversal) planCreation(before State) {
 	r.Want = maps.Clone(before)
 	if !r.Now.Exists() {
 		return
 	}
 
 	// An interrupted reversal has created the account, but has not set its password or its ages.
-	hasOtherPassword := r.Now[passwordKey] != noPassword && r.Now[passwordKey] != before[passwordKey]
+	hasOtherPassword := r.Now[passwordKey] != r.lock && r.Now[passwordKey] != before[passwordKey]
 
 	for _, key := range r.Now.differences(before) {
 		if hasOtherPassword || !slices.Contains(shadowKeys(), key) {
@@ -144,16 +146,37 @@ func (r *Reversal) fitToOthers(files accounts.Files) error {
 	return err
 }
 
-// KeepLater leaves the fields in Overwrites as they are. An account is then neither created nor removed.
-func (r *Reversal) KeepLater() {
-	if !r.Want.Exists() && len(r.Overwrites) > 0 {
+// Keep leaves some fields as they are. The account is then not removed.
+func (r *Reversal) Keep(fields ...string) {
+	if !r.Want.Exists() && len(fields) > 0 {
 		r.Want = r.Now
 		return
 	}
 
-	for _, key := range r.Overwrites {
+	for _, key := range fields {
 		r.Want.set(key, r.Now[key])
 	}
+}
+
+// Lock makes the account stay, without its memberships and with a locked password.
+func (r *Reversal) Lock() {
+	r.Want = maps.Clone(r.Now)
+	maps.DeleteFunc(r.Want, func(key, _ string) bool { return strings.HasPrefix(key, memberPrefix) })
+
+	if r.Kind == User && !r.Now.IsLocked() {
+		r.Want[passwordKey] = r.lock + r.Now[passwordKey]
+	}
+}
+
+// Grants returns the fields by which a user would gain a primary group of others, a password or a login shell.
+func (r *Reversal) Grants() []string {
+	grants := map[string]bool{
+		gidKey:      r.Want[gidKey] != r.Now[ownGroupKey],
+		passwordKey: !r.Want.IsLocked(),
+		"shell":     accounts.IsShell(r.Want["shell"]) && !accounts.IsShell(r.Now["shell"]),
+	}
+
+	return slices.DeleteFunc(r.Now.differences(r.Want), func(key string) bool { return !grants[key] })
 }
 
 // Commands returns the commands, such as usermod, that change the account from Now to Want. Run them with a Native
@@ -168,9 +191,18 @@ func (r *Reversal) Commands() []command.Cmd {
 		return r.removeUser()
 	case !r.Now.Exists():
 		return slices.Concat(r.ownGroup(), r.userCommand(r.useradd()...), r.shadowCommands())
+	case r.onlyLocksPassword():
+		return r.userCommand("usermod", "-L")
 	default:
 		return slices.Concat(r.userCommand("usermod"), r.shadowCommands())
 	}
+}
+
+// onlyLocksPassword reports whether that is the only change to the files that have the hashes.
+func (r *Reversal) onlyLocksPassword() bool {
+	differs := func(key string) bool { return key != passwordKey && r.Now[key] != r.Want[key] }
+
+	return !r.Now.IsLocked() && r.Want[passwordKey] == r.lock+r.Now[passwordKey] && !slices.ContainsFunc(shadowKeys(), differs)
 }
 
 func tool(name string, argv ...string) command.Cmd {

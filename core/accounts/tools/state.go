@@ -25,9 +25,13 @@ const (
 	// maxFile limits each of them, in bytes.
 	maxFile = 16 << 20
 
-	// firstPerson is the default UID_MIN of login.defs(5).
+	// firstPerson and lastPerson are the default UID_MIN and UID_MAX of login.defs(5).
 	firstPerson = 1000
+	lastPerson  = 60000
 )
+
+// IsPerson reports whether a UID is in the range from which useradd chooses for people.
+func IsPerson(uid int) bool { return uid >= firstPerson && uid <= lastPerson }
 
 // IsAccountFile reports whether a path is one that State describes.
 func IsAccountFile(path string) bool {
@@ -93,6 +97,12 @@ func (s State) Exists() bool { return s[gidKey] != "" }
 
 // UID returns the number of a user.
 func (s State) UID() string { return s[uidKey] }
+
+// IsLocked reports whether a user cannot log in with a password.
+func (s State) IsLocked() bool { return accounts.WithoutLock(s[passwordKey]) != s[passwordKey] }
+
+// HasPassword reports whether a user has a password, even a locked one.
+func (s State) HasPassword() bool { return accounts.WithoutLock(s[passwordKey]) != "" }
 
 func (s State) set(key, value string) {
 	if value == "" {
@@ -183,6 +193,10 @@ func (a Account) Read(files accounts.Files) (State, error) {
 		row := t.row(a.Name)
 		if row == nil {
 			break
+		}
+
+		if isUnshadowed := file == passwdFile && row[1] != "x"; isUnshadowed {
+			s.set(passwordKey, row[1])
 		}
 
 		for i, key := range columns(file) {

@@ -73,7 +73,7 @@ func TestReverse(t *testing.T) {
 		pretend(h, draft, tt.since)
 
 		r, err := tools.Reverse(draft, changes[0])
-		r.KeepLater()
+		r.Keep(r.Overwrites...)
 
 		got := fmt.Sprint(r.Overwrites, r.Commands())
 		if err != nil {
@@ -135,7 +135,7 @@ func TestRecording_claimsOnlyANewHome(t *testing.T) {
 	}
 }
 
-func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
+func TestLock_unlessItCertainlyOwnsNothing(t *testing.T) {
 	for _, found := range []struct {
 		out string
 		err error
@@ -145,7 +145,10 @@ func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
 
 		r := tools.Reversal{Account: tools.Account{Kind: tools.User, Name: "ops"}}
 		r.Now, _ = r.Read(h.Tree)
-		r.KeepOwner(t.Context(), h)
+
+		if r.FindOwned(t.Context(), h) != "" {
+			r.Lock()
+		}
 
 		if got := fmt.Sprint(r.Commands()); (got == `[usermod -G "" -- ops]`) != (found.out != "" || found.err != nil) {
 			t.Errorf("%v: got %s", found, got)
@@ -192,7 +195,7 @@ func TestIsAccountFile(t *testing.T) {
 	}
 }
 
-func TestKeepOwner_searchesAllFileSystemsForItsNumber(t *testing.T) {
+func TestFindOwned_searchesAllFileSystemsForItsNumber(t *testing.T) {
 	const search = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o -%s %d -print -quit"
 
 	for kind, id := range map[string]int{tools.User: 7, tools.Group: 8} {
@@ -203,7 +206,7 @@ func TestKeepOwner_searchesAllFileSystemsForItsNumber(t *testing.T) {
 		})
 
 		r := tools.Reversal{Account: tools.Account{Kind: kind}, Now: tools.State{"uid": "7", "gid": "8"}}
-		r.KeepOwner(t.Context(), run)
+		r.FindOwned(t.Context(), run)
 
 		if got != fmt.Sprintf(search, kind, id) {
 			t.Errorf("%s: ran %s", kind, got)

@@ -264,7 +264,9 @@ func (u *undo) do(ctx context.Context) error {
 }
 
 func (u *undo) mayForce() bool {
-	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil && !a.Record.IsOfObjects() })
+	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool {
+		return a.Stays() && a.Err == nil && (!a.Record.IsOfObjects() || a.Condition == revert.Modified)
+	})
 }
 
 // recordOutcome tells the history what is left of the change. number is that of the undo.

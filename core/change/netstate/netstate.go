@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -193,4 +194,28 @@ func (l layer) write(ctx context.Context, run command.Runner, input string) (err
 	}
 
 	return err
+}
+
+// plainArguments matches the rest of a shell command that starts no other, and writes no file.
+const plainArguments = `( ([\w ./:,=@!<{}+-]|'[^']*'|"[^"$\x60\\]*"|\\.)*)?`
+
+var (
+	firewallCommand = regexp.MustCompile(`(/usr)?(/sbin/)?(nft|ip6?tables(-restore)?)` + plainArguments)
+	networkCommand  = regexp.MustCompile(`(/usr)?(/s?bin/)?ip( -[46])? (address|addr|route|rule)` + plainArguments)
+)
+
+// Covers reports whether a shell script only runs commands such as nft -f, whose whole effect s reverts. s may be nil.
+func (s *Snapshot) Covers(script string) bool {
+	if s == nil || script == "" {
+		return false
+	}
+
+	if len(s.Firewall) == len(firewallLayers()) {
+		script = firewallCommand.ReplaceAllString(script, "")
+	}
+	if len(s.Network) == len(networkLayers()) && !dynamic.MatchString(script) {
+		script = networkCommand.ReplaceAllString(script, "")
+	}
+
+	return strings.Trim(script, " \t\n;&|") == ""
 }

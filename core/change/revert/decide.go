@@ -3,8 +3,6 @@ package revert
 import (
 	"cmp"
 	"context"
-	"strconv"
-	"strings"
 
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
@@ -26,7 +24,15 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 		a.Object = r.Path()
 		a.Decision, a.Err = Decide(p.Mode, files, change)
 	case r.Account != nil:
-		p.decideAccount(a, files)
+		changes := []*host.AccountState{r.Account}
+		for _, later := range a.later {
+			changes = append(changes, later.Account)
+		}
+
+		a.Object = tools.AccountOf(r.Account).String()
+		a.Decision, a.Err = Decide(p.Mode, files, Change{Record: &host.UndoRecord{Account: tools.Combine(changes)}})
+	case r.InSnapshot && p.Mode == Rollback:
+		// The snapshot reverts it, unless a boot has.
 	case r.IsOfObjects():
 		a.Err = p.decideObjects(ctx, a)
 	case r.Irreversible != "":
@@ -61,56 +67,6 @@ func (p *Plan) decideOwnFile(a *Action) {
 	if f.Now.Absent || f.merged != nil {
 		a.Verb = Restore
 	}
-}
-
-func (p *Plan) decideAccount(a *Action, files *host.Draft) {
-	changes := []*host.AccountState{a.Record.Account}
-	for _, r := range a.later {
-		changes = append(changes, r.Account)
-	}
-
-	reversal, err := tools.Reverse(files, tools.Combine(changes))
-	a.Account = &reversal
-	a.Object = reversal.String()
-
-	if err != nil {
-		a.decline(Keep, err.Error())
-		return
-	}
-
-	isChanged := len(reversal.Overwrites) > 0
-	keepsLater := isChanged && p.Mode == KeepLater
-
-	if keepsLater {
-		reversal.KeepLater()
-		a.Reason = changedSince + " (" + strings.Join(reversal.Overwrites, ", ") + ")"
-	}
-
-	switch {
-	case len(reversal.Commands()) == 0 && keepsLater:
-		a.Verb = Keep
-	case len(reversal.Commands()) == 0:
-	case reversal.Want.Exists():
-		a.Verb = Restore
-		a.Partial = keepsLater
-	case p.Mode == KeepLater && !hasReservedHome(reversal, files):
-		a.Verb = Remove
-		a.Reason = "only if it owns no other files"
-		a.mustOwnNothing = true
-	default:
-		a.Verb = Remove
-	}
-
-	a.Overwrites = isChanged && !keepsLater
-}
-
-// hasReservedHome reports whether a home stays in /home, whose UID the user handler gives to nobody else.
-func hasReservedHome(r tools.Reversal, files *host.Draft) bool {
-	const firstPerson = 1000
-
-	home, err := files.Stat("/home/" + r.Name)
-
-	return err == nil && home.UID >= firstPerson && strconv.Itoa(home.UID) == r.Now.UID()
 }
 
 func (p *Plan) decideCommand(a *Action) {

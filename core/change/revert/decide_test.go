@@ -124,6 +124,9 @@ func TestPlan_decisions(t *testing.T) {
 			f.addCommand("unload")
 			f.add(host.UndoRecord{Command: []string{"import"}, Rerun: true})
 		}},
+		"rules that a snapshot has": {want: "impossible|impossible|", history: func(f *fixture) {
+			f.add(host.UndoRecord{Irreversible: "command load", InSnapshot: true})
+		}},
 		"a superseded setting": {options: Options{Superseded: map[string]string{"setting": "why"}}, want: "keep|run|run", history: func(f *fixture) {
 			f.addCommand("unload")
 		}},
@@ -305,6 +308,49 @@ func TestDecide_onlyPruningKeepsARevocation(t *testing.T) {
 		for _, c := range []Change{{Record: records[0]}, {Edit: &Edit{Path: hosttest.Keys, Before: []byte(hosttest.Key(1))}}} {
 			if d, err := Decide(mode, host.NewDraft(&f.Tree.View), c); d.Verb != want || err != nil {
 				t.Errorf("mode %d: got %+v, %v", mode, d, err)
+			}
+		}
+	}
+}
+
+func TestUnits_leaveDownWhatTheChangeHadStarted(t *testing.T) {
+	for started, want := range map[string]string{"app": "failed", "other": "active"} {
+		f := newFixture(t)
+		f.Systemd.Add(t, "app.service", contract.SystemdUnit{Type: "simple"})
+		f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["app.service"].Active = "failed" })
+		f.add(host.UndoRecord{Command: []string{"stop"}, Redo: []string{"systemctl", "start", "--", started}})
+
+		f.plan(Options{}).Apply(t.Context(), &Units{Run: f, Listed: restart.Units{Restart: []string{"app.service"}}})
+
+		f.Systemd.Change(t, func(s *contract.SystemdState) {
+			if got := s.Units["app.service"].Active; got != want {
+				t.Errorf("after the start of %s: app is %s", started, got)
+			}
+		})
+	}
+}
+
+func TestDecide_accountsForUndoAndPruning(t *testing.T) {
+	for back, want := range map[string][2]Verb{
+		"usermod -s /bin/bash -- dana": {Restore, Restore},
+		"usermod -g sudo -- dana":      {Restore, Keep},
+		"useradd -- eve":               {Restore, Keep},
+		"groupadd -- web":              {Restore, Restore},
+		"groupdel -- adm":              {Remove, Remove},
+		"groupdel -- sudo":             {Keep, Keep},
+		"groupdel -- dana":             {Keep, Keep},
+	} {
+		f := newFixture(t)
+
+		change, err := tools.Predict(f.Tree, strings.Fields(back))
+		f.Must(err)
+
+		change.Before, change.After = change.After, change.Before
+
+		for i, mode := range []Mode{KeepLater, Prune} {
+			d, err := Decide(mode, host.NewDraft(&f.Tree.View), Change{Record: &host.UndoRecord{Account: change}})
+			if d.Verb != want[i] || err != nil {
+				t.Errorf("%s in mode %d: got %+v, %v", back, mode, d, err)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
@@ -18,10 +19,10 @@ const (
 
 const changedSince = "it has changed since"
 
-// A Change is what Keel has done to one path. The history has one for each write, and the inventory one for all
+// A Change is what Keel has done to one path or account. The history has one for each write, and the inventory one for all
 // writes together.
 type Change struct {
-	// Record has the states in which Keel found and left the path. Older are its earlier records, oldest first.
+	// Record has the states in which Keel found and left it. Older are its earlier records, oldest first.
 	Record *host.UndoRecord
 	Older  []*host.UndoRecord
 	// Editor is the handler of the parts that Record names, or nil if this build lacks it.
@@ -29,7 +30,7 @@ type Change struct {
 	// Obsolete, unless it is empty, says why the content that Keel found must not return.
 	Obsolete string
 
-	// Edit is set instead of all other fields if only the texts of a shared file are known.
+	// Edit is set instead of all other fields if only the texts or the parts of a shared file are known.
 	Edit *Edit
 }
 
@@ -41,10 +42,16 @@ type Decision struct {
 	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
 	Overwrites bool
 	Partial    bool
+	// Only names what Reason is about, if that is not the whole object.
+	Only []string
 
 	// Condition and File are set for a path.
 	Condition Condition
 	File      *FileReversal
+	// Account is set for a user or a group. See also SearchFiles.
+	Account *tools.Reversal
+
+	mustOwnNothing bool
 }
 
 // Acts reports whether the decision changes the host.
@@ -55,15 +62,21 @@ func (d *Decision) decline(verb Verb, reason string) {
 	d.Reason = reason
 }
 
-// Decide says how a file, a symlink, a directory or some lines go back, for an undo, a rollback and pruning. It
-// changes nothing.
+// Decide says how a file, a symlink, a directory, a part of a file or an account goes back, for an undo, a rollback
+// and pruning. It changes nothing.
 func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 	d := decider{Change: c, mode: mode, files: files}
+
+	if c.Record != nil && c.Record.Account != nil {
+		err := d.decideAccount()
+		return d.Decision, err
+	}
+
 	d.File = new(FileReversal)
 
 	decide := d.decidePath
 	if c.Edit != nil {
-		decide = d.decideLines
+		decide = d.decideShared
 	}
 
 	if err := decide(); err != nil {
@@ -194,18 +207,18 @@ func (d *decider) recordedEdit() (Edit, error) {
 	}
 
 	edit := Edit{Path: r.Path(), Before: f.WantText, After: written, Editor: d.Editor}
-	if r.Reversal != nil {
-		edit.Parts = r.Reversal.Objects
-	}
 
-	if len(edit.Parts) > 0 && d.Editor == nil {
+	switch {
+	case r.Reversal == nil || len(r.Reversal.Objects) == 0:
+		return edit, nil
+	case d.Editor == nil:
 		return edit, errNoHandler(r)
+	default:
+		return edit.withParts(r.Reversal.Objects)
 	}
-
-	return edit, nil
 }
 
-func (d *decider) decideLines() (err error) {
+func (d *decider) decideShared() (err error) {
 	d.File.NowText, err = d.files.Read(d.Edit.Path, MaxShared)
 
 	switch {
@@ -223,14 +236,14 @@ func (d *decider) decideLines() (err error) {
 // decideEdit deals with Keel's part of a file in which others may have changed something.
 func (d *decider) decideEdit(edit Edit) {
 	reversal, err := edit.Revert(d.File.NowText)
-	hasParts := len(edit.Parts) > 0
+	hasParts := edit.Editor != nil
 	d.Condition = reversal.Condition
 
 	switch {
-	case d.mode == Prune && bytes.Equal(reversal.Forced, d.File.NowText): // nothing of Keel's is left
-		d.Condition = Reverted
 	case err != nil:
 		d.decideConflict(err.Error())
+	case d.mode == Prune && bytes.Equal(reversal.Forced, d.File.NowText): // nothing of Keel's is left
+		d.Condition = Reverted
 	case d.Condition == Reverted:
 		d.Verb = Nothing
 	case d.Condition == Intact:
@@ -252,7 +265,7 @@ func (d *decider) decideConflict(reason string) {
 	r := d.Record
 	d.Condition = Modified
 
-	if d.mode == KeepLater || d.mode == Prune || (d.mode == Overwrite && r.IsOwn()) {
+	if d.mode.keepsLater() || (d.mode == Overwrite && r.IsOwn()) {
 		d.decline(Keep, reason)
 		return
 	}
@@ -275,6 +288,8 @@ func (d *decider) grantsAccess() bool {
 	f := d.File
 
 	switch r := d.Record; {
+	case r == nil && d.Edit.onlyAdds(): // a line that loses a word is no new line
+		return accounts.Grants(d.Edit.Path, string(f.NowText)+"\n"+string(f.WantText), string(f.WantText))
 	case r == nil:
 		return accounts.Grants(d.Edit.Path, string(f.NowText), string(f.WantText))
 	case !f.Want.Absent && f.Want.Link == nil && r.File.SHA256 == "": // only attributes return

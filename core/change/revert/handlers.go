@@ -1,6 +1,7 @@
 package revert
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,7 @@ type object struct {
 	state handler.ObjectState
 	// isMissing is set if it does not exist now.
 	isMissing bool
+	condition Condition
 }
 
 func statesOf(objects []object) (states []handler.ObjectState) {
@@ -119,6 +121,8 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 	}
 
 	for _, o := range changed {
+		a.Condition = max(a.Condition, o.condition)
+
 		if reason := p.objection(o); reason != "" {
 			a.Reason = o.id.String() + " stays as it is, because " + reason
 		} else {
@@ -156,6 +160,8 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 // objection returns why an object must not go back, or "".
 func (p *Plan) objection(o object) string {
 	switch {
+	case o.condition == Modified && p.Mode.keepsLater():
+		return changedSince
 	case o.isMissing && p.Mode == Rollback:
 		return "a rollback installs nothing"
 	case o.state.Absent() && p.Mode == KeepLater && p.Needed != nil:
@@ -168,8 +174,14 @@ func (p *Plan) objection(o object) string {
 // changedObjects returns the objects of an action that differ from their oldest recorded state.
 func (a *Action) changedObjects(ctx context.Context, h restorer, request handler.Request) (changed []object, _ error) {
 	seen := map[handler.Claim]bool{}
+	left := map[string]string{}
 
-	for _, r := range append([]*host.UndoRecord{a.Record}, a.later...) {
+	records := append([]*host.UndoRecord{a.Record}, a.later...)
+	for _, r := range records {
+		maps.Copy(left, r.Reversal.Left)
+	}
+
+	for _, r := range records {
 		for _, state := range r.Reversal.Objects {
 			request.Params = state
 
@@ -179,8 +191,10 @@ func (a *Action) changedObjects(ctx context.Context, h restorer, request handler
 			}
 
 			for _, described := range handler.Describe(h, state).Objects {
-				if !seen[described.ID] && !maps.Equal(now, state) {
-					changed = append(changed, object{id: described.ID, state: state, isMissing: now.Absent()})
+				condition := Object{Before: state, Left: cmp.Or(left[described.ID.Name], now.Digest())}.Compare(now)
+
+				if !seen[described.ID] && condition != Reverted {
+					changed = append(changed, object{id: described.ID, state: state, isMissing: now.Absent(), condition: condition})
 				}
 
 				seen[described.ID] = true

@@ -54,6 +54,8 @@ func (p *onePackage) in(o Options) Options {
 
 func TestPlan_ofAPackageAndItsConfiguration(t *testing.T) {
 	absent := handler.ObjectState{"ensure": "absent"}
+	left := map[string]string{"sudo": handler.ObjectState{}.Digest()}
+	held := onePackage{state: handler.ObjectState{"hold": "true"}}
 	needed := &handler.KeptError{Reason: "others need it"}
 
 	for name, tt := range map[string]struct {
@@ -68,6 +70,8 @@ func TestPlan_ofAPackageAndItsConfiguration(t *testing.T) {
 		"needed":             {pkg: onePackage{previewErr: needed}, wantConfig: "password", wantErr: "others need it"},
 		"needed, by force":   {pkg: onePackage{previewErr: needed}, options: Options{Mode: Overwrite}, wantConfig: "old\n", wantErr: "need it"},
 		"needed, found late": {pkg: onePackage{restoreErr: needed}, wantConfig: "old\n", wantErr: ErrUnconfigured.Error()},
+		"held since":         {pkg: held, wantConfig: "password", wantErr: changedSince},
+		"held, by force":     {pkg: held, options: Options{Mode: Overwrite}, wantAbsent: true, wantConfig: "old\n"},
 		"declared by another": {
 			options:    Options{Needed: func(*host.UndoRecord) string { return "b declares it" }},
 			wantConfig: "password", wantErr: "b declares it",
@@ -85,7 +89,7 @@ func TestPlan_ofAPackageAndItsConfiguration(t *testing.T) {
 
 			f := newFixture(t)
 			f.Write("/usr/bin/sudo", "")
-			f.add(host.UndoRecord{Reversal: &host.Reversal{Handler: "package", Objects: []map[string]string{earlier}}})
+			f.add(host.UndoRecord{Reversal: &host.Reversal{Handler: "package", Objects: []map[string]string{earlier}, Left: left}})
 			f.Must(f.Put(f, "/a", "password"))
 
 			p := f.plan(tt.pkg.in(tt.options))

@@ -30,6 +30,8 @@ const (
 	Prune
 )
 
+func (m Mode) keepsLater() bool { return m == KeepLater || m == Prune }
+
 // Options configure a Plan.
 type Options struct {
 	Tree *host.Tree
@@ -89,8 +91,6 @@ type Action struct {
 
 	// Record is the change.
 	Record *host.UndoRecord
-	// Account is set for an account.
-	Account *tools.Reversal
 
 	// later are the other records of an account, or of the objects of a handler.
 	later []*host.UndoRecord
@@ -99,9 +99,8 @@ type Action struct {
 	// older are the earlier records of a path.
 	older []*host.UndoRecord
 	// blocked is the reason why it must not be made, because of another action.
-	blocked        string
-	mustOwnNothing bool
-	finished       bool
+	blocked  string
+	finished bool
 }
 
 // Stays reports whether something stays that a later attempt could undo.
@@ -114,12 +113,13 @@ type Plan struct {
 
 	actions []*Action
 	draft   *host.Draft
+	started []string // units
 }
 
 // New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
 // must hold the host lock until the plan has run.
 func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
-	p := &Plan{Options: o, actions: actionsFor(records)}
+	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records)}
 
 	p.simulate(ctx)
 	if p.holdDependents() {
@@ -187,7 +187,7 @@ func (p *Plan) simulate(ctx context.Context) {
 		p.decide(ctx, a, p.draft)
 
 		switch {
-		case !a.Acts():
+		case !a.Acts(), a.Err != nil:
 		case a.File != nil:
 			p.draft.Stage(a.Object, a.File.Want, a.File.WantText)
 		case a.Account != nil:

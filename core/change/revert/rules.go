@@ -3,6 +3,7 @@ package revert
 import (
 	"bytes"
 	"maps"
+	"slices"
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -36,16 +37,35 @@ func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	return now.Equal(left)
 }
 
+// An Object is a key, a package or the like, whose states only its handler can read.
+type Object struct {
+	// Before is the state in which Keel found it, and Left the digest of the one in which Keel left it.
+	Before handler.ObjectState
+	Left   string
+}
+
+// Compare returns the condition of an object that is in the state now.
+func (o Object) Compare(now handler.ObjectState) Condition {
+	switch {
+	case maps.Equal(now, o.Before):
+		return Reverted
+	case now.Digest() == o.Left:
+		return Intact
+	default:
+		return Modified
+	}
+}
+
 // An Edit is a change to a part of a file that others edit too.
 type Edit struct {
 	Path string
-	// Before and After are the whole text of the file.
+	// Before and After are the whole text of the file. With an Editor, both may be nil.
 	Before []byte
 	After  []byte
 
-	// Parts identify the keys, words or blocks that have changed, and Editor is their handler. Without Parts, the
+	// Parts are the keys, words or blocks that have changed, and Editor is their handler. Without one, the
 	// edit consists of the lines that differ.
-	Parts  []map[string]string
+	Parts  []Object
 	Editor handler.Editor
 }
 
@@ -60,12 +80,14 @@ type EditReversal struct {
 // Revert takes the edit out of the current text of its file. It fails if the handler cannot read that text, or if a
 // YAML, TOML or JSON file would be damaged.
 func (e Edit) Revert(current []byte) (r EditReversal, err error) {
+	hasTexts := e.Editor == nil || e.After != nil
+
 	switch {
-	case bytes.Equal(current, e.Before):
+	case hasTexts && bytes.Equal(current, e.Before):
 		return EditReversal{Condition: Reverted, Text: current, Forced: current}, nil
-	case bytes.Equal(current, e.After):
+	case hasTexts && bytes.Equal(current, e.After):
 		return EditReversal{Condition: Intact, Text: e.Before, Forced: e.Before}, nil
-	case len(e.Parts) == 0:
+	case e.Editor == nil:
 		r = e.revertLines(current)
 	default:
 		r, err = e.revertParts(current)
@@ -75,7 +97,16 @@ func (e Edit) Revert(current []byte) (r EditReversal, err error) {
 		return r, err
 	}
 
+	if !hasTexts && !e.onlyAdds() {
+		e.Before = r.Forced // any key may be one that returns
+	}
+
 	return r, structured.CheckMerge(e.Path, e.Before, current, r.Forced)
+}
+
+// onlyAdds reports whether the edit consists of parts that did not exist before.
+func (e Edit) onlyAdds() bool {
+	return e.Editor != nil && !slices.ContainsFunc(e.Parts, func(part Object) bool { return !part.Before.Absent() })
 }
 
 func (e Edit) revertLines(current []byte) EditReversal {
@@ -95,13 +126,14 @@ func (e Edit) revertParts(current []byte) (EditReversal, error) {
 	r := EditReversal{Text: current, Forced: current}
 
 	for _, part := range e.Parts {
-		original, condition, err := e.compare(part, current)
+		now, err := e.Editor.PartIn(part.Before, current)
+		condition := part.Compare(now)
 
 		if err == nil && condition == Intact {
-			r.Text, err = e.Editor.WithPart(original, r.Text)
+			r.Text, err = e.Editor.WithPart(part.Before, r.Text)
 		}
 		if err == nil && condition != Reverted {
-			r.Forced, err = e.Editor.WithPart(original, r.Forced)
+			r.Forced, err = e.Editor.WithPart(part.Before, r.Forced)
 		}
 		if err != nil {
 			return r, err
@@ -113,24 +145,23 @@ func (e Edit) revertParts(current []byte) (EditReversal, error) {
 	return r, nil
 }
 
-// compare returns the state of a part before the edit, and its condition in the current text.
-func (e Edit) compare(part map[string]string, current []byte) (handler.ObjectState, Condition, error) {
-	original, err := e.Editor.PartIn(part, e.Before)
-	if err != nil {
-		return nil, Modified, err
+// withParts returns the edit with those of the identified parts that differ between its texts.
+func (e Edit) withParts(identities []map[string]string) (Edit, error) {
+	for _, identity := range identities {
+		before, err := e.Editor.PartIn(identity, e.Before)
+		if err != nil {
+			return e, err
+		}
+
+		left, err := e.Editor.PartIn(before, e.After)
+		if err != nil {
+			return e, err
+		}
+
+		if !maps.Equal(before, left) {
+			e.Parts = append(e.Parts, Object{Before: before, Left: left.Digest()})
+		}
 	}
 
-	left, err := e.Editor.PartIn(original, e.After)
-	if err != nil || maps.Equal(left, original) {
-		return original, Reverted, err
-	}
-
-	switch now, err := e.Editor.PartIn(original, current); {
-	case maps.Equal(now, original):
-		return original, Reverted, err
-	case maps.Equal(now, left):
-		return original, Intact, err
-	default:
-		return original, Modified, err
-	}
+	return e, nil
 }

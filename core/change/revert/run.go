@@ -34,6 +34,7 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
 	if units != nil {
+		units.stopped = p.started
 		units.usesRC, _ = rcd.Installed(&p.Tree.View) // if that is unreadable, systemctl gives the error
 		errs = append(errs, units.reload(ctx))
 	}
@@ -161,13 +162,9 @@ func (p *Plan) restoreFile(ctx context.Context, a *Action) error {
 }
 
 func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
+	a.SearchFiles(ctx, p.Run)
+
 	reversal := a.Account
-
-	if a.mustOwnNothing {
-		a.Reason = reversal.KeepOwner(ctx, p.Run)
-		a.Partial = a.Reason != ""
-	}
-
 	change := host.AccountState{Kind: reversal.Kind, Name: reversal.Name, Before: reversal.Now, After: reversal.Want}
 
 	return tools.Record(ctx, p.Tree, p.recorder(a), change, func() error {

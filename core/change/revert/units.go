@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
@@ -32,6 +33,19 @@ type Units struct {
 
 	usesRC bool
 	errs   []error
+	// stopped are the units that the change had started. Unlike others, a oneshot or a failed one stays down.
+	stopped []string
+}
+
+// startedBy returns the full names of the units that changes have started.
+func startedBy(records []*host.UndoRecord) (units []string) {
+	for _, r := range records {
+		if unit, ok := strings.CutPrefix(strings.Join(r.Redo, " "), "systemctl start -- "); ok {
+			units = append(units, systemd.FullName(unit))
+		}
+	}
+
+	return units
 }
 
 func (u *Units) manager() restart.Manager {
@@ -87,7 +101,9 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 
 		reload := i >= len(units.Restart)
 		nothingToReload := reload && s.Down()
-		if s.LoadState != "loaded" || s.Stopped() || nothingToReload {
+		isStopped := s.Stopped() || (s.Down() && slices.Contains(u.stopped, systemd.FullName(unit)))
+
+		if s.LoadState != "loaded" || isStopped || nothingToReload {
 			u.noteStopped(unit, s)
 			continue
 		}

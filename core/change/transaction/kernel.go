@@ -42,7 +42,8 @@ func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 // saveKernel takes the snapshots for the rollback of a document, and for that of the whole command. An agent takes
 // none: on its host, programs such as kube-proxy change rules and routes all the time.
 func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift.Effect) error {
-	if t.Agent || t.env.Root != "/" || !Booted(&t.tree.View) {
+	isNeedless := t.DryRun && t.ConfirmWithin == 0
+	if t.Agent || isNeedless || t.env.Root != "/" || !Booted(&t.tree.View) {
 		return nil
 	}
 
@@ -60,6 +61,10 @@ func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift
 	err := c.kernel.SaveFirewall(ctx, t.env.Run)
 	if changesNetwork {
 		err = errors.Join(err, c.kernel.SaveNetwork(ctx, t.env.Run))
+	}
+
+	if t.DryRun {
+		return nil // it only needs to know what the snapshot covers
 	}
 
 	if err != nil {

@@ -107,6 +107,7 @@ func (t *Transaction) record(ctx context.Context, change host.Change) (err error
 	c.touched = c.touched || !change.IsOwn()
 	c.touchedAccess = c.touchedAccess || touchesAccess(change)
 	change.Document = c.Name
+	change.InSnapshot = c.kernel.Covers(change.Script)
 
 	if change.Uncopied != "" {
 		t.warnOfLoss(c, change.Uncopied)

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/test/hosttest"
 )
@@ -150,7 +151,7 @@ func TestAdmit_promisesNoRevertThatWouldNotLast(t *testing.T) {
 }
 
 func TestRollBack_unloadsNewRules(t *testing.T) {
-	for _, agent := range []bool{false, true} {
+	for agent, want := range map[bool]string{false: "rolled back", true: "rollback incomplete"} {
 		f := newFixture(t, Options{Agent: agent})
 		f.Boot()
 		f.tx.env.Root = "/"
@@ -159,11 +160,14 @@ func TestRollBack_unloadsNewRules(t *testing.T) {
 		f.OnCommand = func(c command.Cmd) ([]byte, error) { return []byte(output[c.Argv[0]]), nil }
 
 		load := func() error {
+			script := host.Change{UndoRecord: host.UndoRecord{Irreversible: "command load"}, Script: "nft -f /a"}
+			f.Must(f.tx.Record(t.Context(), script))
+
 			output["nft"] = "table inet site {\n}\n"
 			return errors.Join(f.Put(f.tx, "/etc/nftables.conf", ""), errors.New("failed"))
 		}
 
-		f.ExpectError(f.run(fake{effects: []drift.Effect{{Path: "/etc/nftables.conf"}}, do: load}), "rolled back")
+		f.ExpectError(f.run(fake{effects: []drift.Effect{{Path: "/etc/nftables.conf"}}, do: load}), want)
 
 		if strings.Contains(f.Ran(), "nft -f") == agent {
 			t.Errorf("agent: %t; ran %s", agent, f.Ran())

@@ -57,7 +57,11 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 		t.env.Note(c.Name, err.Error())
 	}
 
-	t.warnOfFinalSteps(c, steps, effects)
+	if err := t.saveKernel(ctx, c, effects); err != nil {
+		return err
+	}
+
+	t.warnOfFinalSteps(ctx, c, steps, effects)
 
 	if t.DryRun {
 		return nil
@@ -67,7 +71,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	t.noteRunning(ctx, c)
 	c.restarted = c.restarted || slices.ContainsFunc(steps, restartsAtOnce)
 
-	return t.saveKernel(ctx, c, effects)
+	return nil
 }
 
 // restartsAtOnce reports whether a step restarts units between the resources, and not after all of them.
@@ -92,9 +96,12 @@ func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 }
 
 // warnOfFinalSteps says beforehand what cannot be undone.
-func (t *Transaction) warnOfFinalSteps(c *change, steps []drift.Step, effects []drift.Effect) {
+func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []drift.Step, effects []drift.Effect) {
+	isInSnapshot := func(e drift.Effect) bool { return c.kernel.Covers(e.Subject) }
+
 	for _, s := range steps {
-		if t.ConfirmWithin > 0 && s.Irreversible && !s.Recheck {
+		isFinal := t.ConfirmWithin > 0 && s.Irreversible && !s.Recheck
+		if isFinal && !slices.ContainsFunc(drift.EffectsOf(ctx, []drift.Step{s}), isInSnapshot) {
 			t.env.Note(c.Name, "--confirm-within cannot revert this step: "+s.Text)
 		}
 	}

@@ -93,11 +93,12 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Redo:           []string{"sysctl", "-p"},
 		Rerun:          true,
 		TracksPackages: true,
+		InSnapshot:     true,
 		Repeat:         true,
 		Deferred:       true,
 		Irreversible:   "a command",
 		Account:        &account,
-		Reversal:       &host.Reversal{Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
+		Reversal:       &host.Reversal{Left: map[string]string{"vim": "digest"}, Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
 
 		Number:   1,
 		Document: "motd",

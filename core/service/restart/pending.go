@@ -54,6 +54,9 @@ type Pending struct {
 	// Final marks the final run for a deleted object. Units that do not exist are dropped,
 	// because their names can no longer be corrected.
 	Final bool
+	// Stops has the full names of the units that the change may stop. If one of them is down afterwards it stays so,
+	// even if it is a oneshot or has failed while it stopped.
+	Stops []string
 
 	// ordered repeats a restart that another record made ahead of this record's order. It
 	// is not set for retries, which must leave healthy units alone.

@@ -283,10 +283,18 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 			rec.setDown(name, false)
 		}
 
+		if s.Down() && slices.Contains(p.Stops, systemd.FullName(name)) {
+			delete(rec.Units, name)
+			rec.setDown(name, false)
+
+			continue
+		}
+
 		reload := rec.reloadsUnit(name)
 		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && p.restartsInTwoSteps(name))
 		nothingToReload := reload && s.Down()
 		nothingToRestart := !reload && s.Stopped() && !stoppedByKeel
+
 		if nothingToReload || nothingToRestart {
 			stopped = append(stopped, name+" "+notRunning(reload))
 			delete(rec.Units, name)

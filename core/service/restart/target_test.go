@@ -363,3 +363,18 @@ func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
 		}
 	}
 }
+
+func TestPending_leavesDownWhatTheChangeHasStopped(t *testing.T) {
+	for state, wantRestarts := range map[string]int{"active": 1, "failed": 0} {
+		s := newFixture(t)
+		s.Systemd.Change(t, func(all *contract.SystemdState) { all.Units["a.service"].Active = state })
+
+		p := s.pending(s.Systemd)
+		p.Stops = []string{"a.service"}
+
+		res := drift.Ensure(t.Context(), p.After(change{&s.value, s.write}, restart.Units{Restart: p.Stops}, nil), drift.Options{})
+		if res.Err != nil || s.verified != wantRestarts {
+			t.Errorf("%s: %d restarts, %v", state, s.verified, res.Err)
+		}
+	}
+}

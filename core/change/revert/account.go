@@ -1,0 +1,113 @@
+package revert
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+)
+
+func (d *decider) decideAccount() error {
+	r, err := tools.Reverse(d.files, d.Record.Account)
+	d.Account = &r
+
+	if err != nil {
+		d.decline(Keep, err.Error())
+		return nil
+	}
+
+	switch isChanged := len(r.Overwrites) > 0; {
+	case d.mode == Prune:
+		d.withholdAccess()
+	case isChanged && d.mode == KeepLater:
+		r.Keep(r.Overwrites...)
+		d.Reason = changedSince + " (" + strings.Join(r.Overwrites, ", ") + ")"
+	default:
+		d.Overwrites = isChanged
+	}
+
+	switch {
+	case len(r.Commands()) == 0 && d.Reason != "":
+		d.Verb = Keep
+	case len(r.Commands()) == 0:
+	case r.Want.Exists():
+		d.Verb = Restore
+		d.Partial = d.Reason != ""
+	default:
+		return d.decideRemoval()
+	}
+
+	return nil
+}
+
+// withholdAccess keeps the fields whose earlier values would give a user more than she has now.
+func (d *decider) withholdAccess() {
+	r := d.Account
+
+	switch {
+	case r.Kind != tools.User, !r.Want.Exists():
+	case !r.Now.Exists():
+		r.Want = r.Now
+		d.Reason = "a removed user is not created again"
+	default:
+		for _, field := range r.Grants() {
+			r.Keep(field)
+			d.Only = append(d.Only, field+" of "+r.String())
+			d.Reason = handler.WouldGrant
+		}
+	}
+}
+
+func (d *decider) decideRemoval() error {
+	r := d.Account
+	d.Verb = Remove
+
+	switch users, err := r.Users(d.files); {
+	case err != nil, !d.mode.keepsLater():
+		return err
+	case len(users) > 0:
+		d.decline(Keep, "it has members: "+handler.Listed(users))
+	case !d.hasReservedHome():
+		d.Reason = "only if it owns no other files"
+		d.mustOwnNothing = true
+	case d.mode == Prune: // an undo has an action for the home
+		d.Only = []string{"/home/" + r.Name}
+		d.Reason = "the files of the removed user still have UID " + r.Now.UID()
+	}
+
+	return nil
+}
+
+// hasReservedHome reports whether a home stays in /home, whose UID the user handler gives to nobody else.
+func (d *decider) hasReservedHome() bool {
+	home, err := d.files.Fingerprint("/home/" + d.Account.Name)
+
+	return err == nil && home.Mode.IsDir() && tools.IsPerson(home.UID) && strconv.Itoa(home.UID) == d.Account.Now.UID()
+}
+
+// SearchFiles completes a decision to remove an account. If that still owns files it is only locked, because the next
+// new account would get its ID. This searches the real host, so call it once the files that go have gone.
+func (d *Decision) SearchFiles(ctx context.Context, run command.Runner) {
+	if !d.mustOwnNothing {
+		return
+	}
+
+	if d.Reason = d.Account.FindOwned(ctx, run); d.Reason != "" {
+		d.OnlyLock(d.Reason)
+	}
+}
+
+// OnlyLock changes a decision to remove an account: it stays, and a user loses her groups and her password login.
+func (d *Decision) OnlyLock(reason string) {
+	d.Account.Lock()
+	d.Partial = true
+	d.Only = nil
+	d.Reason = reason
+
+	if d.Account.Kind == tools.User {
+		d.Reason += ", so it is only locked"
+	}
+}
