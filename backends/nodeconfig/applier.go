@@ -83,7 +83,12 @@ func (h *Applier) Recording(recorder host.Recorder) *Applier {
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
 // conflict according to h.Claims, every run fails.
 func (h *Applier) Target(id string, c *Config) drift.Planner {
-	return transaction.WithDocument(h.target(id, c), func() *history.Document { return h.document(c) })
+	describe := func() *history.Document { return h.document(c) }
+	if c.Rollout == nil {
+		return transaction.WithPlainDocument(h.target(id, c), describe)
+	}
+
+	return transaction.WithDocument(h.target(id, c), describe)
 }
 
 func (h *Applier) target(id string, c *Config) drift.Planner {

@@ -220,13 +220,27 @@ func (l *inventorySync) save(ctx context.Context, next *inventory.List) error {
 		}
 	}
 
-	if err := l.store.Save(ctx, FileName(l.config.Name), next); err != nil {
+	save := l.store.Save
+	if l.isStored(l.withStoredDigests(*next)) {
+		save = l.store.SaveDigests
+	}
+
+	if err := save(ctx, FileName(l.config.Name), next); err != nil {
 		return err
 	}
 
 	l.list = next
 
 	return nil
+}
+
+func (l *inventorySync) withStoredDigests(list inventory.List) *inventory.List {
+	list.Entries = slices.Clone(list.Entries)
+	for i, e := range list.Entries {
+		list.Entries[i].Digest = l.known(e.ID).Digest
+	}
+
+	return &list
 }
 
 func (l *inventorySync) isStored(next *inventory.List) bool {

@@ -48,6 +48,8 @@ type Attr struct {
 	KeepSpecial bool
 	// Unsynced content survives a crash of Keel, but not one of the machine.
 	Unsynced bool
+	// LazyRename saves one of two syncs. After a crash of the machine, the file may have its whole old content.
+	LazyRename bool
 
 	own     bool       // allow writes to Keel's own files
 	restore *FileState // overrides all other attributes of new content

@@ -293,8 +293,10 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return renamed, err
 	}
 
-	if err := w.sync(dir); err != nil {
-		return true, err
+	if !w.attr.LazyRename {
+		if err := w.sync(dir); err != nil {
+			return true, err
+		}
 	}
 
 	w.noteLosses(ctx, t, left)

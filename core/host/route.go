@@ -97,9 +97,9 @@ func meansNoSymlink(err error) bool {
 	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
 }
 
-// probe is tryDirectory for a view that remembers all routes.
+// probe is tryDirectory for a path whose route the view remembers.
 func (v *View) probe(file string) error {
-	if _, ok := v.routeTo(file); !ok || !v.routesEverywhere {
+	if _, ok := v.routeTo(file); !ok {
 		return errors.ErrUnsupported
 	}
 

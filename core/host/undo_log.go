@@ -290,13 +290,15 @@ func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64)
 		return nil, err
 	}
 
+	buffer := make([]byte, 8<<10) // most files are small, and a pass stores four for each change
+
 	err = l.update(contentFile, func(fd int) error {
 		offset, err := unix.Seek(fd, 0, io.SeekEnd)
 		if err != nil {
 			return err
 		}
 
-		size, err := io.Copy(&writer{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1))
+		size, err := io.CopyBuffer(&writer{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1), buffer)
 		if err != nil || size > limit {
 			return errors.Join(err, unix.Ftruncate(fd, offset)) // which gives a full disk its space back
 		}

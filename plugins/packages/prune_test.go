@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -72,6 +74,42 @@ func TestReversible_unlessAVersionChanges(t *testing.T) {
 	for found, want := range map[any]bool{nil: true, Package{Version: "2", Broken: dependency}.String(): true, "1": false} {
 		if got := (Handler{}).Reversible(nil, drift.Report{{Verdict: drift.Drift, Declared: "2", Observed: found}}); got != want {
 			t.Errorf("from %v: got %t", found, got)
+		}
+	}
+}
+
+func TestEnsure_recordsTheStateThatItLeaves(t *testing.T) {
+	root := t.TempDir()
+	contract.Files(fakeDatabase, "")(t, root)
+
+	run := newFakeMachine(root)
+	params := map[string]string{"name": "keel-tool", "manager": "fake"}
+	records, _ := contract.Recorded(t, root, run, handler.Spec{Handler: withFake(), Params: params})
+
+	now, err := withFake().Capture(t.Context(), contract.Call(t, root, run, params).Request)
+	hasState := func(r *host.UndoRecord) bool { return r.IsOfObjects() && r.Reversal.Left["keel-tool"] == now.Digest() }
+
+	if err != nil || !slices.ContainsFunc(records, hasState) {
+		t.Errorf("no record has %v: %v", now, err)
+	}
+}
+
+func TestPreserveRewritten_onlyForAResolver(t *testing.T) {
+	for name, want := range map[string]bool{"systemd-resolved": true, "vim": false} {
+		recorded := false
+		recorder := host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			recorded = c.Path() == "/etc/resolv.conf"
+			return nil
+		})
+
+		root := t.TempDir()
+		executor := handler.NewExecutor(root, contract.Open(t, root), nil).WithUndo(recorder)
+
+		j := job{call: executor.Call(t.Context(), handler.Spec{Subject: name}), found: make([]packageState, 1)}
+		j.found[0].pin.name = name
+
+		if err := j.preserveRewritten(t.Context()); err != nil || recorded != want {
+			t.Errorf("%s: recorded: %t, %v", name, recorded, err)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -33,8 +34,11 @@ func TestSoakScratchHistories(t *testing.T) {
 		h := newScratchHost(inMemory{s})
 
 		// No history needs these, and each removal of an account would search them.
-		for _, dir := range []string{"/usr/share", "/usr/lib/x86_64-linux-gnu/perl", "/usr/lib/x86_64-linux-gnu/perl-base", "/var/lib/dpkg/info"} {
-			_ = syscall.Mount("tmpfs", h.dir+dir, "tmpfs", 0, "mode=755") // some are missing on other architectures
+		for _, pattern := range []string{"usr/share", "usr/lib/*-gnu/perl*", "[uv]*/lib/postgresql", "var/lib/dpkg/info"} {
+			directories, _ := fs.Glob(os.DirFS(h.dir), pattern)
+			for _, dir := range directories {
+				_ = syscall.Mount("tmpfs", filepath.Join(h.dir, dir), "tmpfs", 0, "mode=755") // otherwise it is only slower
+			}
 		}
 
 		return h

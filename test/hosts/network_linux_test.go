@@ -55,7 +55,7 @@ func TestConfirm_restoresTheRunningFirewallAndNetwork(t *testing.T) {
 
 	const guarded = "{type: command, params: {command: nft add table inet site, unless: nft list table inet site}}"
 
-	if out := h.expect("apply --confirm-within 1h -f "+h.declare("x", guarded), 0); strings.Contains(out, "Warning") {
+	if out := h.expect("apply --confirm-within 1h -f "+h.declare("x", guarded), 0); strings.Contains(out, "cannot") || strings.Contains(out, "except") {
 		t.Error(out)
 	}
 

@@ -136,9 +136,19 @@ func ListPath(file string) string { return path.Join(listDir, file) }
 
 // Save stores a list in a file of the inventory.
 func (s *Store) Save(ctx context.Context, file string, list *List) error {
+	return s.saveList(ctx, file, list, host.Attr{})
+}
+
+// SaveDigests is Save for a list in which only Entry.Digest is new. A power cut may bring the earlier list back,
+// which is then the same as one just before the call: the next run completes it.
+func (s *Store) SaveDigests(ctx context.Context, file string, list *List) error {
+	return s.saveList(ctx, file, list, host.Attr{LazyRename: true})
+}
+
+func (s *Store) saveList(ctx context.Context, file string, list *List, attr host.Attr) error {
 	hasPackages := slices.ContainsFunc(list.Entries, func(e Entry) bool { return e.Claim.Kind == handler.KindPackage })
 
-	return s.save(ctx, ListPath(file), list, hasPackages)
+	return s.save(ctx, ListPath(file), list, attr, hasPackages)
 }
 
 // Remove removes a list. The histories of its objects stay.
@@ -187,7 +197,7 @@ func (s *Store) ListsExcept(skipped map[string]bool) (lists []*List, err error) 
 	return lists, err
 }
 
-func (s *Store) save(ctx context.Context, file string, record any, tracksPackages bool) (err error) {
+func (s *Store) save(ctx context.Context, file string, record any, attr host.Attr, tracksPackages bool) (err error) {
 	if err := s.prepare(); err != nil {
 		return err
 	}
@@ -202,7 +212,9 @@ func (s *Store) save(ctx context.Context, file string, record any, tracksPackage
 		return err
 	}
 
-	return format().Save(ctx, s.tree, file, record, host.Attr{Parents: 0o700})
+	attr.Parents = 0o700
+
+	return format().Save(ctx, s.tree, file, record, attr)
 }
 
 // prepare creates the parent of Dir, which other users must be able to enter.

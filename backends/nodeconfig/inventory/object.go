@@ -133,7 +133,7 @@ func (o *Object) save(ctx context.Context) error {
 	o.stored = true
 	o.saved = nil
 
-	if err := o.store.save(ctx, o.file(), &o.history, o.isPackage); err != nil {
+	if err := o.store.save(ctx, o.file(), &o.history, host.Attr{}, o.isPackage); err != nil {
 		return err
 	}
 

@@ -54,7 +54,7 @@ func (p *Preview) addEdits(all []*Restoration) error {
 			p.addTexts(r, drift.Texts{Name: file, Observed: d.File.NowText, Declared: d.File.WantText})
 			p.Effects = append(p.Effects, drift.Effect{
 				Path:      file,
-				Follow:    true,
+				Follow:    change.Edit.Editor != nil,
 				Base:      d.File.NowText,
 				Content:   d.File.WantText,
 				Validator: r.Validator,

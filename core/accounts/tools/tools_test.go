@@ -247,3 +247,24 @@ func TestPredict_seesWhatTakesAccessAway(t *testing.T) {
 		}
 	}
 }
+
+func TestGrantsAndLock(t *testing.T) {
+	open := tools.State{"gid": "27", "password": "hash", "shell": "/bin/sh", "own group": "1000"}
+	barred := tools.State{"gid": "1000", "password": "!hash", "shell": "/bin/false", "own group": "1000"}
+
+	for want, r := range map[string]tools.Reversal{"[gid password shell]": {Now: barred, Want: open}, "[]": {Now: open, Want: barred}} {
+		if got := fmt.Sprint(r.Grants()); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	h := hosttest.New(t)
+	h.Write("/etc/passwd", "eve:hash:7:7::/:/bin/sh\n")
+
+	r, err := tools.Reverse(h.Tree, &host.AccountState{Kind: tools.User, Name: "eve"})
+	r.Lock()
+
+	if got := fmt.Sprint(r.Commands()); got != "[usermod -L -- eve]" || !r.Now.HasPassword() {
+		t.Errorf("got %s, %v", got, err)
+	}
+}

@@ -18,6 +18,10 @@ import (
 
 // HasHealthChecks reports whether a target must run through Ensure, and not together with others in a pass.
 func (t *Transaction) HasHealthChecks(target drift.Target) bool {
+	if d, ok := target.(documented); ok && d.isPlain {
+		return false
+	}
+
 	return !t.SkipRollout && DocumentOf(target).HealthChecks != nil
 }
 

@@ -77,7 +77,7 @@ func affects(area *regexp.Regexp, d *history.Document, effects []drift.Effect) b
 		}
 	}
 
-	return slices.ContainsFunc(texts, area.MatchString)
+	return slices.ContainsFunc(slices.Compact(texts), area.MatchString)
 }
 
 // addedSettings returns the lines that an effect writes, without comments.

@@ -30,8 +30,14 @@ func WithDocument(target drift.Planner, describe func() *history.Document) drift
 	return documented{Planner: target, describe: describe}
 }
 
+// WithPlainDocument is WithDocument for a document without health checks, which then need not be looked for.
+func WithPlainDocument(target drift.Planner, describe func() *history.Document) drift.Planner {
+	return documented{Planner: target, isPlain: true, describe: describe}
+}
+
 type documented struct {
 	drift.Planner
+	isPlain  bool
 	describe func() *history.Document
 }
 

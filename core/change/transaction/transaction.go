@@ -348,7 +348,7 @@ func irreversibleIn(entry *history.Writer) string {
 
 	records, _ := entry.Records() // as many as are readable
 	for _, r := range records {
-		if r.Irreversible != "" && !r.Void {
+		if r.Irreversible != "" && !r.Void && !r.InSnapshot {
 			names = append(names, r.Irreversible)
 		}
 	}

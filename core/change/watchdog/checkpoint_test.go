@@ -1,9 +1,11 @@
 package watchdog
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/hosttest"
@@ -49,4 +51,26 @@ func TestRevert_reportsADamagedCheckpoint(t *testing.T) {
 
 	must(t, f.tx.Close(t.Context()))
 	f.expectFile(f.tx.path(checkpointFile), "")
+}
+
+func TestRevert_restoresTheKernelOnlyFromASnapshot(t *testing.T) {
+	for _, snapshot := range []*netstate.Snapshot{nil, {}} {
+		f := newFixture(t)
+		f.begin(Update{})
+		f.change("/etc/a", "new")
+		must(t, f.tx.SetKernel(t.Context(), snapshot))
+
+		if problems := f.rollBack(); problems != "" || slices.Contains(f.ran, "nft") != (snapshot != nil) {
+			t.Errorf("with %v: ran %q; %s", snapshot, f.ran, problems)
+		}
+	}
+}
+
+func TestRevert_reportsADamagedSnapshot(t *testing.T) {
+	f := duringScript(t)
+	f.write(f.tx.kernelFile(), "{")
+
+	if f.rollBack() == "" {
+		t.Error("the rollback claims to be complete")
+	}
 }

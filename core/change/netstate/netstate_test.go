@@ -19,7 +19,7 @@ func TestCovers(t *testing.T) {
 	for want, scripts := range map[bool][]string{
 		true: {
 			"nft -f /etc/site.nft", "/usr/sbin/nft -c -f /a && nft -f /a\n", "iptables-restore </etc/rules.v4",
-			"nft 'add table a; add chain a b'", "ip6tables -P INPUT DROP; ip -6 route del default",
+			"nft 'add table a; add chain a b'", "ip rule add prohibit", "ip6tables -P INPUT DROP; ip -6 route del default",
 		},
 		false: {
 			"", "nft -f /a; touch /done", "nft list ruleset >/etc/nftables.conf", `nft "$(rm /a)"`, "nft `rm /a`", "nftwrapper",
@@ -31,5 +31,30 @@ func TestCovers(t *testing.T) {
 				t.Errorf("%s: want %t, and false without a snapshot", script, want)
 			}
 		}
+	}
+}
+
+func TestLayers_leaveOutWhatOtherProgramsKeepInOrder(t *testing.T) {
+	tables, _ := parseNFTables("table inet firewalld {\n}\ntable inet site {\n}\n")
+	routes, _ := parseRoutes("10.0.0.1 dev cali1\ndefault via 192.0.2.1 dev eth0\n")
+
+	if len(tables) != 1 || len(routes) != 1 {
+		t.Errorf("got %v and %v", tables, routes)
+	}
+}
+
+func TestAround_deletesNothingOfALayerThatWasUnreadable(t *testing.T) {
+	output := map[string]string{"nft": "table inet site {\n}\n", "ip": "default dev eth0\n"}
+
+	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		if !c.Query {
+			t.Errorf("ran %s with %s", c, c.Stdin)
+		}
+
+		return []byte(output[c.Argv[0]]), nil
+	})
+
+	if err := new(Snapshot).Around(t.Context(), run, func() {}); err != nil {
+		t.Error(err)
 	}
 }
