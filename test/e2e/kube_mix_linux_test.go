@@ -126,7 +126,7 @@ var mix = map[string]workload{
 		params: func(n int) object { return object{"key": "net.ipv4.ip_default_ttl", "value": fmt.Sprint(1 + n%200)} },
 	},
 	// printk is built into every kernel, so a parameter can be declared only with its live value.
-	"kmod": {
+	"module": { // Debian has a kmod.service
 		handler: "kmod", is: "cat /etc/modprobe.d/keel-printk.conf | grep -c time=", want: func(n int) string { return fmt.Sprint(n % 2) },
 		params: func(n int) object {
 			live, _ := os.ReadFile("/sys/module/printk/parameters/time") // the run fails if it is missing

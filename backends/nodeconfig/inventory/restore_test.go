@@ -950,3 +950,32 @@ func TestChange_anUnreadablePartIsNotAbsent(t *testing.T) {
 		}
 	}
 }
+
+func TestRestore_keepsAFileWhoseOriginalIsRejected(t *testing.T) {
+	f := newFixture(t)
+	f.spec.Handler = strictEditor{}
+	f.putWith("new", host.Attr{Reversal: &host.Reversal{Validator: "visudo"}})
+
+	if f.expectPruned("visudo rejects it"); f.read() != "new" {
+		t.Errorf("got %q", f.read())
+	}
+}
+
+type superseder struct {
+	*setting
+	isSuperseded bool
+}
+
+func (s superseder) IsSuperseded(handler.Request) (bool, error) { return s.isSuperseded, nil }
+
+func TestRestore_leavesASettingThatAnotherFileAsksFor(t *testing.T) {
+	for isSuperseded, wantCommands := range map[bool]int{false: 1, true: 0} {
+		f := newFixture(t)
+		f.manage(superseder{&setting{value: "new"}, isSuperseded})
+		f.recordCommand()
+
+		if f.expectPruned(""); len(f.ran) != wantCommands {
+			t.Errorf("superseded: %t; ran %v", isSuperseded, f.ran)
+		}
+	}
+}
