@@ -84,7 +84,8 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 		err = p.run(ctx, c)
 	}
 
-	if c.Params = p.revokedKeys(); err == nil && c.Params != nil {
+	c.Params = p.revokedKeys()
+	if err == nil && c.Params != nil {
 		_, err = h.Ensure(ctx, c)
 	}
 
@@ -107,7 +108,9 @@ func (h Handler) PreviewPrune(
 	states []handler.ObjectState,
 ) (preview handler.Preview, err error) {
 	p, err := planUser(ctx, req, states[0])
-	if req.Params = p.revokedKeys(); err == nil && req.Params != nil {
+
+	req.Params = p.revokedKeys()
+	if err == nil && req.Params != nil {
 		preview, err = h.Preview(ctx, req)
 	}
 
@@ -158,7 +161,8 @@ func planUser(ctx context.Context, req handler.Request, before handler.ObjectSta
 	case found.entry == nil:
 		argv = []string{"useradd"}
 	default:
-		if argv, err = usermodTo(req.Files, found, before); err != nil {
+		argv, err = usermodTo(req.Files, found, before)
+		if err != nil {
 			return pruning{}, err
 		}
 	}

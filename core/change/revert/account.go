@@ -95,7 +95,8 @@ func (d *Decision) SearchFiles(ctx context.Context, run command.Runner) {
 		return
 	}
 
-	if d.Reason = d.Account.FindOwned(ctx, run); d.Reason != "" {
+	d.Reason = d.Account.FindOwned(ctx, run)
+	if d.Reason != "" {
 		d.OnlyLock(d.Reason)
 	}
 }
