@@ -2,6 +2,7 @@ package restart
 
 import (
 	"context"
+	"slices"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -20,6 +21,10 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 	}
 
 	for _, name := range units.All() {
+		if slices.Contains(p.Stops, systemd.FullName(name)) {
+			continue
+		}
+
 		var value any
 		s, err := command.Systemd(p.Query).State(ctx, name)
 		switch {

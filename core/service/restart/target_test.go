@@ -367,6 +367,7 @@ func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
 func TestPending_leavesDownWhatTheChangeHasStopped(t *testing.T) {
 	for state, wantRestarts := range map[string]int{"active": 1, "failed": 0} {
 		s := newFixture(t)
+		contract.Files("run/systemd/system/a", "")(t, s.Env.Root)
 		s.Systemd.Change(t, func(all *contract.SystemdState) { all.Units["a.service"].Active = state })
 
 		p := s.pending(s.Systemd)
