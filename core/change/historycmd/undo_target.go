@@ -146,8 +146,8 @@ func (u *undo) show() error {
 		items = append(items, report.Item{Title: describe(a), Details: u.details(d, a)})
 	}
 
-	if u.units != nil && len(u.units.Listed.All()) > 0 {
-		items = append(items, report.Item{Title: u.units.Listed.String()})
+	if listed := u.plan.WithoutStopped(u.Document().Units); u.units != nil && len(listed.All()) > 0 {
+		items = append(items, report.Item{Title: listed.String()})
 	}
 
 	printItems(u.env, items...)

@@ -94,6 +94,10 @@ func DescribeCommand(r *host.UndoRecord, sensitive bool) string {
 	const maxLength = 100
 
 	text := command.Cmd{Argv: r.Command}.String()
+	for _, unit := range startedBy(r) {
+		text = "systemctl stop -- " + unit // without the script around it
+	}
+
 	if !sensitive && !r.Secret && (len(text) <= maxLength || r.Subject == "") {
 		return text
 	}

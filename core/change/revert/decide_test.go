@@ -320,7 +320,15 @@ func TestUnits_leaveDownWhatTheChangeHadStarted(t *testing.T) {
 		f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["app.service"].Active = "failed" })
 		f.add(host.UndoRecord{Command: []string{"stop"}, Redo: []string{"systemctl", "start", "--", started}})
 
-		f.plan(Options{}).Apply(t.Context(), &Units{Run: f, Listed: restart.Units{Restart: []string{"app.service"}}})
+		p := f.plan(Options{})
+		listed := restart.Units{Restart: []string{"app.service"}}
+
+		shown := p.Actions()[0].Object + "; " + p.WithoutStopped(listed).String()
+		if !strings.HasPrefix(shown, "systemctl stop -- "+started) || strings.Contains(shown, "restart") != (want == "active") {
+			t.Errorf("the plan shows %s", shown)
+		}
+
+		p.Apply(t.Context(), &Units{Run: f, Listed: listed})
 
 		f.Systemd.Change(t, func(s *contract.SystemdState) {
 			if got := s.Units["app.service"].Active; got != want {

@@ -119,7 +119,7 @@ type Plan struct {
 // New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
 // must hold the host lock until the plan has run.
 func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
-	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records)}
+	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records...)}
 
 	p.simulate(ctx)
 	if p.holdDependents() {

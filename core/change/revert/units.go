@@ -38,7 +38,7 @@ type Units struct {
 }
 
 // startedBy returns the full names of the units that changes have started.
-func startedBy(records []*host.UndoRecord) (units []string) {
+func startedBy(records ...*host.UndoRecord) (units []string) {
 	for _, r := range records {
 		if unit, ok := strings.CutPrefix(strings.Join(r.Redo, " "), "systemctl start -- "); ok {
 			units = append(units, systemd.FullName(unit))
@@ -46,6 +46,20 @@ func startedBy(records []*host.UndoRecord) (units []string) {
 	}
 
 	return units
+}
+
+// WithoutStopped returns those of the listed units that the plan does not stop.
+func (p *Plan) WithoutStopped(listed restart.Units) restart.Units {
+	isStopped := func(unit string) bool {
+		return slices.ContainsFunc(p.actions, func(a *Action) bool {
+			return a.Acts() && slices.Contains(startedBy(a.Record), systemd.FullName(unit))
+		})
+	}
+
+	return restart.Units{
+		Restart: slices.DeleteFunc(slices.Clone(listed.Restart), isStopped),
+		Reload:  slices.DeleteFunc(slices.Clone(listed.Reload), isStopped),
+	}
 }
 
 func (u *Units) manager() restart.Manager {
