@@ -73,7 +73,7 @@ func TestReverse(t *testing.T) {
 		pretend(h, draft, tt.since)
 
 		r, err := tools.Reverse(draft, changes[0])
-		r.KeepLater()
+		r.Keep(r.Overwrites...)
 
 		got := fmt.Sprint(r.Overwrites, r.Commands())
 		if err != nil {
@@ -135,7 +135,7 @@ func TestRecording_claimsOnlyANewHome(t *testing.T) {
 	}
 }
 
-func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
+func TestLock_unlessItCertainlyOwnsNothing(t *testing.T) {
 	for _, found := range []struct {
 		out string
 		err error
@@ -145,7 +145,10 @@ func TestKeepOwner_unlessItCertainlyOwnsNothing(t *testing.T) {
 
 		r := tools.Reversal{Account: tools.Account{Kind: tools.User, Name: "ops"}}
 		r.Now, _ = r.Read(h.Tree)
-		r.KeepOwner(t.Context(), h)
+
+		if r.FindOwned(t.Context(), h) != "" {
+			r.Lock()
+		}
 
 		if got := fmt.Sprint(r.Commands()); (got == `[usermod -G "" -- ops]`) != (found.out != "" || found.err != nil) {
 			t.Errorf("%v: got %s", found, got)
@@ -192,7 +195,7 @@ func TestIsAccountFile(t *testing.T) {
 	}
 }
 
-func TestKeepOwner_searchesAllFileSystemsForItsNumber(t *testing.T) {
+func TestFindOwned_searchesAllFileSystemsForItsNumber(t *testing.T) {
 	const search = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o -%s %d -print -quit"
 
 	for kind, id := range map[string]int{tools.User: 7, tools.Group: 8} {
@@ -203,7 +206,7 @@ func TestKeepOwner_searchesAllFileSystemsForItsNumber(t *testing.T) {
 		})
 
 		r := tools.Reversal{Account: tools.Account{Kind: kind}, Now: tools.State{"uid": "7", "gid": "8"}}
-		r.KeepOwner(t.Context(), run)
+		r.FindOwned(t.Context(), run)
 
 		if got != fmt.Sprintf(search, kind, id) {
 			t.Errorf("%s: ran %s", kind, got)
@@ -242,5 +245,26 @@ func TestPredict_seesWhatTakesAccessAway(t *testing.T) {
 		if got := fmt.Sprint(tools.Describe(change.Before, change.After)); got != want {
 			t.Errorf("%s: got %s", options, got)
 		}
+	}
+}
+
+func TestGrantsAndLock(t *testing.T) {
+	open := tools.State{"gid": "27", "password": "hash", "shell": "/bin/sh", "own group": "1000"}
+	barred := tools.State{"gid": "1000", "password": "!hash", "shell": "/bin/false", "own group": "1000"}
+
+	for want, r := range map[string]tools.Reversal{"[gid password shell]": {Now: barred, Want: open}, "[]": {Now: open, Want: barred}} {
+		if got := fmt.Sprint(r.Grants()); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	h := hosttest.New(t)
+	h.Write("/etc/passwd", "eve:hash:7:7::/:/bin/sh\n")
+
+	r, err := tools.Reverse(h.Tree, &host.AccountState{Kind: tools.User, Name: "eve"})
+	r.Lock()
+
+	if got := fmt.Sprint(r.Commands()); got != "[usermod -L -- eve]" || !r.Now.HasPassword() {
+		t.Errorf("got %s, %v", got, err)
 	}
 }

@@ -146,8 +146,8 @@ func (u *undo) show() error {
 		items = append(items, report.Item{Title: describe(a), Details: u.details(d, a)})
 	}
 
-	if u.units != nil && len(u.units.Listed.All()) > 0 {
-		items = append(items, report.Item{Title: u.units.Listed.String()})
+	if listed := u.plan.WithoutStopped(u.Document().Units); u.units != nil && len(listed.All()) > 0 {
+		items = append(items, report.Item{Title: listed.String()})
 	}
 
 	printItems(u.env, items...)
@@ -264,7 +264,9 @@ func (u *undo) do(ctx context.Context) error {
 }
 
 func (u *undo) mayForce() bool {
-	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool { return a.Stays() && a.Err == nil && !a.Record.IsOfObjects() })
+	return !u.Force && slices.ContainsFunc(u.plan.Actions(), func(a *revert.Action) bool {
+		return a.Stays() && a.Err == nil && (!a.Record.IsOfObjects() || a.Condition == revert.Modified)
+	})
 }
 
 // recordOutcome tells the history what is left of the change. number is that of the undo.
