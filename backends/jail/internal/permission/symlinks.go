@@ -44,6 +44,8 @@ func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 			dirs = append(dirs, dir)
 		}
 
+		dirs = append(dirs, writableMountsAbove(j, link)...)
+
 		leaves := func(dir string) bool { return !rootfs.Within(lookup.Target, dir) || !isRegular(lookup.Target) }
 		isInAllowed := p.Binds(j) && rootfs.CoveredBy(path.Dir(link), p.HostPaths)
 
@@ -92,6 +94,25 @@ func partOfProject(project, link string) string {
 	}
 }
 
+// writableMountsAbove returns the directories that contain a symlink, and that a jail mounts writable. WritableDirs
+// does not know them before their first mount, but they may be copies of what that jail has written elsewhere.
+func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
+	for _, v := range j.Spec.Volumes {
+		if v.HostPath == "" || v.ReadOnly {
+			continue
+		}
+
+		if dir := rootfs.Follow(v.HostPath).Target; !isSystemDir(dir) && rootfs.Within(path.Dir(link), dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+
+	return dirs
+}
+
+// isSystemDir reports whether a jail that can write to a directory is the host's root anyway.
+func isSystemDir(dir string) bool { return slices.Contains([]string{"/", "/etc", "/usr"}, dir) }
+
 func isRegular(file string) bool {
 	info, err := os.Lstat(file)
 
@@ -128,8 +149,7 @@ func (w *WritableDirs) load() (record writableRecord, err error) {
 
 // Add must precede a writable mount of a path without symlinks.
 func (w *WritableDirs) Add(ctx context.Context, dir string) error {
-	// A jail that can write to one of these is the host's root anyway.
-	if w == nil || isRegular(dir) || slices.Contains([]string{"/", "/etc", "/usr"}, dir) {
+	if w == nil || isRegular(dir) || isSystemDir(dir) {
 		return nil
 	}
 

@@ -98,6 +98,33 @@ func TestHostSource_followsNoSymlinkThatAJailMayHavePlanted(t *testing.T) {
 	}
 }
 
+// A copy by cp -r or tar is in no record, and has no mark.
+func TestHostSource_distrustsWhatTheJailMountsWritable(t *testing.T) {
+	policy, root := usedHost(t)
+	policy.Writable = nil
+
+	tests := []struct {
+		other   apijail.Volume
+		written string
+		want    string
+	}{
+		{apijail.Volume{HostPath: root + "/uploads"}, "/uploads/dir", "/uploads/dir"},
+		{apijail.Volume{HostPath: root + "/uploads", ReadOnly: true}, "/uploads/dir", "/etc"},
+		{apijail.Volume{HostPath: root + "/tls"}, "/tls/live/cert.pem", "/tls/archive/1.pem"},
+		{apijail.Volume{HostPath: root + "/uploads"}, "/media", "/mnt/media"},
+		{apijail.Volume{HostPath: "/"}, "/media", "/mnt/media"},
+		{apijail.Volume{Name: "data"}, "/media", "/mnt/media"},
+	}
+
+	for _, tt := range tests {
+		jail := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: root + tt.written}, tt.other}}}
+
+		if got := policy.HostSource(jail, root+tt.written); got != root+tt.want {
+			t.Errorf("%s beside %v: got %s, want %s", tt.written, tt.other, got, tt.want)
+		}
+	}
+}
+
 func TestCheckHostPath_forRoot(t *testing.T) {
 	policy, root := usedHost(t)
 	t.Chdir(root) // the path of a socket must be short
