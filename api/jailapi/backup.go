@@ -56,6 +56,8 @@ type BackupStatus struct {
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
 	// Untried is set while the first attempt with the current credentials and dump command is imminent or under way.
 	Untried bool `json:"untried,omitempty" yaml:"untried,omitempty"`
+	// HasWorked is set if the last successful backup had the current credentials and dump command.
+	HasWorked bool `json:"hasWorked,omitempty" yaml:"hasWorked,omitempty"`
 	// OtherWriter describes another host that backs up this very volume, if there is one. No jail is held up by that.
 	OtherWriter string `json:"otherWriter,omitempty" yaml:"otherWriter,omitempty"`
 

@@ -121,7 +121,7 @@ func (w backupWatch) report(ctx context.Context) {
 		case slices.ContainsFunc(w.before, hasSameError):
 			w.retry(ctx, v)
 		default:
-			d.results.Add(drift.Result{Target: "backup/" + v.Name, Err: errors.New(v.Backup.Error)})
+			w.reportFailure(v, v.Backup.Error)
 		}
 	}
 }
@@ -137,8 +137,19 @@ func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
 	case ctx.Err() != nil:
 		warn(d.env, "the backup of volume "+v.Name+" has not ended yet, and the last one has failed: "+v.Backup.Error)
 	default:
-		d.results.Add(drift.Result{Target: "backup/" + v.Name, Err: errors.New(report.OneLine(err))}) // with the exit code of the first failure
+		w.reportFailure(v, report.OneLine(err))
 	}
+}
+
+// reportFailure fails the deployment only if its settings may be the cause. During an outage of the storage, a script
+// would otherwise take a release that is serving for one that has failed.
+func (w backupWatch) reportFailure(v jailapi.Volume, cause string) {
+	if v.Backup.HasWorked {
+		warn(w.deployment.env, "the backup of volume "+v.Name+" fails, with settings that have worked before: "+cause)
+		return
+	}
+
+	w.deployment.results.Add(drift.Result{Target: "backup/" + v.Name, Err: errors.New(cause)})
 }
 
 func (w backupWatch) await(ctx context.Context) (volumes []jailapi.Volume, err error) {

@@ -59,6 +59,8 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 }
 
 func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
+	const outage = "connection refused" // with settings that have worked
+
 	doc := read(t, "s3.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: s3}, stringData: {RESTIC_REPOSITORY: /srv}}")
 
 	for name, tt := range map[string]struct {
@@ -72,11 +74,13 @@ func TestApplySecret_reportsTheBackupWithIt(t *testing.T) {
 		"it breaks":                 {"", "wrong key", "", 0, 1},
 		"it fails again":            {"wrong key", "wrong key", "", http.StatusBadGateway, 1},
 		"it was repaired elsewhere": {"wrong key", "wrong key", "", http.StatusOK, 0},
+		"the storage is down":       {outage, outage, "", http.StatusBadGateway, 0},
+		"it goes down meanwhile":    {"", outage, "", 0, 0},
 		"a drill cannot write":      {"", "read-only", "production", 0, 0},
 		"a copy that had backups":   {"", "wrong key", "long ago", 0, 1},
 	} {
 		volumes := func(failure string, untried bool) []jailapi.Volume {
-			status := &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried}
+			status := &jailapi.BackupStatus{Secret: "s3", Error: failure, Untried: untried, HasWorked: failure == outage}
 			if tt.origin == "long ago" {
 				status.Last = new(time.Now())
 			}

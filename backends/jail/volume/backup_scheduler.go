@@ -65,11 +65,12 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	history := b.history(plan)
 
 	status := jailapi.BackupStatus{
-		Secret:  plan.Secret,
-		Every:   plan.Every,
-		Due:     cmp.Or(history.Since, plan.meta.Since),
-		Untried: b.isUntried(plan),
-		Error:   report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.meta.CheckCurrent(plan.Volume))),
+		Secret:    plan.Secret,
+		Every:     plan.Every,
+		Due:       cmp.Or(history.Since, plan.meta.Since),
+		Untried:   b.isUntried(plan),
+		HasWorked: history.Settings == plan.settings(),
+		Error:     report.OneLine(cmp.Or(b.attempts.failureOf(plan.Volume).reported(), plan.meta.CheckCurrent(plan.Volume))),
 	}
 
 	if other := plan.meta.OtherWriter; other.Epoch != 0 {

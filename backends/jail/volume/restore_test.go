@@ -199,9 +199,11 @@ func TestBackups_routine(t *testing.T) {
 			f.repository.during = func() error { return errFault }
 			f.hasMade(1, 0)
 			f.equal("error", f.Backups.Statuses()["data"].Error, "injected")
+			f.equal("the wrong key has worked", f.Backups.Statuses()["data"].HasWorked, false)
 
 			f.repository.during = nil
 			f.secret = good
+			f.equal("the right key has worked", f.Backups.Statuses()["data"].HasWorked, true)
 			f.hasMade(2, 0)
 			f.hasMade(2, time.Minute)
 		},
