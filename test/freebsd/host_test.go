@@ -133,11 +133,15 @@ func (h host) run(script string) string {
 	return out
 }
 
-// prints checks that the output of a script matches a regular expression.
+// progressLines are printed for a step that takes a few seconds, as any may on an emulated machine.
+var progressLines = regexp.MustCompile(`(?m)^Waiting: .*\n`)
+
+// prints checks that the output of a script, without its progress, matches a regular expression.
 func (h host) prints(script, want string) {
 	h.Helper()
 
-	if out := h.run(script); !regexp.MustCompile(want).MatchString(out) {
+	out := progressLines.ReplaceAllString(h.run(script), "")
+	if !regexp.MustCompile(want).MatchString(out) {
 		h.Errorf("%s\nprints %s\nwant %q", script, out, want)
 	}
 }

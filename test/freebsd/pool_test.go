@@ -144,11 +144,9 @@ func TestPool_volumeIsElsewhere(t *testing.T) {
 func TestPool_hostPathIsADataset(t *testing.T) {
 	h := hosts(t, 1)[0]
 
-	h.afterwards("zfs destroy -r zroot/media; sysrc -x keel_jail_agent_allow_host_path")
+	h.afterwards("zfs destroy -r zroot/media")
 	h.run("zfs create " + ownKey + ` -o mountpoint=/srv/media -o exec=off zroot/media
-		echo row >/srv/media/rows; cp /bin/echo /srv/media
-		sysrc keel_jail_agent_allow_host_path=/srv; service keel_jail_agent restart`)
-	h.eventually("keel get jails")
+		echo row >/srv/media/rows; cp /bin/echo /srv/media`)
 
 	h.jail("keeper", "image: base/system, "+keeperCommand+", volumes: [{name: media, hostPath: /srv/media, mountPath: /data}]")
 	h.run(applyKeeper)
