@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,13 +26,19 @@ const generated = "<!-- Made from the code by `make generate`; do not edit. -->\
 func TestReference_isFresh(t *testing.T) {
 	dir := filepath.Join("..", "..", "docs", "reference", "cli")
 	root := Describe(all.Set())
-	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
+	shared := sharedFlags(t, root)
+
+	want := map[string]string{
+		"exit-codes.md":   exitCodesPage(),
+		"commands.md":     commandsPage(root),
+		"shared-flags.md": sharedFlagsPage(shared),
+	}
 	for _, cmd := range pages(root) {
-		want[pageName(cmd)] = page(cmd)
+		want[pageName(cmd)] = page(cmd, shared)
 	}
 	for name, backends := range otherBackends {
 		for _, backend := range backends {
-			want[name+"-"+backend+".md"] = page(commandOf(backend, name))
+			want[name+"-"+backend+".md"] = page(commandOf(backend, name), shared)
 		}
 	}
 	got := map[string]string{}
@@ -125,11 +132,11 @@ func commandsPage(root *cobra.Command) string {
 			fmt.Fprintf(&b, "| [keel %s --backend %s](%[1]s-%[2]s.md) | %s |\n", cmd.Name(), backend, commandOf(backend, cmd.Name()).Short)
 		}
 	}
-	b.WriteString("\n`keel completion SHELL` prints a completion script for bash, zsh, fish or powershell. `keel COMMAND --help` prints a description, examples and flags. Each command's page has the environment variables of its flags; see also [settings](settings.md).\n")
+	b.WriteString("\n`keel completion SHELL` prints a completion script for bash, zsh, fish or powershell. `keel COMMAND --help` prints a description, examples and flags. See also [shared flags](shared-flags.md), [settings](settings.md), [output](output.md) and [exit codes](exit-codes.md).\n")
 	return b.String()
 }
 
-func page(cmd *cobra.Command) string {
+func page(cmd *cobra.Command, shared []flagGroup) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s# %s\n\n", generated, cmd.CommandPath())
 	about := cmd.Long
@@ -140,27 +147,128 @@ func page(cmd *cobra.Command) string {
 	if cmd.Example != "" {
 		fmt.Fprintf(&b, "\n```sh\n%s\n```\n", strings.ReplaceAll(cmd.Example, "  keel", "keel"))
 	}
+
 	section := cmd.Annotations[config.AnnotationSection]
-	if section == "" {
-		b.WriteString("\n| flag | default | |\n|---|---|---|\n")
+
+	if slices.Contains(daemons, section) {
+		b.WriteString(daemonFlags(cmd))
 	} else {
-		b.WriteString("\n| flag | default | environment | |\n|---|---|---|---|\n")
+		b.WriteString(commandFlags(cmd, shared))
 	}
-	cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Name == "help" {
-			return
-		}
-		fmt.Fprintf(&b, "| %s | %s |", flagName(f), code(f.DefValue))
-		if section != "" {
-			fmt.Fprintf(&b, " %s |", strings.Join(coded(f.Annotations[config.AnnotationEnv]), ", "))
-		}
-		fmt.Fprintf(&b, " %s |\n", f.Usage)
-	})
+
 	if section != "" {
-		fmt.Fprintf(&b, "\nEach flag, without its dashes, is also a key in section `%s` of the [settings file](settings.md).\n", section)
+		fmt.Fprintf(&b, "\nIts section in the [settings](settings.md) is `%s`.\n", section)
 	}
-	b.WriteString("\nSee also [output](output.md) and [exit codes](exit-codes.md).\n")
+
 	return b.String()
+}
+
+// daemons are often configured through their environment, so their pages list every flag with its variables.
+var daemons = []string{"controlplane", "jail-agent", "kata-agent", "node-agent"}
+
+func daemonFlags(cmd *cobra.Command) string {
+	var b strings.Builder
+	b.WriteString("\n| flag | default | environment | |\n|---|---|---|---|\n")
+
+	for _, f := range ownFlags(cmd) {
+		variables := strings.Join(coded(f.Annotations[config.AnnotationEnv]), ", ")
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", flagName(f), code(f.DefValue), variables, f.Usage)
+	}
+
+	return b.String()
+}
+
+// commandFlags has a link in place of each group whose flags the command has, with the same defaults and meanings.
+func commandFlags(cmd *cobra.Command, shared []flagGroup) string {
+	var rows, links []string
+
+	for _, f := range ownFlags(cmd) {
+		rows = append(rows, flagRow(f))
+	}
+
+	for _, group := range shared {
+		others := slices.DeleteFunc(slices.Clone(rows), func(row string) bool { return slices.Contains(group.rows, row) })
+
+		if len(others)+len(group.rows) == len(rows) {
+			rows = others
+			links = append(links, fmt.Sprintf("[%s](shared-flags.md#%s)", group.title, strings.ToLower(group.title)))
+		}
+	}
+
+	if len(links) == 0 {
+		return flagTable(rows)
+	}
+
+	return flagTable(rows) + "\nShared flags: " + strings.Join(links, ", ") + ".\n"
+}
+
+// A flagGroup has flags that many commands take, as rows of a table.
+type flagGroup struct {
+	title string
+	rows  []string
+}
+
+// sharedFlags reads each group from one command that has it.
+func sharedFlags(t *testing.T, root *cobra.Command) []flagGroup {
+	group := func(title, command string, names ...string) flagGroup {
+		cmd, _, err := root.Find(strings.Fields(command))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		rows := make([]string, len(names))
+		for i, name := range names {
+			rows[i] = flagRow(cmd.Flag(name))
+		}
+
+		return flagGroup{title: title, rows: rows}
+	}
+
+	return []flagGroup{
+		group("Compose", "compose up", "allow-file", "env-file", "file", "profile", "project-directory", "project-name"),
+		group("Jails", "compose up", "context-file", "socket"),
+		group("Kubernetes", "rollout status", "as", "cluster", "context", "kubeconfig", "user"),
+		group("Logging", "compose up", "log-format", "log-level"),
+	}
+}
+
+func sharedFlagsPage(groups []flagGroup) string {
+	var b strings.Builder
+	b.WriteString(generated + "# Shared flags\n\nThe page of each [command](commands.md) says which of these groups it takes.\n")
+
+	for _, group := range groups {
+		fmt.Fprintf(&b, "\n## %s\n%s", group.title, flagTable(group.rows))
+	}
+
+	return b.String()
+}
+
+func ownFlags(cmd *cobra.Command) (flags []*pflag.Flag) {
+	cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Name != "help" {
+			flags = append(flags, f)
+		}
+	})
+
+	return flags
+}
+
+func flagTable(rows []string) string {
+	if len(rows) == 0 {
+		return ""
+	}
+
+	return "\n| flag | default | |\n|---|---|---|\n" + strings.Join(rows, "")
+}
+
+// flagRow leaves out the first environment variable, whose name follows the rule in settings.md.
+func flagRow(f *pflag.Flag) string {
+	usage := f.Usage
+	if variables := f.Annotations[config.AnnotationEnv]; len(variables) > 1 {
+		usage += "; also set by " + strings.Join(coded(variables[1:]), ", ")
+	}
+
+	return fmt.Sprintf("| %s | %s | %s |\n", flagName(f), code(f.DefValue), usage)
 }
 
 func flagName(f *pflag.Flag) string {
