@@ -17,8 +17,10 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/kubetest"
 )
@@ -26,7 +28,7 @@ import (
 // BenchmarkRollout counts the requests of the real controller during a rollout. The simulated
 // agents make the writes of real ones with --status=node, but update instantly.
 func BenchmarkRollout(b *testing.B) {
-	for _, nodes := range []int{1000, 5000} {
+	for _, nodes := range []int{200, 1000, 5000} {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) { measureRollout(b, nodes) })
 	}
 }
@@ -51,6 +53,7 @@ func measureRollout(b *testing.B, nodes int) {
 		}
 		return do(http.MethodPatch, nodeStates+"/"+node+"/status", object{"status": next}, nil)
 	}
+	s.ServiceAccount(b, checksNamespace, "default")
 	progress("creating %d Nodes", nodes)
 	each(b, nodes, func(i int) error {
 		n := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: nodeName(i)}}
@@ -59,7 +62,12 @@ func measureRollout(b *testing.B, nodes int) {
 		state := object{"apiVersion": nc.APIVersion, "kind": "NodeState", "metadata": metav1.ObjectMeta{
 			Name: n.Name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: n.Name, UID: n.UID}},
 		}}
-		return errors.Join(err, do(http.MethodPost, nodeStates, state, nil), report(n.Name, v1alpha1.PhaseWaiting, 0))
+		return errors.Join(
+			err,
+			do(http.MethodPost, nodeStates, state, nil),
+			do(http.MethodPost, "/api/v1/namespaces/keel-system/pods", agentPod(n.Name), nil),
+			report(n.Name, v1alpha1.PhaseWaiting, 0),
+		)
 	})
 	assigned, start := watchSlots(b, s, nodes), time.Now()
 	controller := startController(b, s)
@@ -70,7 +78,9 @@ func measureRollout(b *testing.B, nodes int) {
 
 			return errors.Join(
 				report(state.Name, v1alpha1.PhaseUpdating, id),
+				runCheckPod(b, s, state.Name, 1),
 				observe(b, s, state.Name, 1),
+				runCheckPod(b, s, state.Name, 2),
 				observe(b, s, state.Name, 2),
 				report(state.Name, v1alpha1.PhaseUpdated, id),
 			)
@@ -116,11 +126,62 @@ func observe(b *testing.B, s *kubetest.Server, node string, id int64) error {
 		return err
 	}
 
-	return wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}.Until(b.Context(), func() (bool, error) {
-		var state v1alpha1.NodeState
-		err := s.Do(b.Context(), s.Admin(), http.MethodGet, path, nil, &state)
+	return awaitAnswer(b, s, node, func(spec v1alpha1.NodeStateSpec) bool {
+		return spec.Observation != nil && spec.Observation.RequestID == id
+	})
+}
 
-		return state.Spec.Observation != nil && state.Spec.Observation.RequestID == id, err
+func awaitAnswer(b *testing.B, s *kubetest.Server, node string, isAnswered func(v1alpha1.NodeStateSpec) bool) error {
+	return pollController.Until(b.Context(), func() (bool, error) {
+		var state v1alpha1.NodeState
+		err := s.Do(b.Context(), s.Admin(), http.MethodGet, nodeStates+"/"+node, nil, &state)
+
+		return isAnswered(state.Spec), err
+	})
+}
+
+const checksNamespace = "keel-system-checks"
+
+var pollController = wait.Poll{Interval: 100 * time.Millisecond, Timeout: time.Minute}
+
+// agentPod gives a check Pod its image.
+func agentPod(node string) corev1.Pod {
+	return corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{"app.kubernetes.io/name": "keel-node-agent"}},
+		Spec: corev1.PodSpec{
+			NodeName:           node,
+			ServiceAccountName: "keel-node-agent",
+			Containers:         []corev1.Container{{Name: "keel", Image: "keel"}},
+		},
+	}
+}
+
+// runCheckPod asks for a check Pod as the health checks do, and reports its success as the kubelet does.
+func runCheckPod(b *testing.B, s *kubetest.Server, node string, id int64) error {
+	setStatus := func(path string, status any) error {
+		return s.Do(b.Context(), s.Admin(), http.MethodPatch, path+"/status", object{"status": status}, nil)
+	}
+
+	request := v1alpha1.CheckPodRequest{ID: id, Exec: true}
+	if err := setStatus(nodeStates+"/"+node, object{"checkPodRequest": request}); err != nil {
+		return err
+	}
+
+	passed := corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "127.0.0.1", ContainerStatuses: []corev1.ContainerStatus{
+		{Name: "listen", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
+		{Name: "connect", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Message: "{}"}}},
+	}}
+
+	err := pollController.Until(b.Context(), func() (bool, error) {
+		err := setStatus("/api/v1/namespaces/"+checksNamespace+"/pods/"+checkpod.Name(node, request), passed)
+		return err == nil, client.IgnoreNotFound(err)
+	})
+	if err != nil {
+		return err
+	}
+
+	return awaitAnswer(b, s, node, func(spec v1alpha1.NodeStateSpec) bool {
+		return spec.CheckPod != nil && spec.CheckPod.RequestID == id
 	})
 }
 
