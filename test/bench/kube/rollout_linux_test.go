@@ -17,7 +17,6 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/checkpod"
@@ -174,7 +173,11 @@ func runCheckPod(b *testing.B, s *kubetest.Server, node string, id int64) error 
 
 	err := pollController.Until(b.Context(), func() (bool, error) {
 		err := setStatus("/api/v1/namespaces/"+checksNamespace+"/pods/"+checkpod.Name(node, request), passed)
-		return err == nil, client.IgnoreNotFound(err)
+		if status, ok := errors.AsType[*kubetest.StatusError](err); ok && status.Code == http.StatusNotFound {
+			return false, nil
+		}
+
+		return true, err
 	})
 	if err != nil {
 		return err
