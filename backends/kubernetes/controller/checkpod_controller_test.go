@@ -64,6 +64,16 @@ func TestCheckPodReconciler(t *testing.T) {
 		}
 	}
 
+	passWithExec := func(isRequested bool) func(*podServer) {
+		return func(c *podServer) {
+			c.state.Status.CheckPodRequest.Exec = isRequested
+			c.pods[0].Status = corev1.PodStatus{PodIP: "10.1.0.1", ContainerStatuses: []corev1.ContainerStatus{
+				{Name: "listen", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
+				{Name: "connect", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Message: "{}"}}},
+			}}
+		}
+	}
+
 	for name, tt := range map[string]struct {
 		change func(*podServer)
 		want   string
@@ -77,6 +87,8 @@ func TestCheckPodReconciler(t *testing.T) {
 		"of another node":   {func(c *podServer) { c.pods[0].Spec.NodeName = "b" }, "create agent;"},
 		"the next request":  {nextRequest(nil), "delete;create agent;"},
 		"a lost connection": {nextRequest(errors.New("EOF")), "delete;create agent;"},
+		"exec":              {passWithExec(true), `.*"exec":"Failed".*`},
+		"exec is skipped":   {passWithExec(false), `.*"start":"Passed","ip":"10.1.0.1","policies":"[^"]*"}}]`},
 		"a webhook":         {nextRequest(apierrors.NewBadRequest("denied")), `.*"requestID":8,"message":"denied".*`},
 	} {
 		c := new(podServer)
@@ -98,6 +110,7 @@ func TestCheckPodReconciler(t *testing.T) {
 		r := CheckPodReconciler{
 			Client:    c,
 			Observer:  observation.Observer{Pods: noPods{}, Now: time.Now},
+			Exec:      func(context.Context, *corev1.Pod) v1alpha1.Outcome { return v1alpha1.OutcomeFailed },
 			Namespace: "checks",
 			Agents:    []AgentPods{{Namespace: "keel"}},
 		}
