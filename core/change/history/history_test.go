@@ -334,3 +334,15 @@ func TestRecords_noticesThatTheLastOnesAreMissing(t *testing.T) {
 	_, err := f.store.Records(1)
 	f.ExpectError(err, "no records after number 1")
 }
+
+func TestNoteUnchanged_isAnAttemptUnlessItRepeatsTheNewestChange(t *testing.T) {
+	for documents, want := range map[string]int{"": 0, "a": 0, "a other": 0, "other": 1} {
+		f := newFixture(t)
+		f.add(change)
+		f.Must(f.store.NoteUnchanged(t.Context(), strings.Fields(documents)))
+
+		if got, err := f.store.LastAttempt(); got.After != want {
+			t.Errorf("%q: got %+v, %v", documents, got, err)
+		}
+	}
+}

@@ -3,6 +3,8 @@ package revert
 import (
 	"bytes"
 	"errors"
+	"fmt"
+	"path"
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts"
@@ -139,6 +141,8 @@ func (d *decider) decidePath() error {
 		d.decline(Leave, "it is no longer a file")
 	case d.Obsolete != "":
 		d.decline(Keep, d.Obsolete)
+	case now.Absent && !r.File.Mode.IsDir() && lacksDirectory(d.files, r.Path()):
+		return d.decideWithoutDirectory()
 	default:
 		return d.decideContent()
 	}
@@ -156,6 +160,22 @@ func (d *decider) decideNewDirectory() error {
 		d.decline(Leave, "it has other files")
 	default:
 		d.Verb = Remove
+	}
+
+	return nil
+}
+
+// decideWithoutDirectory deals with a file whose directory someone has removed. Keel knows neither the owner nor the
+// mode that protected the file.
+func (d *decider) decideWithoutDirectory() error {
+	switch {
+	case d.Record.IsOwn():
+		// One file of a forgotten object would refer to the others.
+	case d.mode == Prune, d.mode == KeepLater && d.Condition == Modified:
+		d.Condition = Modified
+		d.decline(Keep, changedSince)
+	default:
+		return fmt.Errorf("%s no longer exists: create that directory, and try again", path.Dir(d.Record.Path()))
 	}
 
 	return nil
@@ -351,4 +371,10 @@ func hasEntries(files *host.Draft, dir string) bool {
 	names, err := files.List(dir)
 
 	return len(names) > 0 || err != nil
+}
+
+func lacksDirectory(files *host.Draft, file string) bool {
+	_, err := files.Stat(path.Dir(file))
+
+	return host.IsMissing(err)
 }

@@ -5,6 +5,7 @@ package revert
 
 import (
 	"context"
+	"path"
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts/access"
@@ -182,8 +183,14 @@ func groupOf(r *host.UndoRecord) string {
 // simulate decides each action on the files as the earlier ones would leave them.
 func (p *Plan) simulate(ctx context.Context) {
 	p.draft = host.NewDraft(&p.Tree.View)
+	followsProgram := false
 
 	for _, a := range p.actions {
+		// A package or a command may bring back the directory of a file.
+		if file := a.Record.File; followsProgram && file != nil && !file.Absent {
+			p.draft.Mkdir(path.Dir(a.Record.Path()))
+		}
+
 		p.decide(ctx, a, p.draft)
 
 		switch {
@@ -192,6 +199,8 @@ func (p *Plan) simulate(ctx context.Context) {
 			p.draft.Stage(a.Object, a.File.Want, a.File.WantText)
 		case a.Account != nil:
 			a.Err = a.Account.Stage(p.draft, a.Account.Want)
+		default:
+			followsProgram = true
 		}
 
 		for _, name := range a.RemovedPackages() {

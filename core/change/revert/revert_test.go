@@ -397,3 +397,40 @@ func TestPlan_mergesKeelsOwnFilePrivately(t *testing.T) {
 		t.Errorf("got %v, %v", info.Mode(), err)
 	}
 }
+
+func TestPlan_foreseesThatADirectoryIsGone(t *testing.T) {
+	for name, tt := range map[string]struct {
+		dir     string
+		command []string
+		wantErr bool
+	}{
+		"of the host":           {"/srv", nil, true},
+		"of Keel":               {own, nil, false},
+		"a command may undo it": {"/srv", []string{"install"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.Write(tt.dir+"/a", "old")
+			f.byCommand(tt.dir+"/a", "new")
+			f.Must(os.RemoveAll(f.Root + tt.dir))
+			f.Must(f.log.Seal(t.Context()))
+
+			if tt.command != nil {
+				f.add(host.UndoRecord{Command: tt.command})
+			}
+
+			if problems := f.plan(Options{}).Problems(); (problems != nil) != tt.wantErr {
+				t.Errorf("it foresees %v", problems)
+			}
+
+			if tt.dir == own {
+				f.Must(f.revert(Options{}))
+				return
+			}
+
+			f.Must(os.Mkdir(f.Root+tt.dir, 0o755))
+			f.Must(f.revert(Options{}))
+			f.Expect(tt.dir+"/a", "old")
+		})
+	}
+}

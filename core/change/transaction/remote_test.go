@@ -174,18 +174,3 @@ func TestRollBack_unloadsNewRules(t *testing.T) {
 		}
 	}
 }
-
-func TestFinish_notesThatOtherDocumentsWereUnchanged(t *testing.T) {
-	f := newFixture(t, Options{})
-	f.Must(f.run(fake{}))
-
-	store := history.Open(f.Tree)
-
-	for i, document := range []string{new(fake).ID(), "other"} {
-		f.Must(store.NoteUnchanged(t.Context(), []string{document}))
-
-		if got, err := store.LastAttempt(); (got.After == 1) != (i == 1) {
-			t.Errorf("%s: got %+v, %v", document, got, err)
-		}
-	}
-}
