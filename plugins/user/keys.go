@@ -113,7 +113,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 		return err
 	}
 
-	k.command, err = checkSSHD(files, entry, k.uid)
+	k.command, err = checkSSHD(files, entry[0], entry[homeField], k.uid)
 	if err != nil {
 		return err
 	}
@@ -226,18 +226,18 @@ func (k *keyFile) checkWritable(files *host.View) {
 const commandWarning = "sshd also accepts the keys from its AuthorizedKeysCommand, which Keel does not manage"
 
 // checkSSHD returns an error unless sshd reads the managed file and no other file with keys.
-func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err error) {
+func checkSSHD(files *host.View, user, home string, uid int) (hasCommand bool, err error) {
 	config, err := accounts.LoadSSHDConfig(files)
 	if err != nil {
 		return false, err
 	}
 
-	names, err := config.KeyFiles(entry[0], entry[homeField], uid)
+	names, err := config.KeyFiles(user, home, uid)
 	if err != nil {
 		return false, err
 	}
 
-	managed := keysOf(entry[homeField])
+	managed := keysOf(home)
 	if !slices.Contains(names, managed) {
 		return false, fmt.Errorf(
 			"sshd does not read %s: add it to AuthorizedKeysFile, or manage %q with the file handler",
@@ -261,7 +261,7 @@ func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err 
 		}
 	}
 
-	return config.HasKeysCommand(entry[0]), nil
+	return config.HasKeysCommand(user), nil
 }
 
 func (k keyFile) putAttr() host.Attr {

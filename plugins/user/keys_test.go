@@ -238,3 +238,31 @@ func TestReadKeys_takesNothingFromAPrivateFileOfAnotherOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestObserve_foreseesThatTheKeysOfANewUserWouldNotWork(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		home  string
+		files []string
+		want  string
+	}{
+		{"a new home", "/home/ann", nil, "<nil>"},
+		{"the home of another", "/home/bob", nil, "sshd would ignore"},
+		{"an abandoned home", "/home/bob", []string{"etc/passwd", ""}, "<nil>"},
+		{"an unused file", "/home/ann", []string{"etc/ssh/sshd_config", "AuthorizedKeysFile /etc/keys\n"}, "does not read"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			root := ownAccount(t, tt.files...)
+			must(t, os.Chmod(root+"/home/bob", 0o700))
+
+			c := contract.Call(t, root, fake{root: root}, with("ann", "home", tt.home, "authorizedKeys", public("new")))
+
+			declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
+			must(t, err)
+
+			if got := drift.Compare(declared, observed).Refusal(); !strings.Contains(fmt.Sprint(got), tt.want) {
+				t.Errorf("got %v, want %q", got, tt.want)
+			}
+		})
+	}
+}

@@ -1,8 +1,11 @@
 package user
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strconv"
 	"strings"
@@ -101,7 +104,7 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 		o.passwordLock(d, req.Files)
 	}
 	if d.keys != nil {
-		o.authorizedKeys(d, req)
+		o.authorizedKeys(d, req, users)
 	}
 
 	return o, nil
@@ -318,10 +321,10 @@ func (o *observation) paths(want desired, files *host.View) {
 
 // authorizedKeys adds the fields for the SSH keys, and for whether sshd accepts the
 // file.
-func (o *observation) authorizedKeys(w desired, req handler.Request) {
+func (o *observation) authorizedKeys(w desired, req handler.Request, users accounts.List) {
 	want := show(*w.keys, req.Sensitive)
 	if o.entry == nil {
-		o.field("authorizedKeys", want, nil, "")
+		o.field("authorizedKeys", want, nil, o.obstacleToFirstKeys(w, req.Files, users))
 		return
 	}
 
@@ -342,5 +345,36 @@ func (o *observation) authorizedKeys(w desired, req handler.Request) {
 		o.field("authorizedKeysCommand", drift.Skip{Reason: commandWarning}, nil, "")
 	}
 
-	o.field("strictModes", strict, o.keys.modes, o.keys.refusal)
+	if isReported := !o.keys.same && o.keys.refusal != ""; !isReported {
+		o.field("strictModes", strict, o.keys.modes, o.keys.refusal)
+	}
+}
+
+// obstacleToFirstKeys returns why the keys of a new user would not work, or "". useradd leaves an existing home as it is.
+func (o *observation) obstacleToFirstKeys(w desired, files *host.View, users accounts.List) string {
+	home := cmp.Or(w.home, "/home/"+w.name)
+	info, homeErr := files.Stat(home)
+
+	k := keyFile{uid: -1, gid: -1}
+
+	switch {
+	case w.uid != nil:
+		k.uid = *w.uid
+	case homeErr == nil && accounts.IsNumber(users.Name(info.UID)):
+		k.uid = info.UID // see uidForNewUser
+	}
+
+	if _, err := checkSSHD(files, w.name, home, k.uid); err != nil && !errors.Is(err, fs.ErrPermission) {
+		return err.Error()
+	}
+
+	_, fileErr := files.Lstat(keysOf(home))
+	needsFile := len(*w.keys) > 0 || fileErr == nil
+
+	if homeErr != nil || o.partial != nil || !needsFile || k.acceptable(info, true) {
+		return ""
+	}
+
+	return fmt.Sprintf("sshd would ignore the keys, since %s exists with mode %04o and belongs to %s: move it away, or declare another home",
+		home, info.Mode().Perm(), users.Name(info.UID))
 }
