@@ -287,12 +287,12 @@ func (h *Applier) resource(
 	}
 
 	return &resource{
-		name:          r.Name,
-		target:        target,
-		watches:       described.Watches,
-		isNamed:       !hasDefaultName(r.Name, r.Type),
-		mayBeAffected: func() bool { return s.prunes || h.forecast.mayAffect(described) },
-		plain:         handler.IsPlain(resourceHandler),
+		name:            r.Name,
+		target:          target,
+		watches:         described.Watches,
+		isNamed:         !hasDefaultName(r.Name, r.Type),
+		lastingObstacle: func(find func() error) error { return h.forecast.lastingObstacle(described, find) },
+		plain:           handler.IsPlain(resourceHandler),
 	}
 }
 

@@ -22,8 +22,9 @@ import (
 
 // try returns a refusal that a resource would meet only during its change, or after the steps so far.
 func (f *forecast) try(ctx context.Context, h handler.Handler, c handler.Call, r handler.Resource) error {
+	f.addAccounts(r)
+
 	for _, account := range accountsOf(r) {
-		f.accounts = append(f.accounts, account)
 		f.stageHome(account, c.Params["home"])
 	}
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -24,8 +25,9 @@ type forecast struct {
 	owners   *host.Draft
 	accounts []handler.Claim
 	removed  []handler.ObjectState
-	// These are set after a step that may have changed owners, or what packages need, in a way that is not known.
+	// These are set after a step that may have changed owners, accounts, or what packages need, in a way that is not known.
 	ownersUnknown   bool
+	accountsUnknown bool
 	packagesUnknown bool
 }
 
@@ -43,9 +45,20 @@ func filesOf(r handler.Resource) (files []string) {
 	return files
 }
 
+func (f *forecast) addAccounts(r handler.Resource) {
+	for _, account := range accountsOf(r) {
+		if !slices.Contains(f.accounts, account) {
+			f.accounts = append(f.accounts, account)
+		}
+	}
+}
+
 func (f *forecast) add(r handler.Resource) {
+	f.addAccounts(r)
+
 	files := filesOf(r)
 	f.isOpen = f.isOpen || files == nil
+	f.accountsUnknown = f.accountsUnknown || (files == nil && accountsOf(r) == nil)
 
 	for _, o := range r.Objects {
 		isPackage := o.ID.Kind == handler.KindPackage
@@ -61,11 +74,52 @@ func (f *forecast) add(r handler.Resource) {
 	}
 }
 
-// mayAffect reports whether the steps so far could change what a resource finds.
-func (f *forecast) mayAffect(r handler.Resource) bool {
-	files := filesOf(r)
+// lastingObstacle returns what find reports about a resource, unless the steps so far could remove that obstacle.
+func (f *forecast) lastingObstacle(r handler.Resource, find func() error) error {
+	if f.mayAffect(r) {
+		return nil
+	}
 
-	return f.isOpen || files == nil || slices.ContainsFunc(files, f.mayAffectFile)
+	obstacle := find()
+	if obstacle != nil && filesOf(r) == nil && f.changesWhatIsNamedIn(obstacle.Error()) {
+		return nil
+	}
+
+	return obstacle
+}
+
+// mayAffect reports whether the steps so far could change what a resource finds, whatever its obstacle is.
+func (f *forecast) mayAffect(r handler.Resource) bool {
+	switch files := filesOf(r); {
+	case files != nil:
+		return f.isOpen || slices.ContainsFunc(files, f.mayAffectFile)
+	case accountsOf(r) != nil:
+		mayGetGID := f.accounts != nil && accounts.IsNumber(r.Objects[0].Params["group"])
+		return f.accountsUnknown || mayGetGID
+	case len(r.Objects) > 0 && r.Objects[0].ID.Kind == handler.KindUnit:
+		return f.mayAffectUnits()
+	default:
+		return true
+	}
+}
+
+// changesWhatIsNamedIn reports whether a message names a file or an account of the steps so far. A user needs
+// its groups, its shell, its home and sshd, and a service its script.
+func (f *forecast) changesWhatIsNamedIn(message string) bool {
+	isChanged := func(word string) bool {
+		word = strings.Trim(word, `:;,"`)
+
+		switch {
+		case path.IsAbs(word):
+			return f.mayAffectFile(word)
+		case word == "sshd":
+			return f.mayAffectFile("/etc/ssh")
+		default:
+			return slices.ContainsFunc(f.accounts, func(account handler.Claim) bool { return account.Name == word })
+		}
+	}
+
+	return slices.ContainsFunc(strings.Fields(message), isChanged)
 }
 
 func (f *forecast) mayAffectFile(file string) bool {

@@ -38,6 +38,8 @@ type inventorySync struct {
 	list    *inventory.List
 	loadErr error
 	noted   bool // see noteOrphaned
+
+	neverChanged sync.Map // by ID; see wasNeverChanged
 }
 
 // inventorySync returns the inventorySync for a rendered spec. It is nil for a KataConfig, whose agent removes its one

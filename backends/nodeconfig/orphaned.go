@@ -55,9 +55,15 @@ func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 }
 
 // wasNeverChanged reports whether an object already was as declared. Keel has left nothing there to report or to prune.
+// That stays true if the NodeConfig to which the object has moved changes it later in this pass.
 func (l *inventorySync) wasNeverChanged(e inventory.Entry) bool {
-	o, err := l.open(e)
-	return err == nil && !o.Changed()
+	if o, err := l.open(e); err == nil && !o.Changed() {
+		l.neverChanged.Store(e.ID, true)
+	}
+
+	_, found := l.neverChanged.Load(e.ID)
+
+	return found
 }
 
 // successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs

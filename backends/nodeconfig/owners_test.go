@@ -13,9 +13,11 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
 )
 
 const newDisk = `{name: disk, type: command, params: {unless: test -e disk, command: echo rows >disk, undo: echo lost >disk}}`
@@ -57,6 +59,32 @@ func TestOrphaned_notWhatKeelNeverChanged(t *testing.T) {
 	}
 }
 
+func TestOrphaned_notWhatOnlyItsNextNodeConfigChanges(t *testing.T) {
+	w := newUsedHost(t)
+	w.converge(t, pruned("one", changes()["equal file"]))
+
+	docs := []plugin.Doc{nodetest.Document("1", pruned("one", publicFile)), nodetest.Document("2", pruned("two", replacedFile))}
+
+	list, err := targets(t.Context(), w.Env, docs)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var pass []*drift.Reconciliation
+	for _, target := range list {
+		pass = append(pass, drift.Begin(t.Context(), target.(drift.Planner), drift.Options{}))
+	}
+
+	for _, run := range pass {
+		if res := run.Finish(t.Context()); res.Err != nil {
+			t.Error(res.Err)
+		}
+	}
+
+	w.converge(t, pruned("one"), pruned("two"))
+	w.expect(t, "/etc/kept", "kept")
+}
+
 func TestPrune_ignoresAnOlderVersionFromThePackage(t *testing.T) {
 	for offered, want := range map[string]string{"older": "kept", "newer": "ours"} {
 		w := newUsedHost(t)
@@ -66,22 +94,6 @@ func TestPrune_ignoresAnOlderVersionFromThePackage(t *testing.T) {
 		contract.Files("etc/kept.dpkg-dist", offered)(t, w.Env.Root)
 		w.converge(t, pruned("one"))
 		w.expect(t, "/etc/kept", want)
-	}
-}
-
-func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
-	for earlier, wantErr := range map[string]bool{
-		publicFile: true,
-		"{type: line, params: {path: /etc/new, line: first, create: 'true'}}": false,
-		"{type: command, params: {command: touch /etc/new, creates: /done}}":  false,
-	} {
-		w := newUsedHost(t)
-		doc := pruned("one", earlier, "{type: line, params: {path: /etc/new, line: a}}")
-
-		res := drift.Ensure(t.Context(), w.open(t).Target("one", w.resolve(doc, "")), drift.Options{DryRun: true})
-		if (res.Err != nil) != wantErr {
-			t.Errorf("after %s: got %v", earlier, res.Err)
-		}
 	}
 }
 

@@ -47,8 +47,8 @@ type resource struct {
 	target  func(triggered bool) drift.Planner
 	watches []string
 	isNamed bool
-	// mayBeAffected reports whether the earlier steps of a dry run could change what the resource finds.
-	mayBeAffected func() bool
+	// lastingObstacle is for a dry run. See forecast.lastingObstacle.
+	lastingObstacle func(find func() error) error
 	// A barrier is where the services restart.
 	barrier bool
 	// A plain handler cannot observe, so its success stands in for the next observation.
@@ -273,13 +273,14 @@ func (r *resource) title(planned drift.Step) string {
 
 // foreseeRefusal returns, for a dry run, an obstacle that no earlier step can remove.
 func (s *sequence) foreseeRefusal(ctx context.Context, r *resource) error {
-	if followsRestart := s.first > 0; followsRestart || r.plain || r.mayBeAffected() {
+	if followsRestart := s.first > 0; followsRestart || r.plain || s.prunes {
 		return nil
 	}
 
-	res := drift.Check(ctx, r.target(false))
-
-	return cmp.Or(res.Before.Refusal(), res.Err)
+	return r.lastingObstacle(func() error {
+		res := drift.Check(ctx, r.target(false))
+		return cmp.Or(res.Before.Refusal(), res.Err)
+	})
 }
 
 // sequenceRun is the state that the steps of one plan share.

@@ -582,7 +582,10 @@ func TestObjection_aSymlinkMayLeadToKeys(t *testing.T) {
 
 	removal := revert.Change{Record: &host.UndoRecord{File: link, After: &host.Fingerprint{Absent: true}}}
 
-	if got, err := newFixture(t).object().decide(removal); got.Reason != handler.WouldGrant {
+	f := newFixture(t)
+	contract.Files("root/.ssh/config", "")(t, f.root)
+
+	if got, err := f.object().decide(removal); got.Reason != handler.WouldGrant {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }

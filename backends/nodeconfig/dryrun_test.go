@@ -1,0 +1,155 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/plugins/service"
+	"github.com/tlspu/keel/plugins/user"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// A dryRun has resources, and a part of the error with which keel apply --dry-run refuses them.
+type dryRun struct {
+	name      string
+	resources []string
+	wantErr   string
+}
+
+func (d dryRun) check(t *testing.T) {
+	if err := d.run(t, true); (err == nil) != (d.wantErr == "") || !strings.Contains(fmt.Sprint(err), d.wantErr) {
+		t.Errorf("got %v, want %q", err, d.wantErr)
+	}
+
+	if err := d.run(t, false); err != nil && d.wantErr == "" {
+		t.Errorf("an agent refuses it: %v", err)
+	}
+}
+
+func (d dryRun) run(t *testing.T, cli bool) error {
+	w := newUsedHost(t)
+	contract.Files(
+		"etc/group", "adm:x:4:\n",
+		"etc/passwd", "root:x:0:0::/root:/bin/sh\n",
+		"etc/ssh/sshd_config", "AuthorizedKeysFile /etc/keys\n",
+		"home/.keep", "",
+	)(t, w.Env.Root)
+
+	for _, h := range []handler.Handler{user.Handler{}, user.Group{}, service.Handler{}, twoPackages{}} {
+		w.Env.Handlers.Register(h.Name(), h)
+	}
+
+	w.Env.ReadOnly = true
+	h := w.open(t)
+	h.cli = cli
+
+	target := h.Target("one", w.resolve(pruned("one", d.resources...), ""))
+
+	return drift.Ensure(t.Context(), target, drift.Options{DryRun: true}).Err
+}
+
+// twoPackages is a handler whose package "library" can only go after "program". It can never change "held".
+type twoPackages struct{ handler.Handler }
+
+func (twoPackages) Name() string { return "removal" }
+
+func (twoPackages) Params() []handler.Param { return []handler.Param{{Name: "name", Kind: "string"}} }
+
+func (twoPackages) Validate(map[string]string) error { return nil }
+
+func (twoPackages) Describe(params map[string]string) handler.Resource {
+	id := handler.Claim{Kind: handler.KindPackage, Name: params["name"]}
+	return handler.Manages(handler.Object{ID: id, Params: params, Absent: true})
+}
+
+func (twoPackages) Observe(_ context.Context, req handler.Request) (declared, observed drift.State, err error) {
+	found := drift.Field{Path: drift.Path{"installed"}, Value: true}
+	if req.Params["name"] == "held" {
+		found.Note = "it is held"
+	}
+
+	return drift.State{{Path: found.Path, Value: false}}, drift.State{found}, nil
+}
+
+func (twoPackages) PreviewPrune(_ context.Context, _ handler.Request, removed []handler.ObjectState) (p handler.Preview, err error) {
+	goes := func(name string) bool {
+		return slices.ContainsFunc(removed, func(s handler.ObjectState) bool { return s["name"] == name })
+	}
+
+	if goes("library") && !goes("program") {
+		return p, errors.New("program needs it")
+	}
+
+	return p, nil
+}
+
+const anyScript = "{type: command, params: {command: touch /done, creates: /done}}"
+
+func resourceOf(kind, params string) string { return "{type: " + kind + ", params: {" + params + "}}" }
+
+func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
+	var (
+		line    = resourceOf("line", "path: /etc/new, line: a")
+		member  = resourceOf("user", "name: ann, groups: web")
+		fish    = resourceOf("user", "name: ann, shell: /etc/fish")
+		keys    = resourceOf("user", "name: ann, authorizedKeys: ''")
+		unit    = resourceOf("service", "unit: new.service, enabled: 'true'")
+		library = resourceOf("removal", "name: library")
+		held    = resourceOf("removal", "name: held")
+		checked = resourceOf("file", "path: /etc/a, content: x, validate: grep -f /etc/pattern %s")
+	)
+
+	for _, tt := range []dryRun{
+		{"a missing file", []string{publicFile, line}, "/etc/new"},
+		{"a new file", []string{resourceOf("line", "path: /etc/new, line: first, create: 'true'"), line}, ""},
+		{"a file from a script", []string{anyScript, line}, ""},
+		{"a missing group", []string{publicFile, resourceOf("user", "name: bob"), member}, "web"},
+		{"a new group", []string{resourceOf("group", "name: web"), member}, ""},
+		{"a new GID", []string{resourceOf("group", "name: web, gid: '77'"), resourceOf("user", "name: ann, group: '77'")}, ""},
+		{"a group from a script", []string{anyScript, member}, ""},
+		{"a missing shell", []string{publicFile, fish}, "install the shell"},
+		{"a new shell", []string{resourceOf("file", "path: /etc/fish, content: x"), fish}, ""},
+		{"keys that sshd ignores", []string{publicFile, keys}, "sshd does not read"},
+		{"a new sshd_config", []string{resourceOf("file", "path: /etc/ssh/sshd_config, content: ''"), keys}, ""},
+		{"a missing unit", []string{publicFile, unit}, "new.service"},
+		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, ""},
+		{"a needed package", []string{library}, "program needs it"},
+		{"both packages", []string{resourceOf("removal", "name: program"), library}, ""},
+		{"a package after a script", []string{anyScript, library}, ""},
+		{"another obstacle", []string{held}, "it is held"},
+		{"another obstacle after any step", []string{publicFile, held}, ""},
+		{"invalid content", []string{publicFile, checked}, "failed validation"},
+		{"content that needs a new file", []string{resourceOf("file", "path: /etc/pattern, content: x"), checked}, ""},
+		{"content after a script", []string{anyScript, checked}, ""},
+	} {
+		t.Run(tt.name, tt.check)
+	}
+}
+
+func TestDryRun_knowsTheOwnersOfNewDirectories(t *testing.T) {
+	parts.Need(t, "root")
+
+	var (
+		ann    = resourceOf("user", "name: ann")
+		hers   = resourceOf("directory", "path: /shop, owner: ann")
+		roots  = resourceOf("directory", "path: /shop/d, owner: root")
+		inside = resourceOf("file", "path: /shop/d/f, content: x")
+	)
+
+	for _, tt := range []dryRun{
+		{"hers", []string{ann, hers, inside}, ""},
+		{"root's in hers", []string{ann, hers, roots, inside}, "is root's"},
+		{"after a script", []string{ann, hers, roots, anyScript, inside}, ""},
+		{"a symlink", []string{ann, hers, resourceOf("link", "path: /shop/d, target: /etc"), inside}, "is a symlink"},
+		{"in her home", []string{resourceOf("user", "name: ann, home: /shop"), roots, inside}, "is root's"},
+	} {
+		t.Run(tt.name, tt.check)
+	}
+}
