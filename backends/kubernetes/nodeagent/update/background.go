@@ -15,12 +15,14 @@ type backgroundCheck struct {
 	check health.Check
 	// validity is how long a success counts before the check runs again.
 	validity time.Duration
-	now      func() time.Time
-	start    func(func(context.Context))
+	// peers is the number of slow checks that must pass at the same time.
+	peers int
+	now   func() time.Time
+	start func(func(context.Context))
 
 	mu      sync.Mutex
 	running bool
-	passed  time.Time // when the last run ended; zero unless it succeeded
+	expires time.Time // zero unless the last run succeeded
 	failure error     // of the last run
 	// unusable is set if the last run could say nothing, which counts as a success.
 	unusable error
@@ -31,7 +33,7 @@ func (b *backgroundCheck) result(context.Context, bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if !b.passed.IsZero() && b.now().Sub(b.passed) < b.validity {
+	if b.now().Before(b.expires) {
 		return nil
 	}
 
@@ -48,6 +50,7 @@ func (b *backgroundCheck) result(context.Context, bool) error {
 }
 
 func (b *backgroundCheck) run(ctx context.Context) {
+	started := b.now()
 	err := b.check.RunBounded(ctx, true)
 
 	b.mu.Lock()
@@ -61,10 +64,15 @@ func (b *backgroundCheck) run(ctx context.Context) {
 
 	b.running = false
 	b.failure = err
-	b.passed = time.Time{}
 
-	if err == nil {
-		b.passed = b.now()
+	switch now := b.now(); {
+	case err != nil:
+		b.expires = time.Time{}
+	case b.expires.IsZero():
+		b.expires = now.Add(b.validity)
+	default:
+		// On a busy node, the checks would otherwise expire in turn, and never all count at once.
+		b.expires = now.Add(b.validity + time.Duration(b.peers)*now.Sub(started))
 	}
 }
 
@@ -91,6 +99,7 @@ func (h healthChecker) inBackground(
 		b := &backgroundCheck{
 			check:    c,
 			validity: max(minReady-lead, minValidity),
+			peers:    len(slow),
 			now:      h.env.Now,
 			start:    func(f func(context.Context)) { running.Go(func() { f(ctx) }) },
 		}
