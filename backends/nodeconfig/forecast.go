@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -94,8 +93,7 @@ func (f *forecast) mayAffect(r handler.Resource) bool {
 	case files != nil:
 		return f.isOpen || slices.ContainsFunc(files, f.mayAffectFile)
 	case accountsOf(r) != nil:
-		mayGetGID := f.accounts != nil && accounts.IsNumber(r.Objects[0].Params["group"])
-		return f.accountsUnknown || mayGetGID
+		return f.accountsUnknown
 	case len(r.Objects) > 0 && r.Objects[0].ID.Kind == handler.KindUnit:
 		return f.mayAffectUnits()
 	default:

@@ -153,6 +153,11 @@ func TestPrune_validatesASharedFile(t *testing.T) {
 	w.converge(t, pruned("one", `{type: line, params: {path: /etc/sudoers, line: Alias A, validate: sh check %s}}`))
 	contract.Files("etc/sudoers", "root\nAlias A\nUse A\n")(t, w.Env.Root)
 
+	h, _ := w.stored(t, "one")
+	if drift.Ensure(t.Context(), h.Target("one", w.resolve(pruned("one"), "")), drift.Options{DryRun: true}).Err == nil {
+		t.Error("the dry run has passed")
+	}
+
 	if w.applyAll(t, pruned("one"))[0] == nil {
 		t.Error("it has pruned")
 	}

@@ -363,3 +363,11 @@ func TestDecide_accountsForUndoAndPruning(t *testing.T) {
 		}
 	}
 }
+
+func TestDecide_pruningAcceptsThatADirectoryIsGone(t *testing.T) {
+	removal := &host.UndoRecord{File: &host.FileState{Path: []byte("/gone/a")}, After: &host.Fingerprint{Absent: true}}
+
+	if got, err := Decide(Prune, host.NewDraft(&newFixture(t).Tree.View), Change{Record: removal}); got.Verb != Keep {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
