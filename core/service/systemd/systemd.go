@@ -69,6 +69,7 @@ func classify(err error) error {
 	texts := []string{
 		"not been booted with systemd",
 		"Failed to connect to bus",
+		"Failed to connect to system scope bus", // as in systemd 257
 		"Transport endpoint is not connected",
 		"Running in chroot",
 	}
