@@ -29,6 +29,9 @@ import (
 //
 // KEEL_SEED=N resumes at seed N. The steps avoid what docs/reference/compose-differences.md lists.
 func TestSoakCompose(t *testing.T) {
+	t.Parallel()
+	ownRapidFlags(t)
+
 	first, err := strconv.Atoi(cmp.Or(os.Getenv("KEEL_SEED"), "1"))
 	if err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -19,6 +20,9 @@ import (
 // TestSoakData gives the histories of package datahistory to PostgreSQL on three hosts: one, or 10 with KEEL_SOAK.
 // KEEL_SEED=N resumes at seed N.
 func TestSoakData(t *testing.T) {
+	t.Parallel()
+	ownRapidFlags(t)
+
 	first, err := strconv.Atoi(cmp.Or(os.Getenv("KEEL_SEED"), "1"))
 	if err != nil {
 		t.Fatal(err)
@@ -47,6 +51,14 @@ func TestSoakData(t *testing.T) {
 
 		t.Logf("seed %d has passed", seed)
 	}
+}
+
+var rapidFlags sync.Mutex
+
+// ownRapidFlags waits until no other test uses rapid, whose seed is a flag of the process.
+func ownRapidFlags(t *testing.T) {
+	rapidFlags.Lock()
+	t.Cleanup(rapidFlags.Unlock)
 }
 
 // bootForData returns a cluster whose nodes have disks that are quickly filled, and short timeouts.
