@@ -163,7 +163,9 @@ func quote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\'
 
 // withSudo returns a script in which an ordinary user runs another one with sudo.
 func withSudo(script string) string {
-	const addUser = "id reader >/dev/null 2>&1 || { useradd reader; printf 'Defaults !fqdn\nreader ALL=NOPASSWD: ALL\n' >/etc/sudoers.d/reader; }; "
+	// A reader pastes the script into a shell. Here it is an argument, which sudo would log with its secrets.
+	const rules = "Defaults !fqdn, !log_allowed\nreader ALL=NOPASSWD: ALL\n"
+	const addUser = "id reader >/dev/null 2>&1 || { useradd reader; printf '" + rules + "' >/etc/sudoers.d/reader; }; "
 
 	return addUser + "runuser -u reader -- sudo sh -ec " + quote(script)
 }
