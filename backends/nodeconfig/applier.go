@@ -241,6 +241,8 @@ func (h *Applier) resource(
 	earlierAccounts := s.accounts
 	s.accounts = append(s.accounts, accountsOf(described)...)
 
+	lastingObstacle := func(find func() error) error { return h.forecast.lastingObstacle(described, r.Params, find) }
+
 	target := func(triggered bool) drift.Planner {
 		spec := handler.Spec{
 			ID:             s.id,
@@ -279,6 +281,10 @@ func (h *Applier) resource(
 		}
 
 		t := h.Handlers.Target(spec)
+		if h.cli && h.env.ReadOnly {
+			t = foreseen{t, h.forecast, lastingObstacle}
+		}
+
 		if c.sensitive {
 			return sensitive{t, redactor{values: c.Hidden}}
 		}
@@ -291,7 +297,7 @@ func (h *Applier) resource(
 		target:          target,
 		watches:         described.Watches,
 		isNamed:         !hasDefaultName(r.Name, r.Type),
-		lastingObstacle: func(find func() error) error { return h.forecast.lastingObstacle(described, find) },
+		lastingObstacle: lastingObstacle,
 		plain:           handler.IsPlain(resourceHandler),
 	}
 }

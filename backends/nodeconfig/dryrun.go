@@ -20,6 +20,36 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+// A foreseen target is a resource in a dry run. An obstacle that an earlier document may remove does not block it.
+type foreseen struct {
+	drift.Planner
+
+	forecast        *forecast
+	lastingObstacle func(find func() error) error
+}
+
+func (t foreseen) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	declared, observed, err = t.Planner.Observe(ctx)
+
+	obstacle := func() error { return cmp.Or(err, drift.Compare(declared, observed).Refusal()) }
+	if t.forecast.isEmpty() || t.lastingObstacle(obstacle) != nil {
+		return declared, observed, err
+	}
+
+	if err != nil {
+		declared = drift.State{{Path: drift.Path{"state"}, Value: "applied"}}
+		observed = drift.State{{Path: drift.Path{"state"}, Value: drift.UnknownFrom(err)}}
+	}
+
+	for i, field := range observed {
+		observed[i] = provisional(field)
+	}
+
+	return declared, observed, nil
+}
+
+func (t foreseen) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, t.Planner) }
+
 // try returns a refusal that a resource would meet only during its change, or after the steps so far.
 func (f *forecast) try(ctx context.Context, h handler.Handler, c handler.Call, r handler.Resource) error {
 	f.addAccounts(r)

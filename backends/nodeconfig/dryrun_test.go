@@ -24,16 +24,27 @@ type dryRun struct {
 }
 
 func (d dryRun) check(t *testing.T) {
-	if err := d.run(t, true); (err == nil) != (d.wantErr == "") || !strings.Contains(fmt.Sprint(err), d.wantErr) {
-		t.Errorf("got %v, want %q", err, d.wantErr)
+	together := pruned("one", d.resources...)
+	layouts := map[string][]string{"one document": {together}}
+
+	for i, r := range d.resources {
+		name := fmt.Sprint("part-", i)
+		layouts["lists"] = append(layouts["lists"], nodeConfig(name, "resources: ["+r+"]"))
+		layouts["short forms"] = append(layouts["short forms"], nodeConfig(name, r[1:len(r)-1]))
 	}
 
-	if err := d.run(t, false); err != nil && d.wantErr == "" {
+	for layout, docs := range layouts {
+		if err := dryRunOf(t, true, docs...); (err == nil) != (d.wantErr == "") || !strings.Contains(fmt.Sprint(err), d.wantErr) {
+			t.Errorf("%s: got %v, want %q", layout, err, d.wantErr)
+		}
+	}
+
+	if err := dryRunOf(t, false, together); err != nil && d.wantErr == "" {
 		t.Errorf("an agent refuses it: %v", err)
 	}
 }
 
-func (d dryRun) run(t *testing.T, cli bool) error {
+func dryRunOf(t *testing.T, cli bool, docs ...string) (err error) {
 	w := newUsedHost(t)
 	contract.Files(
 		"etc/group", "adm:x:4:\n",
@@ -50,9 +61,12 @@ func (d dryRun) run(t *testing.T, cli bool) error {
 	h := w.open(t)
 	h.cli = cli
 
-	target := h.Target("one", w.resolve(pruned("one", d.resources...), ""))
+	for _, doc := range docs {
+		c := w.resolve(doc, "")
+		err = errors.Join(err, drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err)
+	}
 
-	return drift.Ensure(t.Context(), target, drift.Options{DryRun: true}).Err
+	return err
 }
 
 // twoPackages is a handler whose package "library" can only go after "program". It can never change "held".
@@ -97,6 +111,9 @@ func resourceOf(kind, params string) string { return "{type: " + kind + ", param
 func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 	var (
 		line    = resourceOf("line", "path: /etc/new, line: a")
+		anyFile = resourceOf("file", "path: /etc/other, content: x")
+		bob     = resourceOf("user", "name: bob")
+		bobs    = resourceOf("file", "path: /etc/b, content: x, owner: bob")
 		member  = resourceOf("user", "name: ann, groups: web")
 		fish    = resourceOf("user", "name: ann, shell: /etc/fish")
 		keys    = resourceOf("user", "name: ann, authorizedKeys: ''")
@@ -107,25 +124,29 @@ func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 	)
 
 	for _, tt := range []dryRun{
-		{"a missing file", []string{publicFile, line}, "/etc/new"},
+		{"a missing file", []string{anyFile, line}, "/etc/new"},
 		{"a new file", []string{resourceOf("line", "path: /etc/new, line: first, create: 'true'"), line}, ""},
 		{"a file from a script", []string{anyScript, line}, ""},
-		{"a missing group", []string{publicFile, resourceOf("user", "name: bob"), member}, "web"},
+		{"a missing group", []string{anyFile, bob, member}, "web"},
 		{"a new group", []string{resourceOf("group", "name: web"), member}, ""},
 		{"a new GID", []string{resourceOf("group", "name: web, gid: '77'"), resourceOf("user", "name: ann, group: '77'")}, ""},
 		{"a group from a script", []string{anyScript, member}, ""},
-		{"a missing shell", []string{publicFile, fish}, "install the shell"},
+		{"a missing shell", []string{anyFile, fish}, "install the shell"},
 		{"a new shell", []string{resourceOf("file", "path: /etc/fish, content: x"), fish}, ""},
-		{"keys that sshd ignores", []string{publicFile, keys}, "sshd does not read"},
+		{"keys that sshd ignores", []string{anyFile, keys}, "sshd does not read"},
 		{"a new sshd_config", []string{resourceOf("file", "path: /etc/ssh/sshd_config, content: ''"), keys}, ""},
-		{"a missing unit", []string{publicFile, unit}, "new.service"},
+		{"a missing unit", []string{anyFile, unit}, "no supported init system"},
+		{"a missing unit after a user", []string{bob, unit}, "no supported init system"},
+		{"a missing owner", []string{resourceOf("user", "name: rob"), bobs}, "is no user"},
+		{"a new owner", []string{bob, bobs}, ""},
+		{"an owner from a script", []string{anyScript, bobs}, ""},
 		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, ""},
 		{"a needed package", []string{library}, "program needs it"},
 		{"both packages", []string{resourceOf("removal", "name: program"), library}, ""},
 		{"a package after a script", []string{anyScript, library}, ""},
 		{"another obstacle", []string{held}, "it is held"},
-		{"another obstacle after any step", []string{publicFile, held}, ""},
-		{"invalid content", []string{publicFile, checked}, "failed validation"},
+		{"another obstacle after any step", []string{anyFile, held}, ""},
+		{"invalid content", []string{anyFile, checked}, "failed validation"},
 		{"content that needs a new file", []string{resourceOf("file", "path: /etc/pattern, content: x"), checked}, ""},
 		{"content after a script", []string{anyScript, checked}, ""},
 	} {

@@ -30,6 +30,8 @@ type forecast struct {
 	packagesUnknown bool
 }
 
+func (f *forecast) isEmpty() bool { return !f.isOpen && len(f.written) == 0 }
+
 // filesOf returns the files of a resource, or nil unless it manages nothing else.
 func filesOf(r handler.Resource) (files []string) {
 	for _, o := range r.Objects {
@@ -74,8 +76,9 @@ func (f *forecast) add(r handler.Resource) {
 }
 
 // lastingObstacle returns what find reports about a resource, unless the steps so far could remove that obstacle.
-func (f *forecast) lastingObstacle(r handler.Resource, find func() error) error {
-	if f.mayAffect(r) {
+func (f *forecast) lastingObstacle(r handler.Resource, params map[string]string, find func() error) error {
+	lacksOwner := filesOf(r) != nil && !f.accountsUnknown && !f.providesAccounts(params, nil)
+	if f.mayAffect(r) && !lacksOwner {
 		return nil
 	}
 
@@ -136,5 +139,7 @@ func (f *forecast) mayAffectFile(file string) bool {
 
 // mayAffectUnits reports whether the steps so far could add, unmask or start a unit.
 func (f *forecast) mayAffectUnits() bool {
-	return f.isOpen || slices.ContainsFunc(f.written, func(file string) bool { return restart.IsUnitFile(f.files, file) })
+	isBeyondAccounts := f.isOpen && f.accountsUnknown
+
+	return isBeyondAccounts || slices.ContainsFunc(f.written, func(file string) bool { return restart.IsUnitFile(f.files, file) })
 }
