@@ -6,7 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -58,9 +60,15 @@ func runGuest(t testing.TB, part, dir, script string, options ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 
+	// The guest must not outlive a killed test. Its signal follows the end of the thread that has started it.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+
 	run := func(argv ...string) {
 		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 		cmd.Dir = work
+		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%s: %v\n%s", argv[0], err, out)
 		}
