@@ -72,6 +72,7 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 		}
 
 		p.warnOfReplacedVolumes()
+		p.warnOfMovedVolumes()
 	}
 
 	p.warnOfDroppedBackups()
@@ -216,6 +217,22 @@ func (p *Plan) warnOfReplacedVolumes() {
 				if before.MountPath == after.MountPath && !before.ReadOnly && describe(before) != describe(after) {
 					p.Warnings = append(p.Warnings, fmt.Sprintf("%s gets %s at %s: its data is not copied, and stays in %s",
 						o.ID(), describe(after), after.MountPath, describe(before)))
+				}
+			}
+		}
+	}
+}
+
+// warnOfMovedVolumes is for a mistyped mount path. A database would start empty, and be healthy.
+func (p *Plan) warnOfMovedVolumes() {
+	for _, o := range p.Store {
+		old, _ := p.existing.Find(o)
+
+		for _, before := range volumesOf(old) {
+			for _, after := range volumesOf(o) {
+				if describe(before) == describe(after) && !before.ReadOnly && !slices.Contains(o.Spec.MountPaths(), before.MountPath) {
+					p.Warnings = append(p.Warnings, fmt.Sprintf("%s gets %s at %s, and no longer finds its data at %s",
+						o.ID(), describe(after), after.MountPath, before.MountPath))
 				}
 			}
 		}

@@ -91,6 +91,8 @@ func TestNewPlan(t *testing.T) {
 		{"a stopped one", Objects{jail("debug", data)}, data, false, "only if they can share it"},
 		{"a declared one", running(jail("cron", data)), data, false, nothing},
 		{"another volume", Objects{jail("db", data)}, bind("/a"), false, "stays in volume data"},
+		{"another mount path", Objects{jail("db", data)}, "volumes: [{name: data, mountPath: /x}]", false, "no longer finds its data"},
+		{"the same mount path", Objects{jail("db", data)}, data, false, "warn []"},
 		{"another service's name", Objects{labelled(jail("db", ""), apijail.ComponentLabel, "debug")}, "", false, "belongs to the service"},
 		{"a name is taken", Objects{foreign(jail("db", ""))}, "", true, "does not belong to application shop"},
 		{"an unreadable record", Reported([]jailapi.JailStatus{{Name: "shop-old"}}, nil), "", true, "is unreadable"},
