@@ -64,7 +64,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		Tree:     tree,
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
-		forecast: &forecast{files: &tree.View, owners: host.NewDraft(&tree.View)},
+		forecast: &forecast{files: &tree.View, owners: host.NewDraft(&tree.View), ids: map[handler.Claim]handler.Claim{}},
 	}
 
 	h.Verifier.Sensitive = h.Claims.SensitiveUnit
@@ -295,6 +295,7 @@ func (h *Applier) resource(
 	return &resource{
 		name:            r.Name,
 		target:          target,
+		objects:         described.Objects,
 		watches:         described.Watches,
 		isNamed:         !hasDefaultName(r.Name, r.Type),
 		lastingObstacle: lastingObstacle,

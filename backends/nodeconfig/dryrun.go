@@ -54,6 +54,10 @@ func (t foreseen) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(
 func (f *forecast) try(ctx context.Context, h handler.Handler, c handler.Call, r handler.Resource) error {
 	f.addAccounts(r)
 
+	if err := f.reserveID(r, cmp.Or(c.Params["uid"], c.Params["gid"])); err != nil {
+		return err
+	}
+
 	for _, account := range accountsOf(r) {
 		f.stageHome(account, c.Params["home"])
 	}
@@ -81,6 +85,24 @@ func (f *forecast) try(ctx context.Context, h handler.Handler, c handler.Call, r
 
 		f.stage(e, c.Params["owner"], r.Objects[0].Container)
 	}
+
+	return nil
+}
+
+// reserveID fails if an earlier step gives the declared UID or GID of an account to another.
+func (f *forecast) reserveID(r handler.Resource, number string) error {
+	if number == "" || accountsOf(r) == nil {
+		return nil
+	}
+
+	account := r.Objects[0].ID
+	id := handler.Claim{Kind: account.Kind, Name: number}
+
+	if holder, isTaken := f.ids[id]; isTaken && holder != account {
+		return fmt.Errorf("%s gets the number %s first: choose another for %s", holder, number, account)
+	}
+
+	f.ids[id] = account
 
 	return nil
 }
@@ -182,7 +204,7 @@ func accountsOf(r handler.Resource) (created []handler.Claim) {
 	return created
 }
 
-// providesAccounts reports whether the owner and the group of a resource exist, or will by then. earlier are the
+// providesAccounts reports whether the owner and the groups of a resource exist, or will by then. earlier are the
 // accounts of the resources above it.
 func (f *forecast) providesAccounts(params map[string]string, earlier []handler.Claim) bool {
 	provides := func(source accounts.Source, name string) bool {
@@ -190,6 +212,12 @@ func (f *forecast) providesAccounts(params map[string]string, earlier []handler.
 		claim := handler.Claim{Kind: handler.Kind(source.String()), Name: name}
 
 		return err == nil || slices.Contains(earlier, claim) || slices.Contains(f.accounts, claim)
+	}
+
+	for _, group := range handler.List(params["groups"]) {
+		if !provides(accounts.Groups(), group) {
+			return false
+		}
 	}
 
 	return provides(accounts.Users(), params["owner"]) && provides(accounts.Groups(), params["group"])

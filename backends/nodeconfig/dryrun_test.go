@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/plugins/service"
@@ -44,20 +45,35 @@ func (d dryRun) check(t *testing.T) {
 	}
 }
 
-func dryRunOf(t *testing.T, cli bool, docs ...string) (err error) {
+func newReadOnlyHost(t *testing.T) recipeHost {
 	w := newUsedHost(t)
 	contract.Files(
 		"etc/group", "adm:x:4:\n",
 		"etc/passwd", "root:x:0:0::/root:/bin/sh\n",
 		"etc/ssh/sshd_config", "AuthorizedKeysFile /etc/keys\n",
 		"home/.keep", "",
+		"lib/systemd/systemd", "",
 	)(t, w.Env.Root)
 
 	for _, h := range []handler.Handler{user.Handler{}, user.Group{}, service.Handler{}, twoPackages{}} {
 		w.Env.Handlers.Register(h.Name(), h)
 	}
 
+	run := w.Env.Run
 	w.Env.ReadOnly = true
+	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if slices.Contains(c.Argv, "list-unit-files") {
+			return []byte("basic.target static -\n"), nil
+		}
+
+		return run.Run(ctx, c)
+	})
+
+	return w
+}
+
+func dryRunOf(t *testing.T, cli bool, docs ...string) (err error) {
+	w := newReadOnlyHost(t)
 	h := w.open(t)
 	h.cli = cli
 
@@ -135,12 +151,15 @@ func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 		{"a new shell", []string{resourceOf("file", "path: /etc/fish, content: x"), fish}, ""},
 		{"keys that sshd ignores", []string{anyFile, keys}, "sshd does not read"},
 		{"a new sshd_config", []string{resourceOf("file", "path: /etc/ssh/sshd_config, content: ''"), keys}, ""},
-		{"a missing unit", []string{anyFile, unit}, "no supported init system"},
-		{"a missing unit after a user", []string{bob, unit}, "no supported init system"},
+		{"a missing unit", []string{anyFile, unit}, "no such unit"},
+		{"a missing unit after a user", []string{bob, unit}, "no such unit"},
 		{"a missing owner", []string{resourceOf("user", "name: rob"), bobs}, "is no user"},
 		{"a new owner", []string{bob, bobs}, ""},
 		{"an owner from a script", []string{anyScript, bobs}, ""},
 		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, ""},
+		{"another new unit", []string{resourceOf("file", "path: /etc/systemd/system/b.service, content: x"), unit}, "no such unit"},
+		{"one UID twice", []string{resourceOf("user", "name: a, uid: '77'"), resourceOf("user", "name: b, uid: '77'")}, "77 first"},
+		{"the same UID and GID", []string{resourceOf("group", "name: a, gid: '77'"), resourceOf("user", "name: b, uid: '77'")}, ""},
 		{"a needed package", []string{library}, "program needs it"},
 		{"both packages", []string{resourceOf("removal", "name: program"), library}, ""},
 		{"a package after a script", []string{anyScript, library}, ""},
@@ -172,5 +191,23 @@ func TestDryRun_knowsTheOwnersOfNewDirectories(t *testing.T) {
 		{"in her home", []string{resourceOf("user", "name: ann, home: /shop"), roots, inside}, "is root's"},
 	} {
 		t.Run(tt.name, tt.check)
+	}
+}
+
+func TestDiff_suggestsNothingThatAnEarlierStepDoes(t *testing.T) {
+	for later, wantRemedy := range map[string]bool{
+		resourceOf("user", "name: ann, groups: 'adm,web'"):      false,
+		resourceOf("user", "name: ann, groups: 'web,wob'"):      true,
+		resourceOf("service", "unit: new@a, enabled: 'true'"):   false,
+		resourceOf("service", "unit: another, enabled: 'true'"): true,
+	} {
+		doc := pruned("one", resourceOf("group", "name: web"), resourceOf("file", "path: /etc/systemd/system/new@.service, content: x"), later)
+
+		w := newReadOnlyHost(t)
+		findings := fmt.Sprintf("%+v", drift.Check(t.Context(), w.open(t).Target("one", w.resolve(doc, ""))).Before)
+
+		if strings.Contains(findings, " first") != wantRemedy {
+			t.Errorf("%s: got %s", later, findings)
+		}
 	}
 }

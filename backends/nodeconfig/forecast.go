@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // A forecast collects what the steps of a dry run would have changed so far. It tells an obstacle that one of them
@@ -24,6 +25,8 @@ type forecast struct {
 	owners   *host.Draft
 	accounts []handler.Claim
 	removed  []handler.ObjectState
+	// ids has those accounts by their kind and declared number.
+	ids map[handler.Claim]handler.Claim
 	// These are set after a step that may have changed owners, accounts, or what packages need, in a way that is not known.
 	ownersUnknown   bool
 	accountsUnknown bool
@@ -98,7 +101,7 @@ func (f *forecast) mayAffect(r handler.Resource) bool {
 	case accountsOf(r) != nil:
 		return f.accountsUnknown
 	case len(r.Objects) > 0 && r.Objects[0].ID.Kind == handler.KindUnit:
-		return f.mayAffectUnits()
+		return slices.ContainsFunc(r.Objects, f.mayAffectUnit)
 	default:
 		return true
 	}
@@ -142,4 +145,20 @@ func (f *forecast) mayAffectUnits() bool {
 	isBeyondAccounts := f.isOpen && f.accountsUnknown
 
 	return isBeyondAccounts || slices.ContainsFunc(f.written, func(file string) bool { return restart.IsUnitFile(f.files, file) })
+}
+
+// mayAffectUnit is mayAffectUnits for one unit, which the file of another service does not concern.
+func (f *forecast) mayAffectUnit(unit handler.Object) bool {
+	return f.accountsUnknown || slices.ContainsFunc(f.written, func(file string) bool {
+		return isFileOfUnit(file, unit.ID.Name) || (restart.IsUnitFile(f.files, file) && path.Ext(file) != ".service")
+	})
+}
+
+// isFileOfUnit reports whether a file has the name of a unit, of its template, or of its rc script.
+func isFileOfUnit(file, unit string) bool {
+	if prefix, _, isInstance := strings.Cut(unit, "@"); isInstance && path.Base(file) == prefix+"@"+path.Ext(unit) {
+		return true
+	}
+
+	return systemd.FullName(path.Base(file)) == unit
 }

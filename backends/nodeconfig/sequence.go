@@ -47,6 +47,7 @@ type resource struct {
 	target  func(triggered bool) drift.Planner
 	watches []string
 	isNamed bool
+	objects []handler.Object
 	// lastingObstacle is for a dry run. See forecast.lastingObstacle.
 	lastingObstacle func(find func() error) error
 	// A barrier is where the services restart.
@@ -82,6 +83,8 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 		return nil, nil, err
 	}
 
+	var changing []handler.Object
+
 	drifted := false
 	for _, r := range s.resources {
 		drifted = drifted || r.barrier // a restart may be pending
@@ -102,6 +105,10 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 		declared = append(declared, handler.Below(r.name, want)...)
 
 		for _, f := range handler.Below(r.name, got) {
+			if u, ok := f.Value.(drift.Unknown); ok && u.Kind == drift.Absent && r.getsUnitsFrom(changing) {
+				f.Value = nil // its remedy is that earlier step
+			}
+
 			if drifted {
 				f = provisional(f)
 			}
@@ -111,11 +118,27 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 
 		if !drift.Compare(want, got).InSync() {
 			drifted = true
+			changing = append(changing, r.objects...)
 			pending = append(pending, s.followers(r)...)
 		}
 	}
 
 	return declared, observed, nil
+}
+
+// getsUnitsFrom reports whether r manages only units, for each of which some objects have a package or its file.
+func (r *resource) getsUnitsFrom(objects []handler.Object) bool {
+	for _, unit := range r.objects {
+		bringsIt := func(o handler.Object) bool {
+			return !o.Absent && (o.ID.Kind == handler.KindPackage || isFileOfUnit(o.ID.Location(), unit.ID.Name))
+		}
+
+		if unit.ID.Kind != handler.KindUnit || !slices.ContainsFunc(objects, bringsIt) {
+			return false
+		}
+	}
+
+	return len(r.objects) > 0
 }
 
 // pending returns the resources that must run because of a change. A name that no longer watches anything

@@ -77,7 +77,7 @@ type Spec struct {
 	DryRun         func(context.Context) error // for drift.Step.DryRun; may be nil
 	Tracker        Tracker                     // nil: nothing is kept for pruning
 
-	// HasAccounts, if set, reports whether earlier steps create what the parameters owner and group lack.
+	// HasAccounts, if set, reports whether earlier steps create what the parameters owner, group and groups lack.
 	HasAccounts func() bool
 }
 
@@ -158,11 +158,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, err
 }
 
-// awaitsAccount reports whether an obstacle is only an account that will exist in time. Errors begin with their parameter.
+// awaitsAccount reports whether an obstacle is only an account that will exist in time.
 func (t *target) awaitsAccount(obstacle string) bool {
 	param, _, _ := strings.Cut(obstacle, ": ")
+	isOfAccount := param == "owner" || param == "group" || strings.Contains(param, " is no group in ")
 
-	return (param == "owner" || param == "group") && t.spec.HasAccounts != nil && t.spec.HasAccounts()
+	return isOfAccount && t.spec.HasAccounts != nil && t.spec.HasAccounts()
 }
 
 // Texts returns the preview of a file. It withholds everything if the parameters are sensitive.

@@ -130,7 +130,7 @@ func (Group) Observe(ctx context.Context, req handler.Request) (declared, observ
 		if name != nil {
 			note = "the GID of an existing group is not changed, because files would keep the old one: declare the current GID"
 		} else if owner := groups.Name(*g.gid); !accounts.IsNumber(owner) {
-			note = "it belongs to group " + owner + ": choose another"
+			note = "that GID belongs to group " + owner + ": choose another"
 		}
 
 		o.field("gid", strconv.Itoa(*g.gid), gid, note)

@@ -46,7 +46,7 @@ func TestHost(t *testing.T) {
 			before: "cp /etc/shadow /shadow; runuser -u deploy -- sh -c 'rm ~deploy/.ssh; mkdir ~deploy/.ssh; ln -s /etc/shadow ~deploy/.ssh/authorized_keys'",
 			shell:  "cmp /etc/shadow /shadow && stat -c %U /etc/shadow", want: "root"},
 		{name: "keys of root", params: with("root", "authorizedKeys", a), changed: true, shell: "stat -c '%a %U' /root/.ssh/authorized_keys", want: "600 root"},
-		{name: "a uid that is taken", params: with("eve", "uid", "1200"), wantErr: "it belongs to user deploy", shell: "getent passwd eve; true", want: ""},
+		{name: "a uid that is taken", params: with("eve", "uid", "1200"), wantErr: "that UID belongs to user deploy", shell: "getent passwd eve; true", want: ""},
 		{name: "a home that cannot be made", before: "touch /blocked", params: with("eve", "home", "/blocked/eve"), wantErr: "cannot create directory", shell: "getent passwd eve; true", want: ""},
 		{name: "no home", params: with("daemon2", "home", "/nonexistent", "shell", "/usr/sbin/nologin"), changed: true, shell: "ls -d /nonexistent 2>&1 | grep -c cannot", want: "1"},
 		{name: "a killed useradd", before: "useradd -M -c '" + homeless + "' half; sed -i /^half/d /etc/shadow", params: with("half"), changed: true,

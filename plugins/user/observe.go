@@ -176,7 +176,7 @@ func (o *observation) uid(want desired, users accounts.List) {
 		is = o.entry[uidField]
 		note = "the UID of an existing user is not changed, because files would keep the old one: declare the current UID, or remove the user first"
 	} else if owner := users.Name(*want.uid); owner != strconv.Itoa(*want.uid) && owner != want.name {
-		note = fmt.Sprintf("it belongs to user %s: choose another", owner)
+		note = fmt.Sprintf("that UID belongs to user %s: choose another", owner)
 	}
 
 	o.field("uid", strconv.Itoa(*want.uid), is, note)

@@ -221,7 +221,7 @@ func TestEnsure_refuses(t *testing.T) {
 		params map[string]string
 		want   string
 	}{
-		{"a uid that is taken", with("eve", "uid", "1000"), "uid: it belongs to user bob"},
+		{"a uid that is taken", with("eve", "uid", "1000"), "uid: that UID belongs to user bob"},
 		{"another uid", with("bob", "uid", "1001"), "uid: the UID of an existing user is not changed, because files would keep the old one: declare the current UID"},
 		{"another home", with("bob", "home", "/srv/bob"), "home: the home of an existing user is not moved"},
 		{"an unknown group", with("eve", "groups", "wheel"), "groups: wheel is no group in /etc/group"},
