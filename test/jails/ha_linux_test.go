@@ -24,6 +24,8 @@ func (c controlPlanes) prepare(operator, member host, index int, state string) {
 		member.write("/etc/keel/"+file, operator.sh("cat "+c[index]+"/"+file))
 	}
 
+	// Other tests keep the disk busy, and a slow sync costs etcd its leader.
+	member.write("/etc/systemd/system/etcd.service.d/test.conf", "[Service]\nEnvironment=ETCD_UNSAFE_NO_FSYNC=true")
 	member.install(parts.Path("etcd"))
 	member.sh(c.variables(index) + "STATE=" + state + "\n" + member.commands(haGuide, "Start etcd") +
 		member.commands(haGuide, "Configure the control planes"))

@@ -5,7 +5,6 @@ import (
 
 	"github.com/tlspu/keel/test/doctest"
 	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
 )
 
 func TestUserNamespaces(t *testing.T) {
@@ -50,22 +49,4 @@ func TestUserNamespaces(t *testing.T) {
 
 	node.sh("cd shop; keel compose down")
 	node.prints(machine.JailLeaks, "^$")
-}
-
-// The guest has Debian's kernel, whose drivers are modules, and cgroup v2.
-func TestUserNamespaces_onDebiansKernel(t *testing.T) {
-	t.Parallel()
-
-	parts.Need(t, "root", "guest-root")
-	machine.RunGuest(t, parts.Keel(t), `
-keel jail-agent --log-level warn --user-namespaces --min-ready 5m &
-until test -S /run/keel/jail-agent.sock; do sleep 1; done
-tar -ch /bin/busybox | keel image import base/busybox -
-echo "{apiVersion: keel/v1, kind: Jail, metadata: {name: job}, spec: {image: base/busybox, restartPolicy: Never,
-  volumes: [{name: data, mountPath: /data}],
-  command: [/bin/busybox, sh, -ec, 'touch /bin/busybox; cat /proc/self/uid_map >/data/map']}}" | keel apply -f - --wait
-cd /var/db/keel/data/volumes+data/fs
-grep 2013265920 map
-test "$(stat -c %u map)" = 0
-`)
 }

@@ -176,8 +176,9 @@ func testImages(node, peer host) {
 	node.prints("keel image pull "+image+"; keel image pull "+image+"; keel image rm "+image, `(?m)^changed .*\nunchanged .*\ndeleted`)
 }
 
-// The booted hosts share this machine's cgroup version. The guest always has v2.
-func TestGuest_cgroupV2(t *testing.T) {
+// The booted hosts share this machine's cgroup version. The guest always has v2, and Debian's kernel, whose drivers
+// are modules.
+func TestGuest_limitsAndUserNamespaces(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "root", "guest-root")
 	machine.RunGuest(t, parts.Keel(t), `
@@ -200,5 +201,12 @@ keel apply -f bomb.yaml
 until grep "can't fork" /var/db/keel/run/keel-bomb/output && grep 'nr_throttled [1-9]' /sys/fs/cgroup/keel-jails/keel-bomb/cpu.stat; do sleep 1; done
 keel delete jail/bomb jail/hog jail/limits --wait
 test ! -e /sys/fs/cgroup/keel-jails
+
+echo "{apiVersion: keel/v1, kind: Jail, metadata: {name: job}, spec: {image: base/busybox, restartPolicy: Never,
+  hostUsers: false, volumes: [{name: data, mountPath: /data}],
+  command: [/bin/busybox, sh, -ec, 'touch /bin/busybox; cat /proc/self/uid_map >/data/map']}}" | keel apply -f - --wait
+cd /var/db/keel/data/volumes+data/fs
+grep 2013265920 map
+test "$(stat -c %u map)" = 0
 `)
 }
