@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -15,14 +16,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/await"
 )
 
-// stepTimeout is how long an emulated machine may take for one step, such as a reboot.
-const stepTimeout = 6 * time.Minute
-
-// pollInterval leaves an emulated machine time to work: each question takes it a second or two.
-const pollInterval = 3 * time.Second
+// scriptTimeout ends a script that hangs. The longest is the contract of drivers on an emulated machine.
+const scriptTimeout = time.Hour
 
 // A host is a FreeBSD machine on which root can log in with SSH.
 type host struct {
@@ -105,7 +103,7 @@ func guide(t *testing.T, section string) string {
 
 // try runs a script, which ends at the first failure, and returns its output.
 func (h host) try(script string, input io.Reader) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 10*stepTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), scriptTimeout)
 	defer cancel()
 
 	quoted := "'" + strings.ReplaceAll(script, "'", `'\''`) + "'"
@@ -159,16 +157,13 @@ func (h host) fails(script, want string) {
 func (h host) eventually(script string) {
 	h.Helper()
 
-	var out string
-	err := wait.Poll{Interval: pollInterval, Timeout: stepTimeout}.Until(context.WithoutCancel(h.Context()), func() (done bool, _ error) {
-		var failed error
-		out, failed = h.try(script, nil)
+	await.Success(h, func() error {
+		if out, err := h.try(script, nil); err != nil {
+			return fmt.Errorf("%s\n%w\n%s", script, err, out)
+		}
 
-		return failed == nil, nil
+		return nil
 	})
-	if err != nil {
-		h.Fatalf("%s\nnever succeeded: %s", script, out)
-	}
 }
 
 // afterwards runs a script at the end of the test.
