@@ -29,7 +29,7 @@ func sandboxCases() []sandboxCase {
 			linuxOnly: true,
 		},
 		{
-			field: "securityContext.capabilities",
+			field: "securityContext.capabilities.add",
 			sandbox: driver.Sandbox{
 				Capabilities: apijail.Capabilities{Add: []string{"NET_ADMIN"}, Drop: []string{"ALL"}},
 			},

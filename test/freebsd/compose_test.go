@@ -101,8 +101,8 @@ func TestCompose(t *testing.T) {
 
 	s.leavingAlone("", func() {
 		for key, want := range map[string]string{
-			"cap_drop: [ALL]":            "capabilities",
-			"read_only: true":            "readOnly",
+			"cap_drop: [ALL]":            "cap_drop is not supported",
+			"read_only: true":            "read_only is not supported",
 			`ports: ["127.0.0.1:81:80"]`: "only works on Linux",
 			"user: missing":              "missing",
 			"annotations: [org.freebsd.jail.devfs_ruleset=4711]": "ruleset 4711",

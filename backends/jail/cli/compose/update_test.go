@@ -87,6 +87,11 @@ func TestInComposeTerms(t *testing.T) {
 	if got != "security_opt: no-new-privileges and pid, but not spec.other" {
 		t.Errorf("got %s", got)
 	}
+
+	got = InComposeTerms("spec.securityContext.capabilities.add or spec.securityContext.capabilities.drop")
+	if got != "cap_add or cap_drop" {
+		t.Errorf("got %s", got)
+	}
 }
 
 func TestConvert_leavesOutWhatAJailHasItself(t *testing.T) {

@@ -18,8 +18,10 @@ func checkSandbox(s driver.Sandbox) error {
 	switch {
 	case s.NoInit:
 		return driver.Unsupported("init", "remove it: a FreeBSD jail has no PID 1")
-	case len(s.Capabilities.Add)+len(s.Capabilities.Drop) > 0:
-		return driver.Unsupported("securityContext.capabilities", "remove it: FreeBSD has spec.parameters instead")
+	case len(s.Capabilities.Add) > 0:
+		return driver.Unsupported("securityContext.capabilities.add", "remove it: FreeBSD has spec.parameters instead")
+	case len(s.Capabilities.Drop) > 0:
+		return driver.Unsupported("securityContext.capabilities.drop", "remove it: FreeBSD has spec.parameters instead")
 	case s.NoNewPrivileges:
 		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
 	case s.UserNamespace:

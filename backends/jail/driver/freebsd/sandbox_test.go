@@ -19,7 +19,8 @@ func TestCheckSandbox_refusesAUserNamespace(t *testing.T) {
 func TestCheckSandbox_ignoresNoRestriction(t *testing.T) {
 	for want, sandbox := range map[string]driver.Sandbox{
 		"<nil>":                    {},
-		"capabilities":             {Capabilities: apijail.Capabilities{Drop: []string{"ALL"}}},
+		"capabilities.add":         {Capabilities: apijail.Capabilities{Add: []string{"NET_ADMIN"}}},
+		"capabilities.drop":        {Capabilities: apijail.Capabilities{Drop: []string{"ALL"}}},
 		"allowPrivilegeEscalation": {NoNewPrivileges: true},
 		"readOnlyRootFilesystem":   {ReadOnlyRoot: true},
 		"sysctls":                  {Sysctls: []apijail.Sysctl{{}}},
