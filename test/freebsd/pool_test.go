@@ -246,8 +246,8 @@ func TestPool_oldRootHoldsUpNoNewOne(t *testing.T) {
 	h.prints(recreate, "unchanged")
 
 	for _, holder := range []string{
-		"daemon -f -p inside.pid sh -c \"cd $root; exec sleep 600\"",
-		"zfs snapshot ${root#/}@sent; daemon -f sh -c \"zfs send ${root#/}@sent | sleep 600\"",
+		"zfs snapshot ${root#/}@nightly; daemon -f -p inside.pid sh -c \"cd $root; exec sleep 3600\"",
+		"zfs snapshot ${root#/}@sent; daemon -f sh -c \"zfs send ${root#/}@sent | sleep 3600\"",
 		replicate,
 	} {
 		h.run("root=$(jls -j keel-keeper path); " + holder + "; uuidgen >/zroot/keel/base/system/patch")
@@ -255,7 +255,9 @@ func TestPool_oldRootHoldsUpNoNewOne(t *testing.T) {
 		h.run(recreate + "; cmp /zroot/keel/base/system/patch $(jls -j keel-keeper path)/patch; keel diff -f keeper.yaml")
 	}
 
-	h.run("pkill -xf 'sleep 600'; keel delete jail keeper --wait; " + replicate + "; " + replicate + " stop")
+	h.prints("zfs list -r -t snapshot zroot/keel/jails", "@nightly")
+
+	h.run("pkill -xf 'sleep 3600'; keel delete jail keeper --wait; " + replicate + "; " + replicate + " stop")
 	h.eventually("! zfs list -r zroot/keel/jails | grep keeper")
 }
 

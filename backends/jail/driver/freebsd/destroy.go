@@ -110,8 +110,19 @@ func (d datasets) destroy(ctx context.Context, name string) error {
 	case err != nil:
 		return err
 	default:
-		return pool(d).change(ctx, "destroy", "-r", name)
+		return d.destroyWithSnapshots(ctx, name)
 	}
+}
+
+// destroyWithSnapshots unmounts first, because zfs destroy -r has already removed the snapshots when it finds that
+// the dataset is in use.
+func (d datasets) destroyWithSnapshots(ctx context.Context, name string) error {
+	err := pool(d).change(ctx, "unmount", name)
+	if unless(err, "not currently mounted", "legacy mountpoint") != nil {
+		return err
+	}
+
+	return pool(d).change(ctx, "destroy", "-r", name)
 }
 
 // Destroy waits for killed processes, which use the dataset for a moment.

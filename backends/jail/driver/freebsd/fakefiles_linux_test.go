@@ -77,6 +77,8 @@ func (h *fakeHost) zfs(args ...string) response {
 			return fails("cannot mount '%s': filesystem already mounted", last)
 		}
 		d.unmounted = false
+	case "unmount":
+		return h.zfsUnmount(last)
 	case "destroy":
 		if args[1] == "-r" {
 			maps.DeleteFunc(h.datasets, func(name string, _ *fakeDataset) bool {
@@ -185,6 +187,23 @@ func (h *fakeHost) zfsRename(from, to string) response {
 			d.origin = to
 		}
 	}
+
+	return response{}
+}
+
+func (h *fakeHost) zfsUnmount(name string) response {
+	d := h.datasets[name]
+
+	switch {
+	case d == nil:
+		return fails("cannot open '%s': dataset does not exist", name)
+	case d.unmounted:
+		return fails("cannot unmount '%s': not currently mounted", name)
+	case h.uses("/"+name) || d.properties["busy"] != "":
+		return fails("cannot unmount '/%s': pool or dataset is busy", name)
+	}
+
+	d.unmounted = true
 
 	return response{}
 }

@@ -343,6 +343,7 @@ func TestDestroy_sparesWhatIsTheOperators(t *testing.T) {
 		{webRoot, "create -p %/child", "contains the dataset", false},
 		{webRoot, "snapshot %@nightly; set userrefs=1 %@nightly", "is held", true},
 		{webRoot, "set busy=yes %", "still in use", true},
+		{webRoot, "snapshot %@nightly; set busy=yes %", "still in use", true},
 	} {
 		p := newUsedPool(t)
 		for args := range strings.SplitSeq(strings.ReplaceAll(tt.zfs, "%", tt.dataset), ";") {
@@ -362,6 +363,13 @@ func TestDestroy_sparesWhatIsTheOperators(t *testing.T) {
 	p := newUsedPool(t)
 	p.failAt("list")
 	p.refused(p.Datasets.Destroy(p.ctx, webVolume), "injected")
+}
+
+func TestDestroy_acceptsAnUnmountedDataset(t *testing.T) {
+	p := newUsedPool(t)
+	p.zfs("unmount", webVolume)
+
+	p.must(p.Datasets.Destroy(p.ctx, webVolume))
 }
 
 func TestPool_costIgnoresTheSnapshotsOfOthers(t *testing.T) {
