@@ -211,3 +211,19 @@ func TestDiff_suggestsNothingThatAnEarlierStepDoes(t *testing.T) {
 		}
 	}
 }
+
+func TestDryRun_pruningAFileCreatesNoGroup(t *testing.T) {
+	w := newReadOnlyHost(t)
+	openRecipeHost(t, w.Env.Root).converge(t, pruned("one", replacedFile))
+
+	h, _ := w.stored(t, "one")
+
+	for _, doc := range []string{pruned("one"), pruned("two", resourceOf("user", "name: ann, groups: web"))} {
+		c := w.resolve(doc, "")
+
+		err := drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err
+		if (err != nil) != (c.Name == "two") {
+			t.Errorf("%s: got %v", c.Name, err)
+		}
+	}
+}

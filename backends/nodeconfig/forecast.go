@@ -38,15 +38,19 @@ func (f *forecast) isEmpty() bool { return !f.isOpen && len(f.written) == 0 }
 // filesOf returns the files of a resource, or nil unless it manages nothing else.
 func filesOf(r handler.Resource) (files []string) {
 	for _, o := range r.Objects {
-		file := o.ID.Location()
-		if !path.IsAbs(file) || o.Script != nil || o.ID.Kind == handler.KindArchive || tools.IsAccountFile(file) {
+		if !isPlainFile(o.ID) || o.Script != nil {
 			return nil
 		}
 
-		files = append(files, file)
+		files = append(files, o.ID.Location())
 	}
 
 	return files
+}
+
+// isPlainFile reports whether an object is a file or a part of one, and stands for nothing more.
+func isPlainFile(id handler.Claim) bool {
+	return path.IsAbs(id.Location()) && id.Kind != handler.KindArchive && !tools.IsAccountFile(id.Location())
 }
 
 func (f *forecast) addAccounts(r handler.Resource) {

@@ -343,7 +343,7 @@ func (p pruner) validate(ctx context.Context, e inventory.Entry, effects []drift
 
 	h.forecast.written = append(h.forecast.written, e.Files...)
 	h.forecast.ownersUnknown = true
-	h.forecast.accountsUnknown = true
+	h.forecast.accountsUnknown = h.forecast.accountsUnknown || !isPlainFile(e.Claim) || e.IsScript()
 	h.forecast.packagesUnknown = true
 
 	return nil
