@@ -27,6 +27,7 @@ func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 	r.Enqueue("edited", known.UID, statusOf("m", known.Generation))
 	await.Until(t, "that both fail shows", func() bool { return c.Err() != nil && r.Err() != nil })
 	await.Until(t, "an outage of 20 s", func() bool { return time.Since(stopped) > 20*time.Second })
+	starting := time.Now()
 	if err := s.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +47,9 @@ func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 			n++
 		}
 	}
-	if n > 20 {
+
+	// The client probes a starting server every three seconds, and a busy machine starts it slowly.
+	if probes := int(back.Sub(starting) / (3 * time.Second)); n-probes > 20 {
 		t.Errorf("%d requests", n)
 	}
 }
