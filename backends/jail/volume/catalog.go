@@ -98,13 +98,14 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 
 	_, _ = c.store.Files.Remove(name + errorsSuffix) // it is private
 
-	err := c.destroySnapshots(ctx, name)
-	if err == nil {
-		err = c.store.records().forgetVersion(name)
-	}
-
+	err := c.store.records().forgetVersion(name)
 	if err == nil {
 		err = c.store.Driver.Datasets.Destroy(ctx, Dataset(c.store.Pool, name))
+	}
+
+	// Only the attempt shows whether a process of the host uses the volume, so the snapshots go last.
+	if err == nil || errors.Is(err, driver.ErrNotFound) {
+		err = cmp.Or(c.destroySnapshots(ctx, name), err)
 	}
 
 	c.store.Jails.DatasetsChanged()

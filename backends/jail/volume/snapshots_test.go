@@ -236,3 +236,17 @@ func TestCatalog(t *testing.T) {
 		},
 	}.run(t)
 }
+
+func TestDelete_keepsTheSnapshotsOfABusyVolume(t *testing.T) {
+	f := newFixture(t)
+	f.create("idle", "text")
+	f.snapshot("idle")
+
+	f.do(f.machine.MarkBusy(f.ctx, dataset("idle"), true))
+	f.is(f.Catalog.Delete(f.ctx, "idle"), driver.ErrBusy)
+	f.equal("snapshots after a refusal", len(f.snapshots()), 1)
+
+	f.do(f.machine.MarkBusy(f.ctx, dataset("idle"), false))
+	f.do(f.Catalog.Delete(f.ctx, "idle"))
+	f.equal("snapshots", len(f.snapshots()), 0)
+}

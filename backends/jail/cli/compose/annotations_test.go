@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -27,6 +28,15 @@ func TestConvert_annotationsOfOcijail(t *testing.T) {
 
 		if !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", annotations, got, want)
+		}
+	}
+}
+
+func TestConvert_warnsOnlyOfAnotherPlatform(t *testing.T) {
+	for platform, warns := range map[string]bool{runtime.GOOS: false, runtime.GOOS + "/" + runtime.GOARCH: false, "linux/s390x": true} {
+		result, err := convert(t, "services: {db: {image: db, platform: "+platform+"}}", false)
+		if err != nil || strings.Contains(fmt.Sprint(result.Warnings), "platform") != warns {
+			t.Errorf("%s: got %v, %v", platform, result.Warnings, err)
 		}
 	}
 }

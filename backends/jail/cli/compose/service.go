@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"math"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -198,6 +199,7 @@ func (s *service) convertImage() {
 	}
 
 	switch {
+	case config.Platform == runtime.GOOS, config.Platform == runtime.GOOS+"/"+runtime.GOARCH:
 	case strings.HasPrefix(config.Platform, "linux"), strings.HasPrefix(config.Platform, "freebsd"):
 		s.warn(s.key("platform"), "is left out: the image for the host's system and architecture is used")
 	case config.Platform != "":
