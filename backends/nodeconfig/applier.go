@@ -13,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
@@ -41,8 +42,8 @@ type Applier struct {
 
 	Restarted int // number of verified restarts
 
-	forecast *forecast
-	cli      bool // opened by the CLI rather than an agent
+	forecast *forecast.Forecast // stays empty unless env.ReadOnly is set
+	cli      bool               // opened by the CLI rather than an agent
 
 	// listed has the files of the inventory while a read-only command builds its targets. nil means unknown.
 	listed map[string]bool
@@ -64,11 +65,17 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		Tree:     tree,
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
-		forecast: &forecast{files: &tree.View, owners: host.NewDraft(&tree.View), ids: map[handler.Claim]handler.Claim{}},
+		forecast: forecast.New(&tree.View),
 	}
 
 	h.Verifier.Sensitive = h.Claims.SensitiveUnit
 	return h, nil
+}
+
+// BeginPass drops what the last pass has observed, or has planned if it was a dry run.
+func (h *Applier) BeginPass() {
+	h.Handlers.Forget()
+	h.forecast.Reset()
 }
 
 // Recording returns a copy of h whose targets tell a recorder about their changes.
@@ -130,7 +137,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 
 	var resources drift.Planner = s
 	if spec.Type != "" { // the short form has nothing to order or to name
-		resources = s.resources[0].target(false)
+		resources = single{s.resources[0].target(false), s.resources[0], h.forecast}
 	}
 
 	change := guarded(books.pruning(resources, s))
@@ -145,7 +152,6 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 	}
 
 	pending := h.pending(id, FileName(c.Name), c.sensitive)
-	s.prunes = prunes
 	pending.Final = prunes // a unit may go with its file or its package
 	pending.Stops = books.stoppedUnits()
 
@@ -179,6 +185,7 @@ func (h *Applier) sequence(
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
 		id:       id,
+		forecast: h.forecast,
 		triggers: newTriggers(h.Tree, c.Name),
 		note:     func(note string) { h.env.Note(id, hidden.text(note)) },
 	}
@@ -238,53 +245,40 @@ func (h *Applier) resource(
 		subject = r.Type + " " + path.Join(c.Name, r.Name)
 	}
 
-	earlierAccounts := s.accounts
-	s.accounts = append(s.accounts, accountsOf(described)...)
+	spec := handler.Spec{
+		ID:             s.id,
+		Subject:        subject,
+		Handler:        resourceHandler,
+		Params:         r.Params,
+		Sensitive:      c.secretResources[r.Name],
+		WithholdOutput: c.sensitive,
+		CompareLabels:  !c.isKataConfig(),
+		Verifier:       h.verifier(c.sensitive),
+		Unclaimed:      h.unclaimed,
+		Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
+		Note:           s.note,
+		Tracker:        tracker,
+		Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
+	}
 
-	lastingObstacle := func(find func() error) error { return h.forecast.lastingObstacle(described, r.Params, find) }
+	res := &resource{
+		name:    r.Name,
+		watches: described.Watches,
+		isNamed: !hasDefaultName(r.Name, r.Type),
+		plain:   handler.IsPlain(resourceHandler),
+		redact:  c.redact,
+	}
 
-	target := func(triggered bool) drift.Planner {
-		spec := handler.Spec{
-			ID:             s.id,
-			Subject:        subject,
-			Handler:        resourceHandler,
-			Params:         r.Params,
-			Sensitive:      c.secretResources[r.Name],
-			WithholdOutput: c.sensitive,
-			Triggered:      triggered,
-			CompareLabels:  !c.isKataConfig(),
-			Verifier:       h.verifier(c.sensitive),
-			Unclaimed:      h.unclaimed,
-			Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
-			Note:           s.note,
-			Tracker:        tracker,
-			Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
-		}
+	if h.env.ReadOnly {
+		res.step = func(ctx context.Context) forecast.Step { return h.forecastStep(ctx, spec, described.Objects) }
+		spec.DryRun = func(ctx context.Context) error { return c.redact(h.forecast.Try(ctx, res.step(ctx))) }
+	}
 
-		spec.DryRun = func(ctx context.Context) error {
-			defer h.forecast.add(described)
-
-			if !h.cli { // the forecast of an agent outlives its dry runs
-				return nil
-			}
-
-			err := h.forecast.try(ctx, resourceHandler, h.Handlers.WithUndo(nil).Call(ctx, spec), described)
-			if err != nil && c.sensitive {
-				return redactor{values: c.Hidden}.err(err)
-			}
-
-			return err
-		}
-
-		if h.env.ReadOnly {
-			spec.HasAccounts = func() bool { return h.forecast.providesAccounts(r.Params, earlierAccounts) }
-		}
+	res.target = func(triggered bool) drift.Planner {
+		spec := spec
+		spec.Triggered = triggered
 
 		t := h.Handlers.Target(spec)
-		if h.cli && h.env.ReadOnly {
-			t = foreseen{t, h.forecast, lastingObstacle}
-		}
-
 		if c.sensitive {
 			return sensitive{t, redactor{values: c.Hidden}}
 		}
@@ -292,15 +286,7 @@ func (h *Applier) resource(
 		return t
 	}
 
-	return &resource{
-		name:            r.Name,
-		target:          target,
-		objects:         described.Objects,
-		watches:         described.Watches,
-		isNamed:         !hasDefaultName(r.Name, r.Type),
-		lastingObstacle: lastingObstacle,
-		plain:           handler.IsPlain(resourceHandler),
-	}
+	return res
 }
 
 // An idle target does nothing, and reports why if it has a reason.
@@ -360,19 +346,24 @@ func (h *Applier) OrphanTarget(name string) drift.Planner {
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
 func (h *Applier) pending(id, file string, sensitive bool) restart.Pending {
-	return restart.Pending{
-		Verifier:       h.verifier(sensitive),
-		Name:           strings.TrimSuffix(file, Suffix),
-		Journal:        h.Journal(file),
-		Run:            h.env.Run,
-		Query:          h.Handlers.Query(),
-		View:           &h.Tree.View,
-		Root:           h.env.Root,
-		Forget:         h.Handlers.ForgetQueries,
-		UnitsMayChange: h.forecast.mayAffectUnits,
-		OnVerified:     func(units int) { h.Restarted += units },
-		Note:           func(note string) { h.env.Note(id, note) },
+	pending := restart.Pending{
+		Verifier:   h.verifier(sensitive),
+		Name:       strings.TrimSuffix(file, Suffix),
+		Journal:    h.Journal(file),
+		Run:        h.env.Run,
+		Query:      h.Handlers.Query(),
+		View:       &h.Tree.View,
+		Root:       h.env.Root,
+		Forget:     h.Handlers.ForgetQueries,
+		OnVerified: func(units int) { h.Restarted += units },
+		Note:       func(note string) { h.env.Note(id, note) },
 	}
+
+	if h.env.ReadOnly {
+		pending.Forecast = h.forecast
+	}
+
+	return pending
 }
 
 // verifier returns the Verifier for a target. A sensitive one shows no unit's log.

@@ -48,7 +48,7 @@ func (d dryRun) check(t *testing.T) {
 func newReadOnlyHost(t *testing.T) recipeHost {
 	w := newUsedHost(t)
 	contract.Files(
-		"etc/group", "adm:x:4:\n",
+		"etc/group", "adm:x:4:root\n",
 		"etc/passwd", "root:x:0:0::/root:/bin/sh\n",
 		"etc/ssh/sshd_config", "AuthorizedKeysFile /etc/keys\n",
 		"home/.keep", "",
@@ -128,6 +128,7 @@ func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 	var (
 		line    = resourceOf("line", "path: /etc/new, line: a")
 		anyFile = resourceOf("file", "path: /etc/other, content: x")
+		noAdm   = resourceOf("group", "name: adm, ensure: absent")
 		bob     = resourceOf("user", "name: bob")
 		bobs    = resourceOf("file", "path: /etc/b, content: x, owner: bob")
 		member  = resourceOf("user", "name: ann, groups: web")
@@ -156,9 +157,12 @@ func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 		{"a missing owner", []string{resourceOf("user", "name: rob"), bobs}, "is no user"},
 		{"a new owner", []string{bob, bobs}, ""},
 		{"an owner from a script", []string{anyScript, bobs}, ""},
-		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, ""},
+		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: '[Install]'"), unit}, ""},
+		{"a static unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, "it is static"},
+		{"a removed group", []string{noAdm, resourceOf("user", "name: ann, groups: adm")}, "is no group"},
+		{"a removed group of a member", []string{noAdm, resourceOf("user", "name: root, groups: adm")}, "is no group"},
 		{"another new unit", []string{resourceOf("file", "path: /etc/systemd/system/b.service, content: x"), unit}, "no such unit"},
-		{"one UID twice", []string{resourceOf("user", "name: a, uid: '77'"), resourceOf("user", "name: b, uid: '77'")}, "77 first"},
+		{"one UID twice", []string{resourceOf("user", "name: a, uid: '77'"), resourceOf("user", "name: b, uid: '77'")}, "belongs to user a"},
 		{"the same UID and GID", []string{resourceOf("group", "name: a, gid: '77'"), resourceOf("user", "name: b, uid: '77'")}, ""},
 		{"a needed package", []string{library}, "program needs it"},
 		{"both packages", []string{resourceOf("removal", "name: program"), library}, ""},
@@ -201,7 +205,7 @@ func TestDiff_suggestsNothingThatAnEarlierStepDoes(t *testing.T) {
 		resourceOf("service", "unit: new@a, enabled: 'true'"):   false,
 		resourceOf("service", "unit: another, enabled: 'true'"): true,
 	} {
-		doc := pruned("one", resourceOf("group", "name: web"), resourceOf("file", "path: /etc/systemd/system/new@.service, content: x"), later)
+		doc := pruned("one", resourceOf("group", "name: web"), resourceOf("file", "path: /etc/systemd/system/new@.service, content: '[Install]'"), later)
 
 		w := newReadOnlyHost(t)
 		findings := fmt.Sprintf("%+v", drift.Check(t.Context(), w.open(t).Target("one", w.resolve(doc, ""))).Before)
@@ -212,18 +216,25 @@ func TestDiff_suggestsNothingThatAnEarlierStepDoes(t *testing.T) {
 	}
 }
 
-func TestDryRun_pruningAFileCreatesNoGroup(t *testing.T) {
-	w := newReadOnlyHost(t)
-	openRecipeHost(t, w.Env.Root).converge(t, pruned("one", replacedFile))
+func TestDryRun_judgesWhatComesWithPruning(t *testing.T) {
+	member := resourceOf("user", "name: ann, groups: web")
 
-	h, _ := w.stored(t, "one")
+	for name, docs := range map[string][]string{
+		"the same document": {pruned("one", resourceOf("group", "name: other"), member)},
+		"a later document":  {pruned("one"), pruned("two", member)},
+	} {
+		w := newReadOnlyHost(t)
+		openRecipeHost(t, w.Env.Root).converge(t, pruned("one", replacedFile))
 
-	for _, doc := range []string{pruned("one"), pruned("two", resourceOf("user", "name: ann, groups: web"))} {
-		c := w.resolve(doc, "")
+		h, _ := w.stored(t, "one")
 
-		err := drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err
-		if (err != nil) != (c.Name == "two") {
-			t.Errorf("%s: got %v", c.Name, err)
+		for i, doc := range docs {
+			c := w.resolve(doc, "")
+
+			err := drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err
+			if isLast := i == len(docs)-1; (err != nil) != isLast {
+				t.Errorf("%s: %s: got %v", name, c.Name, err)
+			}
 		}
 	}
 }

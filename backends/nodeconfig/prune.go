@@ -288,7 +288,7 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 		Irreversible: inventory.Irreversible(h, group[0]),
 		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
-			return redacted(cmp.Or(previewErr, p.validate(ctx, group[0], preview.Effects)))
+			return redacted(cmp.Or(previewErr, p.try(ctx, group[0], preview.Effects)))
 		},
 		Do: func(ctx context.Context) (bool, error) {
 			if previewErr != nil {
@@ -326,25 +326,27 @@ func titleOf(decisions []decision) string {
 	}
 }
 
-// validate runs the validate commands of an entry for a dry run.
-func (p pruner) validate(ctx context.Context, e inventory.Entry, effects []drift.Effect) error {
+// try runs the validate commands of an entry for a dry run, and adds its effects to the forecast.
+func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effect) error {
 	h := p.inv.host
 
 	spec, err := p.inv.spec(e)
-	if err != nil || !h.cli {
+	if err != nil || !h.env.ReadOnly {
 		return err
 	}
 
 	for _, effect := range effects {
-		if err := h.forecast.validate(ctx, spec.Handler, h.Handlers.WithUndo(nil).Call(ctx, spec), effect); err != nil {
+		if err := h.forecast.Validate(ctx, h.forecastStep(ctx, spec, nil), effect); err != nil {
 			return err
 		}
 	}
 
-	h.forecast.written = append(h.forecast.written, e.Files...)
-	h.forecast.ownersUnknown = true
-	h.forecast.accountsUnknown = h.forecast.accountsUnknown || !isPlainFile(e.Claim) || e.IsScript()
-	h.forecast.packagesUnknown = true
+	object := handler.Object{ID: e.Claim, Absent: e.Absent}
+	if e.IsScript() {
+		object.Script = &handler.Script{}
+	}
+
+	h.forecast.AddPruning(object, e.Files, effects)
 
 	return nil
 }

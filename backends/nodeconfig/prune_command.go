@@ -63,6 +63,7 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 		return err
 	}
 
+	env.ReadOnly = s.DryRun
 	env.LockTimeout = s.LockTimeout
 	env.Note = func(_, note string) { _, _ = fmt.Fprintln(env.Out, document.Printable(note)) }
 

@@ -208,3 +208,12 @@ func (h *Applier) RemovesSecret(c *Config) bool {
 
 // placeOf returns the file of an object, or else its name.
 func placeOf(e inventory.Entry) string { return cmp.Or(e.Claim.Location(), e.Claim.Short()) }
+
+// redact returns an error, which may be nil, without the Secrets of c.
+func (c *Config) redact(err error) error {
+	if err == nil || !c.sensitive {
+		return err
+	}
+
+	return redactor{values: c.Hidden}.err(err)
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 )
@@ -34,8 +35,7 @@ type sequence struct {
 	resources []*resource
 	triggers  triggers
 	note      func(string)
-	prunes    bool            // steps of pruning come between those of the resources
-	accounts  []handler.Claim // the users and groups that the resources declare
+	forecast  *forecast.Forecast // of the earlier documents of a dry run
 
 	// Plan covers resources[first:end]. A restart in the list divides it into two sequences.
 	first int
@@ -47,9 +47,9 @@ type resource struct {
 	target  func(triggered bool) drift.Planner
 	watches []string
 	isNamed bool
-	objects []handler.Object
-	// lastingObstacle is for a dry run. See forecast.lastingObstacle.
-	lastingObstacle func(find func() error) error
+	// step is nil unless the command is read-only, and the resource can do something. redact is for its errors.
+	step   func(context.Context) forecast.Step
+	redact func(error) error
 	// A barrier is where the services restart.
 	barrier bool
 	// A plain handler cannot observe, so its success stands in for the next observation.
@@ -83,15 +83,15 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 		return nil, nil, err
 	}
 
-	var changing []handler.Object
+	earlier := s.forecast.Clone()
+	drifted := !earlier.IsEmpty()
 
-	drifted := false
 	for _, r := range s.resources {
 		drifted = drifted || r.barrier // a restart may be pending
 
 		triggered := slices.Contains(pending, r.name)
 
-		want, got, err := r.target(triggered).Observe(ctx)
+		want, got, err := r.observeAfter(ctx, earlier, triggered)
 		switch {
 		case err != nil && !drifted:
 			return nil, nil, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, err})
@@ -105,10 +105,6 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 		declared = append(declared, handler.Below(r.name, want)...)
 
 		for _, f := range handler.Below(r.name, got) {
-			if u, ok := f.Value.(drift.Unknown); ok && u.Kind == drift.Absent && r.getsUnitsFrom(changing) {
-				f.Value = nil // its remedy is that earlier step
-			}
-
 			if drifted {
 				f = provisional(f)
 			}
@@ -118,27 +114,15 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 
 		if !drift.Compare(want, got).InSync() {
 			drifted = true
-			changing = append(changing, r.objects...)
 			pending = append(pending, s.followers(r)...)
+
+			if r.step != nil {
+				earlier.Add(ctx, r.step(ctx))
+			}
 		}
 	}
 
 	return declared, observed, nil
-}
-
-// getsUnitsFrom reports whether r manages only units, for each of which some objects have a package or its file.
-func (r *resource) getsUnitsFrom(objects []handler.Object) bool {
-	for _, unit := range r.objects {
-		bringsIt := func(o handler.Object) bool {
-			return !o.Absent && (o.ID.Kind == handler.KindPackage || isFileOfUnit(o.ID.Location(), unit.ID.Name))
-		}
-
-		if unit.ID.Kind != handler.KindUnit || !slices.ContainsFunc(objects, bringsIt) {
-			return false
-		}
-	}
-
-	return len(r.objects) > 0
 }
 
 // pending returns the resources that must run because of a change. A name that no longer watches anything
@@ -260,9 +244,7 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 			Writes:       []drift.Path{{r.name}},
 			Recheck:      own.InSync(),
 			Do:           func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
-			DryRun: func(ctx context.Context) error {
-				return cmp.Or(s.foreseeRefusal(ctx, r), planned[0].DryRun(ctx))
-			},
+			DryRun:       planned[0].DryRun,
 		})
 	}
 
@@ -292,18 +274,6 @@ func (r *resource) title(planned drift.Step) string {
 	}
 
 	return planned.Text
-}
-
-// foreseeRefusal returns, for a dry run, an obstacle that no earlier step can remove.
-func (s *sequence) foreseeRefusal(ctx context.Context, r *resource) error {
-	if followsRestart := s.first > 0; followsRestart || r.plain || s.prunes {
-		return nil
-	}
-
-	return r.lastingObstacle(func() error {
-		res := drift.Check(ctx, r.target(false))
-		return cmp.Or(res.Before.Refusal(), res.Err)
-	})
 }
 
 // sequenceRun is the state that the steps of one plan share.

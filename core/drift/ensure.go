@@ -132,9 +132,8 @@ func observe(ctx context.Context, t Target) (r Report, err error) {
 	return r, err
 }
 
-// dryRun returns the outcomes of a dry run, including the steps that would be
-// refused or would fail.
-func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
+// planned returns the outcomes that a dry run shows, before any Step.DryRun.
+func planned(r Report, steps []Step) []Outcome {
 	outcomes := make([]Outcome, 0, len(steps))
 	for _, s := range steps {
 		if s.Recheck {
@@ -146,12 +145,6 @@ func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
 
 		o := Outcome{Step: s, Skipped: true}
 		o.Refused, o.Err = refusal(r, s)
-		if !o.Failed() && s.DryRun != nil {
-			if err := recoverPanic(func() error { return s.DryRun(ctx) }); err != nil {
-				o.Refused = err.Error()
-			}
-		}
-
 		outcomes = append(outcomes, o)
 	}
 

@@ -72,6 +72,13 @@ func (v *Reconciliation) RunDeferred(ctx context.Context) {
 		return
 	}
 
+	if v.options.DryRun {
+		v.dryRun(ctx, true)
+		v.deferred = nil
+
+		return
+	}
+
 	v.locked(ctx, func() {
 		outcomes := resume(ctx, v.res.Last(), v.outcomes, v.deferred, v.options.Hook)
 		if slices.ContainsFunc(outcomes, needsVerify) {
@@ -211,8 +218,10 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 	}
 
 	if v.options.DryRun {
-		v.res.Steps = dryRun(ctx, before, steps)
-		v.res.Err = runError(before, v.res.Steps)
+		v.res.Steps = planned(before, steps)
+		v.deferred = slices.DeleteFunc(filter(steps, true), func(s Step) bool { return s.DryRun == nil })
+		v.dryRun(ctx, false)
+
 		return false
 	}
 
@@ -231,6 +240,22 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 	}
 
 	return !reflect.DeepEqual(before, v.res.Last())
+}
+
+// dryRun asks the deferred steps, or the others, whether they would fail. It keeps the order of the real run, because
+// another target may provide what a deferred step needs.
+func (v *Reconciliation) dryRun(ctx context.Context, deferred bool) {
+	for i, o := range v.res.Steps {
+		if o.Step.Deferred != deferred || o.Step.DryRun == nil || o.Failed() {
+			continue
+		}
+
+		if err := recoverPanic(func() error { return o.Step.DryRun(ctx) }); err != nil {
+			v.res.Steps[i].Refused = err.Error()
+		}
+	}
+
+	v.res.Err = runError(v.res.Before, v.res.Steps)
 }
 
 // record adds outcomes to the Result, observes again if a step ran, and reports whether

@@ -54,6 +54,9 @@ type Field struct {
 	// Compare copies it to the Finding if the field drifted.
 	// No step may write such a field.
 	Note string
+	// Conflict says that Note is about something that is in the way, and not something that is missing. A dry run
+	// then knows that installing a package will not help.
+	Conflict bool
 	// Hint, on an observed field, helps to understand its drift. Unlike Note, it does
 	// not prevent a correction.
 	Hint string

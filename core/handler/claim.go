@@ -27,6 +27,12 @@ const (
 	KindPackage Kind = "package"
 	// KindUnit is a unit of the init system, by its full name.
 	KindUnit Kind = "unit"
+	// KindSysctl is a parameter of the kernel.
+	KindSysctl Kind = "sysctl"
+	// KindMembership is the place of a user in a group, named "of ann in sudo".
+	KindMembership Kind = "membership"
+	// KindKeys is the SSH keys of a user, named "of ann".
+	KindKeys Kind = "keys"
 )
 
 // A Claim names an object that a resource manages, such as the file /etc/motd or the package curl. Two resources with

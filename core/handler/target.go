@@ -76,9 +76,6 @@ type Spec struct {
 	Note           func(sentence string)       // nil: notes are dropped
 	DryRun         func(context.Context) error // for drift.Step.DryRun; may be nil
 	Tracker        Tracker                     // nil: nothing is kept for pruning
-
-	// HasAccounts, if set, reports whether earlier steps create what the parameters owner, group and groups lack.
-	HasAccounts func() bool
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
@@ -140,30 +137,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		observed = declared
 	}
 
-	for i, field := range observed {
-		if t.awaitsAccount(field.Note) {
-			observed[i].Note = ""
-		}
-
-		if unknown, ok := field.Value.(drift.Unknown); ok && t.awaitsAccount(unknown.Reason) {
-			observed[i].Value = "another"
-		}
-	}
-
 	if want, got := t.observeLabels(ctx); err == nil && want != nil {
 		declared = slices.Concat(declared, want)
 		observed = slices.Concat(observed, got)
 	}
 
 	return declared, observed, err
-}
-
-// awaitsAccount reports whether an obstacle is only an account that will exist in time.
-func (t *target) awaitsAccount(obstacle string) bool {
-	param, _, _ := strings.Cut(obstacle, ": ")
-	isOfAccount := param == "owner" || param == "group" || strings.Contains(param, " is no group in ")
-
-	return isOfAccount && t.spec.HasAccounts != nil && t.spec.HasAccounts()
 }
 
 // Texts returns the preview of a file. It withholds everything if the parameters are sensitive.

@@ -11,13 +11,16 @@ import (
 )
 
 // A Draft is an in-memory overlay that shows the files of a host as planned changes would leave them. It writes
-// nothing, and records which paths were read through it. An owner that does not exist yet may be staged with a negative
-// UID. It is not safe for concurrent use.
+// nothing, and records which paths were read through it. It is not safe for concurrent use.
 type Draft struct {
 	view   *View
 	staged map[string]stagedFile // by path without symlinks
 	links  map[string]string     // the text of each visited path on the host; empty if it is no symlink
 	listed map[string]bool
+
+	unknown      []string // see StageUnknown
+	stagedVisits int      // see View.IsDrafted
+	hasGuessed   bool     // see IsUncertain
 }
 
 type stagedFile struct {
@@ -34,6 +37,7 @@ func NewDraft(v *View) *Draft {
 func (d *Draft) Clone() *Draft {
 	clone := NewDraft(d.view)
 	maps.Copy(clone.staged, d.staged)
+	clone.unknown = slices.Clip(d.unknown)
 
 	return clone
 }
@@ -115,6 +119,7 @@ func (d *Draft) link(name string) string {
 	}
 
 	if file, staged := d.staged[name]; staged {
+		d.stagedVisits++
 		return string(file.Link)
 	}
 

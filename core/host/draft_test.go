@@ -59,3 +59,27 @@ func TestDraft_showsThePlannedFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestDraftView_keepsTheOwnershipRuleAndAdmitsAGuess(t *testing.T) {
+	tree, root := openEmptyTree(t)
+	if err := os.WriteFile(root+"/secret", []byte("x"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	draft := NewDraft(&tree.View)
+	draft.Stage("/home", Fingerprint{Mode: os.ModeDir | 0o755, UID: 54321}, nil)
+	draft.Stage("/home/link", Fingerprint{Mode: os.ModeSymlink, Link: []byte("/secret")}, nil)
+	draft.Stage("/link", Fingerprint{Mode: os.ModeSymlink, Link: []byte("/secret")}, nil)
+
+	if text, err := draft.View().Read("/link", 1); string(text) != "x" {
+		t.Errorf("through a trusted symlink: got %q, %v", text, err)
+	}
+
+	if text, err := draft.View().Read("/home/link", 1); err == nil || draft.IsUncertain() {
+		t.Errorf("through a user's symlink: got %q, or a guess", text)
+	}
+
+	if _, _ = draft.View().Place("/link"); !draft.IsUncertain() {
+		t.Error("an answer for the present host counts as certain")
+	}
+}

@@ -11,6 +11,10 @@ import (
 // that content was read from. Content is nil unless it is a regular file of at most max
 // bytes; for an empty file it is empty and not nil.
 func (v *View) Load(name string, follow bool, max int64) (info Info, content []byte, err error) {
+	if v.IsDrafted(name) {
+		return v.loadDrafted(name, follow, max)
+	}
+
 	info, content, err = v.load(name, follow, max)
 	if err != nil {
 		return Info{}, nil, fmt.Errorf("read %s: %w", name, err)

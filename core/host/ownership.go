@@ -41,14 +41,7 @@ func (p *dirEntry) openContent() (*file, error) {
 	return p.open()
 }
 
-// userName names a UID. In a Draft, a negative one stands for an account that is yet to be created.
-func userName(uid int) string {
-	if uid < 0 {
-		return "a new user"
-	}
-
-	return fmt.Sprint("user ", uid)
-}
+func userName(uid int) string { return fmt.Sprint("user ", uid) }
 
 // CheckOwners returns the error with which the ownership rule would refuse to change a path, once the changes in the
 // draft are made.

@@ -15,6 +15,10 @@ import (
 // flags such as immutable. It does not run a.Check, and does not check disk space or,
 // for a user other than root, permissions. So Put may still fail.
 func (v *View) CanPut(path string, content []byte, a Attr) error {
+	if v.IsDrafted(path) {
+		return v.draft.canChange(path, a.Last, func(host *View, file string) error { return host.CanPut(file, content, a) })
+	}
+
 	return pathError("write", path, v.canPut(path, content, a))
 }
 
@@ -68,6 +72,10 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 // CanChattr returns the error that Chattr would return before it changes anything, or
 // nil.
 func (v *View) CanChattr(path string, a Attr) error {
+	if v.IsDrafted(path) {
+		return v.draft.canChange(path, a.Last, func(host *View, file string) error { return host.CanChattr(file, a) })
+	}
+
 	f, _, err := v.fixable(path, a)
 	if f != nil {
 		f.close()
@@ -149,6 +157,10 @@ func (p *dirEntry) mayChattr(f *file) error {
 // CanRemove returns the error that Remove would return before it removes anything, or
 // nil. It does not check whether a directory is empty.
 func (v *View) CanRemove(path string) error {
+	if v.IsDrafted(path) {
+		return v.draft.canChange(path, Replace, (*View).CanRemove)
+	}
+
 	p, err := v.removable(path, false)
 	if p != nil {
 		p.close()

@@ -34,7 +34,7 @@ func (v *View) Forget() {
 // or the zero value. Leftovers changes nothing. It ignores files of a running Put and
 // files that cannot be removed or listed. A missing directory has none.
 func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
-	if v.sweeper.isClean(info.dir) {
+	if v.draft != nil || v.sweeper.isClean(info.dir) {
 		return 0, nil
 	}
 

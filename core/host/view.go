@@ -55,6 +55,7 @@ type View struct {
 	routes           *sync.Map // of route, by directory
 	routesEverywhere bool      // see RememberRoutes
 	inspects         bool      // see Inspecting
+	draft            *Draft    // see Draft.View
 }
 
 // OpenView opens the machine at root. It follows symlinks in root itself.
@@ -121,6 +122,10 @@ func (v *View) trusts(uid int) bool { return uid == 0 || uid == v.uid || uid == 
 // Read returns the content of a regular file of at most max bytes. Anything else is an
 // error. It never blocks.
 func (v *View) Read(path string, max int64) ([]byte, error) {
+	if v.IsDrafted(path) {
+		return v.readDrafted(path, max)
+	}
+
 	data, err := v.read(path, max)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
@@ -178,6 +183,10 @@ func (v *View) Stat(path string) (Info, error) { return v.stat(path, true) }
 func (v *View) Lstat(path string) (Info, error) { return v.stat(path, false) }
 
 func (v *View) stat(name string, follow bool) (Info, error) {
+	if v.IsDrafted(name) {
+		return v.draft.stat(name, follow)
+	}
+
 	p, err := v.walk(name, walkOptions{follow: follow})
 	if err != nil {
 		return Info{}, fmt.Errorf("stat %s: %w", name, err)
@@ -219,6 +228,11 @@ func (p *dirEntry) ownGroup() error {
 
 // List returns the names in a directory, sorted.
 func (v *View) List(path string) ([]string, error) {
+	if v.draft != nil {
+		names, err := v.draft.List(path)
+		return names, v.draft.doubt(err)
+	}
+
 	names, err := v.list(path)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", path, err)
@@ -264,6 +278,10 @@ func namesIn(fd int) ([]string, error) {
 
 // Readlink returns the text of a symlink.
 func (v *View) Readlink(path string) (string, error) {
+	if v.IsDrafted(path) {
+		return v.draft.readlink(path)
+	}
+
 	p, err := v.walk(path, walkOptions{})
 	if err != nil {
 		return "", fmt.Errorf("readlink %s: %w", path, err)
@@ -280,6 +298,10 @@ func (v *View) Readlink(path string) (string, error) {
 
 // Resolve returns path without symlinks. The last component may be missing.
 func (v *View) Resolve(path string) (string, error) {
+	if v.IsDrafted(path) {
+		return v.draft.Resolve(path, Follow), nil
+	}
+
 	p, err := v.walk(path, walkOptions{follow: true})
 	if err != nil {
 		return "", fmt.Errorf("resolve %s: %w", path, err)

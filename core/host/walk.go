@@ -101,6 +101,10 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 		return nil, unix.EINVAL
 	}
 
+	if v.IsDrafted(path) {
+		v.draft.hasGuessed = true
+	}
+
 	_, p, err := v.start(path, o)
 	return p, err
 }

@@ -1,7 +1,6 @@
 package file
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/tlspu/keel/core/drift"
@@ -50,7 +49,7 @@ func (o *observation) attributes() {
 
 	o.predictRefusal(func() error {
 		if err != nil || !info.Mode().IsRegular() {
-			return fmt.Errorf("%s does not exist as a regular file: create it first, or set content", want.path)
+			return missingError(want.path + " does not exist as a regular file: create it first, or set content")
 		}
 
 		attr, err := want.attr(o.files, false)

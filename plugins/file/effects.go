@@ -2,6 +2,7 @@ package file
 
 import (
 	"context"
+	"io/fs"
 	"strings"
 
 	"github.com/tlspu/keel/core/drift"
@@ -59,6 +60,16 @@ func (Permissions) Preview(ctx context.Context, req handler.Request) (p handler.
 	return p, nil
 }
 
+// Preview implements handler.Previewer, with the effect. The fields show the change better than a text diff would.
+func (Keys) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
+	p, err := readKeys(&params{req.Values()})
+	if err != nil {
+		return handler.Preview{}, err
+	}
+
+	return handler.Preview{Effects: p.effects(req.Files)}, nil
+}
+
 // effects returns the edit of the file, if there is one. A missing file is empty.
 func (p filePart) effects(files *host.View) []drift.Effect {
 	edit, err := p.load(files)
@@ -66,11 +77,17 @@ func (p filePart) effects(files *host.View) []drift.Effect {
 		return nil
 	}
 
-	return []drift.Effect{{
+	effect := drift.Effect{
 		Path:      p.path,
 		Follow:    true,
 		Base:      append([]byte{}, edit.content...),
 		Content:   append([]byte{}, edit.next...),
 		Validator: strings.Join(p.validate, " "),
-	}}
+	}
+
+	if edit.content == nil && p.sensitive {
+		effect.Mode = new(fs.FileMode(0o600)) // see host.Attr.Private
+	}
+
+	return []drift.Effect{effect}
 }

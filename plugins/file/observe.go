@@ -107,11 +107,19 @@ func (o *observation) predictRefusal(refusal func() error) {
 
 		if err := refusal(); err != nil {
 			o.observed[i].Note = err.Error()
+			o.observed[i].Conflict = !errors.Is(err, fs.ErrNotExist)
 		}
 
 		return
 	}
 }
+
+// A missingError is an fs.ErrNotExist with its own text.
+type missingError string
+
+func (e missingError) Error() string { return string(e) }
+
+func (missingError) Unwrap() error { return fs.ErrNotExist }
 
 // refusal returns the error that Ensure would return before it writes anything.
 func (o *observation) refusal() error {
@@ -159,6 +167,7 @@ func (o *observation) other(declared any, info host.Info) {
 
 	o.field("content", declared, what)
 	o.observed[len(o.observed)-1].Note = note
+	o.observed[len(o.observed)-1].Conflict = true
 }
 
 // absent adds the field for ensure: absent, without reading content.

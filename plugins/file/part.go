@@ -108,7 +108,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	case host.IsMissing(err) && p.create:
 		// The edit starts from an empty text.
 	case host.IsMissing(err):
-		return &editResult{}, fmt.Errorf("%s does not exist: set create to true, or manage the whole file", p.path)
+		return &editResult{}, missingError(p.path + " does not exist: set create to true, or manage the whole file")
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
@@ -178,11 +178,13 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	seen.field(name, value, value)
 
 	if !edit.same {
+		field := &seen.observed[0]
+
 		if err == nil {
 			err = files.CanPut(p.path, edit.next, p.writeAttr(edit))
+			field.Conflict = err != nil && !host.IsMissing(err)
 		}
 
-		field := &seen.observed[0]
 		field.Value = nil
 		if len(edit.at) > 0 {
 			field.Value = false // equals no text

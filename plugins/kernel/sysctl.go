@@ -56,7 +56,7 @@ func (Sysctl) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
 	for name, value := range assignments(params) {
-		o := handler.Object{ID: handler.Claim{Kind: "sysctl", Name: name}, Live: true}
+		o := handler.Object{ID: handler.Claim{Kind: handler.KindSysctl, Name: name}, Live: true}
 		if key, err := parseKey(name); err == nil {
 			o.ID.Name = key.String()
 			o.Also = []handler.Claim{handler.Path(key.file())}

@@ -30,6 +30,17 @@ const (
 	transient  = "/run/systemd/system"
 )
 
+// unitDirectories returns the usual places of unit files, in the order of their precedence.
+func unitDirectories() []string {
+	return []string{persistent, transient, "/usr/lib/systemd/system", "/lib/systemd/system"}
+}
+
+// Why a unit cannot be enabled, or kept active.
+const (
+	staticNote  = "it is static: it has no [Install] section, and starts when another unit needs it"
+	oneshotNote = "a oneshot unit does not stay active: omit active, or set RemainAfterExit=yes in the unit"
+)
+
 // crashLooping is the value of active for a unit that systemd keeps restarting.
 const crashLooping = "crash-looping"
 
@@ -40,6 +51,12 @@ func (s *systemdManager) observe(ctx context.Context, req handler.Request, want 
 	state, err := fileState(ctx, req, want.unit)
 	if err != nil {
 		return want.all(drift.UnknownFrom(err))
+	}
+
+	if state == "" {
+		if text := draftedUnit(req.Files, want.unit); text != nil {
+			return s.observeDrafted(req.Files, text, want)
+		}
 	}
 
 	found := fields{}
@@ -94,7 +111,7 @@ func enabledAs(state string) drift.Field {
 	case "static":
 		return drift.Field{
 			Value: false,
-			Note:  "it is static: it has no [Install] section, and starts when another unit needs it",
+			Note:  staticNote,
 		}
 	case "indirect":
 		return drift.Field{
@@ -185,7 +202,7 @@ func fileState(ctx context.Context, req handler.Request, unit string) (string, e
 // isAlias reports whether a unit file is a symlink to that of another unit. Old versions
 // of systemctl list it like a unit, and systemd shows its state only under the other name.
 func isAlias(files *host.View, unit string, states map[string]string) (bool, error) {
-	for _, directory := range []string{persistent, transient, "/usr/lib/systemd/system", "/lib/systemd/system"} {
+	for _, directory := range unitDirectories() {
 		info, err := files.Lstat(path.Join(directory, unit))
 		if host.IsMissing(err) {
 			continue
@@ -276,7 +293,7 @@ func (s *systemdManager) active(ctx context.Context, req handler.Request, want d
 	case err != nil:
 		field.Value = drift.UnknownFrom(err)
 	case units[want.unit]["Type"] == "oneshot" && units[want.unit]["RemainAfterExit"] == "no":
-		field.Note = "a oneshot unit does not stay active: omit active, or set RemainAfterExit=yes in the unit"
+		field.Note = oneshotNote
 	}
 
 	return field, loaded

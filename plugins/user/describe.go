@@ -12,14 +12,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Each grant is an object of its own, so that it is reported or pruned when it leaves a user who stays.
-const (
-	kindUser       handler.Kind = "user"       // named "ann"
-	kindMembership handler.Kind = "membership" // named "of ann in sudo"
-	kindKeys       handler.Kind = "keys"       // named "of ann"
-)
+const kindUser handler.Kind = "user"
 
-// Describe returns the user, its membership in each supplementary group, and its SSH keys.
+// Describe returns the user, its membership in each supplementary group, and its SSH keys. Each grant is an object of its
+// own, so that it is reported or pruned when it leaves a user who stays.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["name"]
 
@@ -43,7 +39,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 
 	for _, group := range slices.Compact(slices.Sorted(slices.Values(handler.List(params["groups"])))) {
 		objects = append(objects, handler.Object{
-			ID:     handler.Claim{Kind: kindMembership, Name: "of " + name + " in " + group},
+			ID:     handler.Claim{Kind: handler.KindMembership, Name: "of " + name + " in " + group},
 			Params: map[string]string{"name": name, "groups": group, "append": "true"},
 		})
 	}
@@ -53,7 +49,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		own := map[string]string{"name": name, "authorizedKeys": keys}
 
 		objects = append(objects, handler.Object{
-			ID:     handler.Claim{Kind: kindKeys, Name: "of " + name},
+			ID:     handler.Claim{Kind: handler.KindKeys, Name: "of " + name},
 			Also:   []handler.Claim{handler.Path(file), handler.Path(file + "2")},
 			Params: handler.Replace(own, map[string]string{"home": params["home"]}),
 		})
@@ -71,9 +67,9 @@ func (Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim
 	switch {
 	case err != nil:
 		return false, err
-	case id.Kind == kindMembership:
+	case id.Kind == handler.KindMembership:
 		return slices.Contains(found.member, group), nil
-	case id.Kind == kindKeys:
+	case id.Kind == handler.KindKeys:
 		return found.entry != nil && mayHaveKeys(req.Files, found.entry), nil
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 )
 
 // Group manages one group with groupadd and groupdel of its root, or with pw on FreeBSD.
@@ -122,8 +123,13 @@ func (Group) Observe(ctx context.Context, req handler.Request) (declared, observ
 		want = g.name
 	}
 
+	inUse := ""
+	if g.absent && name != nil {
+		inUse = primaryUse(req.Files, id)
+	}
+
 	var o observation
-	o.field("group", want, name, "")
+	o.conflict("group", want, name, inUse)
 
 	if g.gid != nil {
 		note := ""
@@ -133,10 +139,23 @@ func (Group) Observe(ctx context.Context, req handler.Request) (declared, observ
 			note = "that GID belongs to group " + owner + ": choose another"
 		}
 
-		o.field("gid", strconv.Itoa(*g.gid), gid, note)
+		o.conflict("gid", strconv.Itoa(*g.gid), gid, note)
 	}
 
 	return o.declared, o.observed, nil
+}
+
+// primaryUse returns why groupdel would refuse a group, or "".
+func primaryUse(files *host.View, gid int) string {
+	users, _ := accounts.Users().Load(files) // groupdel decides then
+
+	for user := range users.Entries() {
+		if len(user) > gidField && user[gidField] == strconv.Itoa(gid) {
+			return "it is the primary group of user " + user[0] + ": remove that user first, or give it another group"
+		}
+	}
+
+	return ""
 }
 
 // Ensure creates or removes the group.

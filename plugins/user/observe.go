@@ -37,6 +37,12 @@ func (o *observation) field(name string, declared, observed any, note string) {
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
+// conflict is field for a note about something that is in the way.
+func (o *observation) conflict(name string, declared, observed any, note string) {
+	o.field(name, declared, observed, note)
+	o.observed[len(o.observed)-1].Conflict = note != ""
+}
+
 // Fields of /etc/passwd.
 const (
 	uidField   = 2
@@ -95,7 +101,7 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 		o.keyOnly = d.keys != nil && rejectsLocked(req.Files)
 	}
 
-	o.field("user", d.name, name, o.checkSameNameGroup(d, groups))
+	o.conflict("user", d.name, name, o.checkSameNameGroup(d, groups))
 	o.uid(d, users)
 	o.group(d, groups)
 	o.paths(d, req.Files)
@@ -179,7 +185,7 @@ func (o *observation) uid(want desired, users accounts.List) {
 		note = fmt.Sprintf("that UID belongs to user %s: choose another", owner)
 	}
 
-	o.field("uid", strconv.Itoa(*want.uid), is, note)
+	o.conflict("uid", strconv.Itoa(*want.uid), is, note)
 }
 
 // group adds the fields for the primary group and the others.
@@ -315,7 +321,7 @@ func (o *observation) paths(want desired, files *host.View) {
 			o.found = !host.IsMissing(err)
 		}
 
-		o.field("home", want.home, field(homeField), note)
+		o.conflict("home", want.home, field(homeField), note)
 	}
 }
 

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -52,6 +53,35 @@ func TestDryRun_agreesWithTheRealRun(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestDryRun_onARunningHost(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	started := func(name, settings string) string {
+		return resources(file("/etc/systemd/system/"+name+".service", "[Service]\nExecStart=true\n"+settings),
+			"type: service, params: {active: 'true', unit: "+name+"}")
+	}
+
+	for i, tt := range []struct {
+		spec    string
+		refusal string
+	}{
+		{file("/etc/ssh/sshd_config.d/a.conf", "Prot 22\n"), "Bad configuration option"},
+		{file("/etc/ssh/sshd_config.d/a.conf", "MaxAuthTries 5\n"), ""},
+		{started("once", "Type=oneshot\n"), "does not stay active"},
+		{started("stays", "Type=oneshot\nRemainAfterExit=yes\n") + ", services: [stays]", ""},
+		{file("/etc/motd", "") + ", services: [nope]", "nope.service"},
+	} {
+		line := "apply -f " + h.declare(fmt.Sprint("x", i), "{"+tt.spec+"}")
+
+		for _, flag := range []string{" --dry-run", ""} {
+			if out, code := h.keel(line + flag); (code == 0) != (tt.refusal == "") || !strings.Contains(out, tt.refusal) {
+				t.Errorf("%s%s: exit %d:\n%s", tt.spec, flag, code, out)
+			}
+		}
 	}
 }
 

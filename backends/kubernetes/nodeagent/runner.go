@@ -50,6 +50,8 @@ func newRunner(env plugin.Env, s settings) *runner {
 	}
 
 	r.env.Note = r.note
+	r.env.ReadOnly = s.DryRun
+
 	return r
 }
 
@@ -141,7 +143,7 @@ func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 
 // beginPass drops cached observations and persists the claims before anything is changed.
 func (r *runner) beginPass(ctx context.Context) {
-	r.host.Handlers.Forget()
+	r.host.BeginPass()
 	r.saveClaims(ctx)
 }
 

@@ -133,7 +133,7 @@ func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Ru
 		}
 
 		err = Record(ctx, tree, to, *change, func() error {
-			if err := preserveNewHome(ctx, tree, to, c.Argv, change); err != nil {
+			if err := tree.Preserve(ctx, to, host.Replace, newHome(&tree.View, c.Argv, change)...); err != nil {
 				return err
 			}
 
@@ -170,15 +170,15 @@ func Record(
 	return errors.Join(changeErr, err)
 }
 
-// preserveNewHome records the files that useradd is about to copy from its skeleton.
-func preserveNewHome(ctx context.Context, tree *host.Tree, to host.Recorder, argv []string, change *host.AccountState) error {
+// newHome returns the home that useradd is about to create, and then the files that it copies there. It may be nil.
+func newHome(tree *host.View, argv []string, change *host.AccountState) []string {
 	if argv[0] != "useradd" || !slices.Contains(argv, "-m") {
 		return nil
 	}
 
 	home := change.After[homeKey]
 	if !slices.Contains(argv, "-d") {
-		home, _ = accounts.Home(&tree.View, change.Name) // after an error, it is the usual one
+		home, _ = accounts.Home(tree, change.Name) // after an error, it is the usual one
 	}
 
 	if _, err := tree.Lstat(home); !host.IsMissing(err) {
@@ -190,14 +190,14 @@ func preserveNewHome(ctx context.Context, tree *host.Tree, to host.Recorder, arg
 		skeleton = pwSkeleton
 	}
 
-	return tree.Preserve(ctx, to, host.Replace, copiesOf(tree, skeleton, home)...)
+	return copiesOf(tree, skeleton, home)
 }
 
 // pwSkeleton has files such as dot.profile, which pw copies to .profile.
 const pwSkeleton = "/usr/share/skel"
 
 // copiesOf returns the paths that copying a template to name creates.
-func copiesOf(tree *host.Tree, template, name string) []string {
+func copiesOf(tree *host.View, template, name string) []string {
 	all := []string{name}
 
 	if info, err := tree.Lstat(template); err == nil && info.IsDir() {

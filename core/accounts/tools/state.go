@@ -3,6 +3,8 @@
 package tools
 
 import (
+	"errors"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -246,7 +248,7 @@ func (a Account) Stage(draft *host.Draft, s State) error {
 
 			return append(t, a.row(file, s))
 		})
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrPermission) { // only root reads the hashes
 			return err
 		}
 	}
@@ -264,8 +266,11 @@ func (a Account) row(file string, s State) []string {
 		row = append(row, s[key])
 	}
 
-	if file == groupFile {
+	switch file {
+	case groupFile:
 		row[3] = strings.Join(s.members(), ",")
+	case passwdFile:
+		row[1] = "x"
 	}
 
 	return row

@@ -1,17 +1,17 @@
 package transaction
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -143,6 +143,31 @@ func (g *guard) foreseeServers(ctx context.Context, files *host.Draft, commands 
 	return now.checkBecoming(now.after(commands), false)
 }
 
+// foreseeSyntax has sshd read each of its files as a dry run leaves it. The real run asks sshd after the change.
+func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensitive bool) error {
+	var files []string
+
+	for _, e := range effects {
+		if mayUpgrade := strings.HasPrefix(e.Subject, "package openssh"); mayUpgrade {
+			return nil
+		}
+
+		if isServerConfig(e.Path) && !slices.Contains(files, e.Path) && g.concerns(g.planned, e.Path) {
+			files = append(files, e.Path)
+		}
+	}
+
+	for _, file := range files {
+		text, _ := g.planned.Read(file, maxPolicyFile) // one that goes has no errors
+
+		if invalid := syntaxError(ctx, g.env, g.tree, file, text); invalid != "" {
+			return readServers(ctx, g.env, g.tree).checkBecoming(servers{invalid: invalid}, sensitive)
+		}
+	}
+
+	return nil
+}
+
 // staging returns the function that adds an effect to a draft.
 func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, concernsAccess bool) {
 	if account, _ := tools.Predict(files, e.Command); account != nil {
@@ -154,58 +179,12 @@ func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, 
 		return func() error { return nil }, false
 	}
 
-	last := host.Replace
-	if e.Follow {
-		last = host.Follow
-	}
-
-	path := files.Resolve(e.Path, last)
 	stage = func() error {
-		files.Stage(path, stateAfter(files, path, e), contentAfter(files, path, e))
+		forecast.Stage(files, e)
 		return nil
 	}
 
-	return stage, g.concerns(files, path)
-}
-
-// contentAfter returns the content of a file after an effect, with the edits of earlier ones.
-func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
-	if e.Base == nil {
-		return e.Content
-	}
-
-	current, err := files.Read(path, maxPolicyFile)
-	if err != nil || bytes.Equal(current, e.Base) {
-		return e.Content
-	}
-
-	return []byte(host.RevertEdit(string(e.Content), string(e.Base), string(current))) // the reverse of its reverse
-}
-
-// stateAfter returns the state of a path after an effect.
-func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint {
-	state := host.Fingerprint{Mode: 0o644}
-
-	switch info, err := files.Stat(path); {
-	case e.Absent:
-		return host.Fingerprint{Absent: true}
-	case e.Link != "":
-		return host.Fingerprint{Mode: fs.ModeSymlink, Link: []byte(e.Link)}
-	case err == nil:
-		state = host.Fingerprint{Mode: info.Mode(), UID: info.UID, GID: info.GID}
-	case e.Content == nil:
-		return host.Fingerprint{Absent: true}
-	}
-
-	if e.Mode != nil {
-		state.Mode = state.Mode.Type() | *e.Mode
-	}
-
-	if e.UID != nil {
-		state.UID = *e.UID
-	}
-
-	return state
+	return stage, g.concerns(files, forecast.PathOf(files, e))
 }
 
 // check is called before each change.

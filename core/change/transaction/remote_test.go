@@ -2,6 +2,7 @@ package transaction
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -171,6 +172,27 @@ func TestRollBack_unloadsNewRules(t *testing.T) {
 
 		if strings.Contains(f.Ran(), "nft -f") == agent {
 			t.Errorf("agent: %t; ran %s", agent, f.Ran())
+		}
+	}
+}
+
+func TestGuard_aDryRunHasSSHDReadItsFiles(t *testing.T) {
+	for stderr, isRefused := range map[string]bool{
+		"COPY: line 1: Bad configuration option: Prot\nCOPY: terminating, 1 bad configuration options": true,
+		"COPY line 1: Deprecated option\nsshd: no hostkeys available -- exiting.":                      false,
+	} {
+		f := serving(t, Options{DryRun: true})
+		f.OnCommand = func(c command.Cmd) ([]byte, error) {
+			if !slices.Contains(c.Argv, "-f") {
+				return nil, nil
+			}
+
+			return nil, &command.ExitError{Stderr: strings.ReplaceAll(stderr, "COPY", c.Argv[len(c.Argv)-1])}
+		}
+
+		err := f.run(fake{effects: []drift.Effect{{Path: "/etc/ssh/sshd_config", Content: []byte("Prot 22\n")}}})
+		if errors.Is(err, errRejected) != isRefused {
+			t.Errorf("%q: got %v", stderr, err)
 		}
 	}
 }

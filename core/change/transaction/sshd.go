@@ -1,12 +1,15 @@
 package transaction
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -65,6 +68,39 @@ func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s server
 	}
 
 	return s
+}
+
+// isServerConfig reports whether a file is sshd_config or one of its usual drop-ins.
+func isServerConfig(file string) bool {
+	return file == accounts.SSHDConfigFile || (path.Dir(file) == accounts.SSHDConfigFile+".d" && path.Ext(file) == ".conf")
+}
+
+// syntaxError returns what sshd has against a line of a file with that text, or "". Its other objections do not count,
+// because it sees the rest of the host as it is.
+func syntaxError(ctx context.Context, env plugin.Env, tree *host.Tree, file string, text []byte) (invalid string) {
+	if !hasServer(env, tree) {
+		return ""
+	}
+
+	check := func(ctx context.Context, copied string) error {
+		_, err := env.Run.Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t", "-f", copied}, Query: true})
+
+		exit, rejects := errors.AsType[*command.ExitError](err)
+		if !rejects {
+			return nil
+		}
+
+		lines := strings.Split(strings.TrimSpace(exit.Stderr), "\n")
+		if strings.HasPrefix(lines[len(lines)-1], copied) {
+			invalid = command.Diagnosed(err, strings.ReplaceAll(exit.Stderr, copied, file), "sshd -t").Error()
+		}
+
+		return nil
+	}
+
+	_ = tree.Own().Check(ctx, path.Base(file), bytes.NewReader(text), check) // only root can make the copy
+
+	return invalid
 }
 
 func readServerUnits(ctx context.Context, run command.Runner) (s servers) {

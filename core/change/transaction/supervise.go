@@ -43,6 +43,9 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	}
 
 	err := t.guard.foresee(ctx, effects, t.DryRun)
+	if err == nil && t.DryRun {
+		err = t.guard.foreseeSyntax(ctx, effects, c.HidesOutput())
+	}
 
 	switch {
 	case errors.Is(err, errPossibleLockout):

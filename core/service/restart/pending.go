@@ -25,11 +25,19 @@ const (
 	ReloadUnits = "reload"
 )
 
+// A Forecast follows the steps of a dry run.
+type Forecast interface {
+	// MayChangeUnit reports whether the steps so far could add a unit or, if it exists, change its state.
+	MayChangeUnit(name string, exists bool) bool
+	// AddRestart adds a restart to the steps.
+	AddRestart()
+}
+
 // Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
 // edited its configuration. It survives SIGKILL between any two steps, because the next run resumes from the journal.
 type Pending struct {
-	// UnitsMayChange, if set, reports whether an earlier step of a dry run could add or start a unit.
-	UnitsMayChange func() bool
+	// Forecast is nil unless a dry run knows the steps before the restart.
+	Forecast Forecast
 
 	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
 	Journal    Journal
@@ -135,6 +143,7 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	case err != nil:
 		return []drift.Step{l.pending.refuse(r, err)}, nil
 	case open:
+		l.pending.Forecast = nil // a missing unit is no error here
 		step := l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)
 		return []drift.Step{step}, nil
 	}
@@ -273,9 +282,7 @@ func (r *restartRun) verify(ctx context.Context) error {
 	return nil
 }
 
-// dryRun checks, for a dry run, that systemd is reachable. It adds a note for each unit
-// that is stopped, masked or missing. Those are not errors, because the change itself may
-// fix them.
+// dryRun checks, for a dry run, that systemd is reachable and can restart the units.
 func (p Pending) dryRun(ctx context.Context, units Units) error {
 	if len(units.All()) == 0 && booted(p.View) {
 		_, err := p.manager().UnitsLoadedAt(ctx)
@@ -288,16 +295,35 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 			return err
 		}
 
-		reload := i >= len(units.Restart)
-		switch {
-		case p.UnitsMayChange != nil && p.UnitsMayChange():
-		case s.LoadState == "masked" && !s.Down():
-			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
-		case s.LoadState == "not-found":
-			p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
-		case reload && s.Down(), !reload && s.Stopped():
-			p.Note(name + " " + notRunning(reload))
+		if err := p.foresee(name, s, i >= len(units.Restart)); err != nil {
+			return err
 		}
+	}
+
+	if p.Forecast != nil {
+		p.Forecast.AddRestart()
+	}
+
+	return nil
+}
+
+// foresee reports a unit in state s that is stopped, masked or missing. That is only a note unless the restart is sure to fail.
+func (p Pending) foresee(name string, s systemd.State, reload bool) error {
+	exists := s.LoadState != "not-found"
+	isCertain := p.Forecast != nil && !p.Final
+
+	switch {
+	case p.Forecast != nil && p.Forecast.MayChangeUnit(name, exists):
+	case !exists && isCertain:
+		return fmt.Errorf("%s does not exist on this host: correct the name, or install its package first", name)
+	case !exists:
+		p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
+	case s.LoadState == "masked" && !s.Down() && isCertain && !reload:
+		return fmt.Errorf("%s is masked but still running: unmask or stop it", name)
+	case s.LoadState == "masked" && !s.Down():
+		p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
+	case reload && s.Down(), !reload && s.Stopped():
+		p.Note(name + " " + notRunning(reload))
 	}
 
 	return nil

@@ -379,3 +379,44 @@ func TestPending_leavesDownWhatTheChangeHasStopped(t *testing.T) {
 		}
 	}
 }
+
+// A laterDocument is a restart.Forecast that may get a step which installs any unit.
+type laterDocument struct{ installs bool }
+
+func (l *laterDocument) MayChangeUnit(string, bool) bool { return l.installs }
+
+func (*laterDocument) AddRestart() {}
+
+func TestAfter_dryRunRefusesAUnitThatNoStepBrings(t *testing.T) {
+	masked := map[string]*contract.SystemdUnit{"a.service": {Masked: true, Active: "active"}}
+
+	for name, tt := range map[string]struct {
+		units    map[string]*contract.SystemdUnit
+		installs bool
+		final    bool
+		fails    bool
+	}{
+		"missing":         {fails: true},
+		"masked":          {units: masked, fails: true},
+		"installed later": {installs: true},
+		"pruned":          {final: true},
+	} {
+		s := newFixture(t)
+		s.boot(t)
+		s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units = tt.units })
+
+		later := &laterDocument{}
+
+		pending := s.pending(s.Systemd)
+		pending.Forecast = later
+		pending.Final = tt.final
+
+		target := pending.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		run := drift.Begin(t.Context(), target, drift.Options{DryRun: true})
+		later.installs = tt.installs
+
+		if err := run.Finish(t.Context()).Err; (err != nil) != tt.fails {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package systemd
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -48,4 +49,14 @@ func FullName(unit string) string {
 	}
 
 	return unit + ".service"
+}
+
+// TemplateOf returns the template of an instance, as "getty@.service" for "getty@tty1.service". It returns any other full
+// name as it is.
+func TemplateOf(unit string) string {
+	if prefix, _, isInstance := strings.Cut(unit, "@"); isInstance {
+		return prefix + "@" + path.Ext(unit)
+	}
+
+	return unit
 }

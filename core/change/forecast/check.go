@@ -1,0 +1,177 @@
+package forecast
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Try returns the error with which the real run would refuse a step, as far as that is certain. It then adds the step.
+func (f *Forecast) Try(ctx context.Context, s Step) error {
+	defer f.Add(ctx, s)
+
+	if err := cmp.Or(f.Obstacle(ctx, s), f.tryRemoval(ctx, s)); err != nil {
+		return err
+	}
+
+	effects, _ := s.effects(ctx, f.draft)
+	for _, e := range effects {
+		if err := f.checkOwners(s, e); err != nil {
+			return err
+		}
+
+		if err := f.Validate(ctx, s, e); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Obstacle returns the reason for which the handler of a step will certainly refuse it, or nil.
+func (f *Forecast) Obstacle(ctx context.Context, s Step) error {
+	if f.did.anyOf(ranScript) || s.observe(ctx, f.draft).obstacle == nil {
+		return nil
+	}
+
+	probe := f.draft.Clone() // to learn what the obstacle depends on
+	found := s.observe(ctx, probe)
+
+	mayBeGone := f.did.anyOf(uninstalled) || (s.managesAccounts() && f.did.anyOf(prunedAccounts))
+
+	switch {
+	case probe.IsUncertain(), found.conflict != nil && mayBeGone:
+		return nil
+	case f.mayResolve(s, found):
+		return found.conflict
+	default:
+		return found.obstacle
+	}
+}
+
+// mayResolve reports whether the steps so far may provide what a step lacks, although the draft does not have it.
+func (f *Forecast) mayResolve(s Step, found observation) bool {
+	switch {
+	case f.did.anyOf(installed):
+		return true
+	case s.manages(handler.KindUnit):
+		return slices.ContainsFunc(s.Objects, func(o handler.Object) bool { return f.MayChangeUnit(o.ID.Name, false) })
+	case s.managesAccounts(), s.lacksOwner(f.draft):
+		return false
+	default:
+		return f.did.anyOf(started|uninstalled) || (found.ranProgram && !f.IsEmpty())
+	}
+}
+
+// Revise removes the obstacles that the steps so far resolve from an observation of the real host. Their remedy would
+// be what the user has already declared.
+func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
+	later := s.observe(ctx, f.draft).report
+	isUnit := s.manages(handler.KindUnit)
+
+	for i, field := range observed {
+		finding, isCompared := later.At(field.Path)
+		isResolved := isCompared && drift.Report{finding}.Refusal() == nil
+		unknown, isUnknown := field.Value.(drift.Unknown)
+
+		switch {
+		case isUnknown && isUnit && unknown.Kind == drift.Absent && (isResolved || f.did.anyOf(installed)):
+			observed[i].Value = nil
+		case isUnknown && isResolved && finding.Verdict == drift.Drift:
+			observed[i].Value = "another"
+		case isResolved:
+			observed[i].Note = ""
+		}
+	}
+}
+
+// checkOwners applies the ownership rule of host.View to a path that the step manages.
+func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
+	isOfFile := e.Path != "" && len(s.Objects) > 0 && s.Objects[0].ID.Location() != ""
+	if !isOfFile || f.did.anyOf(ranScript) || f.draft.CheckOwners(e.Path, lastOf(e)) == nil {
+		return nil
+	}
+
+	probe := f.draft.Clone()
+
+	err := probe.CheckOwners(e.Path, lastOf(e))
+	if err == nil || probe.IsUncertain() {
+		return nil
+	}
+
+	return fmt.Errorf("change %s: %w", e.Path, err)
+}
+
+// Validate runs the validate command of an effect on its content. That command sees the host as it is, so its verdict is
+// only a warning if an earlier step may change it.
+func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
+	if e.Validator == "" || e.Absent || e.Content == nil {
+		return nil
+	}
+
+	if current, err := f.draft.Read(e.Path, maxText); err == nil && bytes.Equal(current, e.Content) {
+		return nil
+	}
+
+	err := s.Call.Validate(ctx, s.Handler, e.Validator, e.Path, e.Content)
+
+	awaitsProgram := errors.Is(err, fs.ErrNotExist) && f.did.anyOf(ranScript|installed)
+	if err == nil || awaitsProgram {
+		return nil
+	}
+
+	if f.mayChangeVerdict(e, err) || errors.Is(err, fs.ErrPermission) || host.IsReadOnly(err) {
+		s.Call.Note(fmt.Sprintf("%s may be refused, which only the real run can tell: %s", e.Path, report.OneLine(err)))
+		return nil
+	}
+
+	return fmt.Errorf("write %s: %w", e.Path, err)
+}
+
+// mayChangeVerdict reports whether a validate command may need something from the steps so far. What it reads is not
+// known, so this goes by the names in the content, the command and its output.
+func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
+	probe := f.draft.Clone()
+	own := PathOf(probe, e)
+
+	isNamed := func(written string) bool {
+		inOutput := strings.Contains(verdict.Error()+e.Validator, path.Base(written))
+		return written != own && (inOutput || bytes.Contains(e.Content, []byte(path.Dir(written)+"/")))
+	}
+
+	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
+}
+
+// tryRemoval asks the package manager whether the packages of a step can go, with those of the steps so far.
+func (f *Forecast) tryRemoval(ctx context.Context, s Step) error {
+	var labels []string
+
+	for _, o := range s.Objects {
+		if o.ID.Kind == handler.KindPackage && o.Absent {
+			f.removed = append(f.removed, o.Params)
+			labels = append(labels, o.ID.String())
+		}
+	}
+
+	previewer, ok := s.Handler.(handler.PrunePreviewer)
+	if !ok || labels == nil || f.did.anyOf(ranScript|installed|prunedPackages) {
+		return nil
+	}
+
+	if _, err := previewer.PreviewPrune(ctx, s.Call.Request, f.removed); err != nil {
+		return fmt.Errorf("remove %s: %w", handler.Listed(labels), err)
+	}
+
+	return nil
+}

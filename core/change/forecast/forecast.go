@@ -1,0 +1,219 @@
+// Package forecast follows the steps of a dry run, so that it refuses what the real run would, and nothing else.
+//
+// The effects of each step go into a draft of the host, which the handler of the next step observes. So it finds a new
+// group, and misses a removed one, as it would in the real run. Some steps, such as a script, have effects that nobody
+// can list. After those, an obstacle counts only if they cannot have removed it.
+package forecast
+
+import (
+	"context"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+// A Forecast is a host as the steps so far would leave it. It is not safe for concurrent use, except for Clone.
+type Forecast struct {
+	files *host.View
+	draft *host.Draft
+
+	steps   int
+	written []string              // paths without symlinks
+	removed []handler.ObjectState // packages
+	did     activity
+}
+
+// An activity is a set of things that the steps have done besides changing files.
+type activity uint
+
+const (
+	ranScript       activity = 1 << iota // which can do anything
+	installed                            // which can add files, accounts and units
+	uninstalled                          // which can remove them
+	started                              // a service, a module or a mount, which can add files
+	changedUnits                         // their state, and that of those that they need
+	changedAccounts                      // which programs do not see
+	prunedAccounts                       // which may stay, if they are in use by then
+	prunedPackages                       // likewise
+)
+
+func (a activity) anyOf(these activity) bool { return a&these != 0 }
+
+// New returns the forecast for a host before the first step.
+func New(files *host.View) *Forecast { return &Forecast{files: files, draft: host.NewDraft(files)} }
+
+// Reset forgets all steps.
+func (f *Forecast) Reset() { *f = *New(f.files) }
+
+// Clone returns an independent copy.
+func (f *Forecast) Clone() *Forecast {
+	clone := *f
+	clone.draft = f.draft.Clone()
+	clone.written = slices.Clip(f.written)
+	clone.removed = slices.Clip(f.removed)
+
+	return &clone
+}
+
+// IsEmpty reports whether no step has been added.
+func (f *Forecast) IsEmpty() bool { return f.steps == 0 }
+
+// Add adds a step without checking it.
+func (f *Forecast) Add(ctx context.Context, s Step) {
+	f.steps++
+
+	// A step that meets an obstacle in the draft will find something else on the host, if it succeeds at all.
+	effects, isKnown := s.effects(ctx, f.draft)
+	isExact := isKnown && s.observe(ctx, f.draft).obstacle == nil
+
+	if len(s.Objects) == 0 {
+		f.did |= ranScript
+	}
+
+	for _, o := range s.Objects {
+		f.did |= activityOf(o)
+
+		if !isExact && o.ID.Kind != handler.KindSysctl { // no step depends on the file of a sysctl
+			f.addUnknown(pathsOf(o)...)
+		}
+
+		if o.Container && !o.Absent {
+			f.draft.Mkdir(f.draft.Resolve(o.ID.Location(), host.Follow))
+		}
+	}
+
+	for _, e := range effects {
+		f.addEffect(e)
+	}
+}
+
+// AddPruning adds a step that prunes an object, as it was declared, and may change some files.
+func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.Effect) {
+	f.steps++
+
+	switch {
+	case o.Absent && o.ID.Location() == "":
+		f.did |= installed // it may come back
+	case isAccount(o):
+		f.did |= prunedAccounts
+	case activityOf(o) == installed:
+		f.did |= uninstalled | prunedPackages
+	default:
+		f.did |= activityOf(o)
+	}
+
+	unknown := slices.Concat(files, pathsOf(o))
+
+	for _, e := range effects {
+		f.addEffect(e)
+
+		if isExact := e.Absent || e.Link != "" || len(e.Content) > 0; isExact {
+			unknown = slices.DeleteFunc(unknown, func(file string) bool { return file == e.Path })
+		}
+	}
+
+	f.addUnknown(unknown...)
+}
+
+// AddRestart implements restart.Forecast.
+func (f *Forecast) AddRestart() {
+	f.steps++
+	f.did |= started
+}
+
+func (f *Forecast) addEffect(e drift.Effect) {
+	if err := tools.Simulate(f.draft, e.Command); err != nil {
+		f.addUnknown("/etc/passwd", "/etc/group")
+	}
+
+	if e.Command != nil {
+		e = effectOfMasking(f.draft, e.Command)
+	}
+
+	if e.Path != "" {
+		f.written = append(f.written, PathOf(f.draft, e))
+		Stage(f.draft, e)
+	}
+}
+
+func (f *Forecast) addUnknown(paths ...string) {
+	for _, name := range paths {
+		f.written = append(f.written, f.draft.Resolve(name, host.Follow))
+		f.draft.StageUnknown(name)
+	}
+}
+
+func activityOf(o handler.Object) activity {
+	isBundle := o.ID.Kind == handler.KindPackage || o.ID.Kind == handler.KindArchive
+
+	switch {
+	case o.Script != nil:
+		return ranScript
+	case isBundle && o.Absent:
+		return uninstalled
+	case isBundle:
+		return installed
+	case o.ID.Kind == handler.KindUnit:
+		return started | changedUnits
+	case isAccount(o):
+		return changedAccounts
+	case o.ID.Kind == handler.KindSysctl:
+		return 0
+	case o.Live:
+		return started
+	case pathsOf(o) != nil:
+		return 0
+	default:
+		return ranScript
+	}
+}
+
+// pathsOf returns the paths that an object names, such as its file or its mount point. A pattern is cut before its first
+// wildcard.
+func pathsOf(o handler.Object) (paths []string) {
+	for _, claim := range append([]handler.Claim{o.ID}, o.Also...) {
+		name := claim.Location()
+		if name == "" {
+			name = claim.Name
+		}
+
+		if wildcard := strings.IndexAny(name, "*?["); wildcard >= 0 {
+			name = path.Dir(name[:wildcard])
+		}
+
+		if path.IsAbs(name) && !isAccount(o) {
+			paths = append(paths, name)
+		}
+	}
+
+	return paths
+}
+
+// MayChangeUnit implements restart.Forecast.
+func (f *Forecast) MayChangeUnit(name string, exists bool) bool {
+	if f.did.anyOf(ranScript|installed|uninstalled) || (exists && f.did.anyOf(changedUnits)) {
+		return true
+	}
+
+	return slices.ContainsFunc(f.written, func(file string) bool {
+		isOneUnit := systemd.FullName(path.Base(file)) == path.Base(file)
+		mayConcernAll := !isOneUnit && restart.IsUnitFile(f.files, file) // such as a generator
+
+		return mayConcernAll || isFileOfUnit(file, name)
+	})
+}
+
+// isFileOfUnit reports whether a file has the name of a unit, of its template, or of its rc script.
+func isFileOfUnit(file, unit string) bool {
+	unit = systemd.FullName(unit)
+	name := systemd.FullName(path.Base(file))
+
+	return name == unit || name == systemd.TemplateOf(unit)
+}

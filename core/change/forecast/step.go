@@ -1,0 +1,95 @@
+package forecast
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A Step is one resource of a dry run. The errors about it may quote its parameters.
+type Step struct {
+	Handler handler.Handler
+	Objects []handler.Object
+	// Call is for the real host. Nothing but a validate command is run with it.
+	Call handler.Call
+}
+
+func (s Step) manages(kind handler.Kind) bool {
+	return slices.ContainsFunc(s.Objects, func(o handler.Object) bool { return o.ID.Kind == kind })
+}
+
+func (s Step) managesAccounts() bool { return slices.ContainsFunc(s.Objects, isAccount) }
+
+// isAccount reports whether an object is a user, a group or a part of one, such as a membership.
+func isAccount(o handler.Object) bool {
+	return slices.Contains([]handler.Kind{tools.User, tools.Group, handler.KindMembership, handler.KindKeys}, o.ID.Kind)
+}
+
+// canObserveDraft reports whether what a step finds depends on files, and not on a script or a package manager.
+func (s Step) canObserveDraft() bool {
+	return len(s.Objects) > 0 && s.Objects[0].Script == nil && !s.manages(handler.KindPackage) && !handler.IsPlain(s.Handler)
+}
+
+// An observation is what a step finds in a draft.
+type observation struct {
+	report drift.Report
+	// obstacle is why the step would be refused, and conflict the part of that which drift.Field.Conflict marks.
+	obstacle error
+	conflict error
+	// ranProgram is set if the handler has asked a program, which sees the host as it is.
+	ranProgram bool
+}
+
+func (s Step) observe(ctx context.Context, draft *host.Draft) (o observation) {
+	if !s.canObserveDraft() {
+		return o
+	}
+
+	request := s.Call.Request
+	request.Files = draft.View()
+	request.Query = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		o.ranProgram = true
+		return s.Call.Query.Run(ctx, c)
+	})
+
+	declared, observed, err := s.Handler.Observe(ctx, request)
+	o.report = drift.Compare(declared, observed)
+	o.obstacle = cmp.Or(err, o.report.Refusal())
+
+	conflicts := slices.DeleteFunc(slices.Clone(o.report), func(f drift.Finding) bool {
+		return !slices.ContainsFunc(observed, func(field drift.Field) bool { return field.Conflict && slices.Equal(field.Path, f.Path) })
+	})
+	o.conflict = conflicts.Refusal()
+
+	return o
+}
+
+// effects returns what the step would do to a draft, if its handler can tell.
+func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect, isKnown bool) {
+	previewer, ok := s.Handler.(handler.Previewer)
+	if !ok {
+		return nil, false
+	}
+
+	request := s.Call.Request
+	request.Files = draft.View()
+
+	preview, err := previewer.Preview(ctx, request)
+
+	return preview.AllEffects(), err == nil
+}
+
+// lacksOwner reports whether the owner or the group of the step's files is missing in a draft.
+func (s Step) lacksOwner(draft *host.Draft) bool {
+	_, userErr := accounts.Users().ID(draft.View(), cmp.Or(s.Call.Params["owner"], "0"))
+	_, groupErr := accounts.Groups().ID(draft.View(), cmp.Or(s.Call.Params["group"], "0"))
+
+	return userErr != nil || groupErr != nil
+}
