@@ -137,7 +137,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 
 	var resources drift.Planner = s
 	if spec.Type != "" { // the short form has nothing to order or to name
-		resources = single{s.resources[0].target(false), s.resources[0], h.forecast}
+		resources = single{s.resources[0].target(false), s}
 	}
 
 	change := guarded(books.pruning(resources, s))
@@ -153,6 +153,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 
 	pending := h.pending(id, FileName(c.Name), c.sensitive)
 	pending.Final = prunes // a unit may go with its file or its package
+	pending.DeclaresReload = declaresReload(spec)
 	pending.Stops = books.stoppedUnits()
 
 	restarting := pending.After(change, units, files)
@@ -162,6 +163,17 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 
 	later := s.rest()
 	return books.keeping(staged{Planner: restarting, later: guarded(later), laterNames: later.names()})
+}
+
+// declaresReload reports whether a spec with units to reload also has a unit file or a drop-in that says how.
+func declaresReload(spec v1alpha1.NodeConfigSpec) bool {
+	for _, r := range spec.AllResources() {
+		if len(spec.Reload) > 0 && strings.Contains(r.Params["content"]+r.Params["line"], "ExecReload=") {
+			return true
+		}
+	}
+
+	return false
 }
 
 // idleTarget returns the target of a NodeConfig that is suspended, or does not select the host.
@@ -184,10 +196,11 @@ func (h *Applier) sequence(
 ) (_ *sequence, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
-		id:       id,
-		forecast: h.forecast,
-		triggers: newTriggers(h.Tree, c.Name),
-		note:     func(note string) { h.env.Note(id, hidden.text(note)) },
+		id:          id,
+		forecast:    h.forecast,
+		prunesFirst: books.prunesEarly(),
+		triggers:    newTriggers(h.Tree, c.Name),
+		note:        func(note string) { h.env.Note(id, hidden.text(note)) },
 	}
 
 	afterRestart := false

@@ -9,7 +9,7 @@ import (
 )
 
 // observeAfter observes a resource on the real host, for a command that only shows the earlier steps. It omits the
-// obstacles that those resolve. A resource that is in sync gets an error if they create one.
+// obstacles that those resolve. A resource that is in sync gets their drift, or an error if they create an obstacle.
 func (r *resource) observeAfter(
 	ctx context.Context,
 	earlier *forecast.Forecast,
@@ -20,30 +20,30 @@ func (r *resource) observeAfter(
 		return declared, observed, err
 	}
 
-	if drift.Compare(declared, observed).InSync() {
-		return declared, observed, r.redact(earlier.Obstacle(ctx, r.step(ctx)))
+	switch report := drift.Compare(declared, observed); {
+	case report.InSync():
+		err = r.redact(earlier.Recheck(ctx, r.step(ctx), observed))
+	case report.Refusal() != nil:
+		earlier.Revise(ctx, r.step(ctx), observed)
 	}
 
-	earlier.Revise(ctx, r.step(ctx), observed)
-
-	return declared, observed, nil
+	return declared, observed, err
 }
 
 // A single is the target for the short form of a NodeConfig, which has one resource without a name.
 type single struct {
 	drift.Planner
 
-	resource *resource
-	forecast *forecast.Forecast
+	of *sequence
 }
 
-// Observe leaves it to the step of a dry run whether an obstacle outlasts the earlier documents.
+// Observe leaves it to its own step whether an obstacle outlasts the earlier ones.
 func (s single) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	if s.forecast.IsEmpty() {
+	if !s.of.followsSteps() {
 		return s.Planner.Observe(ctx)
 	}
 
-	declared, observed, err = s.resource.observeAfter(ctx, s.forecast.Clone(), false)
+	declared, observed, err = s.of.resources[0].observeAfter(ctx, s.of.forecast.Clone(), false)
 	if err != nil {
 		declared = drift.State{{Path: drift.Path{"state"}, Value: "applied"}}
 		observed = drift.State{{Path: drift.Path{"state"}, Value: drift.UnknownFrom(err)}}

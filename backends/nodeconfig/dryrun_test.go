@@ -238,3 +238,43 @@ func TestDryRun_judgesWhatComesWithPruning(t *testing.T) {
 		}
 	}
 }
+
+// dryRun tries a new version of the NodeConfig "one".
+func (w recipeHost) dryRun(t *testing.T, doc string) drift.Result {
+	h, _ := w.stored(t, "one")
+	h.env.ReadOnly = true
+
+	return drift.Ensure(t.Context(), h.Target("one", w.resolve(doc, "")), drift.Options{DryRun: true})
+}
+
+func TestPrune_makesRoomForOneLineInThePlaceOfTwo(t *testing.T) {
+	server := func(params string) string { return resourceOf("line", "path: /etc/ntp, line: server "+params) }
+	next := server("c, match: ^server")
+
+	for _, doc := range []string{pruned("one", next), nodeConfig("one", "prune: true, "+next[1:len(next)-1])} {
+		w := newUsedHost(t)
+		contract.Files("etc/ntp", "# ntp\n")(t, w.Env.Root)
+		w.converge(t, pruned("one", server("a"), server("b")))
+
+		if err := errors.Join(w.dryRun(t, doc).Err, w.applyAll(t, doc)[0]); err != nil {
+			t.Error(err)
+		}
+
+		w.expect(t, "/etc/ntp", "# ntp\nserver c\n")
+	}
+}
+
+func TestDryRun_showsWhatAnEarlierStepMakesDrift(t *testing.T) {
+	release := func(target string) string {
+		return pruned("one", resourceOf("link", "path: /now, target: "+target), resourceOf("file", "path: /now/env, content: a"))
+	}
+
+	w := newUsedHost(t)
+	contract.Files("v1/env", "a", "v2/env", "b")(t, w.Env.Root)
+	w.converge(t, release("v1"))
+
+	res := w.dryRun(t, release("v2"))
+	if !slices.ContainsFunc(res.Steps, func(o drift.Outcome) bool { return strings.Contains(o.Step.Text, "/now/env") }) {
+		t.Errorf("got %+v", res)
+	}
+}

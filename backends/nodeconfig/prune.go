@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -69,6 +70,12 @@ func (l *inventorySync) withPruned(units restart.Units, files []string) (_ resta
 	}
 
 	return units, files, prunes
+}
+
+// prunesEarly reports whether a part of a file may be pruned before the declared resources. See mustPrecede.
+func (l *inventorySync) prunesEarly() bool {
+	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned && l.prunes(e) }
+	return l != nil && slices.ContainsFunc(l.left(), isEarly)
 }
 
 // stoppedUnits returns the units that were declared active, and that pruning may therefore stop.
@@ -163,13 +170,13 @@ func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, e
 		steps, err = p.Planner.Plan(ctx, own)
 	}
 
-	for _, group := range groups {
+	for i, group := range groups {
 		at := slices.IndexFunc(steps, func(s drift.Step) bool { return p.mustPrecede(s, group[0]) })
 		if at < 0 {
 			at = len(steps)
 		}
 
-		step, stepErr := p.step(ctx, group)
+		step, stepErr := p.step(ctx, group, i > 0)
 		if stepErr != nil {
 			return nil, stepErr
 		}
@@ -247,7 +254,7 @@ func (p pruner) belongTogether(a, b inventory.Entry) bool {
 	return handler.HasStates(h) && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
-func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, error) {
+func (p pruner) step(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
 	h, _ := p.inv.host.env.Handlers.Lookup(group[0].Handler)
 
 	var labels []string
@@ -279,7 +286,7 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 
 	return drift.Step{
 		Text:         "prune " + handler.Listed(labels),
-		Title:        titleOf(decisions),
+		Title:        titleOf(decisions, followsPruning),
 		Detail:       strings.Join(preview.Actions, ", "),
 		Texts:        preview.Texts,
 		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
@@ -288,7 +295,12 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 		Irreversible: inventory.Irreversible(h, group[0]),
 		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
-			return redacted(cmp.Or(previewErr, p.try(ctx, group[0], preview.Effects)))
+
+			if previewErr != nil || len(acting(decisions)) == 0 {
+				return redacted(previewErr)
+			}
+
+			return redacted(p.try(ctx, group[0], preview.Effects))
 		},
 		Do: func(ctx context.Context) (bool, error) {
 			if previewErr != nil {
@@ -304,14 +316,18 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry) (drift.Step, 
 	}, nil
 }
 
-// titleOf returns the title of a step that keeps some of its objects, and otherwise "".
-func titleOf(decisions []decision) string {
+// titleOf returns the title of a step that keeps some of its objects, and otherwise "". The decisions are made
+// before any step, so earlier pruning may yet free an account.
+func titleOf(decisions []decision, followsPruning bool) string {
 	var pruned, kept []string
 
 	for _, d := range decisions {
-		if d.acts() && !d.restoration.Stays() {
+		switch {
+		case d.acts() && !d.restoration.Stays():
 			pruned = append(pruned, d.entry.Label)
-		} else {
+		case d.acts() && followsPruning && mayBeInUse(d.entry):
+			return "prune " + d.entry.Label + ", unless it is still in use"
+		default:
 			kept = append(kept, d.entry.Label)
 		}
 	}
@@ -324,6 +340,11 @@ func titleOf(decisions []decision) string {
 	default:
 		return "prune " + handler.Listed(pruned)
 	}
+}
+
+// mayBeInUse reports whether an entry is an account, which stays as long as it has files or members.
+func mayBeInUse(e inventory.Entry) bool {
+	return !e.Absent && (e.Claim.Kind == tools.User || e.Claim.Kind == tools.Group)
 }
 
 // try runs the validate commands of an entry for a dry run, and adds its effects to the forecast.

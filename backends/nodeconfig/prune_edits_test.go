@@ -153,8 +153,7 @@ func TestPrune_validatesASharedFile(t *testing.T) {
 	w.converge(t, pruned("one", `{type: line, params: {path: /etc/sudoers, line: Alias A, validate: sh check %s}}`))
 	contract.Files("etc/sudoers", "root\nAlias A\nUse A\n")(t, w.Env.Root)
 
-	h, _ := w.stored(t, "one")
-	if drift.Ensure(t.Context(), h.Target("one", w.resolve(pruned("one"), "")), drift.Options{DryRun: true}).Err == nil {
+	if w.dryRun(t, pruned("one")).Err == nil {
 		t.Error("the dry run has passed")
 	}
 

@@ -36,6 +36,8 @@ type sequence struct {
 	triggers  triggers
 	note      func(string)
 	forecast  *forecast.Forecast // of the earlier documents of a dry run
+	// prunesFirst is set if steps of pruning may come before those of the resources.
+	prunesFirst bool
 
 	// Plan covers resources[first:end]. A restart in the list divides it into two sequences.
 	first int
@@ -58,6 +60,9 @@ type resource struct {
 }
 
 func (s *sequence) ID() string { return s.id }
+
+// followsSteps reports whether the host may change between the observation and the first resource.
+func (s *sequence) followsSteps() bool { return s.prunesFirst || !s.forecast.IsEmpty() }
 
 // rest returns the sequence that plans the resources after those of s.
 func (s *sequence) rest() *sequence {
@@ -84,7 +89,7 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 	}
 
 	earlier := s.forecast.Clone()
-	drifted := !earlier.IsEmpty()
+	drifted := s.followsSteps()
 
 	for _, r := range s.resources {
 		drifted = drifted || r.barrier // a restart may be pending

@@ -5,6 +5,7 @@
 //   - health runs the checks that decide whether a change stays.
 //   - watchdog is a separate process that rolls a change back unless it is committed in time.
 //   - revert restores files, accounts and services from an undo log, for both a rollback and keel undo.
+//   - forecast follows the steps of a dry run, and finds what the real run would refuse.
 //   - historycmd implements keel history, keel undo and keel confirm.
 //
 // For example, keel apply of a NodeConfig with spec.rollout opens a transaction, which starts the watchdog and

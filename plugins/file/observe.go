@@ -167,7 +167,7 @@ func (o *observation) other(declared any, info host.Info) {
 
 	o.field("content", declared, what)
 	o.observed[len(o.observed)-1].Note = note
-	o.observed[len(o.observed)-1].Conflict = true
+	o.observed[len(o.observed)-1].Conflict = note != ""
 }
 
 // absent adds the field for ensure: absent, without reading content.

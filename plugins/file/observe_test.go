@@ -77,6 +77,9 @@ func TestObserve_fields(t *testing.T) {
 			if diff := cmp.Diff(tt.declared, declared); diff != "" {
 				t.Errorf("declared (-want +got):\n%s", diff)
 			}
+			for i, field := range tt.observed { // only a missing account is not in the way
+				tt.observed[i].Conflict = field.Note != "" && !strings.Contains(field.Note, " is no ")
+			}
 			if diff := cmp.Diff(tt.observed, observed); diff != "" {
 				t.Errorf("observed (-want +got):\n%s", diff)
 			}

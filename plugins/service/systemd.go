@@ -79,7 +79,7 @@ func (s *systemdManager) observe(ctx context.Context, req handler.Request, want 
 		missing := want.all(false)
 		maps.Copy(missing, found) // it may still run
 		return missing
-	case state == "" && !loaded:
+	case state == "" && !loaded && !awaitsGenerator(req.Files, want):
 		return want.missing(drift.Unknown{
 			Kind:   drift.Absent,
 			Reason: "systemd has no such unit: install its package first, or correct the name",
@@ -97,6 +97,28 @@ func (s *systemdManager) observe(ctx context.Context, req handler.Request, want 
 	}
 
 	return found
+}
+
+// awaitsGenerator reports whether the daemon-reload before a start would generate the missing unit.
+func awaitsGenerator(files *host.View, want desired) bool {
+	name := strings.TrimSuffix(want.unit, path.Ext(want.unit))
+
+	exists := func(file string) bool {
+		_, err := files.Stat(file)
+		return err == nil
+	}
+
+	switch {
+	case !want.wants(active, true):
+		return false
+	case path.Ext(want.unit) == ".service":
+		return exists("/etc/init.d/"+name) || exists("/etc/containers/systemd/"+name+".container")
+	default:
+		fstab, _ := files.Read("/etc/fstab", maxUnitFile) // without it, the unit is reported as missing
+		mountPoint := "/" + strings.NewReplacer("-", "/", `\x2d`, "-").Replace(name)
+
+		return strings.HasSuffix(want.unit, "mount") && slices.Contains(strings.Fields(string(fstab)), mountPoint)
+	}
 }
 
 // enabledAs converts the state of a unit file to the setting enabled.

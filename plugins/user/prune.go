@@ -242,17 +242,26 @@ func (Group) Capture(_ context.Context, req handler.Request) (handler.ObjectStat
 
 // Restore implements handler.Restorer.
 func (Group) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
-	argv := []string{"groupadd", "-g", states[0]["gid"]}
-	if states[0].Absent() {
-		argv = []string{"groupdel"}
-	}
-
-	p, err := plan(ctx, c.Request, append(argv, "--", states[0]["name"])...)
+	p, err := planGroup(ctx, c.Request, states[0])
 	if err == nil {
 		err = p.run(ctx, c)
 	}
 
 	return cmp.Or(err, p.kept())
+}
+
+// PreviewPrune implements handler.PrunePreviewer. It is empty for a group in use, whose members may be pruned first.
+func (Group) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
+	p, err := planGroup(ctx, req, states[0])
+	return handler.Preview{Commands: p.commands()}, err
+}
+
+func planGroup(ctx context.Context, req handler.Request, before handler.ObjectState) (pruning, error) {
+	if before.Absent() {
+		return plan(ctx, req, "groupdel", "--", before["name"])
+	}
+
+	return plan(ctx, req, "groupadd", "-g", before["gid"], "--", before["name"])
 }
 
 // groupEntry returns the line of a group, or nil.

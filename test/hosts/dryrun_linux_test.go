@@ -72,8 +72,12 @@ func TestDryRun_onARunningHost(t *testing.T) {
 		{file("/etc/ssh/sshd_config.d/a.conf", "Prot 22\n"), "Bad configuration option"},
 		{file("/etc/ssh/sshd_config.d/a.conf", "MaxAuthTries 5\n"), ""},
 		{started("once", "Type=oneshot\n"), "does not stay active"},
-		{started("stays", "Type=oneshot\nRemainAfterExit=yes\n") + ", services: [stays]", ""},
-		{file("/etc/motd", "") + ", services: [nope]", "nope.service"},
+		{started("stays", "Type=oneshot\nRemainAfterExit=yes\n[Install]\nAlias=alias.service\n") + ", services: [stays]", ""},
+		{file("/etc/systemd/system/stays.service.d/a.conf", "[Service]\nExecReload=true\n") + ", reload: [stays]", ""},
+		{resources("type: service, params: {unit: stays, enabled: 'true'}") + ", reload: [alias]", ""},
+		{resources("type: line, params: {path: /etc/fstab, create: 'true', line: none /srv/tmp tmpfs}",
+			"type: service, params: {unit: srv-tmp.mount, active: 'true'}"), ""},
+		{file("/etc/motd", "") + ", services: [nope]", "nope"},
 	} {
 		line := "apply -f " + h.declare(fmt.Sprint("x", i), "{"+tt.spec+"}")
 
@@ -110,6 +114,21 @@ func TestPrune_doesNotClaimWhatItKeeps(t *testing.T) {
 
 	if out := h.expect("node prune x", 0, "keeping /srv/d:", "keeping /etc/a"); strings.Contains(out, "  prune ") {
 		t.Error(out)
+	}
+}
+
+func TestPrune_ofAccounts(t *testing.T) {
+	parts.Need(t, "root", "services-root")
+
+	h := newScratchHost(t)
+	h.expect("apply -f "+h.declare("a", "{"+resources("type: group, params: {name: web}", "type: user, params: {name: bk, system: 'true'}",
+		"type: directory, params: {path: /srv/bk, owner: bk}")+"}"), 0)
+
+	h.declare("a", "{prune: true, "+file("/etc/motd", "")+"}")
+	h.declare("b", "{type: user, params: {name: ann, groups: web}}")
+
+	for _, flag := range []string{" --dry-run", ""} {
+		h.expect("apply -f "+documents+flag, 16, "prune user bk", "web is no group")
 	}
 }
 

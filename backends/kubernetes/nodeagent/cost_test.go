@@ -46,6 +46,8 @@ func (w *dirFixture) declared(name, value string) *nodeconfig.Config {
 // After a change of one NodeConfig only that one runs. The cost of a refresh does not
 // grow with the number of NodeConfigs.
 func TestAgent_costDependsOnWhatChanged(t *testing.T) {
+	const perRun = 2 // a dry run observes the host, and the draft of it
+
 	// cost returns the allocations of a pass after a change, and the runs in it.
 	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) source.Changes) (allocations float64, runs int64) {
 		w := newDirFixture(t)
@@ -55,7 +57,7 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 			g.fresh.Updated = append(g.fresh.Updated, w.declared(fmt.Sprint("other-", i), "x"))
 		}
 		w.pass(t)
-		if n := w.observations(); n != int64(others) {
+		if n := w.observations() / perRun; n != int64(others) {
 			t.Fatalf("%d runs of %d", n, others)
 		}
 		const times = 50
@@ -65,7 +67,7 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 			g.fresh = change(w, i)
 			w.pass(t)
 		})
-		return allocations, w.observations() / (times + 1)
+		return allocations, w.observations() / perRun / (times + 1)
 	}
 	for _, tt := range []struct {
 		name   string

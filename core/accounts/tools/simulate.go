@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/tlspu/keel/core/host"
 )
@@ -120,6 +121,12 @@ func stageHome(draft *host.Draft, argv []string, user *host.AccountState) {
 	draft.Stage(paths[0], host.Fingerprint{Mode: fs.ModeDir | 0o755, UID: uid, GID: gid}, nil)
 
 	for _, copied := range paths[1:] {
-		draft.StageUnknown(copied)
+		template := "/etc/skel" + strings.TrimPrefix(copied, paths[0])
+
+		if info, content, _ := draft.View().Load(template, false, maxFile); content != nil {
+			draft.Stage(copied, host.Fingerprint{Mode: info.Mode(), UID: uid, GID: gid}, content)
+		} else {
+			draft.StageUnknown(copied)
+		}
 	}
 }

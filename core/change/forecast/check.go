@@ -2,7 +2,6 @@ package forecast
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,13 +18,19 @@ import (
 
 // Try returns the error with which the real run would refuse a step, as far as that is certain. It then adds the step.
 func (f *Forecast) Try(ctx context.Context, s Step) error {
-	defer f.Add(ctx, s)
+	found := s.observe(ctx, f.draft)
+	effects, isKnown := s.effects(ctx, f.draft)
 
-	if err := cmp.Or(f.Obstacle(ctx, s), f.tryRemoval(ctx, s)); err != nil {
+	defer f.add(s, effects, isKnown && found.obstacle == nil)
+
+	if err := f.lasting(ctx, s, found); err != nil {
 		return err
 	}
 
-	effects, _ := s.effects(ctx, f.draft)
+	if err := f.tryRemoval(ctx, s); err != nil {
+		return err
+	}
+
 	for _, e := range effects {
 		if err := f.checkOwners(s, e); err != nil {
 			return err
@@ -39,14 +44,31 @@ func (f *Forecast) Try(ctx context.Context, s Step) error {
 	return nil
 }
 
-// Obstacle returns the reason for which the handler of a step will certainly refuse it, or nil.
-func (f *Forecast) Obstacle(ctx context.Context, s Step) error {
-	if f.did.anyOf(ranScript) || s.observe(ctx, f.draft).obstacle == nil {
+// Recheck is for a step that is in sync on the real host. It marks the observed fields that the steps so far make drift,
+// or returns the reason for which the step will then be refused.
+func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) error {
+	found := s.observe(ctx, f.draft)
+	if found.obstacle != nil {
+		return f.lasting(ctx, s, found)
+	}
+
+	for i, field := range observed {
+		if finding, _ := found.report.At(field.Path); finding.Verdict == drift.Drift {
+			observed[i] = drift.Field{Path: field.Path, Value: "changed by an earlier step"}
+		}
+	}
+
+	return nil
+}
+
+// lasting returns the part of what a step has found that the real run will meet too.
+func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error {
+	if found.obstacle == nil || f.did.anyOf(ranScript) {
 		return nil
 	}
 
 	probe := f.draft.Clone() // to learn what the obstacle depends on
-	found := s.observe(ctx, probe)
+	s.observe(ctx, probe)
 
 	mayBeGone := f.did.anyOf(uninstalled) || (s.managesAccounts() && f.did.anyOf(prunedAccounts))
 

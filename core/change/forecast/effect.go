@@ -3,6 +3,8 @@ package forecast
 import (
 	"bytes"
 	"io/fs"
+	"regexp"
+	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -68,22 +70,41 @@ func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint
 	return state
 }
 
-// effectOfMasking returns what systemctl mask or unmask does to the place of a unit file. It is zero for other commands.
-func effectOfMasking(files *host.Draft, argv []string) drift.Effect {
+// unitDir is where systemctl puts its symlinks.
+const unitDir = "/etc/systemd/system/"
+
+// linksOf returns the masks and aliases that a command of systemctl creates or removes.
+func linksOf(files *host.Draft, argv []string) []drift.Effect {
 	const mask = "/dev/null"
 
 	if len(argv) < 3 || argv[0] != "systemctl" {
-		return drift.Effect{}
+		return nil
 	}
 
-	file := "/etc/systemd/system/" + argv[len(argv)-1]
-
-	switch {
-	case argv[1] == "mask":
-		return drift.Effect{Path: file, Link: mask}
-	case argv[1] == "unmask" && files.Resolve(file, host.Follow) == mask:
-		return drift.Effect{Path: file, Absent: true}
+	switch verb, unit := argv[1], argv[len(argv)-1]; {
+	case verb == "enable":
+		return aliasesOf(files, unit)
+	case verb == "mask":
+		return []drift.Effect{{Path: unitDir + unit, Link: mask}}
+	case verb == "unmask" && files.Resolve(unitDir+unit, host.Follow) == mask:
+		return []drift.Effect{{Path: unitDir + unit, Absent: true}}
 	default:
-		return drift.Effect{}
+		return nil
 	}
+}
+
+var aliasLine = regexp.MustCompile(`(?m)^Alias\s*=(.*)`)
+
+func aliasesOf(files *host.Draft, unit string) (links []drift.Effect) {
+	for _, file := range []string{unitDir + unit, "/lib/systemd/system/" + unit} {
+		text, _ := files.Read(file, maxText) // usually only one exists
+
+		for _, match := range aliasLine.FindAllSubmatch(text, -1) {
+			for alias := range strings.FieldsSeq(string(match[1])) {
+				links = append(links, drift.Effect{Path: unitDir + alias, Link: file})
+			}
+		}
+	}
+
+	return links
 }

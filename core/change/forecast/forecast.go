@@ -67,11 +67,14 @@ func (f *Forecast) IsEmpty() bool { return f.steps == 0 }
 
 // Add adds a step without checking it.
 func (f *Forecast) Add(ctx context.Context, s Step) {
-	f.steps++
-
-	// A step that meets an obstacle in the draft will find something else on the host, if it succeeds at all.
 	effects, isKnown := s.effects(ctx, f.draft)
-	isExact := isKnown && s.observe(ctx, f.draft).obstacle == nil
+	f.add(s, effects, isKnown && s.observe(ctx, f.draft).obstacle == nil)
+}
+
+// add adds the effects of a step. They are not exact if the step meets an obstacle in the draft: it then finds something
+// else on the host, if it succeeds at all.
+func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
+	f.steps++
 
 	if len(s.Objects) == 0 {
 		f.did |= ranScript
@@ -109,6 +112,10 @@ func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.
 		f.did |= activityOf(o)
 	}
 
+	if mayHaveNewMembers := o.ID.Kind == tools.Group && f.did.anyOf(changedAccounts); mayHaveNewMembers {
+		return
+	}
+
 	unknown := slices.Concat(files, pathsOf(o))
 
 	for _, e := range effects {
@@ -133,8 +140,8 @@ func (f *Forecast) addEffect(e drift.Effect) {
 		f.addUnknown("/etc/passwd", "/etc/group")
 	}
 
-	if e.Command != nil {
-		e = effectOfMasking(f.draft, e.Command)
+	for _, link := range linksOf(f.draft, e.Command) {
+		f.addEffect(link)
 	}
 
 	if e.Path != "" {

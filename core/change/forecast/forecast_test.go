@@ -134,6 +134,7 @@ func TestTry_accounts(t *testing.T) {
 		"group name=old ensure=absent":                                "primary group",
 		"user name=old group=adm; group name=old ensure=absent":       "",
 		"user name=a; line path=/home/a/.bashrc line=x":               "",
+		"user name=a; link path=/home/a/.bashrc target=x":             "regular file",
 		"user name=a; line path=/home/a/.zshrc line=x":                "does not exist",
 		"pruned user name=old; user name=a uid=1000":                  "",
 		"pruned user name=old; user name=a groups=web":                "is no group",

@@ -62,6 +62,8 @@ type Pending struct {
 	// Final marks the final run for a deleted object. Units that do not exist are dropped,
 	// because their names can no longer be corrected.
 	Final bool
+	// DeclaresReload is set if the change may give a unit the ExecReload that it lacks.
+	DeclaresReload bool
 	// Stops has the full names of the units that the change may stop. If one of them is down afterwards it stays so,
 	// even if it is a oneshot or has failed while it stopped.
 	Stops []string

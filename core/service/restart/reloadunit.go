@@ -31,7 +31,7 @@ func (p Pending) check(ctx context.Context, units Units) error {
 		}
 	}
 
-	if !booted(p.View) {
+	if !booted(p.View) || p.DeclaresReload {
 		return errors.Join(errs...)
 	}
 
