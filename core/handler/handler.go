@@ -150,6 +150,12 @@ type Previewer interface {
 	Preview(ctx context.Context, l Request) (Preview, error)
 }
 
+// A DryRunner is a Handler that knows of refusals which Observe does not look for, because that takes too long.
+type DryRunner interface {
+	// DryRun returns the error with which Ensure would certainly refuse now, or nil. It changes nothing.
+	DryRun(ctx context.Context, l Request) error
+}
+
 // A Preview describes a planned change for a dry run, such as the diff of a file or the commands that would run. Each
 // of its fields is optional.
 type Preview struct {

@@ -281,9 +281,25 @@ func conflict(change Change, out string, err error) error {
 		out += exit.Stderr // a transient unit reports all output as stderr
 	}
 
+	if conflictErr := removalIn(change, out); err != nil && conflictErr != nil {
+		return fmt.Errorf("%w: %w", conflictErr, err)
+	}
+
+	return err
+}
+
+func (apt) checkConflicts(ctx context.Context, req handler.Request, change Change) error {
+	argv := change.specs("=", "apt-get", "-q", "--simulate", "-o", "Dir::Log::Planner=", "install", "--")
+	out, _ := query(ctx, req, argv...) // any other problem may be gone by the time of the real run
+
+	return removalIn(change, out)
+}
+
+// removalIn returns an error if the output of apt-get install lists packages to remove.
+func removalIn(change Change, out string) error {
 	_, list, found := strings.Cut(out, "The following packages will be REMOVED:\n")
-	if err == nil || !found {
-		return err
+	if !found {
+		return nil
 	}
 
 	var others []string
@@ -296,7 +312,7 @@ func conflict(change Change, out string, err error) error {
 	}
 
 	byHand := change.specs("=", "apt-get", "install")
-	return fmt.Errorf("%w: %w", conflictsWith(change, others, byHand...), err)
+	return conflictsWith(change, others, byHand...)
 }
 
 // scriptFailure matches dpkg's report of a failed maintainer script and the line before it.

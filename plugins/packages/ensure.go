@@ -115,6 +115,19 @@ func (j *job) selection(a Action, match func(packageState) bool) Change {
 
 func unmet(state packageState) bool { return !state.met() }
 
+func blocked(state packageState) bool { return state.Held && !state.met() }
+
+// checkHolds fails if a package must change that someone else holds.
+func (c client) checkHolds(found []packageState) error {
+	if i := slices.IndexFunc(found, blocked); i >= 0 && c.want.hold == nil {
+		return fmt.Errorf(
+			"package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards",
+			found[i].pin.name, cmp.Or(found[i].Version, "a version that is not installed"))
+	}
+
+	return nil
+}
+
 // transaction returns the change that makes all packages as wanted.
 func (j *job) transaction(ctx context.Context) (Change, error) {
 	if j.want.absent {
@@ -149,11 +162,8 @@ func (j *job) change(ctx context.Context) error {
 		return nil
 	}
 
-	blocked := func(state packageState) bool { return state.Held && !state.met() }
-	if i := slices.IndexFunc(j.found, blocked); i >= 0 && j.want.hold == nil {
-		return fmt.Errorf(
-			"package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards",
-			j.found[i].pin.name, cmp.Or(j.found[i].Version, "a version that is not installed"))
+	if err := j.checkHolds(j.found); err != nil {
+		return err
 	}
 
 	// If the repair fails, the change may still succeed.

@@ -130,3 +130,23 @@ E
 	h.want(h.ensure("name=keel-big ensure=absent"), false, "rpm cannot read all packages: ")
 	h.want(h.ensure("name=keel-big"), false, "rpm cannot read all packages: ")
 }
+
+func TestDryRun_findsHoldsAndConflicts(t *testing.T) {
+	apt := inARoot()[0]
+	root, run := apt.boot(t)
+
+	h := &installed{T: t, root: root, run: run, packages: apt.packages}
+	h.sh(published + "publish keel-big 1")
+	h.want(h.ensure("name=keel-tool"), true, "")
+	h.want(h.ensure("name=keel-big hold=true"), true, "")
+
+	for want, params := range map[string]map[string]string{
+		"conflicts with keel-tool": {"name": "keel-rival"},
+		"is held":                  {"name": "keel-big", "ensure": "absent"},
+		"<nil>":                    {"name": "keel-user"},
+	} {
+		if err := with(managers()).DryRun(t.Context(), contract.Call(t, root, run, params).Request); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v: got %v, want %s", params, err, want)
+		}
+	}
+}

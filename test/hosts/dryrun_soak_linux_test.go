@@ -73,8 +73,7 @@ func TestSoakDryRuns(t *testing.T) {
 			out, code := h.keel("apply -f " + documents)
 			t.Log("exit status", code)
 
-			// Only the verification at the end of a real run finds that two resources contradict each other.
-			if (planned == 0) != (code == 0) && !strings.Contains(out, "was undone by a later") {
+			if (planned == 0) != (code == 0) {
 				t.Errorf("%s\nthe dry run exits %d:\n%s\nthe real run exits %d:\n%s", strings.Join(list, "\n"), planned, plan, code, out)
 			}
 		})

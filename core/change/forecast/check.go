@@ -21,9 +21,40 @@ func (f *Forecast) Try(ctx context.Context, s Step) error {
 	found := s.observe(ctx, f.draft)
 	effects, isKnown := s.effects(ctx, f.draft)
 
-	defer f.add(s, effects, isKnown && found.obstacle == nil)
+	refusal := f.check(ctx, s, found, effects)
+	f.add(s, effects, isKnown && found.obstacle == nil)
 
+	if refusal != nil || found.obstacle != nil {
+		return refusal
+	}
+
+	return f.checkEarlier(ctx, s)
+}
+
+// checkEarlier fails if a step has removed an account that an earlier one needs, which the real run would verify.
+func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
+	earlier := f.passed
+	f.passed = append(f.passed, s)
+
+	if !s.managesAccounts() || !s.Objects[0].Absent {
+		return nil
+	}
+
+	for _, other := range earlier {
+		if other.names(s.Objects[0].ID.Name) && f.lasting(ctx, other, other.observe(ctx, f.draft)) != nil {
+			return fmt.Errorf("%s needs %s: change that resource too", other.Objects[0].ID, s.Objects[0].ID)
+		}
+	}
+
+	return nil
+}
+
+func (f *Forecast) check(ctx context.Context, s Step, found observation, effects []drift.Effect) error {
 	if err := f.lasting(ctx, s, found); err != nil {
+		return err
+	}
+
+	if err := f.askHandler(ctx, s); err != nil {
 		return err
 	}
 
@@ -173,6 +204,18 @@ func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	}
 
 	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
+}
+
+// askHandler calls a handler.DryRunner, unless the steps so far may change what a package manager decides.
+func (f *Forecast) askHandler(ctx context.Context, s Step) error {
+	configuresApt := func(file string) bool { return strings.HasPrefix(file, "/etc/apt/") }
+
+	dryRunner, ok := s.Handler.(handler.DryRunner)
+	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, configuresApt) {
+		return nil
+	}
+
+	return dryRunner.DryRun(ctx, s.Call.Request)
 }
 
 // tryRemoval asks the package manager whether the packages of a step can go, with those of the steps so far.

@@ -25,6 +25,7 @@ type Forecast struct {
 	draft *host.Draft
 
 	steps   int
+	passed  []Step                // those without an obstacle
 	written []string              // paths without symlinks
 	removed []handler.ObjectState // packages
 	did     activity
@@ -56,6 +57,7 @@ func (f *Forecast) Reset() { *f = *New(f.files) }
 func (f *Forecast) Clone() *Forecast {
 	clone := *f
 	clone.draft = f.draft.Clone()
+	clone.passed = slices.Clip(f.passed)
 	clone.written = slices.Clip(f.written)
 	clone.removed = slices.Clip(f.removed)
 

@@ -47,6 +47,14 @@ func (opaque) PreviewPrune(_ context.Context, _ handler.Request, removed []handl
 	return p, err
 }
 
+func (opaque) DryRun(_ context.Context, req handler.Request) (err error) {
+	if req.Params["name"] == "rival" {
+		err = errors.New("it conflicts with program")
+	}
+
+	return err
+}
+
 func answer(_ context.Context, c command.Cmd) ([]byte, error) {
 	if slices.Contains(c.Argv, "list-unit-files") {
 		return []byte("old.service disabled -\n"), nil
@@ -125,6 +133,8 @@ func TestTry_accounts(t *testing.T) {
 		"group name=web; user name=a groups=web":                      "",
 		"group name=adm ensure=absent; user name=a groups=adm":        "is no group",
 		"group name=a system=true; user name=a":                       "the system has a group",
+		"user name=a groups=adm; group name=adm ensure=absent":        "user a needs group adm",
+		"user name=a group=old; user name=old ensure=absent":          "",
 		"group name=a; user name=a":                                   "",
 		"user name=a; group name=a gid=2000":                          "is not changed",
 		"user name=a uid=2000; group name=a gid=2000":                 "",
@@ -177,6 +187,9 @@ func TestTry_afterEffectsThatNobodyCanList(t *testing.T) {
 		"package name=library ensure=absent":                                                                               "program needs it",
 		"package name=program ensure=absent; package name=library ensure=absent":                                           "",
 		"pruned package name=program; package name=library ensure=absent":                                                  "",
+		"package name=p; package name=rival":                                                                               "conflicts",
+		"package name=program ensure=absent; package name=rival":                                                           "",
+		"file path=/etc/apt/preferences content=x; package name=rival":                                                     "",
 		"mount name=/etc/app; directory path=/etc/app/conf":                                                                "",
 		"sysctl name=a.b; line path=/f line=x":                                                                             "does not exist",
 		"sysctl name=a.b; path name=/f asks=tool":                                                                          "",

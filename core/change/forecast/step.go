@@ -86,6 +86,12 @@ func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect,
 	return preview.AllEffects(), err == nil
 }
 
+// names reports whether the step has an account of that name as an owner or a group.
+func (s Step) names(account string) bool {
+	params := s.Call.Params
+	return slices.Contains(append(handler.List(params["groups"]), params["owner"], params["group"]), account)
+}
+
 // lacksOwner reports whether the owner or the group of the step's files is missing in a draft.
 func (s Step) lacksOwner(draft *host.Draft) bool {
 	_, userErr := accounts.Users().ID(draft.View(), cmp.Or(s.Call.Params["owner"], "0"))

@@ -1,0 +1,45 @@
+package packages
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/core/handler"
+)
+
+// A conflictChecker is a Tool that can try an installation without making it.
+type conflictChecker interface {
+	// checkConflicts fails only if the installation would remove another package.
+	checkConflicts(ctx context.Context, req handler.Request, change Change) error
+}
+
+// DryRun implements handler.DryRunner, for holds and conflicts. What the index lacks is no error: Ensure would refresh it.
+func (h Handler) DryRun(ctx context.Context, req handler.Request) error {
+	c, err := h.client(ctx, req)
+	if err != nil {
+		return nil //nolint:nilerr // Observe reports it
+	}
+
+	found, _ := c.observe(ctx, req) // likewise
+	if err := c.checkHolds(found); err != nil {
+		return err
+	}
+
+	checker, ok := c.Tool.(conflictChecker)
+	if !ok || c.want.absent {
+		return nil
+	}
+
+	change := Change{Action: Install}
+
+	for _, f := range slices.DeleteFunc(found, packageState.met) {
+		offer, _ := c.Offer(ctx, req, f.pin.name) // after an error, it has no candidate
+		if offer.Candidate == "" || !f.pin.accepts(offer.Candidate) {
+			return nil
+		}
+
+		change.Items = append(change.Items, Item{Name: f.pin.name, Version: offer.Candidate})
+	}
+
+	return checker.checkConflicts(ctx, req, change)
+}

@@ -1,0 +1,34 @@
+package service
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestObserveDrafted(t *testing.T) {
+	for _, tt := range []struct {
+		text   string
+		dropIn string
+		want   string
+	}{
+		{"[Install]", "", ""},
+		{"[Service]", "", staticNote},
+		{"[Service]", "[Install]", ""},
+		{"Type=oneshot\n[Install]", "", oneshotNote},
+		{"Type=oneshot\n[Install]", "RemainAfterExit=yes", ""},
+	} {
+		draft := host.NewDraft(contract.Call(t, t.TempDir(), nil, nil).Files)
+		draft.Stage(persistent+"/a@.service", host.Fingerprint{Mode: 0o644}, []byte(tt.text))
+		draft.Stage(persistent+"/a@1.service.d/b.conf", host.Fingerprint{Mode: 0o644}, []byte(tt.dropIn))
+
+		want := desired{unit: "a@1.service"}
+		manager := systemdManager{running: true}
+
+		found := manager.observeDrafted(draft.View(), draftedUnit(draft.View(), want.unit), want)
+		if got := found[enabled].Note + found[active].Note; got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
