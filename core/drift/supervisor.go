@@ -30,6 +30,7 @@ type Effect struct {
 	Content []byte
 	Mode    *fs.FileMode
 	UID     *int
+	GID     *int
 	// Base is set if Content is an edit of this text, which other steps may edit too.
 	Base []byte
 	// Validator is the command that must accept Content, or "".

@@ -13,7 +13,9 @@ import (
 // effect returns what the declared attributes do to a path.
 func (d desired) effect(files *host.View) drift.Effect {
 	uid, _ := d.owner.id(files) // the owner may not exist yet
-	return drift.Effect{Path: d.path, Follow: d.last() == host.Follow, Absent: d.absent, Mode: d.mode, UID: uid}
+	gid, _ := d.group.id(files)
+
+	return drift.Effect{Path: d.path, Follow: d.last() == host.Follow, Absent: d.absent, Mode: d.mode, UID: uid, GID: gid}
 }
 
 // Preview implements handler.Previewer, with the effect.
@@ -54,7 +56,7 @@ func (Permissions) Preview(ctx context.Context, req handler.Request) (p handler.
 
 	found, _ := want.survey(ctx, req.Files) // Observe reports the error
 	for _, c := range found.corrections {
-		p.Effects = append(p.Effects, drift.Effect{Path: c.path, Mode: c.attr.Mode, UID: c.attr.UID})
+		p.Effects = append(p.Effects, drift.Effect{Path: c.path, Mode: c.attr.Mode, UID: c.attr.UID, GID: c.attr.GID})
 	}
 
 	return p, nil

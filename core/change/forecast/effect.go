@@ -67,6 +67,10 @@ func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint
 		state.UID = *e.UID
 	}
 
+	if e.GID != nil {
+		state.GID = *e.GID
+	}
+
 	return state
 }
 
