@@ -133,8 +133,9 @@ func failed(cause string) *v1alpha1.CheckPodResult {
 	return &v1alpha1.CheckPodResult{Start: v1alpha1.OutcomeFailed, Message: shorten(cause)}
 }
 
-// noise matches the wrapping of gRPC, and IDs that differ with each attempt.
-var noise = regexp.MustCompile(`rpc error: code = \w+ desc = | "[0-9a-f]{64}"`)
+// noise matches the wrapping of gRPC, IDs that differ with each attempt, and containerd's search for the log of a runtime
+// that never ran.
+var noise = regexp.MustCompile(`rpc error: code = \w+ desc = | "[0-9a-f]{64}"|unable to retrieve OCI runtime error \([^)]*\): `)
 
 // shorten keeps the end of a message, where the kubelet and the runtime put the cause.
 func shorten(message string) string {
