@@ -85,7 +85,10 @@ func linksOf(files *host.Draft, argv []string) []drift.Effect {
 		return nil
 	}
 
-	switch verb, unit := argv[1], argv[len(argv)-1]; {
+	verb := argv[1]
+	unit := argv[len(argv)-1]
+
+	switch {
 	case verb == "enable":
 		return aliasesOf(files, unit)
 	case verb == "mask":
