@@ -90,20 +90,9 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 		return fmt.Errorf("delete volume %s: %w", name, err)
 	}
 
-	c.parents.forget(name)
-	c.backups.deferredFrom.Delete(name)
-	c.backups.backgroundJobs.forget(name)
-	c.backups.verifications.forget(name)
-	c.backups.scheduler.attempts.forget(name)
+	err := c.store.Driver.Datasets.Destroy(ctx, Dataset(c.store.Pool, name))
 
-	_, _ = c.store.Files.Remove(name + errorsSuffix) // it is private
-
-	err := c.store.records().forgetVersion(name)
-	if err == nil {
-		err = c.store.Driver.Datasets.Destroy(ctx, Dataset(c.store.Pool, name))
-	}
-
-	// Only the attempt shows whether a process of the host uses the volume, so the snapshots go last.
+	// Only the attempt shows whether a process of the host uses the volume, so all else goes after it.
 	if err == nil || errors.Is(err, driver.ErrNotFound) {
 		err = cmp.Or(c.destroySnapshots(ctx, name), err)
 	}
@@ -116,7 +105,7 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	}
 
 	if err == nil || errors.Is(err, driver.ErrNotFound) {
-		err = errors.Join(err, c.store.metadata.Forget(name), c.store.records().removeFence(name))
+		err = errors.Join(err, c.forget(name))
 	}
 
 	switch {
@@ -129,6 +118,24 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	}
 
 	return nil
+}
+
+// forget drops what is known about a destroyed volume. While its metadata exists, it counts as missing,
+// so after a crash no new volume of that name inherits the rest.
+func (c *Catalog) forget(name string) error {
+	c.parents.forget(name)
+	c.backups.deferredFrom.Delete(name)
+	c.backups.backgroundJobs.forget(name)
+	c.backups.verifications.forget(name)
+	c.backups.scheduler.attempts.forget(name)
+
+	_, _ = c.store.Files.Remove(name + errorsSuffix) // it is private
+
+	if err := c.store.records().forgetVersion(name); err != nil {
+		return err
+	}
+
+	return errors.Join(c.store.metadata.Forget(name), c.store.records().removeFence(name))
 }
 
 func checkName(volume string) error {

@@ -237,16 +237,26 @@ func TestCatalog(t *testing.T) {
 	}.run(t)
 }
 
-func TestDelete_keepsTheSnapshotsOfABusyVolume(t *testing.T) {
+func TestDelete_keepsAllOfABusyVolume(t *testing.T) {
 	f := newFixture(t)
 	f.create("idle", "text")
 	f.snapshot("idle")
+	f.do(f.Trials.Remember(f.ctx, []string{"idle"}, "v1"))
+
+	version := func() string {
+		last, err := volume.LastVersion(f.options.Files, "idle")
+		f.do(err)
+
+		return last
+	}
 
 	f.do(f.machine.MarkBusy(f.ctx, dataset("idle"), true))
 	f.is(f.Catalog.Delete(f.ctx, "idle"), driver.ErrBusy)
 	f.equal("snapshots after a refusal", len(f.snapshots()), 1)
+	f.equal("version after a refusal", version(), "v1")
 
 	f.do(f.machine.MarkBusy(f.ctx, dataset("idle"), false))
 	f.do(f.Catalog.Delete(f.ctx, "idle"))
+	f.equal("version", version(), "")
 	f.equal("snapshots", len(f.snapshots()), 0)
 }
