@@ -191,7 +191,7 @@ func Number(s string) (int, error) {
 // Members returns the users that a group entry lists. Like libc, it skips white space
 // before a name but not after it.
 func Members(group []string) []string {
-	if len(group) < 4 {
+	if len(group) < 4 || group[3] == "" {
 		return nil
 	}
 
