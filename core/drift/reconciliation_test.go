@@ -66,6 +66,45 @@ func TestLoop_deferredSteps(t *testing.T) {
 	})
 }
 
+// A rehearsed target logs the dry runs of its steps, and refuses the deferred one.
+type rehearsed struct{ *deferred }
+
+func (r rehearsed) Plan(ctx context.Context, report Report) ([]Step, error) {
+	steps, err := r.deferred.Plan(ctx, report)
+
+	for i, step := range steps {
+		steps[i].DryRun = func(context.Context) error {
+			*r.log = append(*r.log, "try "+step.Text+" "+r.id)
+
+			if step.Deferred {
+				return errors.New("no such unit")
+			}
+
+			return nil
+		}
+	}
+
+	return steps, err
+}
+
+func TestLoop_dryRunKeepsTheOrderOfDeferredSteps(t *testing.T) {
+	var log []string
+
+	l := loop(time.Minute, rehearsed{&deferred{id: "a", log: &log}}, rehearsed{&deferred{id: "b", log: &log}})
+	l.Options.DryRun = true
+	l.Done = func(r Result) {
+		if r.Err == nil || !strings.Contains(r.Err.Error(), "no such unit") {
+			t.Errorf("%s ends with %v", r.Target, r.Err)
+		}
+	}
+
+	l.Pass(t.Context())
+
+	if want := []string{"try change a", "try change b", "try late a", "try late b"}; !slices.Equal(log, want) {
+		t.Errorf("got %q, want %q", log, want)
+	}
+}
+
 // Once ctx is done, no deferred step begins.
 func TestReconciliation_cancelledBeforeDeferredSteps(t *testing.T) {
 	var log []string

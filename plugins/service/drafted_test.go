@@ -32,3 +32,34 @@ func TestObserveDrafted(t *testing.T) {
 		}
 	}
 }
+
+func TestAwaitsGenerator(t *testing.T) {
+	root := t.TempDir()
+	contract.Files(
+		"etc/init.d/legacy", "",
+		"etc/containers/systemd/web.container", "",
+		"etc/fstab", "/dev/sdb /srv/my-data ext4 defaults 0 2\n",
+	)(t, root)
+
+	files := contract.Call(t, root, nil, nil).Files
+
+	for _, tt := range []struct {
+		unit   string
+		starts bool
+		want   bool
+	}{
+		{"legacy.service", true, true},
+		{"legacy.service", false, false},
+		{"web.service", true, true},
+		{"typo.service", true, false},
+		{`srv-my\x2ddata.mount`, true, true},
+		{`srv-my\x2ddata.timer`, true, false},
+		{"srv.mount", true, false},
+	} {
+		declared := desired{unit: tt.unit, settings: map[string]bool{active: tt.starts}}
+
+		if got := awaitsGenerator(files, declared); got != tt.want {
+			t.Errorf("%+v: got %t", tt, got)
+		}
+	}
+}

@@ -70,8 +70,9 @@ func try(t *testing.T, steps string) (err error) {
 		"etc/group", "root:x:0:\nadm:x:4:\nold:x:1000:\n",
 		"etc/passwd", "root:x:0:0::/root:/bin/sh\nold:x:1000:1000::/home/old:/bin/sh\n",
 		"etc/skel/.bashrc", "",
-		"etc/app/conf", "",
+		"etc/app/conf", "a\n",
 		"lib/systemd/systemd", "",
+		"lib/systemd/system/old.service", "[Install]\nAlias=legacy.service\n",
 	)(t, root)
 
 	tree, err := host.OpenTree(root)
@@ -85,6 +86,7 @@ func try(t *testing.T, steps string) (err error) {
 
 	for line := range strings.SplitSeq(steps, "; ") {
 		line, isPruned := strings.CutPrefix(line, "pruned ")
+		line, isInSync := strings.CutPrefix(line, "unchanged ")
 		spec := specOf(strings.Fields(line))
 		objects := handler.Describe(spec.Handler, spec.Params).Objects
 
@@ -94,10 +96,34 @@ func try(t *testing.T, steps string) (err error) {
 		}
 
 		call := handler.NewExecutor(root, tree, command.RunnerFunc(answer)).Call(t.Context(), spec)
-		err = errors.Join(err, f.Try(t.Context(), Step{Handler: spec.Handler, Objects: objects, Call: call}))
+		step := Step{Handler: spec.Handler, Objects: objects, Call: call}
+
+		if isInSync {
+			return recheck(t, f, step)
+		}
+
+		err = errors.Join(err, f.Try(t.Context(), step))
 	}
 
 	return err
+}
+
+// recheck fails if a step that is in sync on the host will be refused, or will have work to do.
+func recheck(t *testing.T, f *Forecast, s Step) error {
+	declared, observed, err := s.Handler.Observe(t.Context(), s.Call.Request)
+	if err != nil || !drift.Compare(declared, observed).InSync() {
+		t.Fatalf("the step observes %v: %v", observed, err)
+	}
+
+	if err := f.Recheck(t.Context(), s, observed); err != nil {
+		return err
+	}
+
+	if !drift.Compare(declared, observed).InSync() {
+		return errors.New("it drifts")
+	}
+
+	return nil
 }
 
 func specOf(words []string) handler.Spec {
@@ -195,6 +221,7 @@ func TestTry_afterEffectsThatNobodyCanList(t *testing.T) {
 		"sysctl name=a.b; path name=/f asks=tool":                                                                          "",
 		unit + "line path=/var/f line=x":                                                                                   "",
 		unit + "file path=/f content=x owner=typo":                                                                         "is no user",
+		unit + "file path=/etc/systemd/system/legacy.service content=x link=refuse":                                        "is a symlink",
 		unit + "service unit=typo enabled=true":                                                                            "no such unit",
 		"service unit=a masked=true; file path=/etc/systemd/system/a.service content=x link=refuse":                        "is a symlink",
 		"file path=/etc/init.d/a content=x; service unit=a enabled=true":                                                   "",
@@ -211,5 +238,15 @@ func TestTry_owners(t *testing.T) {
 		shop + "directory path=/shop/d owner=root; file path=/shop/d/f content=x":                                        "is root's",
 		shop + "directory path=/shop/d owner=root; anything; file path=/shop/d/f content=x":                              "",
 		"package name=p; directory path=/etc owner=old; directory path=/etc/app owner=p; file path=/etc/app/f content=x": "",
+	})
+}
+
+func TestRecheck(t *testing.T) {
+	const line = "; unchanged line path=/etc/app/conf line=a"
+
+	expect(t, map[string]string{
+		"line path=/etc/app/conf line=b" + line:        "",
+		"file path=/etc/app/conf content=b" + line:     "it drifts",
+		"file path=/etc/app/conf ensure=absent" + line: "does not exist",
 	})
 }

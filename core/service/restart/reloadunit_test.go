@@ -122,10 +122,14 @@ func openReloading(dir string) (*reloading, error) {
 }
 
 func (r *reloading) after(name string, units restart.Units) drift.Planner {
+	return r.pending(name).After(conf{r.tree, "/" + name}, units, nil)
+}
+
+func (r *reloading) pending(name string) restart.Pending {
 	return restart.Pending{
 		Name: name, Journal: restart.NewFile(r.tree, "/journals/"+name), Run: r.systemd, Query: r.systemd, View: &r.tree.View,
 		Forget: func() {}, OnVerified: func(int) {}, Note: func(sentence string) { r.notes = append(r.notes, sentence) },
-	}.After(conf{r.tree, "/" + name}, units, nil)
+	}
 }
 
 // reloadable sets up a running fake systemd in dir, with a unit that can be reloaded.
@@ -250,3 +254,25 @@ func TestAfter_aReloadBecomesARestart(t *testing.T) {
 type runner func(context.Context, command.Cmd) ([]byte, error)
 
 func (r runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) { return r(ctx, c) }
+
+func TestAfter_triesAReloadThatTheChangeDeclares(t *testing.T) {
+	dir := t.TempDir()
+	reloadable(t, dir)
+
+	r, err := openReloading(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = r.tree.Close() }()
+
+	pending := r.pending("one")
+	pending.DeclaresReload = true
+
+	// This change does not keep its promise, which only the attempt shows.
+	target := pending.After(conf{r.tree, "/one"}, restart.Units{Reload: []string{"b.service"}}, nil)
+
+	res := drift.Ensure(t.Context(), target, drift.Options{})
+	if !res.Changed || res.Err == nil {
+		t.Errorf("changed %t, error %v, want a change and a failed reload", res.Changed, res.Err)
+	}
+}
