@@ -1,0 +1,11 @@
+package permission
+
+import (
+	"testing"
+
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func TestState_keepsItsKeys(t *testing.T) {
+	statetest.CheckFiles[writableRecord](t, writableFormat(), "testdata/state-*"+writableFile)
+}
