@@ -33,9 +33,10 @@ func (h host) administered() {
 	h.write("/etc/rc.d/console", []byte("#!/bin/sh\n# PROVIDE: console\n# REQUIRE: sshd\n"+
 		"case $1 in *start) /usr/sbin/sshd -f /root/saved/sshd_config -o PidFile=/var/run/console.pid ;; esac\n"))
 
+	// With penalties, sshd would soon block the observer, which also tries revoked keys.
 	h.run(`mkdir -p saved keys docs; cp /etc/rc.conf /etc/group /etc/master.passwd /etc/hosts /etc/ssh/sshd_config saved
 		service sshd stop; chmod +x /etc/rc.d/console; /etc/rc.d/console start
-		printf 'Port 2222\nUseDNS no\nKbdInteractiveAuthentication no\n' >/etc/ssh/sshd_config
+		printf 'Port 2222\nUseDNS no\nKbdInteractiveAuthentication no\nPerSourcePenalties no\n' >/etc/ssh/sshd_config
 		service sshd start >/dev/null 2>&1
 		rm -rf /var/lib/keel; pw usermod root -w none; pw groupmod wheel -M root; pw useradd admin -m -G wheel`)
 
