@@ -236,6 +236,21 @@ func TestPool_restoreMeetsAPowerCutAndAFullPool(t *testing.T) {
 	h.prints(checksum, before)
 }
 
+func TestPool_busyVolumeKeepsItsSnapshots(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.startKeeper("")
+	snapshot := h.snapshot()
+
+	h.run("keel delete jail keeper --wait")
+	h.run("cd " + volumeDir + "; echo damaged >rows; daemon -f -p /root/inside.pid sleep 3600")
+
+	h.fails("keel volume rm files --yes", "a process uses it")
+	h.run("pkill -F inside.pid")
+
+	h.run("keel volume restore files --yes " + snapshot)
+	h.prints("cat "+volumeDir+"/rows", `\Arow\z`)
+}
+
 func TestPool_oldRootHoldsUpNoNewOne(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.startKeeper("")
