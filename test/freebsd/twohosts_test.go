@@ -210,7 +210,7 @@ func TestCluster_revertsABadVersion(t *testing.T) {
 	first.startService("Relay")
 	client := first.client("node-0")
 
-	first.service(`[/bin/timeout, "8", /bin/workload, serve, v2]`, "Relay")
+	first.service("[/bin/workload, crash, v2]", "Relay")
 	stop := first.observe(client, "http://web")
 	first.fails(applyService, "was rolled back")
 

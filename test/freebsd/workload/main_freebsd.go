@@ -4,6 +4,7 @@
 //	workload busy         the same; after a request for /burn, it uses all CPU time that it gets
 //	workload share        the same, once seven processes have read one shared segment, as in PostgreSQL
 //	workload rows TEXT    like serve; a request for /row/N stores that row in /data/rows, and /rows lists them
+//	workload crash TEXT   like serve, but exit with status 1 after eight seconds
 //	workload sysv         create a segment of System V shared memory
 //	workload get URL      print the answer of an HTTP or HTTPS server
 //	workload watch URL    request it twice a second, and print each answer or error
@@ -35,6 +36,10 @@ const (
 func main() {
 	switch os.Args[1] {
 	case "serve":
+		serve(os.Args[2])
+	case "crash":
+		// timeout(1) can leave a process stopped for seconds, with its port open.
+		time.AfterFunc(8*time.Second, func() { os.Exit(1) })
 		serve(os.Args[2])
 	case "busy":
 		// Burning from the start would delay the listener by several pauses of a CPU limit.
