@@ -2,10 +2,6 @@ package cluster
 
 import (
 	"bytes"
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -17,13 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ProtonMail/go-crypto/openpgp"
+	"github.com/ProtonMail/go-crypto/openpgp/armor"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	"golang.org/x/crypto/openpgp"        //nolint:staticcheck // frozen, but enough to sign a test repository
-	"golang.org/x/crypto/openpgp/armor"  //nolint:staticcheck // likewise
-	"golang.org/x/crypto/openpgp/packet" //nolint:staticcheck // likewise
 
 	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/kubetest"
@@ -142,7 +137,7 @@ func (f *fixture) serveMirror(t *testing.T, n *kubetest.Node) {
 	}
 	f.writeFile(t, "crun", hostFile(t, n, "/usr/sbin/runc"))
 	f.run(t, buildRepository)
-	signer, err := newVendorKey()
+	signer, err := openpgp.NewEntity("vendor", "", "", nil)
 	check(err)
 	release, err := os.ReadFile(f.dir + "/deb/Release")
 	check(err)
@@ -171,32 +166,4 @@ func (f *fixture) serveMirror(t *testing.T, n *kubetest.Node) {
 	ref, err := name.ParseReference(local.Listener.Addr().String() + "/library/mirrored")
 	check(err)
 	check(remote.Write(ref, busybox))
-}
-
-// newVendorKey uses ECDSA, because the library gives RSA signatures a wrong bit length, which apt 3 refuses.
-func newVendorKey() (*openpgp.Entity, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-
-	private := packet.NewECDSAPrivateKey(time.Now(), key)
-	user := packet.NewUserId("vendor", "", "")
-
-	signature := &packet.Signature{
-		CreationTime: private.CreationTime,
-		SigType:      packet.SigTypePositiveCert,
-		PubKeyAlgo:   packet.PubKeyAlgoECDSA,
-		Hash:         crypto.SHA256,
-		IssuerKeyId:  &private.KeyId,
-		FlagsValid:   true,
-		FlagSign:     true,
-		FlagCertify:  true,
-	}
-
-	return &openpgp.Entity{
-		PrimaryKey: &private.PublicKey,
-		PrivateKey: private,
-		Identities: map[string]*openpgp.Identity{user.Id: {UserId: user, SelfSignature: signature}},
-	}, signature.SignUserId(user.Id, &private.PublicKey, private, nil)
 }
