@@ -7,8 +7,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -71,15 +73,47 @@ const varied = `
 	touch -d '2001-02-03 04:05:06.789' dir/file dir
 `
 
-// describe lists a directory with other programs than the code under test.
+// describe lists a directory without using the code under test.
 func describe(t testing.TB, dir string) string {
-	return shell(t, dir, `
+	return describeAttributes(t, dir) + shell(t, dir, `
 		find . ! -type l -printf '%p %y %m %U:%G %T@\n' | sort
 		find . -type l -printf '%p %U:%G %T@ %l\n' | sort
 		find . -type f -printf '%p %n %s\n' | sort
 		find . -type f -size -9M -exec cksum {} + | sort
-		find . ! -type l -print0 | sort -z | xargs -0 getfattr -d -m - -e hex
 		if [ -e sparse ]; then cksum sparse; [ "$(du -k sparse | cut -f1)" -gt 1024 ] || echo holes; fi`)
+}
+
+// describeAttributes lists the extended attributes of the files in a directory, which include ACLs and capabilities.
+func describeAttributes(t testing.TB, dir string) string {
+	var lines []string
+
+	buffer := make([]byte, 64<<10) // the kernel's limit for a list of names, and for a value
+
+	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+
+		size, err := unix.Llistxattr(path, buffer)
+		if err != nil {
+			return err
+		}
+
+		for name := range strings.FieldsFuncSeq(string(buffer[:size]), func(r rune) bool { return r == 0 }) {
+			size, err := unix.Lgetxattr(path, name, buffer)
+			if err != nil {
+				return err
+			}
+
+			lines = append(lines, fmt.Sprintf(".%s %s=%x\n", strings.TrimPrefix(path, dir), name, buffer[:size]))
+		}
+
+		return nil
+	}))
+
+	slices.Sort(lines)
+
+	return strings.Join(lines, "")
 }
 
 func expectSame(t testing.TB, original, other string) {
