@@ -31,7 +31,7 @@ func entered() []string { return []string{"ipc", "uts", "net", "pid", "mnt"} }
 // its input closes, so it never outlives the test.
 func newHost(t *testing.T, script string) (process string) {
 	t.Helper()
-	parts.Need(t, "root", "mount")
+	parts.Need(t, "root", "mounted root", "mount")
 	cmd := exec.Command("sh", "-ec", "mount --make-rprivate /\n"+script+"\necho ready\nexec cat")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,

@@ -17,6 +17,9 @@ import (
 // "root", a directory that Dir knows, "cgroup2" or "mounted root" (mounts of this process),
 // "/dev/fuse", "/dev/loop-control", a command that Path knows, or a command on PATH. A slow check
 // of the build needs "CI=true".
+//
+// "root" means root with all its privileges. The root of an ordinary container may not mount, so
+// these tests are skipped there.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 
@@ -86,6 +89,10 @@ func find(name string) error {
 	case "root":
 		if os.Geteuid() != 0 {
 			return fmt.Errorf("run the tests as root")
+		}
+
+		if !mayMount() {
+			return fmt.Errorf("run the tests where root may mount, such as outside a container")
 		}
 	case "CI=true":
 		if os.Getenv("CI") != "true" {
