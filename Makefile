@@ -36,16 +36,15 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-# Targets that need Go fail early if it is missing.
+# Targets that need Go begin by saying what to install, if anything is missing.
 go:
-	@command -v $(GO) >/dev/null || { \
-		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }
+	@tools/prerequisites.sh '$(GO)'
 
 build run test test-system test-freebsd test-short soak parts lint generate verify bench dist release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
-	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
-	@$(BUILD) -o bin/keel ./cmd/keel
+	@echo 'Compiling bin/keel. The first build has about 1,400 packages and takes minutes; later ones take seconds.' >&2
+	@tools/progress.sh env $(BUILD) -v -o bin/keel ./cmd/keel
 
 run: build ## show a refused change, a rollback, a manual edit and an undo, in a scratch directory
 	@test/e2e/run.sh
@@ -76,7 +75,7 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 parts: ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh
 	@echo debian-root trixie debian12-root bookworm | xargs -n 2 -P 2 test/parts/bootstrap.sh '$(CACHE)'
-	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps server server12 \
+	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps server server12 newcomer \
 		$(if $(KEEL_SOAK),more-apps) | \
 		xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
 	@test/parts/unpack.sh '$(CACHE)' etcd-server
