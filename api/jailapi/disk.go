@@ -10,12 +10,24 @@ const GetDisk = "GET /disk"
 type Disk struct {
 	Size int64 `json:"size" yaml:"size"` // what is used and what is free, without a reserve for root
 	Free int64 `json:"free" yaml:"free"`
+
+	// LowSpace is the agent's setting low-disk-space, or 0 if the default applies.
+	LowSpace int64 `json:"lowSpace,omitempty" yaml:"lowSpace,omitempty"`
 }
 
-// IsLow reports whether less than a tenth is free. The threshold is at least 512 MiB, and at most 20 GiB, because a
-// tenth of a large disk lasts for long. The alert KeelDiskLow has the same rule.
+// Threshold returns the free space, in bytes, below which the disk is reported as almost full. The default is a
+// tenth of the disk, but at least 512 MiB and at most 20 GiB, because a tenth of a large disk lasts a long time.
+func (d Disk) Threshold() int64 {
+	if d.LowSpace > 0 {
+		return d.LowSpace
+	}
+
+	return min(max(d.Size/10, 512<<20), 20<<30)
+}
+
+// IsLow reports whether the free space is known, and below the [Disk.Threshold].
 func (d Disk) IsLow() bool {
-	return d.Size > 0 && d.Free < min(max(d.Size/10, 512<<20), 20<<30)
+	return d.Size > 0 && d.Free < d.Threshold()
 }
 
 // FreeText formats the free space, such as "3.2G (8%)". It is empty if that is unknown.

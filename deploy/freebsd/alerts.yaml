@@ -44,7 +44,7 @@ groups:
           summary: The backup of volume {{ $labels.volume }} on {{ $labels.instance }} is overdue
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keelbackupoverdue
       - alert: KeelDiskLow
-        expr: keel_disk_free_bytes < clamp(keel_disk_size_bytes / 10, 512 * 2^20, 20 * 2^30)
+        expr: keel_disk_free_bytes < keel_disk_low_bytes
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -31,6 +31,10 @@ mkdir -p run/systemd/system
 for unit in systemd-modules-load.service sys-kernel-config.mount sys-kernel-debug.mount sys-kernel-tracing.mount; do
 	ln -s /dev/null run/systemd/system/$unit
 done
+# The host shares the machine's disk, and no test may depend on how full that is. A test that fills a
+# disk mounts a small one, for which this threshold is the default.
+mkdir run/systemd/system/keel-jail-agent.service.d
+printf '[Service]\nEnvironment=KEEL_JAIL_AGENT_LOW_DISK_SPACE=512M\n' >run/systemd/system/keel-jail-agent.service.d/shared-disk.conf
 mount -t tmpfs -o nosuid,nodev,mode=1777 tmpfs tmp
 mount -t tmpfs -o nosuid,mode=755 tmpfs dev
 for d in null zero full random urandom tty; do

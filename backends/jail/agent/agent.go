@@ -163,6 +163,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return report.Invalid(err)
 	}
 
+	lowDiskSpace, err := s.lowDiskSpace()
+	if err != nil {
+		return report.Invalid(err)
+	}
+
 	allowed := s.permissions()
 	if err := allowed.Validate(); err != nil {
 		return report.Invalid(err)
@@ -246,6 +251,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Options:     drift.Options{Hook: s.hook},
 
 		KeepSnapshots:  s.KeepSnapshots,
+		LowDiskSpace:   lowDiskSpace,
 		BackupCache:    dir + "/restic-cache",
 		BackupPause:    s.BackupPause,
 		UserNamespaces: s.UserNamespaces,

@@ -11,9 +11,11 @@ import (
 	"fmt"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
@@ -50,6 +52,8 @@ type settings struct {
 
 	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+
+	LowDiskSpace string `flag:"low-disk-space" usage:"free space, such as 50G, below which the disk is reported as almost full; default: a tenth of the disk, at most 20G"`
 
 	KeepSnapshots int           `flag:"keep-snapshots" usage:"how many snapshots a volume keeps from before updates, and from failed ones"`
 	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused for the snapshot of a backup"`
@@ -145,6 +149,25 @@ func (s settings) checkLimits() error {
 	}
 
 	return nil
+}
+
+// lowDiskSpace returns the setting low-disk-space in bytes, or 0 if it is not set.
+func (s settings) lowDiskSpace() (int64, error) {
+	if s.LowDiskSpace == "" {
+		return 0, nil
+	}
+
+	size, err := apijail.Memory(s.LowDiskSpace).Bytes()
+	if err != nil {
+		return 0, fmt.Errorf("low-disk-space %q %w", s.LowDiskSpace, err)
+	}
+
+	if size < storage.MinFreeSpace {
+		return 0, fmt.Errorf("low-disk-space must be at least %dM, because pulls and snapshots are refused below that",
+			storage.MinFreeSpace>>20)
+	}
+
+	return size, nil
 }
 
 func (s settings) permissions() permission.Policy {

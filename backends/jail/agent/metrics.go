@@ -144,6 +144,7 @@ func (m *usageMetrics) Collect(out chan<- prometheus.Metric) {
 func newDiskMetrics(ctx context.Context, measure func(context.Context) (jailapi.Disk, error)) prometheus.Collector {
 	size := prometheus.NewDesc("keel_disk_size_bytes", "Size of the disk for images, jails and volumes.", nil, nil)
 	free := prometheus.NewDesc("keel_disk_free_bytes", "Free space on that disk.", nil, nil)
+	low := prometheus.NewDesc("keel_disk_low_bytes", "Free space below which that disk is almost full.", nil, nil)
 
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
 		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
@@ -152,6 +153,7 @@ func newDiskMetrics(ctx context.Context, measure func(context.Context) (jailapi.
 		if disk, err := measure(ctx); err == nil {
 			out <- prometheus.MustNewConstMetric(size, prometheus.GaugeValue, float64(disk.Size))
 			out <- prometheus.MustNewConstMetric(free, prometheus.GaugeValue, float64(disk.Free))
+			out <- prometheus.MustNewConstMetric(low, prometheus.GaugeValue, float64(disk.Threshold()))
 		}
 	})
 }

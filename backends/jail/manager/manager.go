@@ -50,6 +50,9 @@ type Options struct {
 	// KeepSnapshots is how many snapshots from updates each volume keeps. See volume.Options.
 	KeepSnapshots int
 
+	// LowDiskSpace is the free space, in bytes, below which the disk is almost full. See volume.Options.
+	LowDiskSpace int64
+
 	// BackupCache is a directory for the caches of restic, or empty.
 	BackupCache string
 
@@ -165,6 +168,7 @@ func (m *Manager) volumeOptions() volume.Options {
 		Tasks:          m.tasks,
 		OpenRepository: volume.Restic,
 		KeepSnapshots:  o.KeepSnapshots,
+		LowDiskSpace:   o.LowDiskSpace,
 		BackupPause:    o.BackupPause,
 		CacheDir:       o.BackupCache,
 		WithLease:      o.WithLease,

@@ -57,7 +57,7 @@ func (c *Catalog) Disk(ctx context.Context) (jailapi.Disk, error) {
 		return jailapi.Disk{}, err
 	}
 
-	return jailapi.Disk{Size: used + free, Free: free}, nil
+	return jailapi.Disk{Size: used + free, Free: free, LowSpace: c.store.LowDiskSpace}, nil
 }
 
 // Delete destroys a volume with its data and its snapshots. ErrNotFound: there is none.

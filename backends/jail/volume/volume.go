@@ -53,6 +53,10 @@ type Options struct {
 	// KeepSnapshots is how many snapshots from before updates, and after failed ones, a volume keeps. Zero means DefaultKeepSnapshots.
 	KeepSnapshots int
 
+	// LowDiskSpace is the free space, in bytes, below which the disk is almost full. Zero selects the default of
+	// [jailapi.Disk.Threshold].
+	LowDiskSpace int64
+
 	// BackupPause limits the pause of a jail for the snapshot of a backup.
 	BackupPause time.Duration
 

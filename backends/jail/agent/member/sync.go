@@ -88,8 +88,10 @@ func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report
 	inventory.Volumes = volumes
 	inventory.Images = usable(images)
 
-	disk, _ := m.Manager.Volumes.Catalog.Disk(ctx) // it is then shown as unknown
-	inventory.Disk = jailapi.Disk{Size: rounded(disk.Size), Free: rounded(disk.Free)}
+	disk, _ := m.Manager.Volumes.Catalog.Disk(ctx) // after an error, the space is shown as unknown
+	disk.Size = rounded(disk.Size)
+	disk.Free = rounded(disk.Free)
+	inventory.Disk = disk
 
 	return nil
 }

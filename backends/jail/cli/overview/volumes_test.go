@@ -43,6 +43,12 @@ func TestVolumeProblems(t *testing.T) {
 		return []responses{{jailapi.GetNodes: fmt.Sprintf(node, sizeGiB<<30, freeMiB<<20)}}
 	}
 
+	lowBelow := func(threshold int64) []responses {
+		const node = `[{"name": "a", "status": "Alive", "disk": {"size": %d, "free": %d, "lowSpace": %d}}]`
+
+		return []responses{{jailapi.GetNodes: fmt.Sprintf(node, int64(40<<30), int64(3<<30), threshold)}}
+	}
+
 	volume := func(fields string) []responses {
 		return []responses{{jailapi.GetVolumes: `[{"name": "v", "node": "a", ` + fields + `}]`}}
 	}
@@ -66,6 +72,8 @@ func TestVolumeProblems(t *testing.T) {
 		{"a fifth of the disk is free", disk(40, 8000), ""},
 		{"a large disk", disk(4000, 100_000), ""},
 		{"little space", disk(40, 4000), "Disk almost full: keel volume snapshots VOLUME"},
+		{"little space, but more than the agent's threshold", lowBelow(1 << 30), ""},
+		{"less than the agent's threshold", lowBelow(5 << 30), "Disk almost full: keel volume snapshots VOLUME"},
 		{"no space", disk(40, 0), "Disk full: keel volume snapshots VOLUME"},
 		{
 			"two writers",
