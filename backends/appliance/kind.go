@@ -22,6 +22,9 @@ func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name:     "Instance",
 		Validate: validate,
+
+		BindingFlags: []string{"root", "exec-mode", "confirm-within"},
+
 		Settings: func() any { return &convergeSettings{StabilityWindow: systemd.DefaultWindow} },
 		Targets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 			build := func(spec *apispec.Spec) ([]drift.Target, error) {

@@ -27,6 +27,8 @@ func Kind() plugin.Kind {
 		Itemized:  true,
 		Validate:  validate,
 		Targets:   targets,
+
+		BindingFlags: []string{"root", "exec-mode", "confirm-within", "no-restart"},
 	}
 }
 
@@ -35,7 +37,7 @@ type Settings struct {
 	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
 	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, although not all documents of the host are given"`
-	NoRestart          bool   `flag:"no-restart" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
+	NoRestart          bool   `flag:"no-restart" binding:"flag" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 
 	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`
 }

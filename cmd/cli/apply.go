@@ -91,6 +91,10 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		return err
 	}
 
+	if err := a.checkBindings(docs); err != nil {
+		return err
+	}
+
 	batches := a.catalog().batches(docs)
 	run := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {

@@ -242,6 +242,7 @@ func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, sett
 	loader := config.Loader{Log: a.log()}
 	err := loader.Load(ctx, cmd, section, settings)
 	a.format = loader.Format
+	a.bindings = loader.Bindings
 
 	if codeOf(err) == report.ExitUsage {
 		return &usageError{err}

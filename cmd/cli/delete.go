@@ -73,7 +73,7 @@ func (d deleter) declaredObjects(ctx context.Context, files []string) ([]object,
 		return nil, err
 	}
 
-	return d.kinds.declared(docs), nil
+	return d.kinds.declared(docs), d.app.checkBindings(docs)
 }
 
 // namedObjects returns the objects in the arguments KIND NAME..., or in a single NAME.

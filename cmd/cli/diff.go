@@ -119,6 +119,10 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		return nil
 	}
 
+	if err := a.checkBindings(docs); err != nil {
+		return err
+	}
+
 	env.ReadErr = readErrors(docs)
 
 	for _, d := range docs {

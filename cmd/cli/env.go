@@ -20,8 +20,8 @@ import (
 
 // hostSettings holds the flags shared by commands that access a host.
 type hostSettings struct {
-	Root     string `flag:"root" usage:"root directory of the host"`
-	ExecMode string `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
+	Root     string `flag:"root" binding:"setting" usage:"root directory of the host"`
+	ExecMode string `flag:"exec-mode" binding:"flag" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
 }
 
 func localHost() hostSettings { return hostSettings{Root: "/", ExecMode: command.Auto} }

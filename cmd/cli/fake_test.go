@@ -110,13 +110,16 @@ func (s *safeBuffer) String() string {
 }
 
 func (b *fixture) set() plugin.Set {
+	// Most tests give --root to every kind. binding_test.go tests the refusals with the real kinds.
+	hostFlags := []string{"root", "exec-mode", "confirm-within"}
+
 	backends := plugin.NewRegistry[plugin.Backend]("backend")
 	backends.Register("notes", plugin.Backend{
 		Name: "notes", Summary: "notes in a map",
 		Kinds: []plugin.Kind{
-			{Name: "Note", Validate: b.validate, Targets: b.targets},
-			{Name: "Instance", Validate: b.validate, Targets: b.instance},
-			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.submit, Get: b.get, Delete: b.remove},
+			{Name: "Note", Validate: b.validate, Targets: b.targets, BindingFlags: hostFlags},
+			{Name: "Instance", Validate: b.validate, Targets: b.instance, BindingFlags: hostFlags},
+			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.submit, Get: b.get, Delete: b.remove, BindingFlags: hostFlags},
 			{Name: "Bill", Plural: "bills", Settings: b.shop, Get: b.get},
 		},
 		Commands: []plugin.Command{

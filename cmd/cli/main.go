@@ -13,6 +13,7 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/config"
 	_ "github.com/tlspu/keel/cmd/cli/internal/heap" // speeds up short commands
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/plugin"
@@ -29,7 +30,8 @@ type app struct {
 	now      func() time.Time
 	after    func(time.Duration) <-chan time.Time // like time.After
 	uid      int
-	format   string // output format, once settings are known
+	format   string           // output format, once settings are known
+	bindings []config.Binding // likewise; see checkBindings
 	warnings output.WarningList
 }
 

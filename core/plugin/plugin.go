@@ -45,6 +45,9 @@ type Kind struct {
 	// Kinds share a setting of the same name and type. Env.Settings has the struct, filled
 	// in. Nil: the kind has no settings.
 	Settings func() any
+	// BindingFlags lists the flags that name a place or a safeguard, such as root or confirm-within, and that this kind
+	// honours. If the user gives another such flag, apply, diff and delete refuse to run on a document of this kind.
+	BindingFlags []string
 	// Validate checks documents without access to a machine. It returns one entry for
 	// each document, nil if it is valid; an entry may join several errors. Warnings go
 	// to env.Log. Nil: the kind has no documents, only objects to get.

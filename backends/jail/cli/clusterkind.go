@@ -33,6 +33,7 @@ type clusterKind[Document, Status any] struct {
 func (k clusterKind[D, S]) kind(
 	plural string,
 	get func(context.Context, plugin.Env, string) (plugin.Listing, error),
+	bindingFlags ...string,
 ) plugin.Kind {
 	return plugin.Kind{
 		Name:     k.name,
@@ -44,6 +45,8 @@ func (k clusterKind[D, S]) kind(
 		Apply:    applyAll,
 		Get:      get,
 		Delete:   k.remove,
+
+		BindingFlags: bindingFlags,
 	}
 }
 

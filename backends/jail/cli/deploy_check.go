@@ -154,8 +154,6 @@ func (d *deployment) check(ctx context.Context) verdicts {
 			all[o.ID()] = d.checkIngress(ctx, o)
 		case o.Kind == apijail.ServiceKind && d.server.Context == "":
 			all[o.ID()] = verdict{refusal: errNoContext}
-		case o.Kind == apijail.ServiceKind && d.server.Node != "":
-			all[o.ID()] = verdict{refusal: usage("--node only applies to jails, volumes and images")}
 		}
 	}
 

@@ -29,6 +29,8 @@ func Kinds() []plugin.Kind {
 			Apply:    applyAll,
 			Get:      getJails,
 			Delete:   remove,
+
+			BindingFlags: []string{"socket", "context-file", "node"},
 		},
 		{
 			Name:      "Volume",
@@ -44,7 +46,7 @@ func Kinds() []plugin.Kind {
 			Get:       getImages,
 			DeletedBy: "image rm",
 		},
-		services().kind("services", getServices),
+		services().kind("services", getServices, "context-file"),
 		{
 			Name:      "Node",
 			Plural:    "nodes",
@@ -66,7 +68,7 @@ func Kinds() []plugin.Kind {
 			Get:      getTokens,
 			Delete:   removeToken,
 		},
-		ingresses().kind("ingresses", getIngresses),
+		ingresses().kind("ingresses", getIngresses, "socket", "context-file"),
 		secretKind(),
 		{
 			Name:      "Application",

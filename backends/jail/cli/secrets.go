@@ -28,6 +28,9 @@ func secretKind() plugin.Kind {
 		Apply:      applyAll,
 		Get:        getSecrets,
 		Delete:     removeSecret,
+
+		// A cluster stores a Secret once, and delivers it to whichever node has its jails.
+		BindingFlags: []string{"socket", "context-file", "node"},
 	}
 }
 

@@ -33,6 +33,15 @@ type Loader struct {
 	// Format is the requested output format. Load sets it as early as possible, so that
 	// its own errors can be printed as JSON.
 	Format string
+	// Bindings is set by Load.
+	Bindings []Binding
+}
+
+// A Binding is a setting with which the user has named a place, such as --root, or a safeguard, such as
+// --confirm-within. A command must apply it to every document, or refuse to run.
+type Binding struct {
+	Flag   string // without dashes
+	Source string // for messages, such as "--root" or "environment variable KEEL_APPLY_ROOT"
 }
 
 // Load fills settings for a subcommand: first the defaults, then the section of the
@@ -85,6 +94,10 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 			}
 
 			invalid = append(invalid, fmt.Errorf("%s: %w", where, err))
+		}
+
+		if s.binds(flag) {
+			l.Bindings = append(l.Bindings, Binding{Flag: s.name, Source: source(v, cmd, path, key, s)})
 		}
 
 		if s.name == OutputFlag {

@@ -26,6 +26,8 @@ type Setting struct {
 	unless  string   // a flag that excludes this setting
 	inherit string   // another subcommand, whose value is the default
 	dash    bool     // accepts "-" for standard input or output
+	binding string   // "flag", "setting" or empty: see SettingsOf
+	off     []string // values besides the default that make the setting no Binding
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
@@ -42,6 +44,7 @@ const AnnotationEnv = "keel-env"
 //
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
 //	for:"apply|delete" alias:"format" unless:"socket" dash:"true"
+//	binding:"flag" off:"0|0s"
 //
 // The "for" tag restricts a setting to the listed subcommands; "cluster-*" stands for a whole group.
 // "alias" adds flag spellings. The value "-" is an error, unless "dash" says that the command reads
@@ -50,6 +53,10 @@ const AnnotationEnv = "keel-env"
 // A field with inherit:"client" also reads that section, which belongs to no subcommand.
 // Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
+//
+// The "binding" tag marks a setting that names a place or a safeguard; see [Binding]. With binding:"flag", only the
+// command line binds, so that a standing default such as $KEEL_CONTEXT applies just where it makes sense. With
+// binding:"setting", a variable and the settings file bind too. The default and the values in "off" never bind.
 func SettingsOf(section string, structs ...any) []Setting {
 	var list []Setting
 	for _, s := range structs {
@@ -123,6 +130,8 @@ func newSetting(section string, tag reflect.StructTag, value reflect.Value) Sett
 		unless:  tag.Get("unless"),
 		inherit: tag.Get("inherit"),
 		dash:    tag.Get("dash") == "true",
+		binding: tag.Get("binding"),
+		off:     strings.Split(tag.Get("off"), "|"),
 	}
 
 	if variable := tag.Get("env"); variable != "" {
@@ -222,6 +231,16 @@ func (s Setting) set(raw any) error {
 	}
 
 	return nil
+}
+
+// binds reports whether the current value of the setting makes it a Binding.
+func (s Setting) binds(flag *pflag.Flag) bool {
+	value := fmt.Sprint(s.value.Interface())
+	if value == flag.DefValue || slices.Contains(s.off, value) {
+		return false
+	}
+
+	return s.binding == "setting" || (s.binding == "flag" && flag.Changed)
 }
 
 // checkText checks the value of a string setting.

@@ -1,0 +1,23 @@
+package cli
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/cmd/cli/internal/config"
+)
+
+// checkBindings refuses a command if one of its documents would ignore a flag that names a place or a safeguard.
+// Without this check, keel apply --node web-2 would apply a NodeConfig to the local machine, and report a success.
+func (a *app) checkBindings(docs []document) error {
+	for _, b := range a.catalog().batches(docs) {
+		isIgnored := func(binding config.Binding) bool { return !slices.Contains(b.kind.BindingFlags, binding.Flag) }
+
+		if i := slices.IndexFunc(a.bindings, isIgnored); i >= 0 {
+			return usagef("%s does not apply to the %s in %s, so nothing was done: "+
+				"leave out that setting, or pass the document in a separate command",
+				a.bindings[i].Source, docs[b.indexes[0]].kind, b.docs[0].Source)
+		}
+	}
+
+	return nil
+}
