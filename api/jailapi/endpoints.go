@@ -50,6 +50,7 @@ func Endpoints() []Endpoint {
 		{Pattern: GetVolumes, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: GetVolume, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: DeleteVolume, Callers: Local | Operator, Route: ToVolume},
+		{Pattern: SetVolumeOwner, Callers: Local},
 		{Pattern: GetSnapshots, Callers: Local | readers, Route: ToVolume},
 		{Pattern: TakeSnapshot, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},
 		{Pattern: DeleteSnapshot, Callers: Local | Operator, Route: ToVolume, Response: LongRunning},

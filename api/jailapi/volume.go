@@ -44,6 +44,9 @@ type VolumeCopy struct {
 	// Origin is the ID of the volume from whose backup this one was made, as for a drill. The two are independent.
 	Origin string `json:"origin,omitempty" yaml:"origin,omitempty"`
 
+	// Owner says whose jails may mount the copy, and whether a control plane can reach it.
+	Owner Owner `json:"owner,omitempty" yaml:"owner,omitempty"`
+
 	// Cluster is set once a control plane has assigned it.
 	Cluster bool `json:"cluster,omitempty" yaml:"cluster,omitempty"`
 	// Pending is set from a move or a recovery until the control plane has put the copy to use.

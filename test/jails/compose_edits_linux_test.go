@@ -262,6 +262,7 @@ func TestCompose_editsInACluster(t *testing.T) {
 		"sessions": testComposeSessions,
 		"trial":    testComposeTrial,
 		"checked":  testChecksInACluster,
+		"owners":   testOperatorAgainstTheHost,
 		"verbs":    func(p project) { testVerbsInACluster(p, images) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -319,6 +320,35 @@ func testVerbsInACluster(p project, images siteRegistry) {
 	images.push("2", "wider", "/index")
 	p.compose("up -d --pull always", "")
 	p.shows("web", "version=wider .*volume=8 cache=8")
+}
+
+// testOperatorAgainstTheHost lets a cluster's operator attack a privileged application of root, until root hands it over.
+func testOperatorAgainstTheHost(p project) {
+	local := p.newProject("owners", "")
+	local.edit("db: {SITE, privileged: true, volumes: [data:/data]}")
+	local.compose("up --wait", "")
+	local.shows("db", "volume=1")
+
+	for _, attack := range []string{"exec --node one owners-db -- true", "logs --node one owners-db", "restart --node one owners-db"} {
+		p.fails(asOperator+"keel "+attack, "does not belong to the cluster")
+	}
+
+	local.compose("down", "")
+	p.eventually(asOperator + "keel get volumes | grep owners-data")
+
+	for _, attack := range []string{"export owners-data owners.tar", "rm owners-data --yes", "snapshot owners-data"} {
+		p.fails(asOperator+"keel volume "+attack+" --node one", "belongs to the host")
+	}
+
+	p.edit("db: {SITE, volumes: [data:/data]}")
+	p.refuses("up -d", "keel volume set-owner cluster owners-data")
+
+	local.compose("up --wait", "")
+	local.compose("down --hand-over", "changed +volume/owners-data")
+	local.refuses("up -d", "belongs to the cluster")
+
+	p.compose("up --wait", "")
+	p.shows("db", "volume=3")
 }
 
 func testChecksInACluster(p project) {

@@ -73,7 +73,7 @@ func allowedFor(callers jailapi.Callers) (patterns []string) {
 }
 
 func TestListeners_serveWhatTheTableAllows(t *testing.T) {
-	a := &api{now: time.Now, timeout: time.Minute}
+	a := newAPIFixture(t, true).api
 
 	certificate := func(role string, lifetime time.Duration) *x509.Certificate {
 		return &x509.Certificate{

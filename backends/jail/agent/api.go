@@ -39,7 +39,7 @@ type api struct {
 
 // handlers returns the implementation of each endpoint. Logs and commands end with ctx.
 func (a *api) handlers(ctx context.Context) map[string]handler {
-	jails := jailHandlers{manager: a.manager, member: a.member, now: a.now}
+	jails := jailHandlers{manager: a.manager, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
 	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
 	locks := new(application.Locks)
@@ -100,6 +100,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.GetVolumes:     buffered(volumes.list),
 		jailapi.GetVolume:      buffered(volumes.get),
 		jailapi.DeleteVolume:   a.reported(buffered(volumes.remove)),
+		jailapi.SetVolumeOwner: a.reported(volumes.logged(volumes.setOwner)),
 		jailapi.GetSnapshots:   buffered(volumes.listSnapshots),
 		jailapi.TakeSnapshot:   volumes.logged(volumes.takeSnapshot),
 		jailapi.DeleteSnapshot: volumes.logged(volumes.deleteSnapshot),
@@ -185,9 +186,11 @@ func (a *api) muxFor(caller jailapi.Callers, handlers map[string]handler, refuse
 	mux := http.NewServeMux()
 	mux.Handle("/", refuse)
 
+	access := a.accessOf(caller)
+
 	for _, e := range jailapi.Endpoints() {
 		if e.Allows(caller) {
-			mux.Handle(e.Pattern, a.withTimeouts(e, handlers[e.Pattern]))
+			mux.Handle(e.Pattern, a.withTimeouts(e, access.guard(e, handlers[e.Pattern])))
 		}
 	}
 

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
@@ -21,7 +21,6 @@ import (
 // jailHandlers change and describe jails.
 type jailHandlers struct {
 	manager *manager.Manager
-	member  *member.Member // nil on a standalone host
 	now     func() time.Time
 }
 
@@ -124,12 +123,16 @@ func (h jailHandlers) applied(ctx context.Context, name string, res drift.Result
 	return http.StatusOK, applied, nil
 }
 
-func (h jailHandlers) list(context.Context, request) (int, any, error) {
-	return http.StatusOK, h.manager.Status(), nil
+func (h jailHandlers) list(ctx context.Context, _ request) (int, any, error) {
+	isHidden := func(status jailapi.JailStatus) bool { return accessFrom(ctx).hides(status.Name) }
+
+	return http.StatusOK, slices.DeleteFunc(h.manager.Status(), isHidden), nil
 }
 
 func (h jailHandlers) usage(ctx context.Context, _ request) (int, any, error) {
-	return http.StatusOK, h.manager.Usage.Measure(ctx), nil
+	isHidden := func(usage jailapi.Usage) bool { return accessFrom(ctx).hides(usage.Name) }
+
+	return http.StatusOK, slices.DeleteFunc(h.manager.Usage.Measure(ctx), isHidden), nil
 }
 
 // find returns the status of a jail, or nil.
@@ -160,11 +163,6 @@ func (h jailHandlers) get(_ context.Context, r request) (int, any, error) {
 
 // remove waits until the command has exited and the jail is gone, or ctx is done.
 func (h jailHandlers) remove(ctx context.Context, r request) (int, any, error) {
-	now := h.find(r.name)
-	if now != nil && h.member != nil && h.member.Owns(*now) {
-		return 0, nil, jailapi.Conflict.Errorf("jail %s belongs to the cluster: delete it with --context-file", r.name)
-	}
-
 	res, err := h.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {
 		return 0, nil, noJail(r.name)

@@ -70,6 +70,7 @@ var bodies = map[string]struct {
 	jailapi.RestoreBackup:  {nil, map[string]any{"200": jailapi.Recovered{}}},
 	jailapi.VerifyBackup:   {nil, map[string]any{"200": []jailapi.Backup{}}},
 	jailapi.FindBackups:    {nil, map[string]any{"200": []jailapi.Backup{}}},
+	jailapi.SetVolumeOwner: {nil, map[string]any{"200": jailapi.HandedOver{}}},
 	jailapi.PromoteVolume:  {nil, map[string]any{"200": jailapi.VolumeIdentity{}}},
 	jailapi.GetSnapshots:   {nil, map[string]any{"200": []jailapi.Snapshot{}}},
 	jailapi.TakeSnapshot:   {nil, map[string]any{"200": jailapi.Taken{}}},

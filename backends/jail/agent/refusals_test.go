@@ -13,11 +13,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail/agent/ingress"
-	"github.com/tlspu/keel/backends/jail/agent/member"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
@@ -66,36 +63,12 @@ func TestAPI_refusesWithoutQuotingSecrets(t *testing.T) {
 	}
 }
 
-func TestAPI_leavesTheClustersJailsAndVolumesToIt(t *testing.T) {
-	b := newAPIFixture(t, true)
+func TestSendVolume_needsTheControlPlanesPermission(t *testing.T) {
+	n := newNode(t)
 
-	ca, err := pki.NewCA(time.Now())
-	b.must(err)
-
-	node, err := member.New(member.Options{
-		Client:    clusterclient.New(clusterclient.Context{Credentials: ca}, "", 0),
-		StateFile: t.TempDir() + "/state",
-		Ingress:   ingress.New(ingress.Options{Jail: new(apijail.Jail), Certificates: acme.NewManager(acme.Options{})}),
-	})
-	b.must(err)
-
-	owned, err := readJail("web", []byte(doc("web", 5)))
-	b.must(err)
-
-	owned.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: pki.Fingerprint(ca.CA), clusterapi.GenerationLabel: "1"}
-	_, err = b.api.manager.Apply(t.Context(), owned, false)
-	b.must(err)
-
-	b.api.member = node
-	handlers := b.api.handlers(t.Context())
-
-	for pattern, want := range map[string]jailapi.Reason{jailapi.DeleteJail: jailapi.Conflict, jailapi.SendVolume: jailapi.Forbidden} {
-		r := httptest.NewRequest(http.MethodGet, "/", nil)
-		r.SetPathValue("name", "web")
-
-		if err := handlers[pattern](httptest.NewRecorder(), r); reasonOf(err) != want {
-			t.Errorf("%s: got %v, want status %d", pattern, err, want)
-		}
+	response := n.serve(n.api.handlers(t.Context()), clusterapi.RoleNode, jailapi.SendVolume, "theirs-data", nil)
+	if response.Code != http.StatusForbidden || !strings.Contains(response.Body.String(), "has not permitted") {
+		t.Errorf("status %d: %s", response.Code, response.Body)
 	}
 }
 
@@ -129,13 +102,17 @@ func TestSettings_refuseUnsafeValues(t *testing.T) {
 		"must be an https URL": func(s *settings) { s.ACMEDirectory = "http://ca.example.net" },
 		"no PEM certificate":   func(s *settings) { s.ACMECA = "/etc/passwd" },
 		"keep-snapshots":       func(s *settings) { s.KeepSnapshots = 0 },
+		"at least 256M":        func(s *settings) { s.LowDiskSpace = "100M" },
+		`low-disk-space "10%"`: func(s *settings) { s.LowDiskSpace = "10%" },
 		"backup-max-pause":     func(s *settings) { s.BackupPause = jailapi.LongestPause + 1 },
 	} {
 		s := defaultSettings()
 		edit(&s)
 
 		_, err := s.acmeOptions(t.Context())
-		if got := fmt.Sprint(errors.Join(err, s.checkLimits())); !strings.Contains(got, want) {
+		_, diskErr := s.lowDiskSpace()
+
+		if got := fmt.Sprint(errors.Join(err, diskErr, s.checkLimits())); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

@@ -105,7 +105,7 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 		return jailapi.Invalid.Errorf("the body is not the preparation of a jail")
 	}
 
-	if err := h.manager.CheckPreparation(r.PathValue("name"), wanted.Spec); err != nil {
+	if err := h.manager.CheckPreparation(r.Context(), r.PathValue("name"), wanted.Spec); err != nil {
 		return err
 	}
 

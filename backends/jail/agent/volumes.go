@@ -46,6 +46,13 @@ func (h volumeHandlers) remove(ctx context.Context, r request) (int, any, error)
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.volumes.Catalog.Delete(ctx, r.name))
 }
 
+func (h volumeHandlers) setOwner(_ http.ResponseWriter, r *http.Request) (any, error) {
+	owner := jailapi.Owner(r.URL.Query().Get("owner"))
+	changed, err := h.volumes.Owners.Set(r.Context(), r.PathValue("name"), owner)
+
+	return jailapi.HandedOver{Changed: changed}, err
+}
+
 func (h volumeHandlers) promote(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
 		return jailapi.VolumeIdentity{}, h.volumes.Admission.PromoteEmpty(r.Context(), r.PathValue("name"))

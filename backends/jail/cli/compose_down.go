@@ -48,6 +48,7 @@ type downSettings struct {
 	ProjectSettings
 	Volumes       bool   `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
 	Images        string `flag:"rmi" enum:"all|local" usage:"with all, also remove the images that no other jail uses; local means built ones, and Keel builds none"`
+	HandOver      bool   `flag:"hand-over" usage:"on a node: give the volumes of the services to the cluster, which can then run the application"`
 	RemoveOrphans bool   `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
 }
 
@@ -59,6 +60,10 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 
 	p, err := find(ctx, env, env.Args)
 	if err != nil {
+		return err
+	}
+
+	if err := s.checkHandOver(p); err != nil {
 		return err
 	}
 
@@ -93,10 +98,16 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 		}
 	}
 
-	if inStopOrder(ctx, p.env, leaving, p.results, deleteObject) && s.Volumes {
+	allDeleted := inStopOrder(ctx, p.env, leaving, p.results, deleteObject)
+
+	if allDeleted && s.Volumes {
 		if err := p.deleteVolumes(ctx, leaving); err != nil {
 			return err
 		}
+	}
+
+	if allDeleted && s.HandOver {
+		p.handOverVolumes(ctx, leaving)
 	}
 
 	if s.Images == "all" {
@@ -104,6 +115,48 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	return p.outcome(ctx)
+}
+
+func (s *downSettings) checkHandOver(p *project) error {
+	switch {
+	case !s.HandOver:
+		return nil
+	case s.Volumes:
+		return usage("--volumes would destroy the volumes that --hand-over gives to the cluster: use only one of them")
+	default:
+		return p.checkMayHandOver()
+	}
+}
+
+// handOverVolumes gives the cluster the volumes that the deleted members had mounted.
+func (p *project) handOverVolumes(ctx context.Context, members application.Objects) {
+	volumes := map[string]apijail.Volume{}
+
+	for _, jail := range members.Jails() {
+		if jail.Record.Spec == nil {
+			continue
+		}
+
+		for _, v := range jail.Record.Spec.Spec.Volumes {
+			if v.IsManaged() {
+				volumes[v.Name] = v
+			}
+		}
+	}
+
+	p.results.Deleting = false
+
+	for _, name := range slices.Sorted(maps.Keys(volumes)) {
+		result := p.setVolumeOwner(ctx, name, jailapi.ClusterOwner)
+
+		// A bind directory that the cluster may not use stays with the host. The next up says how to allow it.
+		staysWithHost := volumes[name].HostPath != "" && jailapi.ReasonOf(result.Err) == jailapi.Forbidden
+		wasNeverCreated := exitCode(result.Err) == report.ExitNotFound
+
+		if !staysWithHost && !wasNeverCreated {
+			p.results.Add(result)
+		}
+	}
 }
 
 func (p *project) deleteImages(ctx context.Context, members application.Objects) {

@@ -52,6 +52,10 @@ func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		doc := &apijail.Jail{Spec: apijail.Spec{DependsOn: dependencies}}
 		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop", apijail.ComponentLabel: service}
 
+		if service == "db" {
+			doc.Spec.Volumes = []apijail.Volume{{Name: "shop-data", MountPath: "/a"}}
+		}
+
 		return jailapi.JailStatus{Name: "shop-" + service, Record: jailapi.Record{Spec: doc}}
 	}
 
@@ -146,6 +150,10 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 		{line: "down", want: deletes},
 		{line: "down Volumes", want: deletes + ", DELETE /volumes/shop-data"},
 		{line: "down Volumes", broken: "DELETE /jails/shop-web", want: "DELETE /jails/shop-web"},
+		{line: "down HandOver", want: deletes + ", PUT /volumes/shop-data/owner"},
+		{line: "down HandOver", broken: "PUT /volumes/shop-data/owner", want: deletes + ", PUT /volumes/shop-data/owner"},
+		{line: "down HandOver", broken: "DELETE /jails/shop-web", want: "DELETE /jails/shop-web"},
+		{line: "down HandOver Volumes", refused: "the flags"},
 	}
 
 	for _, tt := range tests {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/url"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
@@ -41,6 +42,21 @@ With --snapshot, destroy only that snapshot, for all volumes that it has.`,
 			return removeVolume(ctx, env, s.(*removeVolumeSettings))
 		},
 	}, {
+		Name:    "volume set-owner",
+		Args:    "host|cluster NAME...",
+		Summary: "hand volumes over from a host to its cluster, or back",
+		Long: `Hand volumes over from a host to its cluster, or back. Run this command as root on
+the node that has the volumes, after you have deleted their jails.
+
+A volume belongs to whoever created it: root on the host, or the cluster. A jail can
+mount only the volumes of its own owner, and the cluster's operators cannot read or
+change the volumes of the host.`,
+		Example:  "  keel volume set-owner cluster shop-data shop-uploads --context-file=",
+		Settings: func() any { return new(defaultClient()) },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return setVolumeOwners(ctx, env, s.(*Client))
+		},
+	}, {
 		Name:     "delete-volume", // as in keelctl
 		Hidden:   true,
 		Args:     "NAME",
@@ -76,4 +92,44 @@ func removeVolume(ctx context.Context, env plugin.Env, s *removeVolumeSettings) 
 	results.Add(drift.Result{Target: "volume/" + name, Changed: true})
 
 	return nil
+}
+
+func setVolumeOwners(ctx context.Context, env plugin.Env, c *Client) error {
+	if len(env.Args) < 2 {
+		return usage("name the new owner, which is host or cluster, and at least one volume")
+	}
+
+	if err := c.checkMayHandOver(); err != nil {
+		return err
+	}
+
+	results := report.Results{Out: env.Out}
+
+	for _, name := range env.Args[1:] {
+		result := c.setVolumeOwner(ctx, name, jailapi.Owner(env.Args[0]))
+		if result.Err != nil {
+			return result.Err
+		}
+
+		results.Add(result)
+	}
+
+	return nil
+}
+
+// checkMayHandOver fails if the client would send its requests to a control plane.
+func (c *Client) checkMayHandOver() error {
+	if c.Context != "" {
+		return usage("only root on a node can hand its volumes over: run the command there with --context-file=")
+	}
+
+	return nil
+}
+
+func (c Client) setVolumeOwner(ctx context.Context, name string, owner jailapi.Owner) drift.Result {
+	c.query = "?" + url.Values{"owner": {string(owner)}}.Encode()
+
+	handed, err := fetch[jailapi.HandedOver](ctx, &c, jailapi.SetVolumeOwner, name, nil)
+
+	return drift.Result{Target: "volume/" + name, Changed: handed.Changed, Err: err}
 }

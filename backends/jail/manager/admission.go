@@ -26,6 +26,7 @@ const queryTimeout = jailapi.ResponseTimeout / 2
 type admission struct {
 	options  *Options
 	registry *registry
+	owners   *volume.Owners
 	vacated  []apijail.Port // in a DryRun: those that jails will have released
 
 	// mu is held from the check for conflicts until the record is in the registry, so that no two
@@ -220,6 +221,11 @@ func (a *admission) checkAlone(
 		if err != nil {
 			return false, err
 		}
+	}
+
+	// A host that does not respond must not refuse the jail. The start of the jail repeats this check.
+	if err := a.owners.Check(ctx, wanted.owner(), wanted.managedVolumes()...); jailapi.ReasonOf(err) == jailapi.Forbidden {
+		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 
 	if err := a.checkSpec(ctx, wanted); err != nil {

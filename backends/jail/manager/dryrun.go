@@ -28,6 +28,7 @@ type DryRun struct {
 // applied.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
+	planned.owners = m.Volumes.Owners
 
 	for _, actual := range m.registry.all() {
 		copied := *actual

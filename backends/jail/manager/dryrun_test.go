@@ -276,7 +276,7 @@ func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
 		{ProjectDir: "/etc", Volumes: []apijail.Volume{{HostPath: "/etc"}}},
 		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
 	} {
-		b.says(b.manager.CheckPreparation("web", spec), "not allowed")
+		b.says(b.manager.CheckPreparation(t.Context(), "web", spec), "not allowed")
 	}
 }
 

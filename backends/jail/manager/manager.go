@@ -141,6 +141,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 
 	m.Volumes = volume.NewManager(m.volumeOptions())
 	m.workers.volumes = m.Volumes
+	m.admission.owners = m.Volumes.Owners
 
 	for name, record := range records {
 		m.workers.add(name).manage(record)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -65,8 +66,12 @@ func clusterJail(name string, spec apijail.Spec) *apijail.Jail {
 
 // CheckPreparation returns why this node could not run a spec of its cluster. The ports that jails have are for the
 // control plane to evaluate.
-func (m *Manager) CheckPreparation(name string, spec apijail.Spec) error {
+func (m *Manager) CheckPreparation(ctx context.Context, name string, spec apijail.Spec) error {
 	j := clusterJail(name, spec)
+
+	if err := m.Volumes.Owners.Check(ctx, jailapi.ClusterOwner, Record{Spec: j}.managedVolumes()...); err != nil {
+		return err
+	}
 
 	for _, v := range spec.Volumes {
 		if err := m.options.Allowed.CheckHostPath(j, v); err != nil {

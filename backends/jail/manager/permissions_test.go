@@ -10,12 +10,13 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/host"
 )
 
 func TestRootsPermissions_reachNeitherAControlPlaneNorACopy(t *testing.T) {
 	options := &Options{Driver: driver.Driver{OS: "linux"}, Allowed: permission.Policy{Restrict: permission.RestrictCluster}}
-	m := &Manager{options: options, registry: newRegistry()}
+	m := &Manager{options: options, registry: newRegistry(), Volumes: volume.NewManager(volume.Options{})}
 
 	spec := apijail.Spec{Command: []string{"/a"}, HostNetwork: true, HostPID: true}
 	spec.SecurityContext.Privileged = true
@@ -24,7 +25,7 @@ func TestRootsPermissions_reachNeitherAControlPlaneNorACopy(t *testing.T) {
 		t.Error("a privileged jail may arrive")
 	}
 
-	if m.CheckPreparation("web", apijail.Spec{Volumes: []apijail.Volume{{HostPath: "/etc"}}}) == nil {
+	if m.CheckPreparation(t.Context(), "web", apijail.Spec{Volumes: []apijail.Volume{{HostPath: "/etc"}}}) == nil {
 		t.Error("a control plane may mount /etc")
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
@@ -245,9 +246,18 @@ func (r Record) ip() string {
 	return ip
 }
 
+// owner returns who has applied the jail. The agent's own Ingress jail belongs to the host.
+func (r Record) owner() jailapi.Owner {
+	if r.Spec.Metadata.Labels[clusterapi.ClusterLabel] != "" {
+		return jailapi.ClusterOwner
+	}
+
+	return jailapi.HostOwner
+}
+
 // isStandalone reports whether an operator has applied the jail to this host, and not to a cluster.
 func (r Record) isStandalone() bool {
-	return r.Spec.Metadata.Labels[clusterapi.ClusterLabel] == "" && r.name() != apijail.IngressJail
+	return r.owner() == jailapi.HostOwner && r.name() != apijail.IngressJail
 }
 
 // isReplica reports whether the jail belongs to a Service.

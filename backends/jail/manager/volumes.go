@@ -43,6 +43,7 @@ func (s *entry) asVolumeUser(now time.Time) volume.Jail {
 	}
 
 	record := s.record
+	jail.Owner = record.owner()
 	jail.Ready = s.statusAt(now, time.Time{}, false).Ready
 	jail.Running = s.status.Running
 	jail.IsDown = !s.status.Running && s.status.Phase != jailapi.Unknown
@@ -92,7 +93,7 @@ func (r Record) useOf(v apijail.Volume) volume.Use {
 	meta := r.Spec.Metadata
 	application := cmp.Or(meta.Application(), meta.Labels[clusterapi.ServiceLabel], r.name())
 
-	return volume.Use{HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
+	return volume.Use{Owner: r.owner(), HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
 		Plan:      metadata.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
 		Volume:    v.Name,
 		HostPath:  v.HostPath,

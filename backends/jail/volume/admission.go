@@ -25,7 +25,8 @@ var ErrPreparing = jailapi.NewError(jailapi.Conflict, "the volume is being prepa
 type Use struct {
 	DeclaredBackup // only Volume and Jail are set if it has none
 
-	HadData bool // the jail has used it before
+	Owner   jailapi.Owner // of the jail
+	HadData bool          // the jail has used it before
 }
 
 // CheckNotLost fails if the jail has used the volume before, and the volume no longer exists.
@@ -47,6 +48,10 @@ type Admission struct {
 
 // Admit returns why a jail must not start on an existing volume.
 func (a *Admission) Admit(ctx context.Context, use Use) error {
+	if err := a.checkOwner(ctx, use); err != nil {
+		return err
+	}
+
 	a.backups.backgroundJobs.chosen.Delete(use.Volume)
 
 	current, err := a.store.identify(ctx, use.Volume)
@@ -78,6 +83,12 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	load := func(ctx context.Context) error { return a.backups.load(ctx, use.DeclaredBackup, current.Unloaded) }
 
 	return cmp.Or(a.backups.backgroundJobs.result(use.DeclaredBackup, activity, load), ErrPreparing.Withf("%s", activity))
+}
+
+// checkOwner repeats the check that a jail has passed when it was applied. That check is skipped if the host does not
+// respond, and two jails that are applied at the same moment can both pass it.
+func (a *Admission) checkOwner(ctx context.Context, use Use) error {
+	return a.store.checkOwner(ctx, cmp.Or(use.Owner, jailapi.HostOwner), []string{use.Volume})
 }
 
 // ask fails until the repository has said that it has no backups. flags are those that keel volume promote would need.
@@ -156,6 +167,10 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 		return err
 	}
 	defer claim.release()
+
+	if err := a.checkOwner(ctx, use); err != nil {
+		return err
+	}
 
 	fresh, refusal := a.metadataForNew(use)
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -78,22 +79,35 @@ type BackupSecret struct {
 
 // withRepository returns the backup of a volume that no jail has to declare. Its repository is that of the Secret, or
 // else that of the volume from, or else its own.
-func (b *Backups) withRepository(volume, from string, secret BackupSecret) (declared DeclaredBackup, err error) {
+func (b *Backups) withRepository(
+	ctx context.Context, volume, from string, secret BackupSecret,
+) (declared DeclaredBackup, err error) {
 	declared, _ = b.declared(volume) // it need not have a plan
 	declared.Volume = volume
 
 	original, _ := b.declared(from)
 
+	var isHosts bool
+
 	switch {
 	case secret.Values != nil:
 	case secret.Name != "":
+		isHosts = true
 		secret.Values, err = b.store.Secrets(secret.Name)
 	case original.IsSet():
+		isHosts = original.Local
 		secret = original.secret()
 	case declared.IsSet():
+		isHosts = declared.Local
 		secret = declared.secret()
 	default:
 		err = fmt.Errorf("the repository of volume %s is unknown: name its Secret with --secret", cmp.Or(from, volume))
+	}
+
+	// The host's repository has the backups of all the host's volumes, and a restore can choose any of them.
+	if isHosts && isForCluster(ctx) {
+		return declared, jailapi.Forbidden.Errorf("the cluster cannot use the host's Secret %s: "+
+			"apply a Secret for that repository to the cluster, and name it with --secret", document.Printable(secret.Name))
 	}
 
 	if err != nil {
@@ -209,7 +223,7 @@ func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) 
 		return nil, err
 	}
 
-	declared, err := b.withRepository(volume, "", secret)
+	declared, err := b.withRepository(ctx, volume, "", secret)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,9 @@ package volume
 
 import (
 	"context"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
 // BackUpWhatIsDue does what Run does regularly.
@@ -33,3 +36,8 @@ func (g *Guard) TryNewOperation(ctx context.Context, volumes ...string) error {
 
 // ForgetMetadata makes this a host that has never had a volume.
 func (m *Manager) ForgetMetadata(volume string) { _ = m.Admission.store.metadata.Forget(volume) }
+
+// ForceOwner changes the owner of a volume, if it exists, even while a jail declares it.
+func (m *Manager) ForceOwner(ctx context.Context, volume string, owner jailapi.Owner) {
+	_, _ = m.Admission.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Owner = owner })
+}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -32,24 +33,30 @@ type volumeClaim struct {
 }
 
 // acquire is the only way for an operation to get volumes. It gets all of them or none. A refusal wraps
-// driver.ErrBusy, unless a fence is unreadable. Otherwise call release.
+// driver.ErrBusy, unless a fence is unreadable, or a control plane asks for a volume of the host. Otherwise call release.
 func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
 	const retryInterval = 10 * time.Millisecond
 
-	ctx, cancel := context.WithTimeout(ctx, op.timeout)
+	waiting, cancel := context.WithTimeout(ctx, op.timeout)
 	defer cancel()
 
 	for {
 		claim := &volumeClaim{guard: g, volumes: volumes, activity: op.activity}
 
 		refusing, err := claim.pass(op)
+
+		// This check comes last, because the claim keeps a volume from changing its owner.
+		if err == nil && isForCluster(ctx) {
+			err = g.store.checkOwner(ctx, jailapi.ClusterOwner, volumes)
+		}
+
 		if err == nil {
 			return claim, nil
 		}
 
 		claim.release()
 
-		if op.awaits&refusing == 0 || wait.Sleep(ctx, retryInterval) != nil {
+		if op.awaits&refusing == 0 || wait.Sleep(waiting, retryInterval) != nil {
 			return nil, err // which explains a timeout better
 		}
 	}

@@ -18,6 +18,11 @@ import (
 func (s *store) create(
 	ctx context.Context, volume string, quota int64, fill func(dir string) (metadata.Volume, error),
 ) (created bool, err error) {
+	owner, err := s.ownerForNew(ctx, volume)
+	if err != nil {
+		return false, err
+	}
+
 	var arriving metadata.Volume
 
 	err = s.Driver.Datasets.Create(ctx, Dataset(s.Pool, volume), quota, func(dir string) (err error) {
@@ -26,6 +31,7 @@ func (s *store) create(
 			return err
 		}
 
+		arriving.Owner = owner
 		created = true
 
 		return s.metadata.Announce(ctx, volume, arriving)
@@ -40,8 +46,13 @@ func (s *store) create(
 }
 
 // adopt is create for a directory of the host.
-func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata.Volume) error {
+func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata.Volume) (err error) {
 	if exists, err := s.hasVolume(ctx, volume); exists || err != nil {
+		return err
+	}
+
+	arriving.Owner, err = s.ownerForNew(ctx, volume)
+	if err != nil {
 		return err
 	}
 
@@ -57,7 +68,12 @@ func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata
 }
 
 // setMetadata gives an existing, claimed volume another identity, and frees it from a move that has failed.
-func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Volume) error {
+func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Volume) (err error) {
+	next.Owner, err = s.ownerForNew(ctx, volume)
+	if err != nil {
+		return err
+	}
+
 	if err := s.metadata.Announce(ctx, volume, next); err != nil {
 		return err
 	}
@@ -84,9 +100,15 @@ func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, e
 		return before, err
 	}
 
+	owner, err := s.ownerOf(ctx, volume)
+	if err != nil {
+		return before, err
+	}
+
 	after, err := s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 		if l.ID == "" {
 			*l = metadata.New(s.Now())
+			l.Owner = owner
 		}
 
 		l.Place = place

@@ -27,7 +27,9 @@ func (f *fixture) copyOf(name string) jailapi.VolumeCopy {
 	return all[slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == name })].VolumeCopy
 }
 
+// follow makes data a volume of the cluster, with an assignment.
 func (f *fixture) follow(data clusterapi.VolumeAssignment) {
+	f.ForceOwner(f.ctx, "data", jailapi.ClusterOwner)
 	f.do(f.Cluster.Follow(f.ctx, &clusterapi.Assignments{Volumes: map[string]clusterapi.VolumeAssignment{"data": data}}))
 }
 
@@ -41,9 +43,25 @@ func (f *fixture) replace() {
 	f.assign("other", jailapi.VolumeIdentity{ID: f.copyOf("data").ID, Epoch: 5})
 }
 
-func (f *fixture) use() volume.Use { return volume.Use{DeclaredBackup: f.jails.all[0].Backups[0]} }
+// owner returns the owner of data, which the jails of these tests share.
+func (f *fixture) owner() jailapi.Owner {
+	if f.Owners.Check(f.ctx, jailapi.HostOwner, "data") != nil {
+		return jailapi.ClusterOwner
+	}
 
-func (f *fixture) admit() error { return f.Admission.Admit(f.ctx, plainUse("data")) }
+	return jailapi.HostOwner
+}
+
+func (f *fixture) use() volume.Use {
+	return volume.Use{DeclaredBackup: f.jails.all[0].Backups[0], Owner: f.owner()}
+}
+
+func (f *fixture) admit() error {
+	use := plainUse("data")
+	use.Owner = f.owner()
+
+	return f.Admission.Admit(f.ctx, use)
+}
 
 // createDeclared waits for the repository, and tries to create data for the first jail.
 func (f *fixture) createDeclared() error {

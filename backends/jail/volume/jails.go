@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 	"github.com/tlspu/keel/core/command"
 )
@@ -40,6 +41,7 @@ type Jails interface {
 // A Jail describes a jail to this package: whether it runs, which volumes it mounts, and which backups it declares.
 type Jail struct {
 	Name    string
+	Owner   jailapi.Owner // empty if its record is unreadable
 	Ready   bool
 	Running bool
 

@@ -97,6 +97,11 @@ func deleting() operation {
 	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
+// handingOver changes no content. It heeds declared, because a jail must never have a volume of the other owner.
+func handingOver() operation {
+	return operation{activity: "a change of its owner", awaits: claimed, timeout: trialClaimTimeout}
+}
+
 // updating is the trial itself.
 func updating() operation {
 	return operation{activity: "an update", ignores: declared | onTrial, awaits: claimed, timeout: trialClaimTimeout}

@@ -99,7 +99,7 @@ func (r *restoration) prepare(ctx context.Context) (err error) {
 		return err
 	}
 
-	declared, err := r.backups.withRepository(r.Volume, r.From, r.Secret)
+	declared, err := r.backups.withRepository(ctx, r.Volume, r.From, r.Secret)
 	if err != nil {
 		return err
 	}

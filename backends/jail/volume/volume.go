@@ -86,6 +86,7 @@ func (s *store) records() recordFiles { return recordFiles{files: s.Files} }
 // parts are safe for concurrent use.
 type Manager struct {
 	Guard     *Guard
+	Owners    *Owners
 	Admission *Admission
 	Cluster   *Cluster
 	Catalog   *Catalog
@@ -118,6 +119,7 @@ func NewManager(o Options) *Manager {
 
 	m := &Manager{Guard: guard, Cluster: s.cluster, snapshotter: snapshots, scheduler: scheduler}
 
+	m.Owners = &Owners{store: s, guard: guard}
 	m.Snapshots = &Snapshots{store: s, snapshots: snapshots}
 	m.Archives = &Archives{store: s, snapshots: snapshots, named: m.Snapshots}
 	m.Backups = &Backups{store: s, snapshots: snapshots, scheduler: scheduler}

@@ -237,5 +237,25 @@ func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	reported.Status.Record.Spec = nil
 	reported.Status.Backoff = jailapi.Backoff{}
 
+	// A jail whose record is unreadable may be the cluster's, and its status has only that error.
+	if status.Record.Spec != nil && !m.Owns(status) {
+		reported.Status = withoutDetails(reported.Status)
+	}
+
 	return reported
+}
+
+// withoutDetails keeps what the control plane needs to schedule around a jail of the host. The other fields can quote
+// the jail's output, which the cluster's operators may not read.
+func withoutDetails(status jailapi.JailStatus) jailapi.JailStatus {
+	return jailapi.JailStatus{
+		Name:    status.Name,
+		Record:  status.Record,
+		Phase:   status.Phase,
+		Running: status.Running,
+		Ready:   status.Ready,
+		Address: status.Address,
+		Gateway: status.Gateway,
+		Limits:  status.Limits,
+	}
 }

@@ -2,11 +2,13 @@ package member
 
 import (
 	"context"
+	"encoding/json"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/pki"
 )
@@ -98,5 +100,21 @@ func TestApply_letsNoDocumentChooseItsOwner(t *testing.T) {
 
 	if status, _ := o.Manager.StatusOf("db"); m.generation(status) != 1 {
 		t.Errorf("got %+v", status.Record.Spec)
+	}
+}
+
+func TestJailState_quotesNoOutputOfTheHostsJails(t *testing.T) {
+	status := jailapi.JailStatus{
+		Name:      "admin",
+		Address:   "10.0.0.5",
+		Record:    jailapi.Record{Spec: doc("admin")},
+		Message:   "the probe printed hunter2",
+		LastError: "hunter2",
+		LastExit:  &jailapi.Exit{Output: "hunter2"},
+	}
+
+	reported := string(must(json.Marshal(must(New(options(t))).jailState(status))))
+	if strings.Contains(reported, "hunter2") || !strings.Contains(reported, status.Address) {
+		t.Errorf("got %s", reported)
 	}
 }

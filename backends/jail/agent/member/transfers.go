@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/pki"
@@ -141,7 +142,7 @@ func (t *transfers) start(
 		fenced: make(chan struct{}),
 	}
 
-	task.ctx, task.cancel = context.WithCancel(ctx)
+	task.ctx, task.cancel = context.WithCancel(volume.ForCluster(ctx))
 
 	t.running.Go(func() {
 		defer close(task.ended)
@@ -214,6 +215,12 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	defer t.update(func() { task.serving = false })
 
 	if first == clusterapi.Send {
+		// Each stream would be refused too, but only the target would learn why.
+		if err := t.Manager.Volumes.Owners.Check(task.ctx, jailapi.ClusterOwner, task.move.Volumes...); err != nil {
+			t.conclude(task, err)
+			return
+		}
+
 		if err := t.Manager.CheckDeparture(task.ctx, task.move); err != nil {
 			t.conclude(task, err)
 			return

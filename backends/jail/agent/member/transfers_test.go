@@ -88,8 +88,16 @@ func (n movingNode) await(
 
 func isDone(state clusterapi.TransferState) bool { return state.Done }
 
-func (n movingNode) start() error {
+// start starts a jail of the cluster on the volume data.
+func (n movingNode) start() error { return n.startFor(n.cluster) }
+
+// startFor starts a jail of the host if cluster is empty.
+func (n movingNode) startFor(cluster string) error {
 	database := doc("db")
+	if cluster != "" {
+		database.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: cluster}
+	}
+
 	database.Spec.StopGracePeriod = "0s"
 	database.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data"}}
 
@@ -186,6 +194,21 @@ func TestTransfers_endWithThePermission(t *testing.T) {
 
 	if target.hasVolume() {
 		t.Error("an incomplete copy has appeared")
+	}
+}
+
+func TestTransfers_neitherSendNorFenceAVolumeOfTheHost(t *testing.T) {
+	ca := must(pki.NewCA(time.Now()))
+	source := newMovingNode(t, ca, "source")
+	target := newMovingNode(t, ca, "target")
+
+	must(0, source.startFor(""))
+	must(source.Manager.Delete(t.Context(), "db"))
+
+	for id, step := range map[string]clusterapi.TransferStep{"m1": clusterapi.Send, "m2": clusterapi.Finish} {
+		source.await(id, step, target, func(state clusterapi.TransferState) bool {
+			return strings.Contains(state.Error, "belongs to the host")
+		})
 	}
 }
 

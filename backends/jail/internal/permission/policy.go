@@ -57,6 +57,11 @@ func (p Policy) Binds(j *apijail.Jail) bool {
 	}
 }
 
+// LetsClusterUse reports whether the jails of a control plane may mount a path of the host.
+func (p Policy) LetsClusterUse(hostPath string) bool {
+	return p.Restrict == RestrictNone || rootfs.CoveredBy(hostPath, p.HostPaths)
+}
+
 // Validate returns an error that names the agent's setting with an invalid entry.
 func (p Policy) Validate() error {
 	for _, path := range p.HostPaths {

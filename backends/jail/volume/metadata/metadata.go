@@ -29,6 +29,9 @@ type Volume struct {
 	Origin  string    `json:"origin,omitempty"`
 	Pending bool      `json:"pending,omitempty"`
 
+	// Owner is set when the copy is created on this host, and only root can change it. See [Volume.OwnerOrHost].
+	Owner jailapi.Owner `json:"owner,omitempty"`
+
 	// Cluster is set once a control plane has assigned it. Its name then means the same on all nodes.
 	Cluster bool `json:"cluster,omitempty"`
 
@@ -71,6 +74,15 @@ func New(now time.Time) Volume {
 	return Volume{VolumeIdentity: jailapi.VolumeIdentity{ID: strings.ToLower(rand.Text()), Epoch: 1}, Since: now.UTC()}
 }
 
+// OwnerOrHost returns the owner of the copy. Unless the metadata names the cluster, the owner is the host.
+func (v Volume) OwnerOrHost() jailapi.Owner {
+	if v.Owner == jailapi.ClusterOwner {
+		return v.Owner
+	}
+
+	return jailapi.HostOwner
+}
+
 // Successor returns the metadata of a copy that takes over from this one. Its epoch is at least lowest.
 func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.ReplacedBy.Epoch)+1)
@@ -91,6 +103,8 @@ func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fen
 	isMeant := current.ID == v.ID || v.Cluster
 
 	switch {
+	case v.OwnerOrHost() != jailapi.ClusterOwner:
+		// A control plane must not be able to keep root's jails off their data.
 	case assigned.Node == node && current == v.VolumeIdentity:
 		v.Pending = false
 		v.Cluster = true
@@ -119,6 +133,7 @@ func (v Volume) Describe(volume string) jailapi.VolumeCopy {
 		VolumeIdentity: v.VolumeIdentity,
 		Since:          v.Since,
 		Used:           v.Used,
+		Owner:          v.OwnerOrHost(),
 		Cluster:        v.Cluster,
 		Pending:        v.Pending,
 		Origin:         v.Origin,

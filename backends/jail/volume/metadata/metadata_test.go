@@ -33,10 +33,10 @@ func TestFollowing(t *testing.T) {
 		"a clone":             {node: "other", current: identity("a", 2)},
 		"replaced":            {node: "other", current: identity("a", 3), replaced: true},
 		"during its move":     {node: "other", current: identity("a", 3), fenced: true},
-		"a local namesake":    {node: "other", current: identity("b", 3)},
+		"a namesake":          {node: "other", current: identity("b", 3)},
 		"its empty successor": {node: "other", current: identity("b", 3), cluster: true, replaced: true},
 	} {
-		l := Volume{VolumeIdentity: identity("a", 2), Pending: true, Cluster: tt.cluster}
+		l := Volume{VolumeIdentity: identity("a", 2), Pending: true, Owner: jailapi.ClusterOwner, Cluster: tt.cluster}
 		l = l.Following(clusterapi.VolumeAssignment{Node: tt.node, Identity: tt.current}, "own", tt.fenced)
 
 		got := l.Describe("data")

@@ -1,0 +1,148 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/agent/member"
+	"github.com/tlspu/keel/backends/jail/manager"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// An access decides which jails and volumes the callers on one listener may touch. Every request passes through it, so
+// no handler has to check ownership itself.
+//
+// Root at the agent's socket may do everything, except delete a jail that the cluster would create again. The control
+// plane and the other nodes reach only what belongs to the cluster. The node makes this decision itself, because a
+// cluster's operator can read the cluster's keys, and can therefore pose as the control plane.
+type access struct {
+	caller  jailapi.Owner
+	manager *manager.Manager
+	member  *member.Member // nil on a standalone host
+}
+
+func (a *api) accessOf(callers jailapi.Callers) access {
+	caller := jailapi.ClusterOwner
+	if callers == jailapi.Local {
+		caller = jailapi.HostOwner
+	}
+
+	return access{caller: caller, manager: a.manager, member: a.member}
+}
+
+type accessKey struct{}
+
+// accessFrom returns the access of the request that has this context.
+func accessFrom(ctx context.Context) access {
+	found, _ := ctx.Value(accessKey{}).(access) // guard sets it for every handler
+
+	return found
+}
+
+// guard returns a handler that refuses a request for an object which the caller may not touch.
+func (a access) guard(e jailapi.Endpoint, next handler) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		ctx := context.WithValue(r.Context(), accessKey{}, a)
+
+		// An operation may involve more than the volume in its path, such as the other volumes of a snapshot.
+		if a.caller == jailapi.ClusterOwner {
+			ctx = volume.ForCluster(ctx)
+		}
+
+		r = r.WithContext(ctx)
+
+		switch e.Object() {
+		case jailapi.JailObject:
+			return a.guardJail(e, next, w, r)
+		case jailapi.VolumeObject:
+			if err := a.checkVolume(ctx, r.PathValue("name")); err != nil {
+				return err
+			}
+		}
+
+		return next(w, r)
+	}
+}
+
+// guardJail also keeps a request for the cluster's jail from outlasting that jail, because root may reuse its name.
+func (a access) guardJail(e jailapi.Endpoint, next handler, w http.ResponseWriter, r *http.Request) error {
+	check := func() error { return a.checkJail(e, r.PathValue("name")) }
+
+	// Otherwise a caller could pass the check, and then hold back the body.
+	body, err := read(w, r)
+	if err != nil {
+		return err
+	}
+
+	r.Body = io.NopCloser(bytes.NewReader(body))
+
+	if err := check(); err != nil {
+		return err
+	}
+
+	if e.Response == jailapi.Streamed {
+		w = checkedWriter{ResponseWriter: w, check: check}
+	}
+
+	return next(w, r)
+}
+
+func (a access) checkJail(e jailapi.Endpoint, name string) error {
+	status, exists := a.manager.StatusOf(name)
+	isClusters := exists && a.isClusters(status)
+
+	switch {
+	case a.caller == jailapi.ClusterOwner && exists && !isClusters:
+		return jailapi.Forbidden.Errorf("jail %s does not belong to the cluster, so only root on its node can use it: "+
+			"run the command there with --context-file=", document.Printable(name))
+	case a.caller == jailapi.HostOwner && isClusters && e.Pattern == jailapi.DeleteJail:
+		return jailapi.Conflict.Errorf("jail %s belongs to the cluster: delete it with --context-file", name)
+	default:
+		return nil
+	}
+}
+
+func (a access) checkVolume(ctx context.Context, name string) error {
+	if a.caller == jailapi.HostOwner {
+		return nil
+	}
+
+	return a.manager.Volumes.Owners.Check(ctx, a.caller, name)
+}
+
+func (a access) isClusters(status jailapi.JailStatus) bool {
+	return a.member != nil && a.member.Owns(status)
+}
+
+// hides reports whether a list must leave out a jail, because the caller may not read it.
+func (a access) hides(jail string) bool {
+	if a.caller == jailapi.HostOwner {
+		return false
+	}
+
+	status, exists := a.manager.StatusOf(jail)
+
+	return !exists || !a.isClusters(status)
+}
+
+// A checkedWriter repeats a check of access before each write, because a stream such as keel logs -f has no end.
+type checkedWriter struct {
+	http.ResponseWriter
+
+	check func() error
+}
+
+func (w checkedWriter) Write(p []byte) (int, error) {
+	if err := w.check(); err != nil {
+		return 0, err
+	}
+
+	return w.ResponseWriter.Write(p)
+}
+
+// Unwrap lets an http.ResponseController flush the response.
+func (w checkedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
