@@ -111,6 +111,7 @@ func (d *dataModel) act(h *mover) {
 		l.Pending = true
 	default:
 		l = metadata.New(d.clock)
+		l.Owner = jailapi.ClusterOwner
 	}
 
 	d.labels[h.name] = l
@@ -321,7 +322,7 @@ func (d *dataModel) Recover() string {
 
 	h.machine.volumes[dbVolume] = true
 	h.rows[dbVolume] = int(from.Data)
-	d.labels[h.name] = metadata.Volume{VolumeIdentity: identity, Pending: true, History: backup.Inherit(from, d.backups)}
+	d.labels[h.name] = metadata.Volume{VolumeIdentity: identity, Owner: jailapi.ClusterOwner, Pending: true, History: backup.Inherit(from, d.backups)}
 
 	d.run(d.made % 3)
 
