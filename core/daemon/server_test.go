@@ -120,7 +120,8 @@ func TestMonitor_addresses(t *testing.T) {
 		want                  []paths // of each address
 	}{
 		{"one for both", anyPort, anyPort, []paths{{"/metrics": found, "/healthz": found, "/readyz": found, "/": missing, "/debug/vars": missing}}},
-		{"one for each", anyPort, "localhost:0", []paths{
+		// Another spelling of anyPort. The name localhost would need an /etc/hosts.
+		{"one for each", anyPort, "127.0.0.1:00", []paths{
 			{"/metrics": found, "/healthz": missing, "/readyz": missing, "/debug/vars": missing, "/debug/pprof/": missing},
 			{"/metrics": missing, "/healthz": found, "/readyz": found},
 		}},
