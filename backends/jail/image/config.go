@@ -64,15 +64,14 @@ func newHealthcheck(c *v1.HealthConfig, startInterval time.Duration) *Healthchec
 }
 
 // startIntervalOf returns the one setting of a HEALTHCHECK that the library does not decode, or 0.
-func startIntervalOf(img v1.Image) time.Duration {
+func startIntervalOf(config []byte) time.Duration {
 	var file struct {
 		Config struct {
 			Healthcheck struct{ StartInterval time.Duration }
 		}
 	}
 
-	text, _ := img.RawConfigFile() // the library has read and decoded it
-	_ = json.Unmarshal(text, &file)
+	_ = json.Unmarshal(config, &file) // it was decoded before
 
 	return file.Config.Healthcheck.StartInterval
 }

@@ -76,12 +76,15 @@ func (d *directories) Destroy(_ context.Context, name string) error { d.paths.De
 type fixture struct {
 	*testing.T
 	store    *image.Store
+	options  image.Options
 	datasets *directories
 	server   *httptest.Server
 	ref      string
 	dir      string                           // of the store
 	blob     atomic.Pointer[http.HandlerFunc] // replaces the download of the layer
 	limited  atomic.Bool                      // no manifest can be downloaded
+
+	intercept atomic.Pointer[func(http.ResponseWriter, *http.Request) (isHandled bool)]
 }
 
 func newFixture(t *testing.T) *fixture { return newFixtureWith(t, nil) }
@@ -91,6 +94,9 @@ func newFixtureWith(t *testing.T, layers driver.Layers) *fixture {
 	f := &fixture{T: t, dir: t.TempDir(), datasets: &directories{t: t, free: 1 << 40}}
 	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	f.server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if h := f.intercept.Load(); h != nil && (*h)(w, r) {
+			return
+		}
 		if h := f.blob.Load(); h != nil && strings.HasSuffix(r.URL.Path, fmt.Sprintf("%x", sha256.Sum256(archive(file("a", 9))))) {
 			(*h)(w, r)
 			return
@@ -106,7 +112,8 @@ func newFixtureWith(t *testing.T, layers driver.Layers) *fixture {
 	ca := t.TempDir() + "/ca.pem"
 	f.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.server.Certificate().Raw}), 0o600))
 	var err error
-	f.store, err = image.Open(image.Options{Now: time.Now, Driver: driver.Driver{OS: "linux", Datasets: f.datasets, Layers: layers}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second})
+	f.options = image.Options{Now: time.Now, Driver: driver.Driver{OS: "linux", Datasets: f.datasets, Layers: layers}, Parent: "p", Dir: f.dir, CAFile: ca, MaxSize: 1 << 20, Timeout: 5 * time.Second}
+	f.store, err = image.Open(f.options)
 	f.must(err)
 	t.Cleanup(func() { f.must(f.store.Close()) })
 	return f
@@ -144,13 +151,40 @@ func gzipped(data []byte) []byte {
 	return buf.Bytes()
 }
 
+// A layer has a diff ID that differs from its digest if it is compressed.
+type layer struct {
+	v1.Layer
+
+	diffID v1.Hash
+}
+
+func (l layer) DiffID() (v1.Hash, error) { return l.diffID, nil }
+
+func newLayer(data []byte) layer {
+	var plain io.Reader = bytes.NewReader(data)
+	if unzipped, err := gzip.NewReader(bytes.NewReader(data)); err == nil {
+		plain = unzipped
+	}
+
+	diffID, _, _ := v1.SHA256(plain)
+
+	return layer{Layer: static.NewLayer(data, types.DockerLayer), diffID: diffID}
+}
+
 func (f *fixture) push(system, arch string, layers ...[]byte) v1.Image {
+	var all []v1.Layer
+	for _, data := range layers {
+		all = append(all, newLayer(data))
+	}
+
+	return f.pushLayers(system, arch, all...)
+}
+
+func (f *fixture) pushLayers(system, arch string, layers ...v1.Layer) v1.Image {
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: system, Architecture: arch, Config: v1.Config{Cmd: []string{"app"}}})
 	f.must(err)
-	for _, data := range layers {
-		img, err = mutate.AppendLayers(img, static.NewLayer(data, types.DockerLayer))
-		f.must(err)
-	}
+	img, err = mutate.AppendLayers(img, layers...)
+	f.must(err)
 	ref, err := name.ParseReference(f.ref)
 	f.must(err)
 	f.must(remote.Write(ref, img, remote.WithTransport(f.server.Client().Transport)))

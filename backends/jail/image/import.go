@@ -10,16 +10,16 @@ import (
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/layout"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 )
 
 // Import unpacks an archive: a root file system for a name below base/, and an OCI image
 // layout or a Docker archive for any other name. It may be compressed with gzip, bzip2, xz or zstd.
 func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
-	unpack := s.importLayout
+	unpack := s.importSaved
 	if apijail.IsBaseImage(ref) {
 		unpack = s.importRoot
 	}
@@ -46,34 +46,35 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 	}
 
 	return s.o.Driver.Datasets.Create(ctx, s.dataset(ref), 0, func(dir string) error {
-		u := unpacker{dir: dir, budget: space}
-		if err := u.archive(r); err != nil {
+		if err := space.unpack(ctx, r, imagefs.Archive{Dir: dir}); err != nil {
 			return err
 		}
 
-		if _, err := readDockerManifest(dir); err == nil || isLayout(dir) {
+		return checkRoot(dir)
+	})
+}
+
+// checkRoot returns an error if an unpacked archive cannot be a root file system.
+func checkRoot(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+
+	if len(entries) == 0 {
+		return errors.New("the archive is empty")
+	}
+
+	return withSavedImage(dir, func(saved savedImage) error {
+		if saved.isLayout() || saved.dockerImages() != nil {
 			return errors.New("the archive is a saved image: import it under a reference such as localhost/app:1")
-		}
-
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return err
-		}
-		if len(entries) == 0 {
-			return errors.New("the archive is empty")
 		}
 
 		return nil
 	})
 }
 
-func isLayout(dir string) bool {
-	_, err := os.Lstat(dir + "/oci-layout")
-
-	return err == nil
-}
-
-func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error {
+func (s *Store) importSaved(ctx context.Context, ref string, r io.Reader) error {
 	if strings.Contains(ref, "@") {
 		return errors.New("an import cannot claim a digest: use a tag")
 	}
@@ -89,30 +90,20 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 		return err
 	}
 
-	spool := unpacker{dir: dir, budget: space, plainOnly: true}
-	if err := spool.archive(r); err != nil {
+	if err := space.unpack(ctx, r, imagefs.Archive{Dir: dir}); err != nil {
 		return err
 	}
 
-	if !isLayout(dir) {
-		err = convertDockerArchive(dir)
-	}
+	return withSavedImage(dir, func(saved savedImage) error { return s.addSaved(ctx, ref, saved) })
+}
 
-	if errors.Is(err, errNoDockerArchive) {
-		return errors.New("the archive is not a saved image, as from podman save or docker save: " +
-			"if it is a root file system, import it under a name such as base/app")
-	}
-
+func (s *Store) addSaved(ctx context.Context, ref string, saved savedImage) error {
+	top, err := saved.top(ctx)
 	if err != nil {
 		return err
 	}
 
-	index, err := layout.ImageIndexFromPath(dir)
-	if err != nil {
-		return err
-	}
-
-	content, err := s.selectImage(index, 2)
+	content, err := readContent(saved.openBlob, top, s.onlyImage)
 	if err != nil {
 		return err
 	}
@@ -127,34 +118,19 @@ func (s *Store) importLayout(ctx context.Context, ref string, r io.Reader) error
 	return s.add(ctx, ref, img, e.run)
 }
 
-// selectImage returns the only image for this platform, through at most depth nested indexes.
-func (s *Store) selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
-	manifest, err := index.IndexManifest()
-	if err != nil {
-		return nil, err
-	}
-
-	found := slices.DeleteFunc(manifest.Manifests, func(d v1.Descriptor) bool {
+// onlyImage returns the only entry for this platform in the index of an archive.
+func (s *Store) onlyImage(entries []v1.Descriptor) (v1.Descriptor, error) {
+	found, err := s.closestRelease(slices.DeleteFunc(entries, func(d v1.Descriptor) bool {
 		return d.Platform != nil && !d.Platform.Satisfies(s.platform())
-	})
-
-	found, err = s.closestRelease(found)
+	}))
 	if err != nil {
-		return nil, err
+		return v1.Descriptor{}, err
 	}
 
 	found = slices.CompactFunc(lowestVariant(found), func(a, b v1.Descriptor) bool { return a.Digest == b.Digest })
 	if len(found) != 1 {
-		return nil, fmt.Errorf("the archive has %d images for %s: export exactly one", len(found), s.platform())
-	}
-	if !found[0].MediaType.IsIndex() || depth == 0 {
-		return index.Image(found[0].Digest)
+		return v1.Descriptor{}, fmt.Errorf("the archive has %d images for %s: export exactly one", len(found), s.platform())
 	}
 
-	index, err = index.ImageIndex(found[0].Digest)
-	if err != nil {
-		return nil, err
-	}
-
-	return s.selectImage(index, depth-1)
+	return found[0], nil
 }

@@ -2,8 +2,6 @@ package image
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +10,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 )
 
 // parallelLayers is how many layers of an image are downloaded and unpacked at a time, as in Docker.
@@ -22,7 +20,7 @@ const parallelLayers = 3
 type extraction struct {
 	store   *Store
 	image   *Image
-	content v1.Image
+	content *content
 	blobs   *blobCache // nil for an image that is not downloaded
 
 	// progress receives the size of each compressed chunk, and the size of all layers that the host lacks.
@@ -32,14 +30,8 @@ type extraction struct {
 	total  int64
 }
 
-// A layer is one archive of an image.
-type layer struct {
-	blob v1.Descriptor // as it is transferred, usually compressed
-	id   string        // see driver.Layers
-}
-
 func (e *extraction) run(ctx context.Context) error {
-	all, err := layersOf(e.content)
+	all, err := e.content.layers()
 	if err != nil {
 		return err
 	}
@@ -56,36 +48,6 @@ func (e *extraction) run(ctx context.Context) error {
 	}
 
 	return e.stack(ctx, all, missing)
-}
-
-func layersOf(content v1.Image) (all []layer, err error) {
-	manifest, err := content.Manifest()
-	if err != nil {
-		return nil, err
-	}
-
-	config, err := content.ConfigFile()
-	if err != nil {
-		return nil, err
-	}
-
-	switch count := len(manifest.Layers); {
-	case count != len(config.RootFS.DiffIDs):
-		return nil, errors.New("the manifest and the configuration of the image list different layers")
-	case count > driver.MaxLayers:
-		return nil, fmt.Errorf("the image has %d layers: build it with at most %d", count, driver.MaxLayers)
-	}
-
-	for i, blob := range manifest.Layers {
-		id := config.RootFS.DiffIDs[i]
-		if id.Algorithm != "sha256" {
-			return nil, fmt.Errorf("the configuration of the image has no SHA-256 for layer %s", blob.Digest)
-		}
-
-		all = append(all, layer{blob: blob, id: id.Hex})
-	}
-
-	return all, nil
 }
 
 // reserve sets the budget, with room for the downloads.
@@ -111,7 +73,7 @@ func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
 func (e *extraction) flatten(ctx context.Context, all []layer) error {
 	return e.store.o.Driver.Datasets.Create(ctx, e.store.dataset(e.image.ID()), 0, func(dir string) error {
 		for _, l := range all {
-			err := e.whileLocked(ctx, l, func() error { return e.unpack(ctx, l, unpacker{dir: dir, budget: e.budget}) })
+			err := e.whileLocked(ctx, l, func() error { return e.unpack(ctx, l, imagefs.Archive{Dir: dir}) })
 			if err != nil {
 				return err
 			}
@@ -146,7 +108,7 @@ func (e *extraction) stack(ctx context.Context, all, missing []layer) error {
 
 func (e *extraction) storeLayer(ctx context.Context, l layer) error {
 	return e.store.o.Driver.Layers.Create(ctx, l.id, func(dir string) error {
-		err := e.unpack(ctx, l, unpacker{dir: dir, budget: e.budget, layer: l.id})
+		err := e.unpack(ctx, l, imagefs.Archive{Dir: dir, ForOverlay: true})
 		if err != nil || e.blobs == nil {
 			return err
 		}
@@ -171,42 +133,30 @@ func (e *extraction) whileLocked(ctx context.Context, l layer, work func() error
 	return nil
 }
 
-func (e *extraction) unpack(ctx context.Context, l layer, to unpacker) error {
+func (e *extraction) unpack(ctx context.Context, l layer, to imagefs.Archive) error {
 	if l.blob.Size > e.budget.left.Load() {
 		return e.budget.exceeded
 	}
 
-	source, err := e.content.LayerByDigest(l.blob.Digest)
-	if err != nil {
-		return err
-	}
+	to.DiffID = l.id
+
+	observe := writerFunc(func(p []byte) (int, error) {
+		e.progress(len(p), e.total)
+
+		return len(p), nil
+	})
 
 	extract := func(blob io.Reader) error {
-		sum := sha256.New()
-
-		observe := writerFunc(func(p []byte) (int, error) {
-			sum.Write(p)
-			e.progress(len(p), e.total)
-
-			return len(p), ctx.Err()
-		})
-
-		if err := to.archive(io.TeeReader(io.LimitReader(blob, l.blob.Size), observe)); err != nil {
-			return err
-		}
-
-		if hex.EncodeToString(sum.Sum(nil)) != l.blob.Digest.Hex {
-			return errWrongDigest
-		}
-
-		return nil
+		return verified(l.blob, blob, func(r io.Reader) error { return e.budget.unpack(ctx, io.TeeReader(r, observe), to) })
 	}
+
+	open := func() (io.ReadCloser, error) { return e.content.open(l.blob) }
 
 	if e.blobs != nil {
-		return e.blobs.use(ctx, l.blob, source.Compressed, extract)
+		return e.blobs.use(ctx, l.blob, open, extract)
 	}
 
-	blob, err := source.Compressed()
+	blob, err := open()
 	if err != nil {
 		return err
 	}

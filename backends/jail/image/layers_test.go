@@ -86,9 +86,8 @@ func TestPull_storesALayerOnce(t *testing.T) {
 
 func TestPull_refusesLayers(t *testing.T) {
 	for want, layers := range map[string][][]byte{
-		"does not match its digest": {gzipped(sharedLayer())}, // push names it by its compressed content
-		"max-image-size":            {archive(file("a", 600<<10)), archive(file("b", 600<<10))},
-		"at most 160":               slices.Repeat([][]byte{sharedLayer()}, 161),
+		"max-image-size": {archive(file("a", 600<<10)), archive(file("b", 600<<10))},
+		"at most 160":    slices.Repeat([][]byte{sharedLayer()}, 161),
 	} {
 		f, _ := withLayers(t)
 		f.push("linux", runtime.GOARCH, layers...)

@@ -1,17 +1,20 @@
 package image
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -94,24 +97,23 @@ func (s *Store) parse(text string) (name.Reference, error) {
 func (s *Store) remoteOptions(ctx context.Context, logins authn.Keychain) []remote.Option {
 	return []remote.Option{
 		remote.WithContext(ctx),
-		remote.WithPlatform(s.platform()),
 		remote.WithTransport(s.transport),
 		remote.WithAuthFromKeychain(logins),
 	}
 }
 
 // fetch gets the manifest and configuration. Layers are downloaded when they are read.
-func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error) {
+func (s *Store) fetch(ctx context.Context, text string) (*content, *Image, error) {
 	ref, err := s.parse(text)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	found, err := remote.Get(ref, s.remoteOptions(ctx, keychainOf(ctx))...)
+	blobs, top, err := s.connect(ctx, ref, keychainOf(ctx))
 
 	// A login that has expired must not keep a public image away.
 	if isDenied(err) && len(loginsOf(ctx)) > 0 {
-		found, err = remote.Get(ref, s.remoteOptions(ctx, authn.DefaultKeychain)...)
+		blobs, top, err = s.connect(ctx, ref, authn.DefaultKeychain)
 	}
 
 	if isDenied(err) {
@@ -123,7 +125,7 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 		return nil, nil, err
 	}
 
-	content, err := s.imageOf(found)
+	content, err := readContent(blobs, top, s.bestImage)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -135,11 +137,49 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 
 	img.Repository = ref.Context().Name()
 
-	if found.MediaType.IsIndex() {
-		s.rememberIndex(img, found.Digest.String())
+	if top.MediaType.IsIndex() {
+		s.rememberIndex(img, top.Digest.String())
 	}
 
 	return content, img, nil
+}
+
+// connect returns the repository of a reference, and the manifest or the index that the reference names there.
+func (s *Store) connect(ctx context.Context, ref name.Reference, logins authn.Keychain) (source, v1.Descriptor, error) {
+	puller, err := remote.NewPuller(s.remoteOptions(ctx, logins)...)
+	if err != nil {
+		return nil, v1.Descriptor{}, err
+	}
+
+	top, err := puller.Get(ctx, ref)
+	if err != nil {
+		return nil, v1.Descriptor{}, err
+	}
+
+	top.Data = top.Manifest
+
+	open := func(blob v1.Descriptor) (io.ReadCloser, error) {
+		byDigest := ref.Context().Digest(blob.Digest.String())
+
+		// A registry serves manifests and indexes at another path than the other blobs.
+		if blob.MediaType.IsImage() || blob.MediaType.IsIndex() {
+			found, err := puller.Get(ctx, byDigest)
+			if err != nil {
+				return nil, err
+			}
+
+			return io.NopCloser(bytes.NewReader(found.Manifest)), nil
+		}
+
+		found, err := puller.Layer(ctx, byDigest)
+		if err != nil {
+			return nil, err
+		}
+
+		return found.Compressed()
+	}
+
+	return open, top.Descriptor, nil
 }
 
 func (s *Store) rememberIndex(img *Image, digest string) {
@@ -229,10 +269,20 @@ func stalled(d time.Duration) error {
 	return fmt.Errorf("the registry did not respond within %s", d)
 }
 
-// retryInterval is how long Ensure reports a failed pull before it tries again.
-const retryInterval = time.Minute
+const (
+	// retryInterval is how long Ensure reports a failed pull before it tries again.
+	retryInterval = time.Minute
 
+	// ensureLease is how long a pull continues after a call of Ensure. A jail that waits for it calls twice a second.
+	ensureLease = 15 * time.Second
+
+	// slotTime is the longest time for which a pull keeps another from starting.
+	slotTime = 5 * time.Second
+)
+
+// A pull downloads and unpacks one image for all who wait for it. It is cancelled when the last of them leaves.
 type pull struct {
+	clients  int // guarded by the mutex of the Store
 	complete atomic.Int64
 	total    atomic.Int64
 	cancel   context.CancelCauseFunc
@@ -259,10 +309,13 @@ func (p *pull) progress(img *Image) (jailapi.Progress, error) {
 	return out, p.err
 }
 
-// Ensure starts pulling an image in the background, unless a pull is in progress, and returns
-// at once. The pull outlives ctx. The error is the *PullError of a recent attempt.
+// Ensure starts pulling an image in the background, unless a pull is in progress, and returns at once. The pull outlives
+// ctx, but ends unless Ensure is called again within 15 seconds. The error is the *PullError of a recent attempt.
 func (s *Store) Ensure(ctx context.Context, ref string, img *Image) (jailapi.Progress, error) {
-	return s.start(ctx, ref, img).progress(img)
+	p := s.join(ctx, ref, img)
+	time.AfterFunc(ensureLease, func() { s.leave(p) })
+
+	return p.progress(img)
 }
 
 // Retry forgets a failed pull, so that the next Ensure tries again.
@@ -275,10 +328,12 @@ func (s *Store) Retry(img *Image) {
 	}
 }
 
-// Pull pulls an image and reports its progress regularly.
+// Pull pulls an image and reports its progress regularly. The work ends with ctx, unless another caller waits for it.
 func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(jailapi.Progress)) error {
 	s.Retry(img)
-	p := s.start(ctx, ref, img)
+
+	p := s.join(ctx, ref, img)
+	defer s.leave(p)
 
 	for {
 		if err := wait.Signal(p.done).Wait(ctx, time.Second); err != nil {
@@ -311,23 +366,48 @@ func (s *Store) Fetch(ctx context.Context, ref string, progress func(jailapi.Pro
 	return s.Pull(ctx, ref, resolved, progress)
 }
 
-func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
+// join adds a client to the pull of an image, which it starts if necessary. The client must call leave.
+func (s *Store) join(ctx context.Context, ref string, img *Image) *pull {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if p := s.pulls[img.Digest]; p != nil {
-		return p
+	p := s.pulls[img.Digest]
+
+	// A pull without clients has been cancelled, but may not have ended yet.
+	if p == nil || p.clients == 0 {
+		p = s.start(ctx, ref, img, p)
+		s.pulls[img.Digest] = p
 	}
 
+	p.clients++
+
+	return p
+}
+
+func (s *Store) leave(p *pull) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	p.clients--
+	if p.clients == 0 {
+		p.cancel(nil)
+	}
+}
+
+// start runs a pull once the previous one of that image, which may be nil, has ended.
+func (s *Store) start(ctx context.Context, ref string, img *Image, previous *pull) *pull {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p := &pull{cancel: cancel, done: make(chan struct{})}
-	s.pulls[img.Digest] = p
 
 	s.running.Go(func() {
 		defer cancel(nil)
 
-		s.slots <- struct{}{}
-		defer func() { <-s.slots }()
+		if previous != nil {
+			<-previous.done
+		}
+
+		release := s.takeSlot()
+		defer release()
 
 		download := func(ctx context.Context) error { return s.download(ctx, img, p) }
 
@@ -342,6 +422,17 @@ func (s *Store) start(ctx context.Context, ref string, img *Image) *pull {
 	})
 
 	return p
+}
+
+// takeSlot staggers pulls that start together. A slot is released after slotTime at the latest, so that slow or hostile
+// images cannot keep all others waiting.
+func (s *Store) takeSlot() (release func()) {
+	s.slots <- struct{}{}
+
+	release = sync.OnceFunc(func() { <-s.slots })
+	time.AfterFunc(slotTime, release)
+
+	return release
 }
 
 func (s *Store) download(ctx context.Context, img *Image, p *pull) error {

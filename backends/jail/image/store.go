@@ -73,7 +73,7 @@ type Store struct {
 	files     *host.Tree
 	transport http.RoundTripper
 	blobs     *blobCache
-	slots     chan struct{} // limits concurrent pulls
+	slots     chan struct{} // see takeSlot
 	running   sync.WaitGroup
 
 	// adding is read-locked by each pull and import, and write-locked while unused images or layers are removed.
@@ -251,28 +251,12 @@ func (s *Store) platform() v1.Platform {
 	return v1.Platform{OS: cmp.Or(s.o.Driver.OS, runtime.GOOS), Architecture: runtime.GOARCH}
 }
 
-// maxConfig limits an image's configuration, which is read into memory. maxDefaults limits
-// the part that each jail's record stores.
-const (
-	maxConfig   = 4 << 20
-	maxDefaults = 64 << 10
-)
+// maxDefaults limits the part of an image's configuration that each jail's record stores.
+const maxDefaults = 64 << 10
 
-// describe reads an image's configuration and checks its platform.
-func (s *Store) describe(img v1.Image) (*Image, error) {
-	manifest, err := img.Manifest()
-	if err != nil {
-		return nil, err
-	}
-
-	if size := manifest.Config.Size; size < 0 || size > maxConfig {
-		return nil, fmt.Errorf("the image configuration has an implausible size of %d bytes", size)
-	}
-
-	file, err := img.ConfigFile()
-	if err != nil {
-		return nil, err
-	}
+// describe returns the defaults in an image's configuration, and checks its platform.
+func (s *Store) describe(img *content) (*Image, error) {
+	file := img.config
 
 	if want := s.platform(); file.OS != want.OS || file.Architecture != want.Architecture {
 		return nil, fmt.Errorf("the image is for %s/%s, but this host runs %s: use an image for that platform",
@@ -283,11 +267,10 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 		return nil, err
 	}
 
-	digest, err := img.Digest()
 	c := file.Config
 
 	out := &Image{
-		Digest:      digest.String(),
+		Digest:      img.digest,
 		Entrypoint:  c.Entrypoint,
 		Cmd:         c.Cmd,
 		Env:         c.Env,
@@ -295,14 +278,14 @@ func (s *Store) describe(img v1.Image) (*Image, error) {
 		WorkingDir:  c.WorkingDir,
 		StopSignal:  c.StopSignal,
 		Volumes:     volumePaths(c.Volumes),
-		Healthcheck: newHealthcheck(c.Healthcheck, startIntervalOf(img)),
+		Healthcheck: newHealthcheck(c.Healthcheck, startIntervalOf(img.rawConfig)),
 	}
 
 	if encoded, _ := json.Marshal(out); len(encoded) > maxDefaults {
 		return nil, fmt.Errorf("the image's command and environment exceed %d KiB", maxDefaults>>10)
 	}
 
-	return out, err
+	return out, nil
 }
 
 // An Entry is one line of keel image list: an unpacked image under one of its names. Name is empty if no tag points to

@@ -7,44 +7,28 @@ import (
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// imageOf returns the image for this platform. The library would take the first, whatever CPU that needs.
-func (s *Store) imageOf(found *remote.Descriptor) (v1.Image, error) {
-	if !found.MediaType.IsIndex() {
-		return found.Image()
-	}
-
-	index, err := found.ImageIndex()
-	if err != nil {
-		return nil, err
-	}
-
-	manifest, err := index.IndexManifest()
-	if err != nil {
-		return nil, err
-	}
-
-	candidates := slices.DeleteFunc(slices.Clone(manifest.Manifests), func(d v1.Descriptor) bool {
+// bestImage returns the entry of a registry's index that suits this host. An entry without a platform is the last
+// resort, and its configuration then decides.
+func (s *Store) bestImage(entries []v1.Descriptor) (v1.Descriptor, error) {
+	candidates, err := s.closestRelease(slices.DeleteFunc(slices.Clone(entries), func(d v1.Descriptor) bool {
 		return d.Platform == nil || !d.Platform.Satisfies(s.platform())
-	})
-
-	if len(candidates) == 0 {
-		if others := platformsOf(manifest.Manifests); others != "" {
-			return nil, fmt.Errorf("the image is for %s, but this host runs %s: use an image for that platform",
-				others, s.platform())
-		}
-
-		return found.Image()
-	}
-
-	candidates, err = s.closestRelease(candidates)
+	}))
 	if err != nil {
-		return nil, err
+		return v1.Descriptor{}, err
 	}
 
-	return index.Image(lowestVariant(candidates)[0].Digest)
+	if len(candidates) > 0 {
+		return lowestVariant(candidates)[0], nil
+	}
+
+	if i := slices.IndexFunc(entries, func(d v1.Descriptor) bool { return d.Platform == nil }); i >= 0 {
+		return entries[i], nil
+	}
+
+	return v1.Descriptor{}, fmt.Errorf("the image is for %s, but this host runs %s: use an image for that platform",
+		cmp.Or(platformsOf(entries), "no platform"), s.platform())
 }
 
 // platformsOf lists the platforms of an index, or returns "" if one of its images names none.
@@ -52,10 +36,6 @@ func platformsOf(images []v1.Descriptor) string {
 	var names []string
 
 	for _, image := range images {
-		if image.Platform == nil {
-			return ""
-		}
-
 		if isAttestation := image.Platform.OS == "unknown"; !isAttestation {
 			names = append(names, image.Platform.OS+"/"+image.Platform.Architecture)
 		}

@@ -1,8 +1,8 @@
 // Package storage is the lowest layer of the jail backend: it deals with files and disk space, and knows nothing of
 // drivers or running jails. This package has what its subpackages and their callers share, such as [ErrNoSpace].
 //
-// The subpackages copy volumes (volumefs), read the root of a jail (rootfs) and run restic. A jail controls those
-// files, so the work happens in a child process (filework) with limited rights (confined).
+// The subpackages copy volumes (volumefs), unpack images (imagefs), read the root of a jail (rootfs) and run restic.
+// Those files may be hostile, so the work happens in a child process (filework) with limited rights (confined).
 package storage
 
 import "github.com/tlspu/keel/api/jailapi"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
+	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -57,7 +58,7 @@ type request struct {
 func registerJobs() {
 	portable := []job{
 		exportJob{}, importJob{}, sendJob{}, receiveJob{}, seedJob{}, findJob{}, indexJob{}, surveyJob{},
-		clearJob{}, tidyJob{}, rewindJob{},
+		clearJob{}, tidyJob{}, rewindJob{}, unpackJob{},
 	}
 
 	for _, one := range append(portable, systemJobs()...) {
@@ -99,6 +100,7 @@ type failure struct {
 func sentinels() []error {
 	return []error{
 		volumefs.ErrBadArchive, storage.ErrNoSpace, storage.ErrBusy, volumefs.ErrOverLimit, syscall.ENOSPC, syscall.EDQUOT,
+		imagefs.ErrTooLarge,
 	}
 }
 

@@ -1,6 +1,6 @@
-// Package filework walks the volumes and roots of jails on behalf of the agent. Each call runs the code of volumefs
-// or rootfs in a child process in a [confined.Sandbox], so that a tree which is too large or too deep fails only that
-// call. The child ends with its context, and with the agent.
+// Package filework walks the volumes and roots of jails, and unpacks images, on behalf of the agent. Each call runs the
+// code of volumefs, rootfs or imagefs in a child process in a [confined.Sandbox], so that a tree which is too large or
+// too deep fails only that call. The child ends with its context, and with the agent.
 package filework
 
 import (

@@ -1,0 +1,167 @@
+package image
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+var errNotSaved = errors.New("the archive is not a saved image, as from podman save or docker save: " +
+	"if it is a root file system, import it under a name such as base/app")
+
+// A savedImage is an unpacked archive of docker save or podman save. It is either an OCI image layout, or has Docker's
+// older format with a manifest.json. Symlinks are followed only inside the archive. Docker before version 25 uses them
+// for a layer that occurs twice.
+type savedImage struct {
+	root  *os.Root
+	files map[v1.Hash]string // the blobs of Docker's format, whose names are not their digests
+}
+
+// withSavedImage calls use with the archive that was unpacked to dir.
+func withSavedImage(dir string, use func(savedImage) error) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // read-only
+
+	return use(savedImage{root: root, files: map[v1.Hash]string{}})
+}
+
+func (s savedImage) openFile(name string) (*os.File, error) {
+	if !filepath.IsLocal(name) {
+		return nil, fmt.Errorf("the image names %.100q, which is outside the archive", name)
+	}
+
+	// Opening a FIFO would wait forever.
+	if info, err := s.root.Stat(name); err != nil || !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("the archive has no regular file %.100q: save the image again", name)
+	}
+
+	return s.root.Open(name)
+}
+
+// openBlob is a source.
+func (s savedImage) openBlob(blob v1.Descriptor) (io.ReadCloser, error) {
+	if name, isKnown := s.files[blob.Digest]; isKnown {
+		return s.openFile(name)
+	}
+
+	return s.openFile("blobs/" + blob.Digest.Algorithm + "/" + blob.Digest.Hex)
+}
+
+func (s savedImage) readFile(name string) ([]byte, error) {
+	file, err := s.openFile(name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	text, err := io.ReadAll(io.LimitReader(file, maxDocument+1))
+	if len(text) > maxDocument {
+		return nil, fmt.Errorf("%s in the archive is larger than %d MiB", name, maxDocument>>20)
+	}
+
+	return text, err
+}
+
+func (s savedImage) isLayout() bool {
+	_, err := s.root.Lstat("oci-layout")
+
+	return err == nil
+}
+
+// dockerImages returns the images in manifest.json. A root file system may have a manifest.json of another kind, for
+// which the result is nil.
+func (s savedImage) dockerImages() (images tarball.Manifest) {
+	text, err := s.readFile("manifest.json")
+	if err != nil || json.Unmarshal(text, &images) != nil || len(images) == 0 || images[0].Config == "" {
+		return nil
+	}
+
+	return images
+}
+
+// top returns the index or the manifest from which all other blobs are reached.
+func (s savedImage) top(ctx context.Context) (v1.Descriptor, error) {
+	if !s.isLayout() {
+		return s.dockerManifest(ctx)
+	}
+
+	text, err := s.readFile("index.json")
+	if err != nil {
+		return v1.Descriptor{}, err
+	}
+
+	return inlineBlob(types.OCIImageIndex, text)
+}
+
+// dockerManifest builds the manifest that Docker's format lacks.
+func (s savedImage) dockerManifest(ctx context.Context) (top v1.Descriptor, err error) {
+	images := s.dockerImages()
+
+	switch {
+	case len(images) == 0:
+		return top, errNotSaved
+	case len(images) > 1:
+		return top, fmt.Errorf("the archive has %d images: export exactly one", len(images))
+	}
+
+	if err := checkLayerCount(len(images[0].Layers)); err != nil {
+		return top, err
+	}
+
+	manifest := v1.Manifest{SchemaVersion: 2, MediaType: types.DockerManifestSchema2}
+
+	manifest.Config, err = s.addBlob(ctx, images[0].Config, types.DockerConfigJSON)
+	if err != nil {
+		return top, err
+	}
+
+	for _, name := range images[0].Layers {
+		layer, err := s.addBlob(ctx, name, types.DockerUncompressedLayer)
+		if err != nil {
+			return top, err
+		}
+
+		manifest.Layers = append(manifest.Layers, layer)
+	}
+
+	text, err := json.Marshal(manifest)
+	if err != nil {
+		return top, err
+	}
+
+	return inlineBlob(manifest.MediaType, text)
+}
+
+// addBlob makes a file of the archive available under its digest.
+func (s savedImage) addBlob(ctx context.Context, name string, mediaType types.MediaType) (v1.Descriptor, error) {
+	file, err := s.openFile(name)
+	if err != nil {
+		return v1.Descriptor{}, err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	untilCancelled := writerFunc(func(p []byte) (int, error) { return len(p), ctx.Err() })
+
+	digest, size, err := v1.SHA256(io.TeeReader(file, untilCancelled))
+	s.files[digest] = name
+
+	return v1.Descriptor{MediaType: mediaType, Digest: digest, Size: size}, err
+}
+
+func inlineBlob(mediaType types.MediaType, text []byte) (v1.Descriptor, error) {
+	digest, size, err := v1.SHA256(bytes.NewReader(text))
+
+	return v1.Descriptor{MediaType: mediaType, Digest: digest, Size: size, Data: text}, err
+}

@@ -1,0 +1,96 @@
+package imagefs
+
+import (
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+)
+
+// These limit the CPU time for one archive. Ordinary layers need less than a hundredth of it, so there is room for slow
+// machines. An archive that is small but expensive, such as one with many deep paths, soon runs out.
+const (
+	baseTime        = 10 * time.Second
+	timePerMiBRead  = 30 * time.Second
+	timePerMiBSpent = time.Second / 16
+)
+
+// maxStall is how long one step of the extraction may take, apart from waiting for input.
+const maxStall = 2 * time.Minute
+
+// A Meter follows the progress of one [Unpack], so that another goroutine can tell whether that takes too long.
+// The zero value is ready for use.
+type Meter struct {
+	// OnSpend, if set, receives the bytes of disk space that an entry needs, before the entry is written.
+	OnSpend func(size int64)
+
+	read    atomic.Int64 // compressed bytes
+	spent   atomic.Int64 // bytes of disk space
+	steps   atomic.Int64
+	waiting atomic.Bool // for input
+
+	// Only Check uses these.
+	seenSteps    int64
+	lastProgress time.Duration
+}
+
+// Check returns an error if the extraction has used too much CPU time for what it has read and written, or if it is
+// stuck. Both arguments count from the start of Unpack. Call Check regularly, from one goroutine.
+//
+// Waiting for input has no limit here, because a slow download is not the fault of the archive.
+func (m *Meter) Check(cpu, elapsed time.Duration) error {
+	allowed := baseTime + scale(timePerMiBRead, m.read.Load()) + scale(timePerMiBSpent, m.spent.Load())
+	if cpu > allowed {
+		return fmt.Errorf("the first %d KiB of the archive took more than %s of CPU time, which no ordinary image needs",
+			m.read.Load()>>10, allowed.Round(time.Second))
+	}
+
+	if steps := m.steps.Load(); steps != m.seenSteps || m.waiting.Load() {
+		m.seenSteps = steps
+		m.lastProgress = elapsed
+	}
+
+	if elapsed-m.lastProgress > maxStall {
+		return fmt.Errorf("unpacking has made no progress for %s: check the disk of the agent's --state-dir", maxStall)
+	}
+
+	return nil
+}
+
+func scale(perMiB time.Duration, size int64) time.Duration {
+	return perMiB / 1024 * time.Duration(size/1024)
+}
+
+func (m *Meter) step() { m.steps.Add(1) }
+
+func (m *Meter) spend(size int64) {
+	m.spent.Add(size)
+
+	if m.OnSpend != nil {
+		m.OnSpend(size)
+	}
+}
+
+// input counts the bytes that are read from r.
+func (m *Meter) input(r io.Reader) io.Reader {
+	return readerFunc(func(p []byte) (int, error) {
+		n, err := r.Read(p)
+		m.read.Add(int64(n))
+
+		return n, err
+	})
+}
+
+// awaited records when the extraction waits for r.
+func (m *Meter) awaited(r io.Reader) io.Reader {
+	return readerFunc(func(p []byte) (int, error) {
+		m.waiting.Store(true)
+		defer m.waiting.Store(false)
+
+		return r.Read(p)
+	})
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
