@@ -1,11 +1,10 @@
 package linux
 
 import (
+	"errors"
 	"path"
-	"slices"
 	"strings"
 
-	securejoin "github.com/cyphar/filepath-securejoin"
 	"github.com/moby/profiles/seccomp"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -179,8 +178,8 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		spec.Mounts = append(spec.Mounts, mount(file, "bind", j.file(name, i), "bind,ro,nosuid,nodev"))
 	}
 
-	if b.Runtime == crun {
-		resolveMountPoints(b.Root, spec.Mounts)
+	if err := placeMounts(b.Root, spec.Mounts); err != nil {
+		return nil, errors.Join(err, mountStaging.end())
 	}
 
 	if b.IDs != 0 {
@@ -191,23 +190,6 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 	liftIsolation(spec, b.Sandbox)
 
 	return spec, err
-}
-
-// resolveMountPoints follows the symlinks of a root, because crun cannot create a mount point behind a dangling one.
-// The runtime still keeps each mount inside the root.
-func resolveMountPoints(root string, mounts []specs.Mount) {
-	declared := slices.Clone(mounts)
-
-	for i, mount := range declared {
-		contains := func(earlier specs.Mount) bool { return strings.HasPrefix(mount.Destination, earlier.Destination+"/") }
-		if mount.Type != "bind" || slices.ContainsFunc(declared[:i], contains) {
-			continue
-		}
-
-		if target, err := securejoin.SecureJoin(root, mount.Destination); err == nil && target != root {
-			mounts[i].Destination = strings.TrimPrefix(target, root)
-		}
-	}
 }
 
 // containerResources repeats the limits of a jail for one of its containers. A process sees only its
