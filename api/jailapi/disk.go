@@ -2,8 +2,16 @@ package jailapi
 
 import "fmt"
 
-// GetDisk returns the Disk of the host.
+// GetDisk returns a Host.
 const GetDisk = "GET /disk"
+
+// A Host is what an agent tells its local clients about its host.
+type Host struct {
+	Disk `yaml:",inline"`
+
+	// Restrict is the agent's setting of that name: cluster, all or none.
+	Restrict string `json:"restrict" yaml:"restrict"`
+}
 
 // A Disk is the space of the file system or ZFS pool that has a host's images, jails and volumes, in bytes. The zero
 // value means that it is unknown.

@@ -232,21 +232,6 @@ components:
             required:
                 - hostPath
             type: object
-        Disk:
-            description: A Disk is the space of the file system or ZFS pool that has a host's images, jails and volumes, in bytes. The zero value means that it is unknown.
-            properties:
-                free:
-                    type: integer
-                lowSpace:
-                    description: LowSpace is the agent's setting low-disk-space, or 0 if the default applies.
-                    type: integer
-                size:
-                    description: what is used and what is free, without a reserve for root
-                    type: integer
-            required:
-                - free
-                - size
-            type: object
         Dump:
             properties:
                 command:
@@ -401,14 +386,21 @@ components:
             required:
                 - port
             type: object
-        HandedOver:
-            description: HandedOver is the response to SetVolumeOwner.
+        Host:
+            description: A Host is what an agent tells its local clients about its host.
             properties:
-                changed:
-                    description: false if the volume had that owner already
-                    type: boolean
+                free:
+                    type: integer
+                restrict:
+                    description: 'Restrict is the agent''s setting of that name: cluster, all or none.'
+                    type: string
+                size:
+                    description: what is used and what is free, without a reserve for root
+                    type: integer
             required:
-                - changed
+                - free
+                - restrict
+                - size
             type: object
         HostAlias:
             properties:
@@ -1379,10 +1371,10 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Disk'
+                                $ref: '#/components/schemas/Host'
                         application/yaml:
                             schema:
-                                $ref: '#/components/schemas/Disk'
+                                $ref: '#/components/schemas/Host'
                     description: See the description of the endpoint
                 default:
                     content:
@@ -2595,35 +2587,6 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
-    /volumes/{name}/owner:
-        put:
-            description: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster. No jail may declare the volume meanwhile. The response is a HandedOver.
-            parameters:
-                - in: path
-                  name: name
-                  required: true
-                  schema:
-                    type: string
-            responses:
-                "200":
-                    content:
-                        application/json:
-                            schema:
-                                $ref: '#/components/schemas/HandedOver'
-                        application/yaml:
-                            schema:
-                                $ref: '#/components/schemas/HandedOver'
-                    description: See the description of the endpoint
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: '#/components/schemas/Error'
-                        application/yaml:
-                            schema:
-                                $ref: '#/components/schemas/Error'
-                    description: An error
-            summary: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster
     /volumes/{name}/promote:
         post:
             description: ""

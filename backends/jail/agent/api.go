@@ -44,7 +44,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
 	locks := new(application.Locks)
 	secrets := secretHandlers{secrets: a.manager.Secrets}
-	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes}
+	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes, restrict: a.manager.Restrict()}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
 
 	sessions := sessionHandlers{

@@ -16,6 +16,8 @@ import (
 type volumeHandlers struct {
 	log     *slog.Logger
 	volumes *volume.Manager
+
+	restrict string // see jailapi.Host
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
@@ -25,7 +27,7 @@ func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
 
 func (h volumeHandlers) disk(ctx context.Context, _ request) (int, any, error) {
 	disk, err := h.volumes.Catalog.Disk(ctx)
-	return http.StatusOK, disk, err
+	return http.StatusOK, jailapi.Host{Disk: disk, Restrict: h.restrict}, err
 }
 
 func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {

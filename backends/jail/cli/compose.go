@@ -32,38 +32,66 @@ func ComposeFlags() map[string]string {
 // of keel compose have them.
 type ProjectSettings struct {
 	Client
-	AgentSettings `inherit:"jail-agent"`
-	Files         []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
-	Name          string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
-	Directory     string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
-	EnvFiles      []string `flag:"env-file" usage:"file with variables; default: .env"`
-	Profiles      []string `flag:"profile" usage:"also use the services with this profile"`
-	AllowFiles    []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
-	Grace         int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
-	WaitTimeout   int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
+	Name        string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
+	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
+	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
+	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
+	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
+	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
+	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
 
 	NoColor bool `flag:"no-color" for:"compose-up|compose-logs" usage:"print no colours"`
 
-	readsFiles bool // the command converts the services
+	purpose  compose.Purpose
+	restrict string // the setting of this host's agent; see askAgent
 }
 
-// AgentSettings are those of this host's agent that also concern keel compose.
-type AgentSettings struct {
-	Restrict string `flag:"restrict" enum:"cluster|all|none" for:"compose-up|compose-diff|compose-run|compose-pull|compose-convert" usage:"whose jails get only the paths, devices, capabilities and sysctls that are allowed; default: as for the agent"`
+// askAgent learns the policy of this host's agent, unless the application runs on other hosts. The agent may have it
+// from a flag or a variable, so its configuration file would not tell.
+func (s *ProjectSettings) askAgent(ctx context.Context) error {
+	if s.Context != "" {
+		saved, _ := clusterclient.Load(s.Context) // the first request reports the error
+		if !slices.Equal(saved.Servers, []string{clusterapi.SingleServerAddress}) {
+			return nil
+		}
+	}
+
+	host, err := fetch[jailapi.Host](ctx, &Client{Socket: s.Socket}, jailapi.GetDisk, "", nil)
+	s.restrict = host.Restrict
+
+	// The address of a single server may also be that of a tunnel, or of a control plane without an agent.
+	if s.Context != "" && isUnreachable(err) {
+		return nil
+	}
+
+	return err
+}
+
+func isUnreachable(err error) bool {
+	exit, isExit := errors.AsType[*report.ExitError](err)
+
+	return isExit && exit.Code == report.ExitUnreachable
 }
 
 // target returns where the application runs.
 func (s *ProjectSettings) target() compose.Target {
-	if s.Context == "" {
+	switch {
+	case s.Context == "":
 		return compose.Host
-	}
-
-	saved, _ := clusterclient.Load(s.Context) // the first request reports the error
-	if s.Restrict == permission.RestrictNone && slices.Equal(saved.Servers, []string{clusterapi.SingleServerAddress}) {
+	case s.restrict == permission.RestrictNone:
 		return compose.SingleServer
+	default:
+		return compose.Cluster
 	}
+}
 
-	return compose.Cluster
+// trustsPaths reports whether the application may read the files that it names outside its project. Without a known
+// policy, it may not.
+func (s *ProjectSettings) trustsPaths() bool {
+	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
+
+	return s.purpose != compose.ToConvert || (isUnrestricted && s.target() != compose.Cluster)
 }
 
 func projectSettings() ProjectSettings {
@@ -103,8 +131,8 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 		Profiles:    s.Profiles,
 		Services:    services,
 		AllowFiles:  s.AllowFiles,
-		ReadFiles:   s.readsFiles,
-		TrustsPaths: s.target() != compose.Cluster && s.Restrict != permission.RestrictAll,
+		Purpose:     s.purpose,
+		TrustsPaths: s.trustsPaths(),
 		Environ:     os.Environ(),
 	})
 
@@ -124,7 +152,11 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 
 // openWithFiles is open for a command that converts the services.
 func (s *ProjectSettings) openWithFiles(ctx context.Context, env plugin.Env, services []string) (*project, error) {
-	s.readsFiles = true
+	if err := s.askAgent(ctx); err != nil {
+		return nil, err
+	}
+
+	s.purpose = compose.ToConvert
 
 	return s.open(ctx, env, services)
 }
@@ -138,6 +170,11 @@ func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []s
 	p, err := s.open(ctx, env, services)
 	if name := os.Getenv("COMPOSE_PROJECT_NAME"); name != "" && errors.Is(err, compose.ErrNoFile) {
 		return s.named(env, name), nil
+	}
+
+	// A jail that damages its files must not be able to keep itself running.
+	if errors.As(err, new(compose.Finding)) {
+		return nil, report.Invalid(fmt.Errorf("%w; to go on without the files, name the application with -p and omit -f", err))
 	}
 
 	return p, err

@@ -39,6 +39,8 @@ type configSettings struct {
 }
 
 func (s *configSettings) run(ctx context.Context, env plugin.Env) error {
+	s.purpose = compose.ToPrint
+
 	p, err := s.open(ctx, env, env.Args)
 	if err != nil {
 		return err

@@ -1,22 +1,17 @@
 package cli
 
 import (
-	"archive/tar"
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"path"
-	"slices"
 	"strings"
 
 	"github.com/moby/go-archive"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/plugin"
 )
 
@@ -26,7 +21,8 @@ func composeCopyCommand() plugin.Command {
 		Args:    "SOURCE DESTINATION",
 		Summary: "copy files from or to a running service",
 		Long: `Copy a file or a directory, as docker compose cp does. One of the two paths has
-the form SERVICE:PATH. Like kubectl cp, this needs tar in the image.`,
+the form SERVICE:PATH. Like kubectl cp, this needs tar in the image. Symlinks
+are not copied from a service, because they could lead to files of the host.`,
 		Example: "  keel compose cp db:/tmp/dump.sql .\n  keel compose cp ./theme web:/var/www/",
 	}, copySettings{ProjectSettings: projectSettings()}, (*copySettings).run)
 }
@@ -127,6 +123,18 @@ func (f jailFiles) download(ctx context.Context, from, to string) error {
 
 	dir, name := archive.SplitPathDirEntry(from)
 
+	local, err := f.project.findDestination(ctx, to)
+	if err != nil {
+		return err
+	}
+
+	files, err := newDownload(name, source.IsDir, local, to)
+	if err != nil {
+		return err
+	}
+
+	files.warn = func(text string) { warn(f.project.env, text) }
+
 	packed, packing := io.Pipe()
 	defer packed.Close() //nolint:errcheck // it ends the command
 
@@ -134,10 +142,7 @@ func (f jailFiles) download(ctx context.Context, from, to string) error {
 		_ = packing.CloseWithError(f.run(ctx, strings.NewReader(""), packing, "tar", "-c", "-f", "-", "-C", dir, "--", name))
 	}()
 
-	checked := onlyBelow(packed, name)
-	defer checked.Close() //nolint:errcheck // read-only
-
-	return archive.CopyTo(checked, source, to)
+	return files.extract(packed)
 }
 
 func (f jailFiles) upload(ctx context.Context, from, to string, keepOwners bool) error {
@@ -166,58 +171,4 @@ func (f jailFiles) upload(ctx context.Context, from, to string, keepOwners bool)
 	}
 
 	return f.run(ctx, renamed, io.Discard, "tar", "-x", owners, "-f", "-", "-C", dir)
-}
-
-// onlyBelow passes on an archive until it has anything but the named file or directory. A hostile jail has its own tar,
-// and could otherwise replace the files beside the destination.
-func onlyBelow(packed io.Reader, name string) io.ReadCloser {
-	checked, out := io.Pipe()
-
-	go func() { _ = out.CloseWithError(copyBelow(tar.NewWriter(out), packed, name)) }()
-
-	return checked
-}
-
-func copyBelow(out *tar.Writer, packed io.Reader, name string) error {
-	var symlinks []string
-
-	isInside := func(file string) bool {
-		return !slices.Contains(strings.Split(file, "/"), "..") && rootfs.Within(path.Join("/", file), path.Join("/", name)) &&
-			!rootfs.CoveredBy(path.Dir(path.Join("/", file)), symlinks)
-	}
-
-	for in := tar.NewReader(packed); ; {
-		h, err := in.Next()
-
-		switch {
-		case errors.Is(err, io.EOF):
-			_, err = io.Copy(io.Discard, packed) // up to the exit status
-			return cmp.Or(err, out.Flush())
-		case err != nil:
-			return err
-		case !isInside(h.Name), h.Typeflag == tar.TypeLink && !isInside(h.Linkname):
-			return fmt.Errorf("the jail has sent %s, which was not asked for", document.Quote(h.Name))
-		case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock:
-			continue
-		case h.Typeflag == tar.TypeSymlink, h.Typeflag == tar.TypeLink:
-			symlinks = append(symlinks, path.Join("/", h.Name))
-		}
-
-		// Without setuid and file capabilities, because the copy belongs to this user.
-		err = out.WriteHeader(&tar.Header{
-			Typeflag: h.Typeflag,
-			Name:     h.Name,
-			Linkname: h.Linkname,
-			Size:     h.Size,
-			Mode:     h.Mode & 0o777,
-			ModTime:  h.ModTime,
-		})
-		if err == nil {
-			_, err = io.Copy(out, in)
-		}
-
-		if err != nil {
-			return err
-		}
-	}
 }

@@ -35,6 +35,8 @@ type shopAgent struct {
 	broken  string // the request that fails
 	refused string // the ID that does not pass its check
 
+	restrict string // the agent's setting
+
 	mu      sync.Mutex
 	changes []string
 }
@@ -67,6 +69,8 @@ func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case jailapi.GetJails:
 		web := member("web", apijail.Dependency{Name: "shop-db"})
 		response(w, http.StatusOK, []jailapi.JailStatus{member("db"), member("old"), web})
+	case jailapi.GetDisk:
+		response(w, http.StatusOK, jailapi.Host{Restrict: a.restrict})
 	case jailapi.GetVolumes:
 		response(w, http.StatusOK, []jailapi.Volume{{Name: "shop-data"}, {Name: "theirs"}})
 	case jailapi.GetSecrets, jailapi.GetIngresses:
@@ -186,16 +190,46 @@ func TestComposeConvert_keepsSecrets(t *testing.T) {
 	file := shop + "  site: {image: app, x-keel: {ingress: {host: example.com, port: 80, tls: " + suppliedTLS(t) + "}}}"
 
 	for line, want := range map[string]bool{"convert": false, "convert Secrets": true} {
-		out, err := runCompose(t, nil, file, line)
+		out, err := runCompose(t, &shopAgent{}, file, line)
 		if err != nil || strings.Contains(out, "hunter2") != want || strings.Contains(out, "PRIVATE KEY") != want {
 			t.Errorf("%s: %v\n%s", line, err, out)
 		}
 	}
+}
 
-	const thief = "{services: {a: {image: app, secrets: [b]}}, secrets: {b: {file: /etc/passwd}}}"
+func TestCompose_readsOutsideTheProjectOnlyIfTheAgentAllowsIt(t *testing.T) {
+	const thief = "{name: shop, services: {a: {image: app, secrets: [b]}}, secrets: {b: {file: /etc/passwd}}}"
 
-	if _, err := runCompose(t, nil, thief, "convert Restrict=all"); !strings.Contains(fmt.Sprint(err), "outside the project") {
+	for _, line := range []string{"convert", "diff", "up Detach", "run a"} {
+		for _, restrict := range []string{"all", "", "a future value"} {
+			_, err := runCompose(t, &shopAgent{restrict: restrict}, thief, line)
+			if !strings.Contains(fmt.Sprint(err), "outside the project") {
+				t.Errorf("%s with restrict %q: got %v", line, restrict, err)
+			}
+		}
+
+		agent := &shopAgent{restrict: "cluster", broken: jailapi.GetDisk}
+		if _, err := runCompose(t, agent, thief, line); !strings.Contains(fmt.Sprint(err), "broken") || len(agent.changes) > 0 {
+			t.Errorf("%s with an unknown policy: got %v and %q", line, err, agent.changes)
+		}
+	}
+
+	for _, line := range []string{"convert", "convert Socket=/nonexistent"} {
+		if _, err := runCompose(t, &shopAgent{restrict: "cluster"}, thief, line); err != nil {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}
+
+func TestCompose_explainsHowToGoOnWithoutADamagedFile(t *testing.T) {
+	const file = "{name: shop, services: {web: {image: app, env_file: /dev/zero}}}"
+
+	if _, err := runCompose(t, &shopAgent{}, file, "down"); !strings.Contains(fmt.Sprint(err), "name the application with -p") {
 		t.Errorf("got %v", err)
+	}
+
+	if _, err := runCompose(t, &shopAgent{}, file, "ps Name=shop"); err != nil {
+		t.Errorf("with its name: %v", err)
 	}
 }
 

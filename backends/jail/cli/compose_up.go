@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -572,7 +573,16 @@ type convertSettings struct {
 }
 
 func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
-	p, err := s.openWithFiles(ctx, env, nil)
+	// Converting deploys nothing, so it also works on a machine without an agent, and assumes the default policy there.
+	if err := s.askAgent(ctx); isUnreachable(err) {
+		s.restrict = permission.RestrictCluster
+	} else if err != nil {
+		return err
+	}
+
+	s.purpose = compose.ToConvert
+
+	p, err := s.open(ctx, env, nil)
 	if err != nil {
 		return err
 	}

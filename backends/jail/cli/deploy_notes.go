@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -17,14 +18,16 @@ import (
 
 // noteNewAccess lists what each workload gets of its host that it did not have.
 func (d *deployment) noteNewAccess(all verdicts) {
+	socket, _ := filepath.Abs(d.server.Socket) // the requests have found it
+
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
 		var had []string
 
 		if old, _ := d.plan.Existing(o); len(old.Jails) > 0 && old.Jails[0].Record.Spec != nil {
-			had = permission.HostAccess(old.Metadata, &old.Jails[0].Record.Spec.Spec)
+			had = permission.HostAccess(old.Metadata, &old.Jails[0].Record.Spec.Spec, socket)
 		}
 
-		added := slices.DeleteFunc(permission.HostAccess(o.Metadata, o.Spec), func(item string) bool {
+		added := slices.DeleteFunc(permission.HostAccess(o.Metadata, o.Spec, socket), func(item string) bool {
 			return slices.Contains(had, item)
 		})
 

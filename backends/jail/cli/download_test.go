@@ -3,44 +3,136 @@ package cli
 import (
 	"archive/tar"
 	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
 	"strings"
 	"testing"
+
+	apijail "github.com/tlspu/keel/api/jail"
 )
 
-func TestCopyBelow_passesOnlyWhatWasAskedFor(t *testing.T) {
-	// An entry is NAME, NAME>TARGET for a symlink, or NAME=TARGET for a hard link.
-	for entries, isAccepted := range map[string]bool{
-		"logs logs/a logs/b=logs/a logs/c>/etc": true,
-		"logs compose.yaml":                     false,
-		"logs2":                                 false,
-		"logs/a>../b/c logs/a/../x":             false,
-		"logs/a>.. logs/a/compose.yaml":         false,
-		"logs/a>.. logs/b=logs/a logs/b/.env":   false,
-		"logs/a=.env":                           false,
+// packEntries returns an archive. An entry is NAME, NAME/ for a directory, NAME>TARGET for a symlink, or NAME=TARGET
+// for a hard link.
+func packEntries(t *testing.T, entries string) *bytes.Buffer {
+	var packed bytes.Buffer
+	w := tar.NewWriter(&packed)
+
+	for entry := range strings.FieldsSeq(entries) {
+		h := tar.Header{Name: entry, Mode: 0o4755}
+
+		for mark, kind := range map[string]byte{">": tar.TypeSymlink, "=": tar.TypeLink} {
+			if name, target, isLink := strings.Cut(entry, mark); isLink {
+				h = tar.Header{Typeflag: kind, Name: name, Linkname: target}
+			}
+		}
+
+		if err := w.WriteHeader(&h); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return &packed
+}
+
+func TestDownload(t *testing.T) {
+	const (
+		notAsked = "was not asked for"
+		planted  = "may have planted"
+	)
+
+	// A jail mounts the directory data. No download may change the directory private.
+	for _, tt := range []struct {
+		name    string
+		before  string
+		entries string // the first is the source
+		to      string
+		want    string // a part of the error, or the files afterwards, with the number of warnings
+	}{
+		{"file into a directory", "", "dump", ".", "dump, 0"},
+		{"file under another name", "touch old", "dump", "old", "old, 0"},
+		{"directory", "", "logs/ logs/a logs/sub/ logs/sub/b=logs/a", ".", "logs/a logs/sub/b, 0"},
+		{"directory under another name", "", "logs/ logs/a logs/b=logs/a", "out", "out/a out/b, 0"},
+		{"content of a directory", "", "./ ./a", "data", "data/a, 0"},
+		{"the user's own symlink", "mkdir real; ln -s real link", "dump", "link/", "link@ real/dump, 0"},
+		{"missing directory", "", "dump", "missing/", "there is no directory"},
+		{"directory to a file", "touch old", "logs/", "old", "cannot copy a directory"},
+		{"device", "", "dump", "/dev/null", "neither a directory nor a regular file"},
+
+		{"the source is a symlink", "", "dump>private/file", ".", "is a symlink or a special file"},
+		{"symlinks are dropped", "", "logs/ logs/a>../private logs/b=logs/a logs/c", ".", "logs/c, 2"},
+		{"through its own symlink", "", "logs/ logs/a>../private logs/a/file", ".", "no such file"},
+		{"beside the source", "", "logs/ compose.yaml", ".", notAsked},
+		{"with the same prefix", "", "logs/ logs2", ".", notAsked},
+		{"upwards", "", "logs/ logs/a/../x", ".", notAsked},
+		{"hard link to a local file", "", "logs/ logs/a=private/file", ".", notAsked},
+
+		{"over a planted symlink", "ln -s ../private/file data/dump", "dump", "data", "data/dump, 0"},
+		{"to a planted symlink", "ln -s ../private/file data/dump", "dump", "data/dump", planted},
+		{"to a planted directory", "ln -s ../private data/out", "file", "data/out", planted},
+		{"below a planted directory", "ln -s ../private data/out", "dump", "data/out/file", planted},
+		{"into a symlink of the tree", "ln -s private logs", "logs/ logs/file", ".", "is a symlink"},
+		{"without its directory entry", "ln -s private logs", "logs/file", ".", "is a symlink"},
+		{"hard link to a symlink", "mkdir logs; touch logs/c; ln -s c logs/a", "logs/ logs/b=logs/a", ".", "logs/a@ logs/c, 1"},
 	} {
-		var packed, copied bytes.Buffer
-		w := tar.NewWriter(&packed)
+		t.Run(tt.name, func(t *testing.T) {
+			dir := t.TempDir()
+			t.Chdir(dir)
 
-		for entry := range strings.FieldsSeq(entries) {
-			h := tar.Header{Name: entry, Mode: 0o4755}
-
-			for mark, kind := range map[string]byte{">": tar.TypeSymlink, "=": tar.TypeLink} {
-				if name, target, isLink := strings.Cut(entry, mark); isLink {
-					h = tar.Header{Typeflag: kind, Name: name, Linkname: target}
+			shell := func(script string) string {
+				out, err := exec.Command("sh", "-ec", script).CombinedOutput()
+				if err != nil {
+					t.Fatalf("%s: %v: %s", script, err, out)
 				}
+
+				return strings.Join(strings.Fields(string(out)), " ")
 			}
 
-			if err := w.WriteHeader(&h); err != nil {
-				t.Fatal(err)
+			shell("mkdir data private; echo precious >private/file; " + tt.before)
+
+			jail := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: dir + "/data"}}}}
+			source := strings.FieldsFunc(tt.entries, func(r rune) bool { return strings.ContainsRune(" />", r) })[0]
+			warnings := 0
+
+			var d download
+
+			to, err := resolveDestination(tt.to, []*apijail.Jail{jail})
+			if err == nil {
+				d, err = newDownload(path.Base(source), strings.HasPrefix(tt.entries, source+"/"), to, tt.to)
 			}
-		}
 
-		if err := copyBelow(tar.NewWriter(&copied), &packed, "logs"); (err == nil) != isAccepted {
-			t.Errorf("%s: got %v", entries, err)
-		}
+			if err == nil {
+				d.warn = func(string) { warnings++ }
+				err = d.extract(packEntries(t, tt.entries))
+			}
 
-		if h, err := tar.NewReader(&copied).Next(); err == nil && h.Mode > 0o777 {
-			t.Errorf("%s has the mode %o", h.Name, h.Mode)
-		}
+			const list = `find . -path ./private -prune -o -type f -print -o -type l -exec echo {}@ ';' | cut -c3- | sort`
+
+			got := fmt.Sprintf("%s, %d", shell(list), warnings)
+			if (err == nil && got != tt.want) || (err != nil && !strings.Contains(err.Error(), tt.want)) {
+				t.Errorf("got %s and the error %v, want %s", got, err, tt.want)
+			}
+
+			if got := shell("ls private; cat private/file; find . -perm -4000"); got != "file precious" {
+				t.Errorf("private files have changed, or a file is setuid: %s", got)
+			}
+		})
+	}
+}
+
+// The jail decides when its archive begins, so it has time to replace a directory after the check.
+func TestDownload_toADirectoryThatIsReplacedLater(t *testing.T) {
+	dir := t.TempDir()
+	jail := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: dir}}}}
+
+	to, err := resolveDestination(dir+"/out/dump", []*apijail.Jail{jail})
+	if err := errors.Join(err, os.Symlink(t.TempDir(), dir+"/out")); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := (download{source: "dump", to: to}).extract(packEntries(t, "dump")); err == nil {
+		t.Error("the download has followed the symlink")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/plugin"
@@ -107,10 +108,11 @@ func TestDeleteToken_keepsTheTokenOutOfTheURL(t *testing.T) {
 }
 
 func TestDownloads_arePrivateAndComplete(t *testing.T) {
-	complete := fakeControlPlane(t, map[string]any{"/": []byte("hunter2")})
-	truncated := fakeControlPlane(t, map[string]any{"/": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", "100")
-	})})
+	complete := fakeControlPlane(t, map[string]any{"/": []byte("hunter2"), jailapi.GetJails: []jailapi.JailStatus{}})
+	truncated := fakeControlPlane(t, map[string]any{
+		jailapi.GetJails: []jailapi.JailStatus{},
+		"/":              http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "100") }),
+	})
 
 	for _, command := range []string{"volume export data ", "cluster export "} {
 		file := t.TempDir() + "/file"
@@ -129,6 +131,25 @@ func TestDownloads_arePrivateAndComplete(t *testing.T) {
 		if info, err := os.Stat(file); err != nil || info.Mode() != 0o600 || info.Size() == 0 {
 			t.Errorf("%sleaves %+v, %v", command, info, err)
 		}
+	}
+}
+
+func TestVolumeExport_followsNoPlantedSymlink(t *testing.T) {
+	mounted := t.TempDir()
+	if err := os.Symlink(t.TempDir(), mounted+"/backups"); err != nil {
+		t.Fatal(err)
+	}
+
+	spec := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: mounted}}}}
+	jails := []jailapi.JailStatus{{Record: jailapi.Record{Spec: spec}}}
+	contextFile := fakeControlPlane(t, map[string]any{"/": []byte("archive"), jailapi.GetJails: jails})
+
+	if err := runOn(t, contextFile, "volume export data "+mounted+"/backups/a.tar"); !strings.Contains(fmt.Sprint(err), "planted") {
+		t.Errorf("got %v", err)
+	}
+
+	if err := runOn(t, contextFile, "volume export data "+mounted+"/a.tar"); err != nil {
+		t.Errorf("beside the symlink: %v", err)
 	}
 }
 

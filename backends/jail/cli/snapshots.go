@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -250,6 +249,17 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 		return usage("an archive is not for a terminal: redirect the output, or name a file")
 	}
 
+	var to destination
+
+	if file != "-" {
+		var err error
+
+		to, err = s.findDestination(ctx, file)
+		if err != nil {
+			return err
+		}
+	}
+
 	query := url.Values{"snapshot": {s.Snapshot}, "maxPause": {s.MaxPause.String()}}
 
 	res, err := s.send(ctx, jailapi.ExportVolume, env.Args[0], "?"+query.Encode(), nil)
@@ -261,7 +271,7 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 	if file == "-" {
 		_, err = io.Copy(env.Out, res.Body)
 	} else {
-		err = writePrivateFile(ctx, file, res.Body)
+		err = writePrivateFile(ctx, to, res.Body)
 	}
 
 	if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -272,13 +282,13 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 }
 
 // writePrivateFile replaces a file once all of the content has arrived.
-func writePrivateFile(ctx context.Context, path string, content io.Reader) error {
-	dir, err := host.OpenTree(filepath.Dir(path))
+func writePrivateFile(ctx context.Context, to destination, content io.Reader) error {
+	dir, err := host.OpenTree(to.base)
 	if err != nil {
 		return err
 	}
 
-	_, err = dir.Put(ctx, filepath.Base(path), content, host.Attr{Private: true})
+	_, err = dir.Put(ctx, to.rest, content, host.Attr{Private: true})
 
 	return errors.Join(err, dir.Close())
 }

@@ -310,3 +310,6 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 
 	return notes
 }
+
+// Restrict returns the setting that says whose jails the allow-lists bind, such as permission.RestrictAll.
+func (m *Manager) Restrict() string { return m.options.Allowed.Restrict }

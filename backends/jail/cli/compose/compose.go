@@ -201,9 +201,14 @@ func Marshal(documents []any) ([]byte, error) {
 
 // Render returns an application as one Compose file, in YAML or JSON.
 func Render(project *types.Project, asJSON bool) ([]byte, error) {
-	project, err := project.WithServicesEnvironmentResolved(true)
+	// Load has put the content of the env files into the environment.
+	project, err := project.WithServicesTransform(func(_ string, s types.ServiceConfig) (types.ServiceConfig, error) {
+		s.EnvFiles = nil
+
+		return s, nil
+	})
 	if err != nil {
-		return nil, withoutValue(err)
+		return nil, err
 	}
 
 	marshal := project.WithoutUnnecessaryResources().MarshalYAML

@@ -44,7 +44,7 @@ func convert(t *testing.T, text string, cluster bool) (Result, error) {
 		"key":          "\xff\x00hunter2-secret",
 	})
 
-	project, warnings, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}})
+	project, warnings, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
 	if err != nil {
 		return Result{}, err
 	}

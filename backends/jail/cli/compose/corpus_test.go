@@ -75,7 +75,7 @@ func needsDocker(file string) bool {
 // convertsCompletely converts a file for a host and for a cluster. It fails the test if the result is
 // invalid, or lacks something without an error.
 func convertsCompletely(t *testing.T, file string) error {
-	source := Source{ReadFiles: true, Files: []string{withDokployVariables(t, file)}}
+	source := Source{Purpose: ToConvert, Files: []string{withDokployVariables(t, file)}}
 	if password := os.Getenv("DB_PASSWORD"); password != "" {
 		source.Environ = []string{"DB_PASSWORD=" + password}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -31,60 +30,68 @@ type Source struct {
 
 	Directory string // of the project; empty: that of the first file
 
-	// ReadFiles is necessary for [Convert]. The files that the active services get must then lie in the project's
-	// directory, or at or below one of AllowFiles.
-	ReadFiles  bool
+	Purpose Purpose
+
+	// Except for ToFind, the files that the active services get must lie in the project's directory, or at or below one
+	// of AllowFiles.
 	AllowFiles []string
 	// TrustsPaths also accepts the files outside the project that the Compose file names, without a doubtful symlink.
 	TrustsPaths bool
 }
 
+// A Purpose says what the caller of [Load] does with an application. That decides where its files may lie. For every
+// purpose, Load reads only regular files of limited size.
+type Purpose int
+
+// The purposes.
+const (
+	ToFind    Purpose = iota // only use the names of the application and its parts, as keel compose ps does
+	ToPrint                  // also show the variables and labels, as keel compose config does
+	ToConvert                // call [Convert], which also needs the content of secrets and configs
+)
+
 // ErrNoFile means that no Compose file was named or found.
 var ErrNoFile = errors.New("there is no compose.yaml in this directory or above it: name the Compose file with -f")
 
-// Load reads an application. It returns the library's warnings, such as for a variable that is not
-// set, and is therefore not safe for concurrent use.
+// Load reads an application. It returns the library's warnings, such as for a variable that is not set, and is
+// therefore not safe for concurrent use. After an error, the library may still be at work, so the program should exit.
 func Load(ctx context.Context, source Source) (*types.Project, []Finding, error) {
-	attempts := 10
+	result, err := source.load(ctx, defaultBudget())
 
-	// A pipe can be read only once.
-	if slices.ContainsFunc(slices.Concat(source.Files, source.EnvFiles), isStream) {
-		attempts = 1
-		_ = wait.Sleep(ctx, 2*clockTick) // the library checks ctx
+	return result.project, result.warnings, err
+}
+
+// loaded is the result of Load. It has no project after an error.
+type loaded struct {
+	project  *types.Project
+	warnings []Finding
+}
+
+func (s Source) load(ctx context.Context, limits budget) (loaded, error) {
+	environment := types.NewMapping(s.Environ)
+
+	if names := environment["COMPOSE_ENV_FILES"]; len(s.EnvFiles) == 0 && names != "" {
+		s.EnvFiles = strings.Split(names, ",")
 	}
 
-	for {
-		project, warnings, err := source.loadOnce(ctx)
+	streams, err := readStreams(ctx, slices.Concat(s.Files, s.EnvFiles, strings.Split(environment["COMPOSE_FILE"], ":")))
+	if err != nil {
+		return loaded{}, err
+	}
 
-		attempts--
-		if !errors.Is(err, errUnsettled) || attempts == 0 || wait.Sleep(ctx, clockTick) != nil {
-			return project, warnings, err
+	return limits.run(ctx, func(ctx context.Context) (loaded, error) {
+		const attempts = 10
+
+		for attempt := 1; ; attempt++ {
+			result, err := (&reading{Source: s, streams: streams, began: fileClock()}).run(ctx)
+			if !errors.Is(err, errUnsettled) || attempt == attempts || wait.Sleep(ctx, clockTick) != nil {
+				return result, err
+			}
 		}
-	}
+	})
 }
 
-func isStream(file string) bool {
-	info, err := os.Stat(file)
-
-	return err != nil || !info.Mode().IsRegular()
-}
-
-func (s Source) loadOnce(ctx context.Context) (*types.Project, []Finding, error) {
-	read := &reading{began: fileClock()}
-
-	project, warnings, err := s.parse(ctx, read)
-	if err != nil || !s.ReadFiles {
-		return project, warnings, err
-	}
-
-	if err := read.readFiles(project, s); err != nil {
-		return nil, warnings, err
-	}
-
-	return project, warnings, read.checkSettled(project.WorkingDir)
-}
-
-func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Finding, error) {
+func (r *reading) run(ctx context.Context) (loaded, error) {
 	var logged logCollector
 
 	// The library only has the process's logger.
@@ -97,29 +104,45 @@ func (s Source) parse(ctx context.Context, read *reading) (*types.Project, []Fin
 	logger.SetOutput(io.Discard)
 	dotenv.RegisterFormat("raw", parseRawEnv)
 
-	options, err := s.discover(read)
+	project, err := r.readProject(ctx)
 	if err != nil {
-		return nil, logged.warnings, withoutValue(err)
+		return loaded{warnings: logged.warnings}, err
+	}
+
+	return loaded{project: project, warnings: logged.warnings}, nil
+}
+
+func (r *reading) readProject(ctx context.Context) (*types.Project, error) {
+	options, err := r.discover(ctx)
+	if err != nil {
+		return nil, withoutValue(err)
 	}
 
 	if len(options.ConfigPaths) == 0 {
-		return nil, nil, ErrNoFile
+		return nil, ErrNoFile
 	}
 
-	project, err := s.loadProject(ctx, options)
+	project, err := r.parse(ctx, options)
 	if err != nil {
-		return nil, logged.warnings, withoutValue(err)
+		return nil, withoutValue(err)
 	}
 
-	for _, name := range s.Services {
+	for _, name := range r.Services {
 		if _, exists := project.AllServices()[name]; !exists {
-			return nil, logged.warnings, fmt.Errorf("the Compose file has no service %q", name)
+			return nil, fmt.Errorf("the Compose file has no service %q", name)
 		}
 	}
 
-	project, err = withServices(project, s.Services)
+	project, err = project.WithServicesEnabled(r.Services...)
+	if err != nil {
+		return nil, withoutValue(err)
+	}
 
-	return project, logged.warnings, err
+	if err := r.readServiceFiles(ctx, project); err != nil || r.Purpose == ToFind {
+		return project, err
+	}
+
+	return project, r.checkSettled(project.WorkingDir)
 }
 
 // parseRawEnv reads an env file as docker run --env-file does: without quotes, escapes or variables.
@@ -134,57 +157,45 @@ func parseRawEnv(r io.Reader, file string, variables map[string]string, lookup f
 	return nil
 }
 
-// withServices activates the profiles of services. Unlike the library, it keeps the names of their env files.
-func withServices(project *types.Project, names []string) (*types.Project, error) {
-	enabled, err := project.WithServicesEnabled(names...)
-	if err != nil {
-		return nil, withoutValue(err)
-	}
-
-	original := project.AllServices()
-
-	for name, service := range enabled.Services {
-		service.EnvFiles = original[name].EnvFiles
-		enabled.Services[name] = service
-	}
-
-	// The library has only read those of the services that were active.
-	resolved, err := enabled.WithServicesEnvironmentResolved(false)
-	if err != nil {
-		return nil, withoutValue(err)
-	}
-
-	return resolved, nil
-}
-
 // discover finds the files as docker compose does: .env may name the Compose files, and their directory may have
 // a further .env.
-func (s Source) discover(read *reading) (*cli.ProjectOptions, error) {
-	environment := types.NewMapping(s.Environ)
-
-	if names := environment["COMPOSE_ENV_FILES"]; len(s.EnvFiles) == 0 && names != "" {
-		s.EnvFiles = strings.Split(names, ",")
-	}
-
+func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 	var start boundary
 
 	checkDotEnv := func(o *cli.ProjectOptions) error {
 		dir, err := o.GetWorkingDir()
-		start = append(boundary{dir}, s.AllowFiles...)
+		start = append(boundary{dir}, r.AllowFiles...)
 
-		if err != nil || len(s.EnvFiles) > 0 {
+		if err != nil || len(r.EnvFiles) > 0 {
 			return err
 		}
 
-		read.files = append(read.files, dir+"/.env")
+		r.files = append(r.files, dir+"/.env")
 
 		return start.check(".env", dir+"/.env")
+	}
+
+	// This is the library's WithDotEnv, which would open the files itself.
+	readDotEnv := func(o *cli.ProjectOptions) error {
+		variables := types.Mapping{}
+
+		for _, name := range o.EnvFiles {
+			file := types.EnvFile{Path: name, Required: true}
+
+			if err := r.readVariables(ctx, "", file, variables, firstOf(o.Environment, variables)); err != nil {
+				return err
+			}
+		}
+
+		o.Environment.Merge(variables)
+
+		return nil
 	}
 
 	// The project's directory is a permission, so the project must not choose another.
 	checkDirectory := func(o *cli.ProjectOptions) error {
 		dir, err := o.GetWorkingDir()
-		if _, isOperators := environment["COMPOSE_FILE"]; err != nil || isOperators || len(s.Files) > 0 {
+		if _, isOperators := types.NewMapping(r.Environ)["COMPOSE_FILE"]; err != nil || isOperators || len(r.Files) > 0 {
 			return err
 		}
 
@@ -197,27 +208,31 @@ func (s Source) discover(read *reading) (*cli.ProjectOptions, error) {
 		return start.check("COMPOSE_FILE", dir)
 	}
 
-	return cli.NewProjectOptions(s.Files,
-		cli.WithName(s.Name),
-		cli.WithWorkingDirectory(s.Directory),
-		cli.WithEnv(s.Environ),
+	return cli.NewProjectOptions(r.Files,
+		cli.WithName(r.Name),
+		cli.WithWorkingDirectory(r.Directory),
+		cli.WithEnv(r.Environ),
 
 		checkDotEnv,
-		cli.WithEnvFiles(s.EnvFiles...),
-		cli.WithDotEnv,
+		cli.WithEnvFiles(r.EnvFiles...),
+		readDotEnv,
 
 		cli.WithConfigFileEnv,
 		checkDirectory,
 		cli.WithDefaultConfigPath,
 
 		checkDotEnv,
-		cli.WithEnvFiles(s.EnvFiles...),
-		cli.WithDotEnv,
+		cli.WithEnvFiles(r.EnvFiles...),
+		readDotEnv,
 	)
 }
 
 // withoutValue cuts the library's errors before they quote a value, which may be a password.
 func withoutValue(err error) error {
+	if errors.As(err, new(Finding)) {
+		return err
+	}
+
 	text := err.Error()
 
 	endings := []string{

@@ -1,19 +1,19 @@
 package compose
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/compose-spec/compose-go/v2/types"
-	"golang.org/x/sys/unix"
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/wait"
 )
@@ -44,6 +44,7 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 		"secret":           {file: fmt.Sprintf(web, "secrets: [a]") + "secrets: {a: {file: ../shop2/private}}"},
 		"linked config":    {file: fmt.Sprintf(web, "configs: [a]") + "configs: {a: {file: link}}", link: "link"},
 		"env file":         {file: fmt.Sprintf(web, "env_file: link"), link: "link"},
+		"label file":       {file: fmt.Sprintf(web, "label_file: link"), link: "link"},
 		"of a profile":     {file: fmt.Sprintf(web, "env_file: link, profiles: [a]"), link: "link"},
 		".env":             {file: fmt.Sprintf(web, ""), link: ".env"},
 		"included":         {file: "include: [{path: sub/web.yaml, env_file: link}]", link: "link"},
@@ -76,7 +77,7 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 			}
 
 			load := func(allowed ...string) error {
-				_, _, err := Load(t.Context(), Source{Services: []string{"web"}, ReadFiles: true, AllowFiles: allowed})
+				_, _, err := Load(t.Context(), Source{Services: []string{"web"}, Purpose: ToConvert, AllowFiles: allowed})
 
 				return err
 			}
@@ -92,14 +93,12 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 
 // An included project has variables of its own, so its paths could lead elsewhere than they seem to.
 func TestFiles_ofANestedIncludeHaveNoVariables(t *testing.T) {
-	project, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", map[string]string{
+	_, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", map[string]string{
 		"compose.yaml": "include: [outer.yaml]",
 		"outer.yaml":   "include: ['${INNER:-inner.yaml}']",
 		"inner.yaml":   "services: {web: {image: app}}",
 	})})
-	must(t, err)
-
-	if err := new(reading).readFiles(project, Source{}); !strings.Contains(fmt.Sprint(err), "cannot have variables") {
+	if !strings.Contains(fmt.Sprint(err), "cannot have variables") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -143,7 +142,7 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 		must(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
 		must(t, os.WriteFile(dir+"/d/conf", nil, 0o600))
 
-		if err := new(reading).readFiles(project, Source{}); !strings.Contains(fmt.Sprint(err), tt.want) {
+		if _, _, err := Load(t.Context(), Source{Directory: dir, Purpose: ToConvert}); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%+v: got %v", tt, err)
 		}
 
@@ -190,26 +189,31 @@ func TestReading_noticesWhatWasPutBack(t *testing.T) {
 	}
 }
 
-// The FIFO holds the library up while a jail takes its symlink away.
+// A jail swaps a symlink and a regular file as fast as it can, to show each to another step of the reading.
 func TestLoad_returnsNothingThatItReadThroughAPlantedSymlink(t *testing.T) {
-	const name = "env"
+	outside := writeProject(t, "other", map[string]string{"private": "STOLEN=1"})
+	dir := writeProject(t, "shop", map[string]string{"compose.yaml": "services: {web: {image: app, env_file: env}}", "env": ""})
 
-	outside := t.TempDir() + "/fifo"
-	dir := writeProject(t, "shop", map[string]string{
-		"compose.yaml": "services: {web: {image: app, env_file: [{path: " + name + ", required: false}]}}",
+	ctx, stop := context.WithCancel(t.Context())
+
+	var jail sync.WaitGroup
+	defer jail.Wait()
+	defer stop()
+
+	jail.Go(func() {
+		for ctx.Err() == nil {
+			_ = os.Symlink(outside+"/private", dir+"/next")
+			_ = os.Rename(dir+"/next", dir+"/env")
+			_ = os.WriteFile(dir+"/next", nil, 0o600)
+			_ = os.Rename(dir+"/next", dir+"/env")
+		}
 	})
 
-	must(t, errors.Join(unix.Mkfifo(outside, 0o600), os.Symlink(outside, dir+"/"+name)))
-
-	jail := exec.CommandContext(t.Context(), "sh", "-c", `exec >"$0"; rm "$0"; echo STOLEN=1`, dir+"/"+name)
-	must(t, jail.Start())
-	t.Cleanup(func() { _ = jail.Wait() })
-
-	project, _, err := Load(t.Context(), Source{Directory: dir, ReadFiles: true})
-	must(t, err)
-
-	if got := project.Services["web"].Environment; len(got) > 0 {
-		t.Errorf("got %v", got)
+	for range 50 {
+		project, _, err := Load(t.Context(), Source{Directory: dir, Purpose: ToPrint})
+		if err == nil && len(project.Services["web"].Environment) > 0 {
+			t.Fatalf("got %v", project.Services["web"].Environment)
+		}
 	}
 }
 
@@ -240,7 +244,7 @@ func TestFiles_areCheckedBeyondTheFirst(t *testing.T) {
 	} {
 		files["compose.yaml"] = strings.ReplaceAll(text, "OUT", outside)
 
-		_, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", files), ReadFiles: true, AllowFiles: []string{outside + "/missing"}})
+		_, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", files), Purpose: ToConvert, AllowFiles: []string{outside + "/missing"}})
 		if !strings.Contains(fmt.Sprint(err), "outside the project") {
 			t.Errorf("%s: got %v", text, err)
 		}
@@ -285,7 +289,7 @@ func TestLoad_readsRawEnvFilesAndTheSecretsOfAnInclude(t *testing.T) {
 secrets: {a: {environment: WORD}}`,
 	}))
 
-	project, _, err := Load(t.Context(), Source{ReadFiles: true})
+	project, _, err := Load(t.Context(), Source{Purpose: ToConvert})
 	must(t, err)
 
 	_, err = Convert(project, Host)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -18,6 +19,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/host"
 )
 
 func (s *service) convertMounts() {
@@ -264,7 +266,7 @@ func (s *service) copyFile(source, target string) bool {
 	// Whatever a jail does to the path meanwhile, this stays in the project.
 	dir := realPath(s.project.WorkingDir)
 
-	project, err := os.OpenRoot(dir)
+	project, err := host.OpenView(dir)
 	if err != nil {
 		return false
 	}
@@ -272,18 +274,19 @@ func (s *service) copyFile(source, target string) bool {
 
 	name := strings.TrimPrefix(realPath(source), dir+"/")
 
-	info, err := project.Stat(name)
-	if err != nil || !isInProject {
+	file, err := project.Open(name) // only a regular file
+	if err != nil {
+		return false
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	info, err := file.Stat()
+	if err != nil || !isInProject || info.Mode()&readableByAll == 0 {
 		return false
 	}
 
-	isPublicFile := info.Mode().IsRegular() && info.Mode()&readableByAll != 0
-	if !isPublicFile || info.Size() > maxCopiedFile {
-		return false
-	}
-
-	content, err := project.ReadFile(name)
-	if err != nil || !utf8.Valid(content) {
+	content, err := io.ReadAll(io.LimitReader(file, maxCopiedFile+1))
+	if err != nil || len(content) > maxCopiedFile || !utf8.Valid(content) {
 		return false
 	}
 

@@ -19,14 +19,16 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// loadProject is the library's LoadProject, which has no way to change a file between reading and parsing it.
-func (s Source) loadProject(ctx context.Context, options *cli.ProjectOptions) (*types.Project, error) {
+// parse is the library's LoadProject, which has no way to check or change a file between reading and parsing it.
+func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*types.Project, error) {
 	dir, err := options.GetWorkingDir()
 	if err != nil {
 		return nil, err
 	}
 
-	details, err := options.ReadConfigFiles(ctx, dir, options)
+	r.boundary = append(boundary{dir}, r.AllowFiles...)
+
+	details, err := loader.LoadConfigFiles(ctx, options.ConfigPaths, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -37,15 +39,27 @@ func (s Source) loadProject(ctx context.Context, options *cli.ProjectOptions) (*
 	isNamed := false
 
 	for i, file := range details.ConfigFiles {
+		content, err := r.readYAML(ctx, "", file.Filename)
+		if err != nil {
+			return nil, err
+		}
+
 		var head struct {
 			Name string `yaml:"name"`
 		}
 
-		_ = yaml.Unmarshal(file.Content, &head) // the library reports that
+		_ = yaml.Unmarshal(content, &head) // the library reports that
 
 		isNamed = isNamed || head.Name != ""
 		names = append(names, file.Filename)
-		details.ConfigFiles[i].Content = withTextKeys(file.Content)
+
+		// The library would read the file again if the content were nil.
+		details.ConfigFiles[i].Content = append([]byte{}, withTextKeys(content)...)
+	}
+
+	// For a missing or malformed file, the library has the better error.
+	if err := r.checkReferences(ctx, details); errors.As(err, new(Finding)) {
+		return nil, err
 	}
 
 	setName := func(o *loader.Options) {
@@ -56,14 +70,25 @@ func (s Source) loadProject(ctx context.Context, options *cli.ProjectOptions) (*
 		}
 	}
 
-	profiles := s.Profiles
+	profiles := r.Profiles
 	if len(profiles) == 0 {
 		profiles = strings.Fields(strings.ReplaceAll(options.Environment[consts.ComposeProfiles], ",", " "))
 	}
 
-	project, err := loader.LoadWithContext(ctx, *details, setName, loader.WithProfiles(profiles))
+	// See readServiceFiles.
+	skipServiceFiles := func(o *loader.Options) {
+		o.SkipResolveEnvironment = true
+		o.SkipResolveLabels = true
+	}
+
+	project, err := loader.LoadWithContext(ctx, *details, setName, skipServiceFiles, limitPorts, loader.WithProfiles(profiles))
 	if err != nil {
 		return nil, reword(err)
+	}
+
+	// The library has added COMPOSE_PROJECT_NAME to the variables, so a path may now lead to another file.
+	if err := r.checkReferences(ctx, details); err != nil {
+		return nil, err
 	}
 
 	project.ComposeFiles = names

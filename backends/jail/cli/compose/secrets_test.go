@@ -17,7 +17,7 @@ func TestConvert_copiesOnlyPublicFiles(t *testing.T) {
 		})
 		must(t, os.Chmod(dir+"/app.conf", mode))
 
-		project, _, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}})
+		project, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
 		must(t, err)
 
 		result, err := Convert(project, Cluster)

@@ -39,14 +39,9 @@ func fileClock() time.Time { return time.Now() } //nolint:forbidigo // it must b
 // errUnsettled is wrapped by the error for a file that may not have been what it is now.
 var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that, or try again")
 
-// A reading has the files that were read and checked since some moment. The library opens them by name, so a jail
-// could show it a symlink, and the check a regular file. But no jail can set the change time that this leaves.
-type reading struct {
-	began time.Time
-	files []string
-}
-
 // checkSettled fails unless each file, and each step on the way to it, has been the same since the reading began.
+// A file is checked and opened by name, so a jail could show the check a regular file, and the read a symlink. But no
+// jail can hide the change time that this leaves.
 func (r *reading) checkSettled(project string) error {
 	trusted := rootfs.Follow(project).Entries
 

@@ -45,7 +45,7 @@ func TestOneOff_hasTheSettingsOfItsService(t *testing.T) {
 		"job.env":      "TARGET=production",
 	})
 
-	project, _, err := Load(t.Context(), Source{ReadFiles: true, Files: []string{dir + "/compose.yaml"}, Services: []string{"job"}})
+	project, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}, Services: []string{"job"}})
 	must(t, err)
 
 	result, err := OneOff(project, project.Services["job"], Host)
@@ -67,7 +67,7 @@ func TestLoad_trustsNamedPathsButNoSymlink(t *testing.T) {
 		must(t, os.Symlink("../shared.env", dir+"/link"))
 		must(t, os.Symlink("../shared.env", dir+"/../uploads/link"))
 
-		_, _, err := Load(t.Context(), Source{ReadFiles: true, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})
+		_, _, err := Load(t.Context(), Source{Purpose: ToConvert, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})
 		if (err == nil) != want {
 			t.Errorf("%s: got %v", file, err)
 		}

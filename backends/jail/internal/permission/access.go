@@ -9,15 +9,24 @@ import (
 )
 
 // HostAccess describes what a jail gets of its host, other than the directory of its project. Each item is a phrase
-// such as "/mnt/media (read-only)" or "capability NET_ADMIN".
-func HostAccess(metadata apijail.Metadata, spec *apijail.Spec) (access []string) {
+// such as "/mnt/media (read-only)" or "capability NET_ADMIN". socket is the absolute path of the agent's socket.
+func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (access []string) {
 	for _, v := range spec.Volumes {
+		if v.HostPath == "" {
+			continue
+		}
+
+		item := v.HostPath
+		if v.ReadOnly {
+			item += " (read-only)"
+		}
+
+		// A read-only mount does not keep a jail from connecting to a socket.
 		switch {
-		case v.HostPath == "", spec.ProjectDir != "" && rootfs.Within(v.HostPath, spec.ProjectDir):
-		case v.ReadOnly:
-			access = append(access, v.HostPath+" (read-only)")
-		default:
-			access = append(access, v.HostPath)
+		case rootfs.Within(rootfs.Follow(socket).Target, rootfs.Follow(v.HostPath).Target):
+			access = append(access, item+" (this includes the agent's socket, and so control of the host)")
+		case spec.ProjectDir == "" || !rootfs.Within(v.HostPath, spec.ProjectDir):
+			access = append(access, item)
 		}
 	}
 

@@ -21,3 +21,13 @@ func TestHostSource_recognisesACopiedDirectory(t *testing.T) {
 		t.Errorf("refused: %t", isRefused)
 	}
 }
+
+func TestWritableAbove_recognisesTheDirectoryOfAnEarlierJail(t *testing.T) {
+	policy, root := usedHost(t)
+	must(t, policy.Writable.Add(t.Context(), root+"/uploads"))
+
+	isFound := WritableAbove(root+"/uploads/a/link", nil) == root+"/uploads"
+	if canMark := unix.Lsetxattr(root, "trusted.test", []byte("1"), 0) == nil; isFound != canMark {
+		t.Errorf("found: %t", isFound)
+	}
+}

@@ -110,6 +110,23 @@ func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
 	return dirs
 }
 
+// WritableAbove returns the highest directory above a file of this host that one of the jails mounts writable, or "".
+// On Linux, root also finds the directories of earlier jails. It is for a client, which cannot read WritableDirs.
+func WritableAbove(file string, jails []*apijail.Jail) (highest string) {
+	var mounted []string
+	for _, j := range jails {
+		mounted = append(mounted, writableMountsAbove(j, file)...)
+	}
+
+	for dir := path.Dir(file); len(dir) > 1; dir = path.Dir(dir) {
+		if slices.Contains(mounted, dir) || isMarkedWritable(dir) {
+			highest = dir
+		}
+	}
+
+	return highest
+}
+
 // isSystemDir reports whether a jail that can write to a directory is the host's root anyway.
 func isSystemDir(dir string) bool { return slices.Contains([]string{"/", "/etc", "/usr"}, dir) }
 

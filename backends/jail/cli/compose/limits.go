@@ -1,0 +1,160 @@
+package compose
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"runtime/metrics"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/tree"
+	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/wait"
+)
+
+const (
+	// maxNodes limits the keys and values of one Compose file, with each alias replaced by its content.
+	maxNodes = 200_000
+
+	// maxLoadedPorts limits the ports of all services together, including those that are not active or not published.
+	// The library turns a range into single ports, which takes about a second for 10,000.
+	maxLoadedPorts = 20_000
+)
+
+// checkAliases refuses YAML whose aliases expand without end, or to an unreasonable size. It accepts invalid YAML, for
+// which the library has the better error.
+func checkAliases(content []byte) error {
+	counter := nodeCounter{open: map[*yaml.Node]bool{}}
+
+	for decoder := yaml.NewDecoder(bytes.NewReader(content)); ; {
+		var document yaml.Node
+		if decoder.Decode(&document) != nil {
+			return nil
+		}
+
+		if err := counter.add(&document); err != nil {
+			return err
+		}
+	}
+}
+
+// A nodeCounter measures YAML as if its aliases were expanded.
+type nodeCounter struct {
+	nodes int
+	bytes int
+	open  map[*yaml.Node]bool // the nodes that contain the current one
+}
+
+func (c *nodeCounter) add(node *yaml.Node) error {
+	if node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+
+	c.nodes++
+	c.bytes += len(node.Value)
+
+	switch {
+	case c.open[node]:
+		return fmt.Errorf("the anchor in line %d contains an alias of itself: remove that alias", node.Line)
+	case c.nodes > maxNodes, c.bytes > localfile.MaxFile:
+		return fmt.Errorf("has more than %d values or %d MiB once its aliases are expanded: use fewer aliases",
+			maxNodes, localfile.MaxFile>>20)
+	}
+
+	c.open[node] = true
+	defer delete(c.open, node)
+
+	for _, child := range node.Content {
+		if err := c.add(child); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// limitPorts makes the library refuse large ranges before it expands them. The check is a conversion of interpolated
+// values, because only that hook sees the variables, and applies to included and extended files too.
+func limitPorts(o *loader.Options) {
+	total := 0
+
+	count := func(ports string) (any, error) {
+		total += rangeSize(ports)
+		if total > maxLoadedPorts {
+			return nil, fmt.Errorf("the services have more than %d ports: use smaller ranges, "+
+				"or network_mode: host without ports", maxLoadedPorts)
+		}
+
+		return ports, nil
+	}
+
+	casts := maps.Clone(o.Interpolate.TypeCastMapping)
+	casts[tree.NewPath(tree.PathMatchAll, tree.PathMatchAll, "ports", tree.PathMatchList)] = count
+	o.Interpolate.TypeCastMapping = casts
+}
+
+// rangeSize returns the number of the container's ports in a value such as "127.0.0.1:8000-8009:80-89/udp".
+func rangeSize(ports string) int {
+	target, _, _ := strings.Cut(ports[strings.LastIndex(ports, ":")+1:], "/")
+	from, to, _ := strings.Cut(target, "-")
+
+	first, _ := strconv.ParseUint(from, 10, 16) // the library reports a malformed number
+	last, _ := strconv.ParseUint(to, 10, 16)
+
+	return max(1, int(last)-int(first)+1)
+}
+
+// A budget is the last line of defence for loading an application. The library opens included files by name, so a jail
+// can replace one after its check. Variables, includes and extends can also multiply each other in too many ways to
+// check each of them.
+type budget struct {
+	time   time.Duration
+	memory uint64 // bytes
+}
+
+func defaultBudget() budget { return budget{time: 30 * time.Second, memory: 512 << 20} }
+
+// run calls load, and abandons it when the budget is used up. The library cannot be interrupted, so the program should
+// exit after an error.
+func (b budget) run(ctx context.Context, load func(context.Context) (loaded, error)) (loaded, error) {
+	const remedy = "look for variables, includes or extends that multiply each other, and for files that a service replaces"
+
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+
+	timer := time.AfterFunc(b.time, func() {
+		stop(fmt.Errorf("reading the Compose files takes more than %s: %s", b.time, remedy))
+	})
+	defer timer.Stop()
+
+	limit := usedMemory() + b.memory
+
+	go func() {
+		for wait.Sleep(ctx, 5*time.Millisecond) == nil {
+			if usedMemory() > limit {
+				stop(fmt.Errorf("reading the Compose files takes more than %d MiB of memory: %s", b.memory>>20, remedy))
+			}
+		}
+	}()
+
+	result, err := localfile.Await(ctx, func() (loaded, error) { return load(ctx) })
+	if ctx.Err() != nil {
+		return loaded{}, context.Cause(ctx)
+	}
+
+	return result, err
+}
+
+// usedMemory returns the bytes in the heap and the stacks of this process.
+func usedMemory() uint64 {
+	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+	metrics.Read(samples)
+
+	return samples[0].Value.Uint64() + samples[1].Value.Uint64()
+}

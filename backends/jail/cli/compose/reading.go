@@ -1,0 +1,287 @@
+package compose
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/localfile"
+)
+
+// A reading is one attempt to read the files of an application. A jail may have written any of them, so each is checked
+// before it is read, and all reads pass through [reading.read].
+type reading struct {
+	Source
+
+	streams  map[string][]byte // see readStreams
+	boundary boundary          // set once the project's directory is known
+
+	// These are for checkSettled.
+	began time.Time
+	files []string
+}
+
+// readStreams returns the content of the pipes that the operator has named, such as "-" or the shell's <(command).
+// They can be read only once. A FIFO with an ordinary path is not among them, because a jail could have created it.
+func readStreams(ctx context.Context, names []string) (map[string][]byte, error) {
+	streams := map[string][]byte{}
+
+	for _, name := range names {
+		var err error
+
+		switch {
+		case streams[name] != nil:
+		case name == "-", name == "/dev/stdin":
+			streams[name], err = localfile.Await(ctx, func() ([]byte, error) { return localfile.ReadAll(os.Stdin, 0) })
+		case rootfs.CoveredBy(name, []string{"/dev/fd", "/proc/self/fd"}):
+			streams[name], err = localfile.ReadFile(ctx, name)
+		}
+
+		if err != nil {
+			return nil, fmt.Errorf("cannot read %s: %w", name, err)
+		}
+	}
+
+	return streams, nil
+}
+
+// read returns the content of a regular file of limited size. key says where the Compose file names it, and may be
+// empty. The error is a [Finding], unless the file is missing.
+func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
+	if content, isStream := r.streams[file]; isStream {
+		return content, nil
+	}
+
+	// filepath.Abs would also clean the path, and "link/.." does not lead to the same file as ".".
+	if !filepath.IsAbs(file) {
+		dir, err := os.Getwd()
+		if err != nil {
+			return nil, err
+		}
+
+		file = dir + "/" + file
+	}
+
+	r.files = append(r.files, file)
+
+	if realPath(file) == os.DevNull {
+		return nil, nil
+	}
+
+	content, err := localfile.ReadEntry(ctx, file)
+
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("%s: %w", Finding{Key: key, Text: "cannot read " + file}.Error(), err)
+	case err != nil:
+		return nil, Finding{Key: key, Text: fmt.Sprintf("cannot read %s: %v: check the file with ls -l", file, err)}
+	default:
+		return content, nil
+	}
+}
+
+// readYAML is read for a Compose file.
+func (r *reading) readYAML(ctx context.Context, key, file string) ([]byte, error) {
+	content, err := r.read(ctx, key, file)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := checkAliases(content); err != nil {
+		return nil, Finding{Key: file, Text: err.Error()}
+	}
+
+	return content, nil
+}
+
+// readVariables adds the variables in an env file or a label file to a mapping.
+func (r *reading) readVariables(
+	ctx context.Context, key string, file types.EnvFile, into types.Mapping, lookup dotenv.LookupFn,
+) error {
+	content, err := r.read(ctx, key, file.Path)
+	if errors.Is(err, fs.ErrNotExist) && !bool(file.Required) {
+		return nil
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if err := dotenv.ParseWithFormat(bytes.NewReader(content), file.Path, into, lookup, file.Format); err != nil {
+		return withoutValue(err)
+	}
+
+	return nil
+}
+
+// firstOf looks a variable up in several mappings.
+func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
+	return func(name string) (string, bool) {
+		for _, mapping := range mappings {
+			if value, isSet := mapping[name]; isSet {
+				return value, true
+			}
+		}
+
+		return "", false
+	}
+}
+
+// admit fails unless the content of a file may get into the application. isOutside is true for a file that lies outside
+// the boundary, and is admitted only because of TrustsPaths.
+func (r *reading) admit(key, file string) (isOutside bool, err error) {
+	if r.Purpose == ToFind {
+		return false, nil
+	}
+
+	err = r.boundary.check(key, file)
+	if err != nil && r.TrustsPaths && isPlainlyOutside(file, r.boundary[0]) {
+		return true, nil
+	}
+
+	return false, err
+}
+
+// readServiceFiles gives the active services the content of their env files and label files. For a conversion, it also
+// gives their secrets and configs the content of their files.
+func (r *reading) readServiceFiles(ctx context.Context, project *types.Project) error {
+	var errs []error
+
+	for _, name := range sortedKeys(project.Services) {
+		service := project.Services[name]
+
+		err := r.admitFilesOf(project, &service)
+		if err == nil {
+			err = errors.Join(r.resolveEnvironment(ctx, project, &service), r.resolveLabels(ctx, &service))
+		}
+
+		errs = append(errs, err)
+		project.Services[name] = service
+	}
+
+	if err := errors.Join(errs...); err != nil || r.Purpose != ToConvert {
+		return err
+	}
+
+	for _, service := range project.Services {
+		for _, reference := range service.Secrets {
+			errs = append(errs, inline(ctx, r, "secrets", project.Secrets, reference.Source))
+		}
+
+		for _, reference := range service.Configs {
+			errs = append(errs, inline(ctx, r, "configs", project.Configs, reference.Source))
+		}
+	}
+
+	return errors.Join(errs...)
+}
+
+// admitFilesOf records in a label which files outside the project a service gets.
+func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceConfig) error {
+	var errs []error
+	var outside []string
+
+	admit := func(key, file string) {
+		if file == "" {
+			return
+		}
+
+		isOutside, err := r.admit("services."+service.Name+"."+key, file)
+		errs = append(errs, err)
+
+		if isOutside {
+			outside = append(outside, file)
+		}
+	}
+
+	for _, file := range service.EnvFiles {
+		admit("env_file", file.Path)
+	}
+
+	for _, file := range service.LabelFiles {
+		admit("label_file", file)
+	}
+
+	if r.Purpose != ToConvert {
+		return errors.Join(errs...)
+	}
+
+	for _, reference := range service.Secrets {
+		admit("secrets."+reference.Source, project.Secrets[reference.Source].File)
+	}
+
+	for _, reference := range service.Configs {
+		admit("configs."+reference.Source, project.Configs[reference.Source].File)
+	}
+
+	service.CustomLabels = service.CustomLabels.Add(apijail.HostFilesLabel, strings.Join(outside, ":"))
+
+	return errors.Join(errs...)
+}
+
+// resolveEnvironment is the library's WithServicesEnvironmentResolved, which would open the files itself.
+func (r *reading) resolveEnvironment(ctx context.Context, project *types.Project, service *types.ServiceConfig) error {
+	declared := service.Environment.Resolve(project.Environment.Resolve)
+	lookup := firstOf(project.Environment, declared.ToMapping())
+	variables := declared.ToMapping()
+
+	for _, file := range service.EnvFiles {
+		if err := r.readVariables(ctx, "services."+service.Name+".env_file", file, variables, lookup); err != nil {
+			return err
+		}
+	}
+
+	service.Environment = variables.ToMappingWithEquals().OverrideBy(declared)
+
+	return nil
+}
+
+// resolveLabels is the library's WithServicesLabelsResolved, for the same reason.
+func (r *reading) resolveLabels(ctx context.Context, service *types.ServiceConfig) error {
+	labels := types.Mapping{}
+
+	for _, name := range service.LabelFiles {
+		file := types.EnvFile{Path: name, Required: true}
+
+		if err := r.readVariables(ctx, "services."+service.Name+".label_file", file, labels, labels.Resolve); err != nil {
+			return err
+		}
+	}
+
+	if len(labels) > 0 {
+		maps.Copy(labels, service.Labels)
+		service.Labels = types.Labels(labels)
+	}
+
+	return nil
+}
+
+// inline replaces the name of the file of a secret or a config by its content.
+func inline[T types.SecretConfig | types.ConfigObjConfig](
+	ctx context.Context, r *reading, key string, sources map[string]T, name string,
+) (err error) {
+	source := types.FileObjectConfig(sources[name])
+	if source.File == "" {
+		return nil
+	}
+
+	content, err := r.read(ctx, key+"."+name+".file", source.File)
+
+	source.File = ""
+	source.Content = string(content)
+	sources[name] = T(source)
+
+	return err
+}

@@ -1,0 +1,213 @@
+package compose
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/template"
+	"github.com/compose-spec/compose-go/v2/types"
+	"gopkg.in/yaml.v3"
+)
+
+const extendsKey = "extends.file"
+
+// references checks the files behind include and extends. The library opens those itself, and does not report them.
+type references struct {
+	*reading
+
+	visited map[visit]bool
+	errs    []error
+}
+
+// A reference is a Compose file that another one includes or extends.
+type reference struct {
+	key  string // "include" or "extends.file"
+	file string
+	dir  string // what the file's include and extends are relative to
+
+	// workingDir is what the env files and project directories of the file's includes are relative to. For an included
+	// file, the library makes it relative to the including one, and then resolves it from the current directory.
+	workingDir string
+}
+
+// A visit identifies the check of one file. The same file may be accepted outside an include, and refused inside one.
+type visit struct {
+	reference
+
+	isInInclude bool
+}
+
+// checkReferences checks all files that the Compose files refer to. The error is a [Finding] if a file is refused.
+// Other errors are for missing or malformed files.
+func (r *reading) checkReferences(ctx context.Context, details *types.ConfigDetails) error {
+	walk := references{reading: r, visited: map[visit]bool{}}
+
+	for _, file := range details.ConfigFiles {
+		walk.follow(ctx, file.Content, reference{dir: details.WorkingDir, workingDir: details.WorkingDir}, details.Environment)
+	}
+
+	err := errors.Join(walk.errs...)
+	if refusal, isRefused := errors.AsType[Finding](err); isRefused {
+		return refusal
+	}
+
+	return err
+}
+
+// follow visits what a Compose file refers to. variables is nil within an include, which has its own.
+func (r *references) follow(ctx context.Context, content []byte, from reference, variables types.Mapping) {
+	includes, bases, err := parseReferences(content)
+	r.errs = append(r.errs, err)
+
+	for _, written := range bases {
+		file := r.locate(extendsKey, written, from.dir, variables)
+		r.visit(ctx, reference{key: extendsKey, file: file, dir: filepath.Dir(file)}, variables)
+	}
+
+	// The library ignores the includes of a file that is only extended.
+	if from.key == extendsKey {
+		return
+	}
+
+	for _, include := range includes {
+		r.followInclude(ctx, include, from, variables)
+	}
+}
+
+func (r *references) followInclude(
+	ctx context.Context, include types.IncludeConfig, from reference, variables types.Mapping,
+) {
+	locate := func(written, dir string) string { return r.locate("include", written, dir, variables) }
+
+	to := reference{key: "include"}
+	to.dir = filepath.Dir(locate(cmp.Or(include.Path...), from.dir))
+	to.workingDir, _ = filepath.Rel(from.dir, to.dir) // both are absolute
+
+	if include.ProjectDirectory != "" {
+		to.dir = locate(include.ProjectDirectory, from.workingDir)
+		to.workingDir = r.substitute("include", include.ProjectDirectory, variables)
+	}
+
+	// A directory with this name is usually a virtual environment of Python.
+	if info, err := os.Stat(to.dir + "/.env"); len(include.EnvFile) == 0 && (err != nil || !info.IsDir()) {
+		r.visitEnvFile(ctx, "include", to.dir+"/.env")
+	}
+
+	for _, envFile := range include.EnvFile {
+		r.visitEnvFile(ctx, "include.env_file", locate(envFile, from.workingDir))
+	}
+
+	for _, written := range include.Path {
+		to.file = locate(written, from.dir)
+		r.visit(ctx, to, nil)
+	}
+}
+
+func (r *references) visit(ctx context.Context, to reference, variables types.Mapping) {
+	this := visit{reference: to, isInInclude: variables == nil}
+	if r.visited[this] {
+		return
+	}
+
+	r.visited[this] = true
+
+	if _, err := r.admit(to.key, to.file); err != nil {
+		r.errs = append(r.errs, err)
+		return
+	}
+
+	content, err := r.readYAML(ctx, to.key, to.file)
+	r.errs = append(r.errs, err)
+
+	r.follow(ctx, content, to, variables)
+}
+
+func (r *references) visitEnvFile(ctx context.Context, key, file string) {
+	_, err := r.admit(key, file)
+	if err == nil {
+		_, err = r.read(ctx, key, file)
+	}
+
+	if !errors.Is(err, fs.ErrNotExist) { // the library knows whether the file is required
+		r.errs = append(r.errs, err)
+	}
+}
+
+// locate returns the absolute path of a file that a Compose file names.
+func (r *references) locate(key, written, dir string, variables types.Mapping) string {
+	name := r.substitute(key, written, variables)
+	if filepath.IsAbs(name) {
+		return name
+	}
+
+	name, err := filepath.Abs(filepath.Join(dir, name))
+	r.errs = append(r.errs, err)
+
+	return name
+}
+
+func (r *references) substitute(key, written string, variables types.Mapping) string {
+	name, err := template.SubstituteWithOptions(written, variables.Resolve, template.WithoutLogging)
+	r.errs = append(r.errs, err)
+
+	isUnknown := variables == nil && strings.Contains(written, "$")
+	if isUnknown || strings.HasPrefix(name, "~") {
+		r.errs = append(r.errs, Finding{Key: key, Text: written + " cannot have variables or ~ here: write the path"})
+	}
+
+	return name
+}
+
+// parseReferences returns the includes of a Compose file, and the files that its services and jobs extend.
+func parseReferences(text []byte) (includes []types.IncludeConfig, bases []string, err error) {
+	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var top struct {
+			Include  []any
+			Services map[string]any
+			Jobs     map[string]any
+		}
+
+		err := decoder.Decode(&top)
+		if errors.Is(err, io.EOF) {
+			slices.Sort(bases)
+
+			return includes, slices.Compact(bases), nil
+		}
+
+		if err != nil {
+			return nil, nil, withoutValue(err)
+		}
+
+		for _, entry := range slices.AppendSeq(slices.Collect(maps.Values(top.Services)), maps.Values(top.Jobs)) {
+			service, _ := entry.(map[string]any)
+			extends, _ := service["extends"].(map[string]any)
+
+			if base, ok := extends["file"].(string); ok {
+				bases = append(bases, base)
+			}
+		}
+
+		for i, entry := range top.Include {
+			if name, isShort := entry.(string); isShort {
+				top.Include[i] = map[string]any{"path": name}
+			}
+		}
+
+		var more []types.IncludeConfig
+		if err := loader.Transform(top.Include, &more); err != nil {
+			return nil, nil, err
+		}
+
+		includes = append(includes, more...)
+	}
+}
