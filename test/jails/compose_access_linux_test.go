@@ -60,8 +60,13 @@ func testPlantedSymlinks(p project) {
 		p.refuses("up -d", "which a jail may have planted")
 	}
 
+	p.edit("web: {SITE}")
+	p.compose("up -d", "")
+	p.refuses("cp web:/etc/hosts /srv/uploads/avatars/hosts.copy", "which a jail may have planted")
+
 	p.edit("web: {SITE, env_file: /srv/uploads/avatars/os-release}")
 	p.refuses("up -d", "--allow-file")
+	p.refuses("config", "--allow-file")
 
 	p.edit("web: {image: traefik, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}")
 	p.refuses("up -d", "x-keel.ingress")
@@ -70,6 +75,7 @@ func testPlantedSymlinks(p project) {
 func testLeavingTheIsolation(p project) {
 	p.edit("web: {SITE, network_mode: host, pid: host, privileged: true, depends_on: [other], volumes: ['/:/host:ro,rslave']}",
 		"other: {SITE}")
+	p.refuses("diff", `gets access to / \(read-only\) \(this includes the agent's socket`)
 	p.compose("up --wait", strings.Repeat(".*leaves the isolation", 3))
 
 	p.prints("curl -fsS 127.0.0.1", "latest")
@@ -104,7 +110,9 @@ func testFurtherCommands(p project) {
 
 	p.sh(p.prelude + "mkdir -p in/sub; echo one >in/sub/file; ln -s sub in/link")
 	p.compose("cp in web:/tmp; keel compose cp in/sub/file web:/tmp/in/renamed", "^$")
-	p.compose("cp web:/tmp/in out; keel compose cp web:/tmp/in/renamed .; cat out/link/file renamed", "^one\none$")
+	p.compose("cp web:/tmp/in out; test ! -L out/link", `"in/link" was not copied`)
+	p.compose("cp web:/tmp/in/renamed .; cat out/sub/file renamed", "^one\none$")
+	p.refuses("cp web:/tmp/in/link .", "is a symlink")
 	p.refuses("cp web:/missing .", `has no "/missing"`)
 
 	p.compose("kill -s HUP web", "changed")

@@ -134,9 +134,40 @@ func testHostileLayers(node host, sites siteRegistry) {
 		node.sh(fmt.Sprintf("keel image pull %s/hostile:same-%d %[1]s/hostile:above-%[2]d || true", registry, i))
 	}
 
+	testHostileMountPoints(node, sites)
+
 	if after := node.sh("keel image prune >/dev/null; " + victims); after != before {
 		node.Errorf("the files of the host were\n%s\nand are\n%s", before, after)
 	}
+}
+
+// testHostileMountPoints runs images whose symlinks lead runc to /root/victim.
+func testHostileMountPoints(node host, sites siteRegistry) {
+	symlinks := func(target string, names ...string) v1.Layer {
+		var entries []layerEntry
+		for _, name := range names {
+			entries = append(entries, layerEntry{Header: tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target}})
+		}
+
+		return node.layerOf(entries...)
+	}
+
+	busybox := node.baseLayer("busybox")
+	p := node.newProject("hostile", "")
+
+	sites.pushLayers("hostile:dev", v1.Config{}, busybox, symlinks("/root/victim", "dev", "proc", "sys"),
+		symlinks("/root/victim/file", "etc/hosts"), symlinks("/root/victim/new", "etc/resolv.conf"))
+
+	for _, hostUsers := range []bool{true, false} {
+		p.edit(fmt.Sprintf("app: {image: '%s/hostile:dev', x-keel: {hostUsers: %t}}", registry, hostUsers))
+		p.compose("run --rm -T app stat -c %F /dev /proc /sys /dev/null 2>/dev/null", "^(directory\n){3}character special file$")
+	}
+
+	// The volume would cover the root, and bring its own dev.
+	sites.pushLayers("hostile:root", v1.Config{}, busybox, symlinks("/root/victim", "seed/dev"), symlinks("/", "seed/inner"))
+	p.edit("app: {image: '" + registry + "/hostile:root', volumes: ['data:/seed', 'data:/seed/inner']}")
+	p.refuses("run --rm -T app true", "which is reserved")
+	p.compose("down --volumes", "")
 }
 
 // testInterruptedPulls kills the agent and prunes during the pull of an image with 127 layers.
