@@ -3,6 +3,7 @@ package compose
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"runtime/metrics"
@@ -118,7 +119,7 @@ type budget struct {
 	memory uint64 // bytes
 }
 
-func defaultBudget() budget { return budget{time: 30 * time.Second, memory: 512 << 20} }
+func defaultBudget() budget { return budget{time: 30 * time.Second, memory: 256 << 20} }
 
 // run calls load, and abandons it when the budget is used up. The library cannot be interrupted, so the program should
 // exit after an error.
@@ -143,7 +144,16 @@ func (b budget) run(ctx context.Context, load func(context.Context) (loaded, err
 		}
 	}()
 
-	result, err := localfile.Await(ctx, func() (loaded, error) { return load(ctx) })
+	result, err := localfile.Await(ctx, func() (_ loaded, err error) {
+		// The library asserts the types of some values before it validates them, as in extends: {file: 1}.
+		defer func() {
+			if recover() != nil {
+				err = errors.New("cannot read the Compose files: a value has the wrong type: check include and extends")
+			}
+		}()
+
+		return load(ctx)
+	})
 	if ctx.Err() != nil {
 		return loaded{}, context.Cause(ctx)
 	}

@@ -101,7 +101,7 @@ func TestLoad_refusesWhatWouldExpandTooFar(t *testing.T) {
 		{oneService("") + "\n---\nx-a: &a {b: {<<: [*a]}}", "alias of itself"},
 		{bomb("[]", 12), "once its aliases are expanded"},
 		{bomb(strings.Repeat("x", 100_000), 3), "once its aliases are expanded"},
-		{ports(`"1-65535:1-65535"`), "more than 20000 ports"},
+		{ports(`"1-65535:1-65535"`), "services.web.ports: the services have more than 20000 ports"},
 		{ports(`"[::1]::1-${LAST:-65535}/udp"`), "more than 20000 ports"},
 		{ports(`1-15000, 15001-30000`), "more than 20000 ports"},
 	} {
@@ -171,6 +171,14 @@ func TestLoad_readsThePipesOfTheOperator(t *testing.T) {
 	})
 	if err != nil || project.Services["web"].Image != "app" {
 		t.Errorf("got %v, %v", project, err)
+	}
+}
+
+func TestLoad_survivesMalformedExtends(t *testing.T) {
+	files := map[string]string{"compose.yaml": "services: {web: {extends: {file: 1, service: web}}}"}
+
+	if err := loadAfter(t, files, "true", Source{}); err == nil {
+		t.Error("it was accepted")
 	}
 }
 

@@ -98,6 +98,7 @@ func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*type
 
 var (
 	unknownKey = regexp.MustCompile(`^validating (.*) false schema$`)
+	portsError = regexp.MustCompile(`^error while interpolating (.*\.ports)\.\[\]: failed to cast to expected type: (.*)$`)
 	undeclared = regexp.MustCompile(`^(.* refers to undefined (volume|network) (\S+)): invalid compose project$`)
 )
 
@@ -105,6 +106,9 @@ var (
 func reword(err error) error {
 	if match := unknownKey.FindStringSubmatch(err.Error()); match != nil {
 		return fmt.Errorf("%s: Compose has no such key: check its spelling and indentation", match[1])
+	}
+	if match := portsError.FindStringSubmatch(err.Error()); match != nil { // see limitPorts
+		return Finding{Key: match[1], Text: match[2]}
 	}
 	if match := undeclared.FindStringSubmatch(err.Error()); match != nil {
 		return fmt.Errorf("%s: declare it at the top level, as in %ss: {%s: {}}", match[1], match[2], match[3])
