@@ -109,11 +109,9 @@ func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) 
 	return freed, err
 }
 
-// lock waits until no other pull reads a layer, and calls waiting meanwhile.
-func (c *blobCache) lock(ctx context.Context, layer v1.Hash, waiting func()) (unlock func(), err error) {
+// lock waits until no other pull reads a layer.
+func (c *blobCache) lock(ctx context.Context, layer v1.Hash) (unlock func(), err error) {
 	err = wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		waiting()
-
 		c.mu.Lock()
 		defer c.mu.Unlock()
 

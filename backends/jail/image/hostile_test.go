@@ -17,7 +17,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -30,6 +32,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/await"
@@ -420,6 +423,46 @@ func TestPull_endsWithItsLastClient(t *testing.T) {
 		f.must(err)
 
 		return f.count() == 1
+	})
+}
+
+// stuckDatasets keeps a pull busy until that is cancelled.
+type stuckDatasets struct {
+	driver.Datasets
+
+	cancelled atomic.Int32
+}
+
+func (d *stuckDatasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
+	<-ctx.Done()
+	d.cancelled.Add(1)
+
+	return nil, ctx.Err()
+}
+
+func TestEnsure_pullsOnlyWhileAJailKeepsAsking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{T: t}
+		datasets := &stuckDatasets{}
+
+		store, err := image.Open(image.Options{Now: time.Now, Driver: driver.Driver{Datasets: datasets}, Dir: t.TempDir()})
+		f.must(err)
+
+		defer func() { f.must(store.Close()) }()
+
+		for range 10 {
+			_, err := store.Ensure(t.Context(), "app", &image.Image{Digest: "sha256:1"})
+			f.must(err)
+
+			<-time.After(20 * time.Second)
+		}
+
+		whileAsking := datasets.cancelled.Load()
+		<-time.After(time.Minute)
+
+		if afterwards := datasets.cancelled.Load(); whileAsking != 0 || afterwards != 1 {
+			t.Errorf("cancelled %d times while the jail was asking, and %d times afterwards", whileAsking, afterwards)
+		}
 	})
 }
 

@@ -43,6 +43,8 @@ func (e *extraction) run(ctx context.Context) error {
 		return err
 	}
 
+	e.progress(0, e.total)
+
 	if stored == nil {
 		return e.flatten(ctx, all)
 	}
@@ -119,8 +121,7 @@ func (e *extraction) storeLayer(ctx context.Context, l layer) error {
 
 // whileLocked calls work while no other pull reads the blob of a layer.
 func (e *extraction) whileLocked(ctx context.Context, l layer, work func() error) error {
-	// Waiting for another pull is no stall: that pull has its own timeout.
-	unlock, err := e.store.blobs.lock(ctx, l.blob.Digest, func() { e.progress(0, e.total) })
+	unlock, err := e.store.blobs.lock(ctx, l.blob.Digest)
 	if err != nil {
 		return err
 	}

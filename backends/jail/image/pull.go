@@ -274,7 +274,7 @@ const (
 	retryInterval = time.Minute
 
 	// ensureLease is how long a pull continues after a call of Ensure. A jail that waits for it calls twice a second.
-	ensureLease = 15 * time.Second
+	ensureLease = 30 * time.Second
 
 	// slotTime is the longest time for which a pull keeps another from starting.
 	slotTime = 5 * time.Second
@@ -310,7 +310,7 @@ func (p *pull) progress(img *Image) (jailapi.Progress, error) {
 }
 
 // Ensure starts pulling an image in the background, unless a pull is in progress, and returns at once. The pull outlives
-// ctx, but ends unless Ensure is called again within 15 seconds. The error is the *PullError of a recent attempt.
+// ctx, but ends unless Ensure is called again within 30 seconds. The error is the *PullError of a recent attempt.
 func (s *Store) Ensure(ctx context.Context, ref string, img *Image) (jailapi.Progress, error) {
 	p := s.join(ctx, ref, img)
 	time.AfterFunc(ensureLease, func() { s.leave(p) })
@@ -440,21 +440,23 @@ func (s *Store) download(ctx context.Context, img *Image, p *pull) error {
 		return errors.New("the imported image is gone: import it again")
 	}
 
-	// Only the registry has this deadline. The disk may take longer for what has arrived.
 	receiving, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	watchdog := time.AfterFunc(s.o.Timeout, func() { cancel(stalled(s.o.Timeout)) })
-	defer watchdog.Stop()
+	guard := stallGuard{timeout: s.o.Timeout, cancel: cancel}
 
 	progress := func(n int, total int64) {
-		watchdog.Reset(s.o.Timeout)
 		p.complete.Add(int64(n))
 		p.total.Store(total)
 	}
 
+	timer := guard.start()
 	content, _, err := s.fetch(receiving, img.Repository+"@"+img.Digest)
+	timer.Stop()
+
 	if err == nil {
+		content.source = guard.watch(content.source)
+
 		e := extraction{store: s, image: img, content: content, blobs: s.blobs, progress: progress}
 		err = e.run(ctx)
 	}
@@ -464,4 +466,38 @@ func (s *Store) download(ctx context.Context, img *Image, p *pull) error {
 	}
 
 	return nil
+}
+
+// A stallGuard cancels the requests of a pull if the registry keeps one of them waiting. It does not count the time in
+// which nobody reads, because a layer with many small files takes far longer to unpack than to download.
+type stallGuard struct {
+	timeout time.Duration
+	cancel  context.CancelCauseFunc
+}
+
+// start begins a wait for the registry. The caller stops the timer afterwards.
+func (g stallGuard) start() *time.Timer {
+	return time.AfterFunc(g.timeout, func() { g.cancel(stalled(g.timeout)) })
+}
+
+func (g stallGuard) watch(from source) source {
+	return func(blob v1.Descriptor) (io.ReadCloser, error) {
+		defer g.start().Stop()
+
+		body, err := from(blob)
+
+		return guardedBody{ReadCloser: body, guard: g}, err
+	}
+}
+
+type guardedBody struct {
+	io.ReadCloser
+
+	guard stallGuard
+}
+
+func (b guardedBody) Read(p []byte) (int, error) {
+	defer b.guard.start().Stop()
+
+	return b.ReadCloser.Read(p)
 }

@@ -1,10 +1,16 @@
 package image
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
 func TestSecureTransport_allowsPlainHTTPOnlyWhereTold(t *testing.T) {
@@ -31,4 +37,35 @@ func TestSecureTransport_allowsPlainHTTPOnlyWhereTold(t *testing.T) {
 			t.Errorf("%s: got %v", url, err)
 		}
 	}
+}
+
+func TestStallGuard_countsOnlyTheWaitForTheRegistry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		defer cancel(nil)
+
+		from, registry := io.Pipe()
+		context.AfterFunc(ctx, func() { _ = registry.Close() })
+
+		go func() { _, _ = registry.Write([]byte("ab")) }()
+
+		open := stallGuard{timeout: time.Minute, cancel: cancel}.watch(func(v1.Descriptor) (io.ReadCloser, error) {
+			return from, nil
+		})
+
+		body, err := open(v1.Descriptor{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for i, wantStall := range []bool{false, false, true} {
+			<-time.After(time.Hour) // the disk is slow
+
+			_, _ = body.Read(make([]byte, 1))
+
+			if (ctx.Err() != nil) != wantStall {
+				t.Errorf("after read %d: got %v", i, context.Cause(ctx))
+			}
+		}
+	})
 }

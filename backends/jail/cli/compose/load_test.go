@@ -1,14 +1,12 @@
 package compose
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -189,30 +187,16 @@ func TestReading_noticesWhatWasPutBack(t *testing.T) {
 	}
 }
 
-// A jail swaps a symlink and a regular file as fast as it can, to show each to another step of the reading.
-func TestLoad_returnsNothingThatItReadThroughAPlantedSymlink(t *testing.T) {
-	outside := writeProject(t, "other", map[string]string{"private": "STOLEN=1"})
+// A jail could show the check a regular file and the read a symlink, so a file that changes meanwhile must be refused.
+func TestReading_returnsNothingFromAFileThatHasChanged(t *testing.T) {
 	dir := writeProject(t, "shop", map[string]string{"compose.yaml": "services: {web: {image: app, env_file: env}}", "env": ""})
 
-	ctx, stop := context.WithCancel(t.Context())
+	for purpose, isRefused := range map[Purpose]bool{ToFind: false, ToPrint: true, ToConvert: true} {
+		read := reading{Source: Source{Directory: dir, Purpose: purpose}, began: time.Now().Add(-time.Hour)}
 
-	var jail sync.WaitGroup
-	defer jail.Wait()
-	defer stop()
-
-	jail.Go(func() {
-		for ctx.Err() == nil {
-			_ = os.Symlink(outside+"/private", dir+"/next")
-			_ = os.Rename(dir+"/next", dir+"/env")
-			_ = os.WriteFile(dir+"/next", nil, 0o600)
-			_ = os.Rename(dir+"/next", dir+"/env")
-		}
-	})
-
-	for range 50 {
-		project, _, err := Load(t.Context(), Source{Directory: dir, Purpose: ToPrint})
-		if err == nil && len(project.Services["web"].Environment) > 0 {
-			t.Fatalf("got %v", project.Services["web"].Environment)
+		result, err := read.run(t.Context())
+		if errors.Is(err, errUnsettled) != isRefused || (result.project == nil) != isRefused {
+			t.Errorf("purpose %d: got %v", purpose, err)
 		}
 	}
 }

@@ -42,6 +42,7 @@ type filter struct {
 	pending bytes.Buffer // what Read returns next
 	chunk   []byte
 	meter   *Meter
+	spent   int64 // bytes of disk space
 
 	// Consecutive entries usually have the same parent directory, which is then resolved only once.
 	parent         string
@@ -67,14 +68,14 @@ func (f *filter) Read(p []byte) (int, error) {
 
 // advance passes on some content of the current entry, or its padding, or the header of the next entry.
 func (f *filter) advance() error {
-	f.meter.step()
-
 	n, err := f.in.Read(f.chunk)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 
 	if n > 0 || err == nil {
+		f.meter.written.Add(int64(n))
+
 		_, err := f.out.Write(f.chunk[:n])
 		return err
 	}
@@ -92,6 +93,8 @@ func (f *filter) nextEntry() error {
 		if err != nil {
 			return err
 		}
+
+		f.meter.entries.Add(1)
 
 		if err := f.spend(h.Size, 1); err != nil {
 			return err
@@ -219,12 +222,17 @@ func (f *filter) resolveDirectory(dir string) (string, error) {
 
 // spend charges for bytes of content and for a number of inodes.
 func (f *filter) spend(size, inodes int64) error {
-	left := f.MaxSize - f.meter.spent.Load() - inodes*entryCost
+	left := f.MaxSize - f.spent - inodes*entryCost
 	if size < 0 || size > left {
 		return ErrTooLarge
 	}
 
-	f.meter.spend(size + inodes*entryCost)
+	size += inodes * entryCost
+	f.spent += size
+
+	if f.meter.OnSpend != nil {
+		f.meter.OnSpend(size)
+	}
 
 	return nil
 }

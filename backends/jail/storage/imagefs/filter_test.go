@@ -142,28 +142,25 @@ func TestUnpack_keepsOrdinaryEntriesAndChecksTheDiffID(t *testing.T) {
 
 func TestMeter_Check(t *testing.T) {
 	for name, tt := range map[string]struct {
-		read, spent  int64
-		isWaiting    bool
-		hasStepped   bool
-		cpu, elapsed time.Duration
-		want         string
+		read, written, entries int64
+		isWaiting              bool
+		cpu, elapsed           time.Duration
+		want                   string
 	}{
 		"small and expensive": {read: 100 << 10, cpu: 15 * time.Second, want: "CPU time"},
 		"large":               {read: 10 << 20, cpu: 5 * time.Minute, want: "<nil>"},
-		"well compressed":     {spent: 16 << 30, cpu: 15 * time.Minute, want: "<nil>"},
+		"well compressed":     {written: 16 << 30, cpu: 15 * time.Minute, want: "<nil>"},
+		"many empty files":    {entries: 1_000_000, cpu: 15 * time.Minute, want: "<nil>"},
 		"stuck":               {elapsed: 3 * time.Minute, want: "no progress"},
 		"slow download":       {isWaiting: true, elapsed: time.Hour, want: "<nil>"},
-		"slow disk":           {hasStepped: true, elapsed: time.Hour, want: "<nil>"},
+		"slow disk":           {entries: 1, elapsed: time.Hour, want: "<nil>"},
 	} {
 		var m Meter
 
 		m.read.Store(tt.read)
-		m.spend(tt.spent)
+		m.written.Store(tt.written)
+		m.entries.Store(tt.entries)
 		m.waiting.Store(tt.isWaiting)
-
-		if tt.hasStepped {
-			m.step()
-		}
 
 		if err := m.Check(tt.cpu, tt.elapsed); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %s", name, err, tt.want)

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// These limit the CPU time for one archive. Ordinary layers need less than a hundredth of it, so there is room for slow
-// machines. An archive that is small but expensive, such as one with many deep paths, soon runs out.
+// These limit the CPU time for one archive. An ordinary entry takes 0.1 to 0.5 ms, and real files bring far more time
+// with their compressed size. An archive that is small but expensive, such as one with many deep paths, soon runs out.
 const (
-	baseTime        = 10 * time.Second
-	timePerMiBRead  = 30 * time.Second
-	timePerMiBSpent = time.Second / 16
+	baseTime          = 10 * time.Second
+	timePerEntry      = 2 * time.Millisecond
+	timePerMiBRead    = 30 * time.Second
+	timePerMiBWritten = time.Second / 8
 )
 
 // maxStall is how long one step of the extraction may take, apart from waiting for input.
@@ -25,8 +26,8 @@ type Meter struct {
 	OnSpend func(size int64)
 
 	read    atomic.Int64 // compressed bytes
-	spent   atomic.Int64 // bytes of disk space
-	steps   atomic.Int64
+	written atomic.Int64 // bytes in files
+	entries atomic.Int64
 	waiting atomic.Bool // for input
 
 	// Only Check uses these.
@@ -39,13 +40,15 @@ type Meter struct {
 //
 // Waiting for input has no limit here, because a slow download is not the fault of the archive.
 func (m *Meter) Check(cpu, elapsed time.Duration) error {
-	allowed := baseTime + scale(timePerMiBRead, m.read.Load()) + scale(timePerMiBSpent, m.spent.Load())
+	allowed := baseTime + timePerEntry*time.Duration(m.entries.Load())
+	allowed += scale(timePerMiBRead, m.read.Load()) + scale(timePerMiBWritten, m.written.Load())
+
 	if cpu > allowed {
 		return fmt.Errorf("the first %d KiB of the archive took more than %s of CPU time, which no ordinary image needs",
 			m.read.Load()>>10, allowed.Round(time.Second))
 	}
 
-	if steps := m.steps.Load(); steps != m.seenSteps || m.waiting.Load() {
+	if steps := m.entries.Load() + m.written.Load(); steps != m.seenSteps || m.waiting.Load() {
 		m.seenSteps = steps
 		m.lastProgress = elapsed
 	}
@@ -59,16 +62,6 @@ func (m *Meter) Check(cpu, elapsed time.Duration) error {
 
 func scale(perMiB time.Duration, size int64) time.Duration {
 	return perMiB / 1024 * time.Duration(size/1024)
-}
-
-func (m *Meter) step() { m.steps.Add(1) }
-
-func (m *Meter) spend(size int64) {
-	m.spent.Add(size)
-
-	if m.OnSpend != nil {
-		m.OnSpend(size)
-	}
 }
 
 // input counts the bytes that are read from r.
