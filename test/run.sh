@@ -45,7 +45,7 @@ prebuild() {
 
 # Neither these packages nor their tests start a goroutine. The race detector could find nothing in
 # them, and makes their parsers and models ten times slower.
-sequential='/keel/(api/(appliance|clusterapi|jail|jailapi|kata|v1alpha1)|tools)(/|$)|/(cmd/keel|test/repo|cli/compose|controlplane/cluster|kubernetes/rollout|nodeconfig/template)$'
+sequential='/keel/(api/(appliance|clusterapi|jail|jailapi|kata|v1alpha1)|tools)(/|$)|/(cmd/keel|test/repo|controlplane/cluster|kubernetes/rollout|nodeconfig/template)$'
 
 # run_packages is run for packages that are no system suite.
 run_packages() {
