@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -37,6 +38,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/await"
 	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/parts"
 )
 
 const wrongDigest = "does not match its digest"
@@ -486,4 +488,21 @@ func TestPull_isNotBlockedByEndlessOnes(t *testing.T) {
 
 	f.push("linux", runtime.GOARCH, sharedLayer())
 	f.must(f.store.Pull(ctx, f.ref, f.resolve(), func(jailapi.Progress) {}))
+}
+
+// The sandbox must let the child find and run the program xz.
+func TestImport_xz(t *testing.T) {
+	parts.Need(t, "xz")
+
+	f := newFixture(t)
+
+	xz := exec.CommandContext(t.Context(), "xz")
+	xz.Stdin = bytes.NewReader(sharedLayer())
+
+	compressed, err := xz.Output()
+	f.must(err)
+	f.must(f.store.Import(t.Context(), "base/app", bytes.NewReader(compressed)))
+
+	_, err = os.Stat(f.datasets.Path("p/base/app") + "/a")
+	f.must(err)
 }

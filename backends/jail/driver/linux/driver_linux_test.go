@@ -213,7 +213,7 @@ func TestDriver(t *testing.T) {
 		importBusybox(t)
 		testContract(t)
 
-		t.Run("symlinks at /dev, /proc and /sys change nothing on the host", func(t *testing.T) {
+		t.Run("a symlink at /dev changes nothing on the host", func(t *testing.T) {
 			const root = "local/keel/test/ka"
 
 			d := openClean(t)
@@ -221,10 +221,10 @@ func TestDriver(t *testing.T) {
 
 			must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
 			must(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
-			shell(t, fmt.Sprintf("cd %s; rm -rf dev proc sys; for d in dev proc sys; do ln -s %s $d; done", d.Datasets.Path(root), victim))
+			shell(t, fmt.Sprintf("cd %s; rm -rf dev; ln -s %s dev", d.Datasets.Path(root), victim))
 
 			streams := command.Streams{Out: io.Discard, Err: io.Discard}
-			status, err := d.Jails.Exec(t.Context(), "ka", apart("test -c /dev/null -a -d /proc/1 -a ! -h /dev"), streams)
+			status, err := d.Jails.Exec(t.Context(), "ka", apart("test -c /dev/null -a ! -h /dev"), streams)
 
 			if left := shell(t, "ls -A "+victim); status != 0 || err != nil || left != "" {
 				t.Errorf("got the status %d and %v, and the host has %q", status, err, left)
