@@ -46,7 +46,7 @@ func Endpoints() []Endpoint {
 		{Pattern: DiffSecret, Callers: Local | Operator},
 		{Pattern: DeleteSecret, Callers: Local | Operator},
 
-		{Pattern: GetDisk, Callers: Local},
+		{Pattern: GetHost, Callers: Local},
 		{Pattern: GetVolumes, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: GetVolume, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: DeleteVolume, Callers: Local | Operator, Route: ToVolume},

@@ -96,7 +96,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.DiffIngress:   buffered(a.ingresses.diff),
 		jailapi.DeleteIngress: buffered(a.ingresses.remove),
 
-		jailapi.GetDisk:        buffered(volumes.disk),
+		jailapi.GetHost:        buffered(volumes.host),
 		jailapi.GetVolumes:     buffered(volumes.list),
 		jailapi.GetVolume:      buffered(volumes.get),
 		jailapi.DeleteVolume:   a.reported(buffered(volumes.remove)),

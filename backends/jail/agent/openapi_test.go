@@ -39,7 +39,7 @@ var bodies = map[string]struct {
 	jailapi.SignalJail:    {nil, map[string]any{"200": struct{}{}}},
 	jailapi.RestartJail:   {nil, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.Shutdown:      {nil, map[string]any{"200": nil}},
-	jailapi.GetDisk:       {nil, map[string]any{"200": jailapi.Host{}}},
+	jailapi.GetHost:       {nil, map[string]any{"200": jailapi.Host{}}},
 	jailapi.GetUsage:      {nil, map[string]any{"200": []jailapi.Usage{}}},
 	jailapi.GetImages:     {nil, map[string]any{"200": []jailapi.Image{}}},
 	jailapi.PullImage:     {nil, map[string]any{"200": jailapi.Progress{}}},

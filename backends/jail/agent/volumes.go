@@ -25,7 +25,7 @@ func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
 	return http.StatusOK, all, err
 }
 
-func (h volumeHandlers) disk(ctx context.Context, _ request) (int, any, error) {
+func (h volumeHandlers) host(ctx context.Context, _ request) (int, any, error) {
 	disk, err := h.volumes.Catalog.Disk(ctx)
 	return http.StatusOK, jailapi.Host{Disk: disk, Restrict: h.restrict}, err
 }

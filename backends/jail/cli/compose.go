@@ -57,7 +57,7 @@ func (s *ProjectSettings) askAgent(ctx context.Context) error {
 		}
 	}
 
-	host, err := fetch[jailapi.Host](ctx, &Client{Socket: s.Socket}, jailapi.GetDisk, "", nil)
+	host, err := fetch[jailapi.Host](ctx, &Client{Socket: s.Socket}, jailapi.GetHost, "", nil)
 	s.restrict = host.Restrict
 
 	// The address of a single server may also be that of a tunnel, or of a control plane without an agent.

@@ -69,7 +69,7 @@ func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case jailapi.GetJails:
 		web := member("web", apijail.Dependency{Name: "shop-db"})
 		response(w, http.StatusOK, []jailapi.JailStatus{member("db"), member("old"), web})
-	case jailapi.GetDisk:
+	case jailapi.GetHost:
 		response(w, http.StatusOK, jailapi.Host{Restrict: a.restrict})
 	case jailapi.GetVolumes:
 		response(w, http.StatusOK, []jailapi.Volume{{Name: "shop-data"}, {Name: "theirs"}})
@@ -208,7 +208,7 @@ func TestCompose_readsOutsideTheProjectOnlyIfTheAgentAllowsIt(t *testing.T) {
 			}
 		}
 
-		agent := &shopAgent{restrict: "cluster", broken: jailapi.GetDisk}
+		agent := &shopAgent{restrict: "cluster", broken: jailapi.GetHost}
 		if _, err := runCompose(t, agent, thief, line); !strings.Contains(fmt.Sprint(err), "broken") || len(agent.changes) > 0 {
 			t.Errorf("%s with an unknown policy: got %v and %q", line, err, agent.changes)
 		}

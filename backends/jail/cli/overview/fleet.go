@@ -76,7 +76,7 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 		lists[jailapi.GetMoves] = &f.moves
 		lists[jailapi.GetEvents] = &f.events
 	} else {
-		lists[jailapi.GetDisk] = &f.disk
+		lists[jailapi.GetHost] = &f.disk
 	}
 
 	for pattern, into := range lists {

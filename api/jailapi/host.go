@@ -2,8 +2,8 @@ package jailapi
 
 import "fmt"
 
-// GetDisk returns a Host.
-const GetDisk = "GET /disk"
+// GetHost returns a Host.
+const GetHost = "GET /host"
 
 // A Host is what an agent tells its local clients about its host.
 type Host struct {
