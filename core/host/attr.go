@@ -41,8 +41,9 @@ type Attr struct {
 	Shared bool
 	// Reversal, if set, goes into the undo record.
 	Reversal *Reversal
-	// WholeTree is set if Chattr gives all of a tree to the same owner, so that the names in it do not matter.
-	WholeTree bool
+	// WholeTree is the top directory, without symlinks, if Chattr gives the same attributes to everything below that
+	// directory. The names within the tree then do not matter.
+	WholeTree string
 
 	// KeepSpecial makes Chattr keep the set-id and sticky bits of a file whose owner stays.
 	KeepSpecial bool

@@ -104,19 +104,19 @@ func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 
 // copyAll copies r to an open file until ctx is done.
 func copyAll(ctx context.Context, fd int, r io.Reader) error {
-	_, err := io.Copy(&writer{fd: fd, ctxErr: ctx.Err}, r)
+	_, err := io.Copy(&chunkWriter{fd: fd, ctxErr: ctx.Err}, r)
 	return err
 }
 
-// A writer writes to an open file in pieces, so that ctx can stop it.
-type writer struct {
+// A chunkWriter writes to an open file in pieces, so that ctx can stop it.
+type chunkWriter struct {
 	fd     int
 	ctxErr func() error
 }
 
 const chunkSize = 1 << 20
 
-func (w *writer) Write(b []byte) (n int, err error) {
+func (w *chunkWriter) Write(b []byte) (n int, err error) {
 	for n < len(b) {
 		next := b[n:min(n+chunkSize, len(b))]
 

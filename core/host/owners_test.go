@@ -232,23 +232,6 @@ func TestPut_temporaryFileExchanged(t *testing.T) {
 	}
 }
 
-func TestTempDir_isGivenAwayOnlyEmpty(t *testing.T) {
-	parts.Need(t, "root")
-	s := newSandbox(t)
-	tree := openTree(t, s.root())
-	p, err := tree.walk("/etc/.", walkOptions{})
-	must(t, err)
-	defer p.close()
-	// As if bob had replaced the new directory with one of root.
-	tmp := &temp{fd: p.dir.fd}
-	if err := tmp.chownDir(bob, bob); err == nil {
-		t.Error("a directory that holds something was given away")
-	}
-	if info, err := tree.Stat("/etc"); err != nil || info.UID != 0 {
-		t.Errorf("/etc belongs to %d, %v", info.UID, err)
-	}
-}
-
 func TestWalk_upFromADirectoryThatMoved(t *testing.T) {
 	s := newSandbox(t)
 	s.directory("root/data/d", 0)
@@ -294,7 +277,7 @@ func TestChattr_givesAUserNoPrivateDirectoryThatHeMayHaveRenamed(t *testing.T) {
 		"public":           {mode: 0o755, attr: Attr{UID: id(bob)}, want: true},
 		"empty":            {mode: 0o700, attr: Attr{UID: id(bob)}, isEmpty: true, want: true},
 		"for a third user": {mode: 0o700, attr: Attr{UID: id(alice)}, want: true},
-		"with all others":  {mode: 0o700, attr: Attr{UID: id(bob), WholeTree: true}, want: true},
+		"with all others":  {mode: 0o700, attr: Attr{UID: id(bob), WholeTree: "/home/bob"}, want: true},
 	} {
 		s := newSandbox(t)
 		s.directory("root/home/bob/d", 0)

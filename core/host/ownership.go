@@ -1,14 +1,16 @@
 package host
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
 )
 
-// This file has the ownership rule; see View. Below a user's directory, a name says nothing about what it leads to,
-// because she can rename all that is there. Each check closes one way in which she could gain by that.
+// This file implements the ownership rule; see View. Whoever can write to a directory can rename its entries, so a name
+// below that directory may lead to something else than the administrator meant. Each check closes one way to gain by that.
 
 // Inspecting returns a View that also reads the files in root's directories below a user's, such as a ~/.ssh of root.
 // It shows what another program would find. Writing there is still refused. Closing v closes it.
@@ -19,17 +21,83 @@ func (v *View) Inspecting() *View {
 	return &with
 }
 
-// mayUse returns an error if the walk is in a directory of root that a user could have put in the place of another.
-// System accounts in /etc do not count: installers such as Kubespray give /etc/kubernetes to one, and keep ssl for root.
-func (w *walk) mayUse() error {
-	const firstLoginUID = 1000
+// Purging returns a View for removing the files that a directory happens to hold. It refuses every directory of root
+// that another user could have renamed. Closing v closes it.
+func (v *View) Purging() *View {
+	with := *v
+	with.purges = true
 
-	renamer := slices.IndexFunc(w.users, func(uid int) bool { return uid >= firstLoginUID || !strings.HasPrefix(w.path(), "/etc/") })
-	if w.at.uid != 0 || renamer < 0 {
-		return nil
+	return &with
+}
+
+// Purging is View.Purging for a Tree.
+func (t *Tree) Purging() *Tree {
+	with := *t
+	with.purges = true
+
+	return &with
+}
+
+// mayUse returns an error if the walk is in a directory of root that a writer could have put in the place of another.
+//
+// Below a user's own directory, that is any directory of root. In a directory that root shares, such as a web root with
+// mode 2775, subdirectories of root are the normal case, so only those that are closed to the writer are refused.
+func (w *walk) mayUse() error {
+	for _, wr := range w.writers() {
+		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
+			return fmt.Errorf("%s is root's, and %s may have renamed it: refused; give it to a user", w.path(), wr)
+		}
 	}
 
-	return fmt.Errorf("%s is root's, and %s may have renamed it: refused; give it to a user", w.path(), userName(w.users[renamer]))
+	return w.checkRootsDirectories(len(w.names), func(l level, wr writer) bool {
+		// A purge removes files that nobody has named, so even a public directory must be the right one.
+		return wr.kind != owningUser && (w.view.purges || l.isClosedTo(wr))
+	})
+}
+
+// mayUseTree replaces mayUse for a change to the whole tree below top. Renaming within that tree makes no difference,
+// but a writer could still have put a private directory of root in the place of the tree itself.
+func (w *walk) mayUseTree(top string) error {
+	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
+}
+
+// isCertainTree reports whether no writer could have put any directory of root in the place of the tree below top.
+func (w *walk) isCertainTree(top string) bool {
+	return w.checkRootsDirectories(strings.Count(top, "/"), func(level, writer) bool { return true }) == nil
+}
+
+// isInstaller reports whether a writer is a system account in /etc. Installers such as Kubespray give /etc/kubernetes
+// to such an account, and keep the subdirectory ssl for root.
+func (w *walk) isInstaller(wr writer) bool {
+	return wr.kind == owningUser && wr.id < firstLoginID && strings.HasPrefix(w.path(), "/etc/")
+}
+
+// checkRootsDirectories finds the directories of root on the way that a writer could have renamed, but cannot write
+// to. It returns an error for the first that isRefused selects, and ignores those deeper than maxDepth.
+func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer) bool) error {
+	var above []writer
+
+	for _, l := range w.levels {
+		for _, wr := range above {
+			isOutOfReach := l.info.UID == 0 && !slices.Contains(l.writers, wr) && !w.isInstaller(wr)
+
+			if l.depth <= maxDepth && isOutOfReach && isRefused(l, wr) {
+				return fmt.Errorf("%s is root's, and %s may have renamed it: refused; "+
+					"move it to a directory that only root can write to", l.path, wr)
+			}
+		}
+
+		above = append(above, l.writers...)
+	}
+
+	return nil
+}
+
+// isClosedTo reports whether a directory keeps a writer from listing or entering it.
+func (l level) isClosedTo(wr writer) bool {
+	mayBeInGroup := wr.isUser() && l.info.GID != 0 && l.info.mode&0o050 == 0o050
+
+	return !wr.has(0o5, l.info) && !mayBeInGroup
 }
 
 // openContent is open for a caller that gets the content.
@@ -41,10 +109,8 @@ func (p *dirEntry) openContent() (*file, error) {
 	return p.open()
 }
 
-func userName(uid int) string { return fmt.Sprint("user ", uid) }
-
 // CheckOwners returns the error with which the ownership rule would refuse to change a path, once the changes in the
-// draft are made.
+// draft are made. It does not consider ACLs.
 func (d *Draft) CheckOwners(name string, last Link) error {
 	for link := path.Clean(name); link != path.Dir(link); link = path.Dir(link) {
 		at := d.Resolve(link, Replace)
@@ -52,13 +118,8 @@ func (d *Draft) CheckOwners(name string, last Link) error {
 			continue
 		}
 
-		destination := d.Resolve(at, Follow)
-		w, _ := d.walkTo(path.Dir(at)) // only its users matter
-
-		if info, err := d.Stat(destination); err == nil {
-			if err := (followedLink{path: at, owners: w.users}).checkOwner(destination, info.UID); err != nil {
-				return err
-			}
+		if err := d.checkLink(at); err != nil {
+			return err
 		}
 	}
 
@@ -68,6 +129,21 @@ func (d *Draft) CheckOwners(name string, last Link) error {
 	}
 
 	return w.mayUse()
+}
+
+// checkLink applies the ownership rule to the destination of a symlink, if that exists.
+func (d *Draft) checkLink(link string) error {
+	destination := d.Resolve(link, Follow)
+
+	info, err := d.Stat(destination)
+	if err != nil {
+		return nil //nolint:nilerr // the access itself reports the error
+	}
+
+	from, _ := d.walkTo(path.Dir(link)) // only the writers on the way matter
+	to, _ := d.walkTo(path.Dir(destination))
+
+	return followedLink{path: link, writers: from.writers()}.check(to, destination, info)
 }
 
 // walkTo imitates a walk to a directory without symlinks, as far as that exists.
@@ -80,7 +156,7 @@ func (d *Draft) walkTo(dir string) (*walk, error) {
 			break
 		}
 
-		if err := w.pass(info, name); err != nil {
+		if err := w.pass(info, nil, name); err != nil {
 			return w, err
 		}
 
@@ -90,14 +166,17 @@ func (d *Draft) walkTo(dir string) (*walk, error) {
 	return w, nil
 }
 
-// pass notes that the walk goes on to a directory in the current one, if it may.
-func (w *walk) pass(child Info, name string) error {
+// pass notes that the walk goes on to a directory in the current one, if it may. access is the child's ACL, or nil.
+func (w *walk) pass(child Info, access acl, name string) error {
 	if err := w.mayEnter(w.at, child, name); err != nil {
 		return err
 	}
 
-	if !w.view.trusts(child.UID) {
-		w.users = append(w.users, child.UID)
+	w.noteLookup(&child)
+
+	// Most walks pass only directories that nobody but root can write to, and need no levels.
+	if len(w.levels) > 0 || w.view.mayHaveWriters(child) {
+		w.levels = append(w.levels, w.view.newLevel(w.join(name), len(w.names)+1, child, access))
 	}
 
 	w.names = append(w.names, name)
@@ -118,38 +197,73 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 		w.join(name), userName(child.UID), userName(parent.uid))
 }
 
-// checkOwner keeps a user from leading Keel to the files of others with a symlink.
-func (l followedLink) checkOwner(path string, uid int) error {
-	for _, owner := range l.owners {
-		if owner != uid {
+// followedLink is a symlink that a walk followed, with those who made it or could have renamed it.
+type followedLink struct {
+	path    string
+	writers []writer
+}
+
+// check keeps a writer from leading Keel to the files of others with a symlink. The walk w has followed the symlink to
+// path. For a user who owns the symlink or a directory above it, the destination must be that user's. For any other
+// writer, it must be writable, or lie below a directory that is.
+func (l followedLink) check(w *walk, path string, destination Info) error {
+	for _, wr := range l.writers {
+		isShared := wr.kind != owningUser && (wr.has(0o2, destination) || slices.Contains(w.writers(), wr))
+
+		if !wr.is(destination.UID) && !isShared {
 			return fmt.Errorf(
 				"%s is a symlink that %s made or may replace, and leads to %s of %s: refused; name that path itself",
-				l.path, userName(owner), path, userName(uid))
+				l.path, wr, path, userName(destination.UID))
 		}
 	}
 
 	return nil
 }
 
-// mayOpenUp keeps a user from getting the private file or directory of another owner by renaming it to one whose
-// owner, group or mode admits her.
-func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
-	isPrivate := f.info.mode&0o004 == 0 || (f.info.IsDir() && f.info.mode&0o001 == 0)
-	renamer := slices.IndexFunc(p.w.users, func(uid int) bool { return uid != f.info.UID })
+// checkHere is check for a symlink that leads to the walk's current directory.
+func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Info{UID: w.at.uid}) }
 
+// mayOpenUp keeps a writer from getting the private file or directory of another owner by renaming it to one whose
+// owner, group or mode admits that writer.
+func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
 	mode := f.info.mode
 	if wanted.mode != nil {
 		mode = *wanted.mode
 	}
 
-	getsOwner := wanted.uid != f.info.UID && slices.Contains(p.w.users, wanted.uid)
+	toRead := fs.FileMode(0o4)
+	if f.info.IsDir() {
+		toRead = 0o5
+	}
+
+	writers := p.w.writers()
+	outsider := slices.IndexFunc(writers, func(wr writer) bool { return !wr.has(toRead, f.info) })
+
+	// Keel does not know the members of a group, so any untrusted user may be one.
+	mayBeNewOwner := func(wr writer) bool { return wr.is(wanted.uid) || (!wr.isUser() && !p.w.view.trusts(wanted.uid)) }
+
+	getsOwner := wanted.uid != f.info.UID && slices.ContainsFunc(writers, mayBeNewOwner)
 	getsGroup := wanted.gid != f.info.GID && mode&0o070 != 0
 	admitsMore := getsOwner || getsGroup || mode&^f.info.mode&0o077 != 0
 
-	if !isPrivate || renamer < 0 || !admitsMore || (f.info.IsDir() && isEmptyDir(f.fd)) {
+	if outsider < 0 || !admitsMore || (f.info.IsDir() && isEmptyDir(f.fd)) {
 		return nil
 	}
 
-	return fmt.Errorf("it is private to user %d, and user %d may have renamed it: refused; check its content, and change it by hand",
-		f.info.UID, p.w.users[renamer])
+	return fmt.Errorf("it is private to user %d, and %s may have renamed it: refused; check its content, and change it by hand",
+		f.info.UID, writers[outsider])
+}
+
+// directoryACL returns the ACL of an open directory, or nil unless that ACL can grant write permission.
+func directoryACL(fd int, info Info) (acl, error) {
+	if info.mode&0o020 == 0 { // with an ACL, the group bits are its mask
+		return nil, nil
+	}
+
+	access, err := aclAt(fd, ".")
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, nil // this process cannot enter the directory, so the walk ends here anyway
+	}
+
+	return access, err
 }

@@ -28,8 +28,8 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 	}
 
 	possible := errors.New("the directory would be new and empty")
-	w, err := v.prepare(path, a, func(f directory, _, _ string) error {
-		if err := f.checkCreate(); err != nil {
+	w, err := v.prepare(path, a, func(w *walk, _ string) error {
+		if err := w.at.checkCreate(); err != nil {
 			return err
 		}
 		return possible
@@ -76,17 +76,29 @@ func (v *View) CanChattr(path string, a Attr) error {
 		return v.draft.canChange(path, a.Last, func(host *View, file string) error { return host.CanChattr(file, a) })
 	}
 
-	f, _, err := v.fixable(path, a)
-	if f != nil {
-		f.close()
+	fix, err := v.fixable(path, a)
+	if fix != nil {
+		fix.close()
 	}
 
 	return pathError("change attributes of", path, err)
 }
 
+// A correction is an open file or directory, with the attributes that Chattr gives it.
+type correction struct {
+	entry  *dirEntry
+	file   *file
+	wanted resolvedAttr
+}
+
+func (c *correction) close() {
+	c.file.close()
+	c.entry.close()
+}
+
 // fixable opens the file and resolves a for it. It returns nil if the attributes already
 // match.
-func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err error) {
+func (v *View) fixable(path string, a Attr) (*correction, error) {
 	a = Attr{
 		Mode:        a.Mode,
 		UID:         a.UID,
@@ -101,40 +113,48 @@ func (v *View) fixable(path string, a Attr) (f *file, wanted resolvedAttr, err e
 
 	p, err := v.locate(path, a, nil)
 	if err != nil {
-		return nil, wanted, err
-	}
-	defer p.close()
-
-	if err := a.valid(p.there && p.info.IsDir()); err != nil {
-		return nil, wanted, err
+		return nil, err
 	}
 
-	f, err = p.openEither()
-	if err != nil {
-		return nil, wanted, err
-	}
+	var f *file
 
-	if err := f.readACL(); err != nil {
-		f.close()
-		return nil, wanted, err
-	}
-
-	wanted = v.resolveAttr(a, f)
-	if !wanted.differs(f) {
-		f.close()
-		return nil, wanted, nil
-	}
-
-	err = p.mayChattr(f)
-	if err == nil && !a.WholeTree {
-		err = p.mayOpenUp(f, wanted)
+	err = a.valid(p.there && p.info.IsDir())
+	if err == nil {
+		f, err = p.openEither()
 	}
 	if err != nil {
-		f.close()
-		return nil, wanted, err
+		p.close()
+		return nil, err
 	}
 
-	return f, wanted, nil
+	fix := &correction{entry: p, file: f}
+
+	isNeeded, err := fix.resolve(a)
+	if err != nil || !isNeeded {
+		fix.close()
+		return nil, err
+	}
+
+	return fix, nil
+}
+
+// resolve sets the wanted attributes, and reports whether the file has others. It fails if they must not be changed.
+func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
+	if err := c.file.readACL(); err != nil {
+		return false, err
+	}
+
+	c.wanted = c.entry.w.view.resolveAttr(a, c.file)
+	if !c.wanted.differs(c.file) {
+		return false, nil
+	}
+
+	namesDoNotMatter := a.WholeTree != "" && c.entry.w.isCertainTree(a.WholeTree)
+	if err := c.entry.mayChattr(c.file); err != nil || namesDoNotMatter {
+		return true, err
+	}
+
+	return true, c.entry.mayOpenUp(c.file, c.wanted)
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.
@@ -199,7 +219,7 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 
 // locate resolves the entry to change and rejects protected ones. If a.Parents is set, it
 // calls mkdir for each missing parent.
-func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path string) error) (*dirEntry, error) {
+func (v *View) locate(path string, a Attr, mkdir func(w *walk, name string) error) (*dirEntry, error) {
 	options := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
 	if a.Parents != 0 {
 		options.mkdir = func(w *walk, name string) (err error) {
@@ -209,7 +229,7 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 				err = w.notOwn(name, fileID{})
 			}
 			if err == nil {
-				err = w.locked(name, mkdir(w.at, name, path))
+				err = w.locked(name, mkdir(w, name))
 			}
 			if err != nil {
 				return fmt.Errorf("make directory %s: %w", path, err)
@@ -224,7 +244,10 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 		return nil, err
 	}
 
-	err = p.changeable(a)
+	err = p.checkDirectory(v.origin)
+	if err == nil {
+		err = p.changeable(a)
+	}
 	if err == nil && !a.own {
 		err = p.w.notOwn(p.name, p.info.id)
 	}
@@ -246,7 +269,11 @@ func (p *dirEntry) changeable(a Attr) error {
 		return errors.New("is a symlink, which is not allowed here")
 	}
 
-	if err := p.w.mayUse(); err != nil && !a.WholeTree {
+	err := p.w.mayUse()
+	if a.WholeTree != "" {
+		err = p.w.mayUseTree(a.WholeTree)
+	}
+	if err != nil {
 		return err
 	}
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -56,8 +57,8 @@ func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool,
 	a.own = t.own
 	var made newDirs
 
-	w, err := t.prepare(path, a, func(f directory, name, path string) error {
-		return t.makeDir(&made, f, name, path, a.Parents)
+	w, err := t.prepare(path, a, func(w *walk, name string) error {
+		return t.makeDir(&made, w, name, a.Parents)
 	})
 	if err != nil {
 		return made.undo(&t.View), err
@@ -84,7 +85,7 @@ type write struct {
 
 // prepare returns what to write and where. It refuses what must not be replaced. mkdir
 // creates a missing parent.
-func (v *View) prepare(path string, a Attr, mkdir func(f directory, name, path string) error) (*write, error) {
+func (v *View) prepare(path string, a Attr, mkdir func(w *walk, name string) error) (*write, error) {
 	p, err := v.locate(path, a, mkdir)
 	if err != nil {
 		return nil, err
@@ -95,6 +96,9 @@ func (v *View) prepare(path string, a Attr, mkdir func(f directory, name, path s
 		w.old, err = p.open()
 		if err == nil {
 			err = w.old.readACL()
+		}
+		if err == nil && a.Base != nil {
+			err = p.checkReaders(w.old, v.origin)
 		}
 	}
 
@@ -202,7 +206,7 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if err := w.entry.mayFix(); err != nil {
 		return true, false, err
 	}
-	if err := t.record(w.entry, change{metadataOnly: true}); err != nil {
+	if err := t.record(w.entry, change{metadataOnly: true, file: w.old}); err != nil {
 		return true, false, err
 	}
 
@@ -237,9 +241,8 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 	}
 
 	// Anyone who may rename files there could exchange the temporary file.
-	shared := p.info.mode&0o002 != 0 && p.info.mode&fs.ModeSticky == 0
-	foreignOwner := !w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid
-	if shared || foreignOwner {
+	isStranger := func(wr writer) bool { return !slices.Contains(w.entry.w.here().writers, wr) }
+	if slices.ContainsFunc(p.w.here().writers, isStranger) {
 		p.close()
 		return directory{}, nil, fmt.Errorf("temporary directory %s: others may replace files in it", name)
 	}
@@ -278,7 +281,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return false, err
 	}
 
-	c := change{next: tmp, shared: w.attr.Base != nil || w.attr.Shared, reversal: w.attr.Reversal}
+	c := change{file: w.old, next: tmp, shared: w.attr.Base != nil || w.attr.Shared, reversal: w.attr.Reversal}
 	if err := t.record(w.entry, c); err != nil {
 		return false, err
 	}

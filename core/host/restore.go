@@ -15,11 +15,12 @@ import (
 
 // Restore returns the path of a file record to its recorded state, and may be repeated. It
 // keeps a new directory in which other programs have put files.
-// It never writes a backup that fails its checksum.
+// It never writes a backup that fails its checksum. It fails with ErrSwapped if the path leads to another
+// file or directory than the change affected; see Origin.
 //
 // The recorders are told what it changes.
 func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord, recorders ...Recorder) error {
-	tree := l.tree.WithUndo(ctx, Recorders(recorders))
+	tree := l.tree.WithUndo(ctx, Recorders(recorders)).Reverting(r.File.Origin)
 	tree.own = r.IsOwn()
 
 	if tree.own {
@@ -46,6 +47,8 @@ func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error 
 		content = backup
 	}
 
+	isNewDirectory := false
+
 	switch {
 	case state.Absent:
 		if _, err := tree.remove(path); !errors.Is(err, errNotEmpty) {
@@ -57,16 +60,37 @@ func (l *UndoLog) restore(ctx context.Context, tree *Tree, r *UndoRecord) error 
 			return err
 		}
 	case state.Mode.IsDir():
-		if _, err := tree.mkdir(path, 0o700); err != nil {
+		made, err := tree.restoreDirectory(path)
+		if err != nil {
 			return err
 		}
+
+		isNewDirectory = made
 	case state.SHA256 != "":
 		if _, err := tree.put(ctx, path, content, Attr{restore: state, Shared: state.Shared}); err != nil {
 			return err
 		}
 	}
 
-	return tree.restoreMetadata(state)
+	return tree.restoreMetadata(state, isNewDirectory)
+}
+
+// restoreDirectory creates a directory unless it exists, and reports whether it did.
+func (t *Tree) restoreDirectory(path string) (made bool, err error) {
+	p, err := t.walk(path, walkOptions{})
+	if IsMissing(err) {
+		return t.mkdir(path, 0o700)
+	}
+	if err != nil {
+		return false, err
+	}
+	defer p.close()
+
+	if err := p.checkDirectory(t.origin); err != nil || p.there {
+		return false, err
+	}
+
+	return t.mkdir(path, 0o700)
 }
 
 // RevertEdit applies the reverse of the edit from before to after to current, line by line.
@@ -186,18 +210,24 @@ func positionsIn(now, earlier []string) []int {
 	return position
 }
 
-func (t *Tree) restoreMetadata(s *FileState) error {
+// restoreMetadata restores the owner, the mode and the attributes. isNewDirectory is set if the revert has just created
+// the directory.
+func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 	p, err := t.walk(string(s.Path), walkOptions{})
 	if err != nil {
 		return err
 	}
 	defer p.close()
 
+	if err := p.checkDirectory(s.Origin); err != nil {
+		return err
+	}
+
 	if p.there && p.info.mode.Type() != s.Mode.Type() {
 		return fmt.Errorf("is now %s", p.info.Kind())
 	}
 	if s.Mode.Type() == linkType {
-		return unix.Fchownat(p.dir.fd, p.name, s.UID, s.GID, unix.AT_SYMLINK_NOFOLLOW)
+		return p.chownLink(s.UID, s.GID)
 	}
 
 	f, err := p.openEither()
@@ -206,13 +236,31 @@ func (t *Tree) restoreMetadata(s *FileState) error {
 	}
 	defer f.close()
 
+	if s.Origin.isRecreated(f) || (isNewDirectory && isEmptyDir(f.fd)) {
+		if err := p.noteSuccessor(f, s.Origin); err != nil {
+			return err
+		}
+	}
+
 	differs := f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID
+
+	switch err := p.checkFile(f, s); {
+	case errors.Is(err, ErrSwapped) && !differs:
+		return nil // another process has reverted it, or an earlier attempt
+	case err != nil:
+		return err
+	case s.SHA256 != "":
+		if err := p.noteSuccessor(f, s.Origin); err != nil {
+			return err
+		}
+	}
+
 	if differs && !f.info.IsDir() && f.info.Links > 1 {
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
 
 	if differs {
-		if err := t.record(p, change{metadataOnly: true}); err != nil {
+		if err := t.record(p, change{metadataOnly: true, file: f}); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // A route is the way from the root to a directory, as a walk has checked it. It has no
-// symlink, and all its directories belong to trusted users.
+// symlink, and only trusted users can write to its directories.
 type route struct {
 	id    fileID
 	above []fileID // as in walk
@@ -60,7 +60,7 @@ func (w *walk) followRoute(file string) (rest string) {
 	}
 
 	info, err := fstat(fd, dir)
-	if err != nil || info.id != route.id {
+	if err != nil || info.id != route.id || w.view.mayHaveWriters(info) {
 		closeFD(fd)
 		return file
 	}
@@ -76,7 +76,7 @@ func (w *walk) followRoute(file string) (rest string) {
 
 // rememberRoute records the route of a walk that has reached file.
 func (w *walk) rememberRoute(file string) {
-	if w.tookRoute || len(w.links) > 0 || len(w.users) > 0 {
+	if w.tookRoute || len(w.links) > 0 || len(w.levels) > 0 {
 		return
 	}
 

@@ -49,9 +49,9 @@ func (tmp *temp) discard() {
 	}
 }
 
-// chownDir changes the owner of a new directory. The parent's owner could have swapped it
-// for another one, so it must still be empty.
-func (tmp *temp) chownDir(uid, gid int) error {
+// checkEmpty must precede a change to the owner or the mode of a new directory. Whoever can write to the parent could
+// have swapped the directory for a private one before Keel opened it.
+func (tmp *temp) checkEmpty() error {
 	fd, err := openat(tmp.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (tmp *temp) chownDir(uid, gid int) error {
 		return errors.New("another process replaced it during creation")
 	}
 
-	return ownerError(uid, gid, unix.Fchown(tmp.fd, uid, gid))
+	return nil
 }
 
 const (

@@ -204,7 +204,7 @@ func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
 			}
 		}
 
-		return t.makeDir(&fresh, w.at, name, w.join(name), mode)
+		return t.makeDir(&fresh, w, name, mode)
 	}
 
 	p, err := t.walk(path+"/", walkOptions{mkdir: makeMissing})
@@ -248,7 +248,10 @@ func (n newDirs) undo(v *View) (stays bool) {
 
 // makeDir creates one directory and adds it to made. It sets owner and mode before the
 // final name.
-func (t *Tree) makeDir(made *newDirs, parent directory, name, path string, mode fs.FileMode) error {
+func (t *Tree) makeDir(made *newDirs, w *walk, name string, mode fs.FileMode) error {
+	parent := w.at
+	path := w.join(name)
+
 	if err := parent.checkCreate(); err != nil {
 		return err
 	}
@@ -259,7 +262,7 @@ func (t *Tree) makeDir(made *newDirs, parent directory, name, path string, mode 
 	}
 	defer closeFD(dir)
 
-	if err := t.record(&dirEntry{path: path}, change{}); err != nil {
+	if err := t.record(&dirEntry{dir: parent, name: name, path: path, w: w}, change{}); err != nil {
 		return err
 	}
 
@@ -269,19 +272,12 @@ func (t *Tree) makeDir(made *newDirs, parent directory, name, path string, mode 
 	}
 	defer tmp.discard()
 
-	if !t.trusts(parent.uid) {
-		if err := tmp.chownDir(parent.uid, parent.gid); err != nil {
-			return err
-		}
+	if err := t.setUpDirectory(tmp, parent, mode); err != nil {
+		return err
 	}
 
 	info, err := fstat(tmp.fd, name)
 	if err != nil {
-		return err
-	}
-
-	mode |= info.mode & fs.ModeSetgid // inherited, where the parent passes on its group
-	if err := unix.Fchmod(tmp.fd, sysMode(mode)); err != nil {
 		return err
 	}
 
@@ -303,6 +299,28 @@ func (t *Tree) makeDir(made *newDirs, parent directory, name, path string, mode 
 
 	*made = append(*made, newDir{path, info.id})
 	return syncFD(dir)
+}
+
+// setUpDirectory gives a new directory its owner and its mode.
+func (t *Tree) setUpDirectory(tmp *temp, parent directory, mode fs.FileMode) error {
+	if err := tmp.checkEmpty(); err != nil {
+		return err
+	}
+
+	if !t.trusts(parent.uid) {
+		if err := unix.Fchown(tmp.fd, parent.uid, parent.gid); err != nil {
+			return ownerError(parent.uid, parent.gid, err)
+		}
+	}
+
+	info, err := fstat(tmp.fd, tmp.name)
+	if err != nil {
+		return err
+	}
+
+	mode |= info.mode & fs.ModeSetgid // inherited, where the parent passes on its group
+
+	return unix.Fchmod(tmp.fd, sysMode(mode))
 }
 
 // Symlink makes path a symlink with the given text, and reports whether it changed
@@ -368,18 +386,18 @@ func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 
 func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	a.own = t.own
-	f, m, err := t.fixable(path, a)
-	if f == nil {
+	fix, err := t.fixable(path, a)
+	if fix == nil {
 		return false, err
 	}
 
-	defer f.close()
+	defer fix.close()
 
-	if err := t.recordMetadata(path, a.Last); err != nil {
+	if err := t.record(fix.entry, change{metadataOnly: true, file: fix.file}); err != nil {
 		return false, err
 	}
 
-	return t.fixInPlace(f, m, path)
+	return t.fixInPlace(fix.file, fix.wanted, path)
 }
 
 // WithNotes returns the same Tree with f for its notes. A note is one sentence that an

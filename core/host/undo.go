@@ -20,6 +20,8 @@ type UndoRecord struct {
 	Command []string `json:"command,omitempty"`
 	// Redo, if set, makes the change again once the files are back in place.
 	Redo []string `json:"redo,omitempty"`
+	// Paths are the host paths that Command and Redo resolve. The commands run only if these pass View.CheckFixed.
+	Paths []string `json:"paths,omitempty"`
 	// Deferred commands run after all other records are reverted, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
@@ -87,6 +89,17 @@ func (r *UndoRecord) Path() string {
 	return string(r.File.Path)
 }
 
+// CheckPaths returns an error if the command of r must not run, because a user could redirect one of its Paths.
+func (r *UndoRecord) CheckPaths(files *View) error {
+	for _, name := range r.Paths {
+		if err := files.CheckFixed(name); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // IsOwn reports whether r is about one of Keel's own files.
 func (r *UndoRecord) IsOwn() bool { return OwnPath(r.Path()) }
 
@@ -112,6 +125,8 @@ type FileState struct {
 	Link   []byte            `json:"link,omitempty"`
 	SHA256 string            `json:"sha256,omitempty"` // of the backup; empty if the content did not change
 	Shared bool              `json:"shared,omitempty"`
+	// Origin is nil for Keel's own files, and if the directory did not exist either.
+	Origin *Origin `json:"origin,omitempty"`
 }
 
 // A Recorder is told about each change to a host before the change is made, for example to write an undo log. If
@@ -219,6 +234,7 @@ type change struct {
 	removal      bool
 	shared       bool
 	reversal     *Reversal
+	file         *file  // the open file or directory that changes; nil: record opens the entry
 	next         *temp  // the new regular file
 	link         string // the text of the new symlink
 }
@@ -229,43 +245,68 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		return nil
 	}
 
-	state := &FileState{
-		Path:   []byte(p.path),
-		Absent: !p.there,
-		Mode:   p.info.mode,
-		UID:    p.info.UID,
-		GID:    p.info.GID,
-		Shared: c.shared,
+	f := c.file
+	if f == nil && p.there && p.info.mode.Type() != linkType {
+		opened, err := p.openEither()
+		if err != nil {
+			return fmt.Errorf("save undo record: %w", err)
+		}
+		defer opened.close()
+
+		f = opened
 	}
 
-	recorded := Change{UndoRecord: UndoRecord{File: state, Reversal: c.reversal}, Removal: c.removal}
-
-	if err := c.predict(p, &recorded); err != nil {
+	recorded, err := c.describe(p, f)
+	if err != nil {
 		return fmt.Errorf("save undo record: %w", err)
 	}
 
-	switch {
-	case state.Absent: // there is nothing more to save
-	case state.Mode.Type() == linkType:
-		text, _, err := readLink(p.dir.fd, p.name)
-		if err != nil {
-			return err
-		}
+	return t.undo(recorded)
+}
 
-		state.Link = []byte(text)
-	default:
-		f, err := p.openEither()
+// describe returns the record of a change to an entry. f is the open file or directory, and nil for a symlink or a
+// missing entry.
+func (c change) describe(p *dirEntry, f *file) (recorded Change, err error) {
+	// The name may lead to another file by now, so all of the record must come from the open one.
+	info := p.info
+	if f != nil {
+		info, err = fstat(f.fd, p.name)
 		if err != nil {
-			return fmt.Errorf("save undo record: %w", err)
-		}
-		defer f.close()
-
-		if err := recorded.attach(f, c.metadataOnly); err != nil {
-			return fmt.Errorf("save undo record: %w", err)
+			return recorded, err
 		}
 	}
 
-	return t.undo(recorded)
+	state := &FileState{
+		Path:   []byte(p.path),
+		Absent: !p.there,
+		Mode:   info.mode,
+		UID:    info.UID,
+		GID:    info.GID,
+		Shared: c.shared,
+	}
+
+	recorded = Change{UndoRecord: UndoRecord{File: state, Reversal: c.reversal}, Removal: c.removal}
+
+	// A file whose directory does not exist yet has no walk.
+	if p.w != nil && !OwnPath(p.path) {
+		state.Origin, err = p.origin(f, c)
+	}
+	if err == nil {
+		err = c.predict(p, &recorded)
+	}
+
+	switch {
+	case err != nil, state.Absent: // there is nothing more to save
+	case f == nil:
+		var text string
+
+		text, _, err = readLink(p.dir.fd, p.name)
+		state.Link = []byte(text)
+	default:
+		err = recorded.attach(f, c.metadataOnly)
+	}
+
+	return recorded, err
 }
 
 // attach adds the attributes and the content of an open file or directory to its record.
@@ -320,21 +361,6 @@ func (c change) predict(p *dirEntry, recorded *Change) error {
 	}
 
 	return nil
-}
-
-// recordMetadata saves the owner and mode of path.
-func (t *Tree) recordMetadata(path string, last Link) error {
-	if t.undo == nil {
-		return nil
-	}
-
-	p, err := t.walk(path, walkOptions{follow: last == Follow})
-	if err != nil {
-		return err
-	}
-	defer p.close()
-
-	return t.record(p, change{metadataOnly: true})
 }
 
 // openEither opens a regular file or a directory.

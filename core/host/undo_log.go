@@ -298,7 +298,7 @@ func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64)
 			return err
 		}
 
-		size, err := io.CopyBuffer(&writer{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1), buffer)
+		size, err := io.CopyBuffer(&chunkWriter{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1), buffer)
 		if err != nil || size > limit {
 			return errors.Join(err, unix.Ftruncate(fd, offset)) // which gives a full disk its space back
 		}

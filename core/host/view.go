@@ -23,7 +23,7 @@ import (
 //
 // The ownership rule stops an unprivileged user from redirecting Keel to another user's
 // files. It trusts root, the user running Keel and the owner of the root directory. For
-// everyone else:
+// everyone else who owns a directory or a symlink:
 //
 //   - A directory of a user leads to a directory of another owner, unless everyone may
 //     write to that. rename(2) needs that permission to move it there from elsewhere.
@@ -34,9 +34,17 @@ import (
 //     destination, not the directories on the way. If the destination is missing, the
 //     directory that would contain it counts.
 //
-// A trusted directory may lead anywhere, even if others can write to it: in a sticky
-// directory such as /tmp they can only add what they own. Files in a user's directory
-// may belong to anybody.
+// Others can rename entries too if the group bits, the other bits or an ACL let them write to
+// a directory that is not sticky. Below such a shared directory:
+//
+//   - A symlink leads only to what they can write to, or to what is below a directory that they
+//     can write to.
+//   - Nothing is read or changed below a directory of root that is closed to them, and nothing
+//     that they cannot read is opened to more users.
+//
+// In a sticky directory such as /tmp, users can rename only what they own. Files in a user's
+// directory may belong to anybody. See trustsGroup for the groups that are exempt, CheckFixed
+// for paths that other programs resolve, and Origin for reverting a change.
 //
 // The rule resembles CHASE_SAFE of systemd-tmpfiles and the kernel's
 // protected_symlinks. Unlike with CHASE_SAFE, a symlink's text may pass through
@@ -55,7 +63,10 @@ type View struct {
 	routes           *sync.Map // of route, by directory
 	routesEverywhere bool      // see RememberRoutes
 	inspects         bool      // see Inspecting
+	purges           bool      // see Purging
 	draft            *Draft    // see Draft.View
+	origin           *Origin   // see Tree.Reverting
+	successors       *sync.Map // see noteSuccessor
 }
 
 // OpenView opens the machine at root. It follows symlinks in root itself.
@@ -77,15 +88,16 @@ func newView(fd int, root string) (*View, error) {
 	}
 
 	return &View{
-		root:    os.NewFile(uintptr(fd), root),
-		id:      info.id,
-		mount:   mountOf(fd),
-		owner:   info.UID,
-		group:   info.GID,
-		uid:     os.Geteuid(),
-		sweeper: new(sweeper),
-		mounted: new(mountedNames),
-		routes:  new(sync.Map),
+		root:       os.NewFile(uintptr(fd), root),
+		id:         info.id,
+		mount:      mountOf(fd),
+		owner:      info.UID,
+		group:      info.GID,
+		uid:        os.Geteuid(),
+		sweeper:    new(sweeper),
+		mounted:    new(mountedNames),
+		routes:     new(sync.Map),
+		successors: new(sync.Map),
 	}, nil
 }
 

@@ -47,17 +47,11 @@ type dirEntry struct {
 
 func (p *dirEntry) close() { p.dir.close() }
 
-// followedLink is a symlink that a walk followed. Its owners must also own the destination.
-type followedLink struct {
-	path   string
-	owners []int
-}
-
 // checkOwner returns an error if the ownership rule forbids a path to end at info. After
 // opening the file, check again with the info of the open file.
 func (p *dirEntry) checkOwner(info Info) error {
 	for _, l := range p.followed {
-		if err := l.checkOwner(p.path, info.UID); err != nil {
+		if err := l.check(p.w, p.path, info); err != nil {
 			return err
 		}
 	}
@@ -90,8 +84,10 @@ type walk struct {
 	links []string // symlinks on the way
 	steps int
 
-	users     []int // the owners of directories on the way who are not trusted, and can rename what is below
-	tookRoute bool  // see followRoute
+	levels    []level     // the directories down to at, from the first that others may be able to write to
+	linkers   []writer    // those who made the symlinks on the way, or could have renamed them
+	loose     *looseError // see CheckFixed
+	tookRoute bool        // see followRoute
 }
 
 // walk resolves a path. Only the last component may be missing. The caller closes the
@@ -158,7 +154,7 @@ func (w *walk) run() (*dirEntry, error) {
 
 		switch {
 		case s.end != nil:
-			err = s.end.checkOwner(w.path(), w.at.uid)
+			err = s.end.checkHere(w)
 		case s.name == ".": // stays in the directory
 		case s.name == "..":
 			err = w.up()
@@ -274,9 +270,14 @@ func (w *walk) count(name string) error {
 
 // into makes an opened directory the current one.
 func (w *walk) into(fd int, name string) error {
+	var access acl
+
 	info, err := fstat(fd, name)
 	if err == nil {
-		err = w.pass(info, name)
+		access, err = directoryACL(fd, info)
+	}
+	if err == nil {
+		err = w.pass(info, access, name)
 	}
 
 	if err != nil {
@@ -314,15 +315,16 @@ func (w *walk) link(name, text string, info Info) error {
 	}
 
 	w.links = append(w.links, path)
-	var owners []int
-	for _, uid := range append([]int{info.UID, w.at.uid}, w.users...) {
-		if !w.view.trusts(uid) {
-			owners = append(owners, uid)
-		}
+	w.noteLookup(&info)
+
+	writers := w.writers()
+	if !w.view.trusts(info.UID) {
+		writers = slices.Insert(writers, 0, writer{kind: owningUser, id: info.UID})
 	}
 
-	if owners != nil {
-		w.todo = append(w.todo, step{end: &followedLink{path: path, owners: owners}})
+	if writers != nil {
+		w.todo = append(w.todo, step{end: &followedLink{path: path, writers: writers}})
+		w.linkers = append(w.linkers, writers...)
 	}
 
 	w.push(text, true)
@@ -332,7 +334,7 @@ func (w *walk) link(name, text string, info Info) error {
 		w.at = w.view.top()
 		w.above = nil
 		w.names = nil
-		w.users = nil
+		w.levels = nil
 	}
 
 	return nil
@@ -361,9 +363,8 @@ func (w *walk) up() error {
 		return err
 	}
 
-	// Above her topmost directory, a user has no say.
-	if last := len(w.users) - 1; last >= 0 && w.users[last] == w.at.uid {
-		w.users = w.users[:last]
+	if last := len(w.levels) - 1; last >= 0 {
+		w.levels = w.levels[:last]
 	}
 
 	w.at.close()
@@ -399,7 +400,7 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 	info, err := lstatat(w.at.fd, s.name)
 	if errors.Is(err, unix.ENOENT) {
 		for _, l := range p.followed { // the owner of the directory can replace what is created there
-			if err := l.checkOwner(w.path(), w.at.uid); err != nil {
+			if err := l.checkHere(w); err != nil {
 				return nil, err
 			}
 		}
@@ -424,6 +425,8 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 
 		return nil, w.link(s.name, text, info)
 	}
+
+	w.noteLookup(&info)
 
 	p.there = true
 	p.info = info

@@ -89,3 +89,23 @@ func fsType(fd int) (string, error) {
 func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	return renameIfAbsent(oldDir, oldName, newDir, newName)
 }
+
+// chownLink changes the owner of a symlink. The call takes a name, so where others can swap that name for another file,
+// the symlink keeps its owner.
+func (p *dirEntry) chownLink(uid, gid int) error {
+	if p.w.here().writers != nil {
+		return nil
+	}
+
+	return unix.Fchownat(p.dir.fd, p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// birthTime returns when an open file was created, in Unix nanoseconds, or 0 if that is unknown.
+func birthTime(fd int) int64 {
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return 0
+	}
+
+	return max(st.Btim.Nano(), 0)
+}

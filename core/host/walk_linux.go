@@ -2,6 +2,7 @@ package host
 
 import (
 	"errors"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -109,4 +110,40 @@ func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	}
 
 	return err
+}
+
+// chownLink changes the owner of the entry, which must still be a symlink.
+func (p *dirEntry) chownLink(uid, gid int) error {
+	fd, err := openat(p.dir.fd, p.name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer closeFD(fd)
+
+	info, err := fstat(fd, p.name)
+	if err != nil {
+		return err
+	}
+	if info.mode.Type() != linkType {
+		return p.wrongKind(info, "a symlink")
+	}
+
+	return unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH)
+}
+
+// birthTime returns when an open file was created, in Unix nanoseconds, or 0 if that is unknown.
+func birthTime(fd int) int64 {
+	// On overlayfs, the first change copies a file to the upper layer, which gives it a new birth time.
+	if kind, err := fsType(fd); err != nil || kind == unix.OVERLAYFS_SUPER_MAGIC {
+		return 0
+	}
+
+	var st unix.Statx_t
+
+	err := retryEINTR(func() error { return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_BTIME, &st) })
+	if err != nil || st.Mask&unix.STATX_BTIME == 0 {
+		return 0
+	}
+
+	return time.Unix(st.Btime.Sec, int64(st.Btime.Nsec)).UnixNano()
 }

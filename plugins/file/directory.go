@@ -308,7 +308,7 @@ func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir strin
 	for _, file := range files {
 		name := path.Base(file)
 
-		err := req.Files.CanRemove(path.Join(dir, name))
+		err := req.Files.Purging().CanRemove(path.Join(dir, name))
 		if host.IsBusy(err) { // a mount
 			continue
 		}
@@ -432,7 +432,7 @@ func removeStrays(ctx context.Context, c handler.Call, strays []unmanagedFile) (
 			continue // someone has just replaced it, such as a package manager
 		}
 
-		gone, err := c.Tree.Remove(stray.path)
+		gone, err := c.Tree.Purging().Remove(stray.path)
 		if gone {
 			changed = true
 			c.Note("removed " + stray.path + ", which no NodeConfig manages and no package owns")

@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/parts"
 )
 
 // packaged reports that packages own all files whose name begins with "pkg".
@@ -268,5 +269,33 @@ func TestDirectory_asksForTheOwnerUnderEachPath(t *testing.T) {
 	got, err := h.unownedByAnyPath(t.Context(), handler.Request{}, []string{"/usr/lib/a", "/usr/lib/b"}, []string{"/usr/lib", "/lib"})
 	if err != nil || !slices.Equal(got, []string{"/lib/b"}) {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+// Any user can rename /etc/cron.d here, so it may be another directory of root than the one that was meant.
+func TestDirectory_purgesNoDirectoryOfRootThatOthersCanRename(t *testing.T) {
+	parts.Need(t, "root")
+
+	for _, isRace := range []bool{false, true} {
+		root, c := purged(t)
+		share := func() error { return os.Chmod(root+"/etc", 0o777) }
+
+		if isRace {
+			c.Settled = share
+		} else {
+			check(t, share())
+		}
+
+		_, observed, err := NewDirectory(packaged).Observe(t.Context(), c.Request)
+		check(t, err)
+
+		if _, isUnknown := observed[len(observed)-1].Value.(drift.Unknown); isUnknown == isRace {
+			t.Errorf("race: %t; observed %v", isRace, observed)
+		}
+
+		_, err = NewDirectory(packaged).Ensure(t.Context(), c)
+		if _, statErr := os.Stat(root + "/etc/cron.d/old"); err == nil || statErr != nil {
+			t.Errorf("race: %t; got %v, %v", isRace, err, statErr)
+		}
 	}
 }

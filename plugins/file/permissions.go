@@ -184,7 +184,9 @@ func (w permissions) survey(ctx context.Context, files *host.View) (s survey, er
 		return s, err
 	}
 
-	declared.WholeTree = slices.Equal(names, []string{"**"}) || slices.Equal(names, []string{"**", "*"})
+	if slices.Equal(names, []string{"**"}) || slices.Equal(names, []string{"**", "*"}) {
+		declared.WholeTree = dir
+	}
 
 	walker := globWalker{files: files, seen: map[string]bool{}}
 	walker.found = func(name string, info host.Info) {

@@ -29,6 +29,8 @@ type history struct {
 	// Before is the state that a handler.Restorer or Editor found, and After a digest of the one that it left.
 	Before handler.ObjectState `json:"before,omitempty"`
 	After  string              `json:"after,omitempty"`
+	// Origin identifies the file in which an Editor found that state.
+	Origin *host.Origin `json:"origin,omitempty"`
 
 	// Files says how Keel left the files that the log has.
 	Files []sealedFile `json:"files,omitempty"`
@@ -71,6 +73,8 @@ type edit struct {
 	// Both are empty if Before has the state of the part.
 	Before []byte `json:"before,omitempty"`
 	After  []byte `json:"after,omitempty"`
+	// Origin identifies the file that had the text Before.
+	Origin *host.Origin `json:"origin,omitempty"`
 }
 
 // An Object records how Keel has changed one file, package or other object, and its original state, which pruning
@@ -331,6 +335,7 @@ func (o *Object) compact() error {
 // then returns the edit that has the effects of both.
 func (e edit) then(next edit) edit {
 	next.Created = next.Created || e.Created
+	next.Origin = e.Origin
 
 	if reversal, err := e.change().Edit.Revert(next.Before); err == nil {
 		next.Before = reversal.Text
@@ -340,5 +345,5 @@ func (e edit) then(next edit) edit {
 }
 
 func (e edit) change() revert.Change {
-	return revert.Change{Edit: &revert.Edit{Path: string(e.Path), Before: e.Before, After: e.After}}
+	return revert.Change{Edit: &revert.Edit{Path: string(e.Path), Before: e.Before, After: e.After, Origin: e.Origin}}
 }

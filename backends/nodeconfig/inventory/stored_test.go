@@ -59,6 +59,12 @@ func TestRecords_storedFormat(t *testing.T) {
 	})
 
 	state := host.Fingerprint{Absent: true, Mode: 0o644, UID: 1, GID: 2, Link: []byte("target"), SHA256: "00"}
+	origin := &host.Origin{
+		Directory: host.Mark{Inode: 2},
+		File:      host.Mark{Inode: 3, Born: 4, UID: 5, GID: 6, Perm: 0o640, Renamers: []int{-1, 1000}},
+		SHA256:    "0f",
+		Removed:   true,
+	}
 
 	statetest.Check(t, "node-agent", objectDir+"/"+IDOf(handler.Path("/etc/motd"))+".json", format(), history{
 		Params:     map[string]string{"unit": "a.service"},
@@ -67,7 +73,8 @@ func TestRecords_storedFormat(t *testing.T) {
 		After:      ID("capture"),
 		Files:      []sealedFile{{Path: []byte("/etc/\xff"), State: state, Previous: &host.Fingerprint{Absent: true}}},
 		Offered:    []string{"0f"},
-		Edits:      []edit{{Path: []byte("/etc/hosts"), Created: true, Before: []byte("a\n"), After: []byte("b\n")}},
+		Edits:      []edit{{Path: []byte("/etc/hosts"), Created: true, Before: []byte("a\n"), After: []byte("b\n"), Origin: origin}},
+		Origin:     origin,
 		Lost:       [][]byte{[]byte("/large")},
 		Obsolete:   [][]byte{[]byte("/old")},
 		Superseded: true,

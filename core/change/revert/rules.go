@@ -67,6 +67,9 @@ type Edit struct {
 	// edit consists of the lines that differ.
 	Parts  []Object
 	Editor handler.Editor
+
+	// Origin identifies the file that was edited. It may be nil.
+	Origin *host.Origin
 }
 
 // An EditReversal has the texts of a file without an Edit. Both keep what others have changed elsewhere in it.

@@ -44,6 +44,12 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Link:   []byte("motd.old"),
 		SHA256: "0f",
 		Shared: true,
+		Origin: &host.Origin{
+			Directory: host.Mark{Inode: 2},
+			File:      host.Mark{Inode: 3, Born: 4, UID: 5, GID: 6, Perm: 0o640, Renamers: []int{-1, 1000}},
+			SHA256:    "0f",
+			Removed:   true,
+		},
 	}
 	account := host.AccountState{
 		Kind:      "user",
@@ -91,6 +97,7 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		File:           &file,
 		Command:        []string{"sysctl", "-w", "vm.swappiness=60"},
 		Redo:           []string{"sysctl", "-p"},
+		Paths:          []string{"/srv/data"},
 		Rerun:          true,
 		TracksPackages: true,
 		InSnapshot:     true,

@@ -1,0 +1,259 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+)
+
+// An Origin identifies the file that a change affected, and the directory that held the file. A path alone cannot do
+// that, because a user who can write to a directory on the way may rename another file to that path before the change
+// is reverted.
+//
+// Keel compares identities only if such a user exists, or existed at the time of the change. Elsewhere a revert still
+// works after an editor or a restore from backup has changed inode numbers.
+type Origin struct {
+	Directory Mark `json:"directory"`
+	// File is zero if the path did not exist.
+	File Mark `json:"file,omitzero"`
+	// SHA256 is the checksum of a regular file that others can rename. A copy with the same content is as good as the file.
+	SHA256 string `json:"sha256,omitempty"`
+	// Removed is set if the change removed the file.
+	Removed bool `json:"removed,omitempty"`
+}
+
+// A Mark identifies one file or directory over time. It has no device number, because a reboot may change that.
+type Mark struct {
+	Inode uint64 `json:"inode"`
+	// Born is the time of creation in Unix nanoseconds, or 0 if it is unknown. File systems reuse inode numbers.
+	Born int64 `json:"born,omitempty"`
+
+	UID  int    `json:"uid,omitempty"`
+	GID  int    `json:"gid,omitempty"`
+	Perm uint32 `json:"perm,omitempty"`
+
+	// Renamers are the UIDs of the untrusted users who could rename the file or a directory above it. The value -1
+	// stands for a group, or for everyone.
+	Renamers []int `json:"renamers,omitempty"`
+}
+
+// manyUsers is the value in Mark.Renamers for a group, or for everyone.
+const manyUsers = -1
+
+// ErrSwapped is in the chain of the error for a revert that finds another file or directory than the change affected.
+var ErrSwapped = errors.New("another user may have swapped it; check it, and revert it by hand")
+
+// An inode is the part of a Mark that identifies the file.
+type inode struct {
+	number uint64
+	born   int64
+}
+
+func (m Mark) inode() inode { return inode{number: m.Inode, born: m.Born} }
+
+// mark describes an open file or directory whose path has depth names.
+func (w *walk) mark(fd, depth int) (Mark, error) {
+	info, err := fstat(fd, ".")
+	if err != nil {
+		return Mark{}, err
+	}
+
+	m := Mark{Inode: info.id.ino, Born: birthTime(fd), UID: info.UID, GID: info.GID, Perm: uint32(info.mode.Perm())}
+
+	for _, wr := range w.renamers(depth, info.UID) {
+		if wr.isUser() {
+			m.Renamers = append(m.Renamers, wr.id)
+		} else {
+			m.Renamers = append(m.Renamers, manyUsers)
+		}
+	}
+
+	slices.Sort(m.Renamers)
+	m.Renamers = slices.Compact(m.Renamers)
+
+	return m, nil
+}
+
+func (p *dirEntry) markDirectory() (Mark, error) { return p.w.mark(p.dir.fd, len(p.w.names)) }
+
+func (p *dirEntry) markFile(f *file) (Mark, error) { return p.w.mark(f.fd, len(p.w.names)+1) }
+
+// origin returns the Origin for a change to the entry. f is the open file or directory, or nil.
+func (p *dirEntry) origin(f *file, c change) (o *Origin, err error) {
+	o = &Origin{Removed: c.removal}
+
+	o.Directory, err = p.markDirectory()
+	if err != nil || f == nil {
+		return o, err
+	}
+
+	o.File, err = p.markFile(f)
+
+	// For a change of content, the record has the checksum anyway.
+	needsChecksum := c.metadataOnly && o.File.Renamers != nil && f.info.mode.IsRegular()
+	if err == nil && needsChecksum && !f.isOversized() {
+		o.SHA256, err = f.checksum()
+	}
+
+	return o, err
+}
+
+// needsProof reports whether a swap of the earlier file for the present one could harm someone. It cannot if nobody was
+// able to rename them, or only the user who owns both.
+func needsProof(earlier, now Mark) bool {
+	return slices.ContainsFunc(slices.Concat(earlier.Renamers, now.Renamers), func(uid int) bool {
+		return uid != earlier.UID || uid != now.UID
+	})
+}
+
+// standsFor reports whether a revert may treat the present file as the earlier one.
+func (v *View) standsFor(now, earlier Mark) bool {
+	if !needsProof(earlier, now) || now.inode() == earlier.inode() {
+		return true
+	}
+
+	successor, _ := v.successors.Load(earlier.inode())
+
+	return successor == now.inode()
+}
+
+// Reverting returns the same Tree for reverting the change with the given Origin, which may be nil. That Tree changes
+// files only in the directory where the change was made, and otherwise fails with ErrSwapped.
+func (t *Tree) Reverting(o *Origin) *Tree {
+	with := *t
+	with.origin = o
+
+	return &with
+}
+
+// checkDirectory returns an error unless the entry is in the directory where the change was made.
+func (p *dirEntry) checkDirectory(o *Origin) error {
+	if o == nil {
+		return nil
+	}
+
+	now, err := p.markDirectory()
+	if err != nil || p.w.view.standsFor(now, o.Directory) {
+		return err
+	}
+
+	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(p.path), ErrSwapped)
+}
+
+// checkFile returns an error unless the open file or directory is the one whose earlier state s describes.
+//
+// Only a change of the owner or the mode in place needs this. Replacing or removing a name does no more than the
+// directory's writers could do themselves.
+func (p *dirEntry) checkFile(f *file, s *FileState) error {
+	if s.Origin == nil {
+		return nil
+	}
+
+	now, err := p.markFile(f)
+	if err != nil || p.w.view.standsFor(now, s.Origin.File) {
+		return err
+	}
+
+	if f.info.mode.IsRegular() && !f.isOversized() {
+		sum, err := f.checksum()
+		if err != nil || sum == s.SHA256 || sum == s.Origin.SHA256 {
+			return err
+		}
+	}
+
+	return fmt.Errorf("it is not the one that Keel changed: %w", ErrSwapped)
+}
+
+// checkReaders returns an error if lines that were removed from a private file would return to a file that others can read.
+func (p *dirEntry) checkReaders(f *file, o *Origin) error {
+	if o == nil || o.File.Inode == 0 {
+		return nil
+	}
+
+	earlier := o.File
+
+	now, err := p.markFile(f)
+	if err != nil || p.w.view.standsFor(now, earlier) {
+		return err
+	}
+
+	wasPublic := earlier.Perm&0o004 != 0
+	otherOwner := now.UID != earlier.UID && !p.w.view.trusts(now.UID)
+	otherGroup := now.GID != earlier.GID && now.Perm&0o040 != 0
+	hasNewReaders := otherOwner || otherGroup || now.Perm&^earlier.Perm&0o044 != 0
+
+	if wasPublic || !hasNewReaders {
+		return nil
+	}
+
+	return fmt.Errorf("other users can read it than could read the file that Keel edited: %w", ErrSwapped)
+}
+
+// CheckRestore returns the error with ErrSwapped that UndoLog.Restore would return for a state, or nil.
+func (d *Draft) CheckRestore(s *FileState) error {
+	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(p *dirEntry, f *file) error {
+		inPlace := (s.OnlyMetadata() || s.Mode.IsDir()) && f.info.mode.Type() == s.Mode.Type()
+		if !inPlace || s.Origin.isRecreated(f) {
+			return nil
+		}
+
+		return p.checkFile(f, s)
+	})
+}
+
+// CheckEdit returns the error with ErrSwapped that Tree.Reverting(o) would return for an edit of a file, or nil.
+func (d *Draft) CheckEdit(name string, o *Origin) error {
+	return d.checkOrigin(name, Follow, o, func(p *dirEntry, f *file) error { return p.checkReaders(f, o) })
+}
+
+// checkOrigin checks the directory of a path, and then calls checkFile if there is a file or directory. It leaves all
+// errors but ErrSwapped to the revert itself.
+func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*dirEntry, *file) error) error {
+	if o == nil {
+		return nil
+	}
+
+	p, err := d.view.walk(name, walkOptions{follow: last == Follow})
+	if err != nil {
+		return nil //nolint:nilerr // the directory may be restored first
+	}
+	defer p.close()
+
+	err = p.checkDirectory(o)
+
+	// An earlier step of the plan replaces a staged file, and has been checked itself.
+	if _, isStaged := d.staged[p.path]; err == nil && !isStaged {
+		if f, openErr := p.openEither(); openErr == nil {
+			err = checkFile(p, f)
+			f.close()
+		}
+	}
+
+	if !errors.Is(err, ErrSwapped) {
+		return nil
+	}
+
+	return err
+}
+
+// isRecreated reports whether an open directory can take the place of one that the change removed. An interrupted
+// revert may have created that directory already.
+func (o *Origin) isRecreated(f *file) bool {
+	return o != nil && o.Removed && f.info.IsDir() && isEmptyDir(f.fd)
+}
+
+// noteSuccessor lets a file or directory that the revert has created stand for the earlier one, so that the older
+// records of that path, and those of the files below it, can be reverted too.
+func (p *dirEntry) noteSuccessor(f *file, o *Origin) error {
+	if o == nil {
+		return nil
+	}
+
+	now, err := p.markFile(f)
+	if err == nil {
+		p.w.view.successors.Store(o.File.inode(), now.inode())
+	}
+
+	return err
+}
