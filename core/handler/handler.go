@@ -99,6 +99,7 @@ type Call struct {
 
 	root   string
 	prunes bool
+	paths  []string // see WithPaths
 	undo   host.Recorders
 	redo   func(argv []string) // may be nil
 }
@@ -117,29 +118,38 @@ type AlwaysReversible struct{}
 // Reversible returns true.
 func (AlwaysReversible) Reversible(map[string]string, drift.Report) bool { return true }
 
+// WithPaths returns a Call whose recorded commands take these host paths as arguments. A revert may come months later,
+// so it runs such a command only if the paths still pass host.View.CheckFixed.
+func (c Call) WithPaths(paths ...string) Call {
+	c.paths = paths
+
+	return c
+}
+
 // OnRollback records the command that reverts the next change. A rollback runs these commands
 // and restores files in reverse order. The command must also succeed if the change was never
 // made or a reboot has reverted it. Pruning runs it too, with PruneVariable set.
 func (c Call) OnRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv}})
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Paths: c.paths}})
 }
 
 // OnRollbackWithInput is like OnRollback, but appends the path of a private file with input to
 // argv. Use it for data that may be secret.
 func (c Call) OnRollbackWithInput(ctx context.Context, input string, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv}, Input: strings.NewReader(input)})
+	record := host.UndoRecord{Command: argv, Paths: c.paths}
+	return c.undo.Record(ctx, host.Change{UndoRecord: record, Input: strings.NewReader(input)})
 }
 
 // AfterRollback is like OnRollback, but the command runs once all files are restored and
 // systemd has reloaded them.
 func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Deferred: true}})
+	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Paths: c.paths, Deferred: true}})
 }
 
 // RepeatAfterRollback is like AfterRollback, for a command that derives something from files. Such
 // commands run last, in the order in which they were recorded. keel undo runs one from Ensure only on request.
 func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
-	record := host.UndoRecord{Command: argv, Deferred: true, Repeat: true, Rerun: !c.prunes}
+	record := host.UndoRecord{Command: argv, Paths: c.paths, Deferred: true, Repeat: true, Rerun: !c.prunes}
 	return c.undo.Record(ctx, host.Change{UndoRecord: record})
 }
 

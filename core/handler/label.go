@@ -142,7 +142,8 @@ func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 	}
 
 	for _, w := range wrong {
-		undo := host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}}
+		// restorecon gives any file the label of its real path, but chcon would put this label on whatever it finds.
+		undo := host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}, Paths: []string{path.Dir(w.file)}}
 		if err := t.Record(ctx, host.Change{UndoRecord: undo}); err != nil {
 			return changed, err
 		}

@@ -97,3 +97,42 @@ func TestTarget_labels(t *testing.T) {
 		})
 	}
 }
+
+// chcon follows symlinks in the directories of a path, so a revert has to check those first.
+func TestRelabel_recordsTheDirectoryOfItsUndo(t *testing.T) {
+	root := t.TempDir()
+	if err := errors.Join(os.MkdirAll(root+"/sys/fs/selinux/enforce", 0o755), os.MkdirAll(root+"/srv/a", 0o755)); err != nil {
+		t.Fatal(err)
+	}
+
+	tree, err := host.OpenTree(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = tree.Close() }()
+
+	restorecon := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return []byte("Would relabel /srv/a from old_t to new_t\n"), nil
+	})
+
+	var paths []string
+
+	recorder := host.RecorderFunc(func(_ context.Context, c host.Change) error {
+		paths = c.Paths
+		return nil
+	})
+
+	spec := Spec{ID: "x", Handler: ownerOfFile{newLamp()}, CompareLabels: true}
+	labelled := &target{host: NewExecutor(root, tree, restorecon).WithUndo(recorder), spec: spec}
+
+	if _, err := labelled.relabel(t.Context()); err != nil || !cmp.Equal(paths, []string{"/srv"}) {
+		t.Errorf("got %q, %v", paths, err)
+	}
+}
+
+// ownerOfFile is a handler that manages /srv/a.
+type ownerOfFile struct{ Handler }
+
+func (ownerOfFile) Params() []Param { return nil }
+
+func (ownerOfFile) Describe(map[string]string) Resource { return Manages(Object{ID: Path("/srv/a")}) }

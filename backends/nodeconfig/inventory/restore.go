@@ -201,8 +201,13 @@ func noteKept(all []*Restoration, kept *handler.KeptError) {
 }
 
 func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
+	var paths []string
+	for _, record := range r.records {
+		paths = append(paths, record.Paths...)
+	}
+
 	for _, argv := range r.Redo {
-		if err := c.RepeatAfterRollback(ctx, argv...); err != nil {
+		if err := c.WithPaths(paths...).RepeatAfterRollback(ctx, argv...); err != nil {
 			return err
 		}
 	}
@@ -223,6 +228,7 @@ func editsOf(all ...*Restoration) (changes []revert.Change) {
 
 		if editor, ok := r.handler.(handler.Editor); ok && r.Before != nil {
 			parts = revert.Edit{Path: r.Before["path"], Editor: editor, Parts: append(parts.Parts, r.states())}
+			parts.Origin = r.Origin
 		}
 	}
 
@@ -267,7 +273,7 @@ func (r *Restoration) write(ctx context.Context, c handler.Call, e *revert.Edit,
 		}
 	}
 
-	_, err := c.Tree.Put(ctx, e.Path, bytes.NewReader(f.WantText), attr)
+	_, err := c.Tree.Reverting(e.Origin).Put(ctx, e.Path, bytes.NewReader(f.WantText), attr)
 
 	return err
 }
@@ -279,7 +285,7 @@ func (r *Restoration) restoreLog(ctx context.Context, c handler.Call) error {
 
 		switch {
 		case record.File == nil:
-			err = r.run(ctx, c, record.Command)
+			err = r.run(ctx, c, record)
 		case !r.isNewDirectory(record):
 			err = r.restoreFile(ctx, c, record)
 		}
@@ -325,7 +331,7 @@ func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *h
 	return r.log.Restore(ctx, record, c)
 }
 
-func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) error {
+func (r *Restoration) run(ctx context.Context, c handler.Call, record *host.UndoRecord) error {
 	if superseder, ok := r.handler.(handler.Superseder); ok && r.Params != nil {
 		c.Params = r.Params
 
@@ -334,8 +340,14 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, argv []string) er
 		}
 	}
 
+	// As a failure, this would let a user block every later run of the NodeConfig.
+	if err := record.CheckPaths(c.Files); err != nil {
+		r.keep(r.label, err.Error())
+		return nil
+	}
+
 	err := rcd.Replay(ctx, c.Run, command.Cmd{
-		Argv:    argv,
+		Argv:    record.Command,
 		Env:     []string{handler.PruneVariable + "=1"},
 		Timeout: commandTimeout,
 		Verbose: true,
@@ -387,7 +399,7 @@ func (r *Restoration) removeEmptyFiles(ctx context.Context, c handler.Call) erro
 
 		isEmpty := len(bytes.Trim(current, "{} \t\r\n")) == 0
 		if err == nil && e.Created && isEmpty {
-			_, err = c.Tree.Remove(string(e.Path))
+			_, err = c.Tree.Reverting(e.Origin).Remove(string(e.Path))
 		}
 		if err != nil {
 			return err

@@ -195,11 +195,15 @@ func (c *Change) recordCommand(ctx context.Context, change host.Change) error {
 }
 
 func (c *Change) recordEdit(ctx context.Context, change host.Change) (err error) {
-	e := edit{Path: change.File.Path, Created: change.File.Absent}
+	e := edit{Path: change.File.Path, Created: change.File.Absent, Origin: change.File.Origin}
+
+	if c.captured && c.Origin == nil {
+		c.Origin = e.Origin
+	}
 
 	switch {
 	case c.captured && !e.Created:
-		return nil
+		return c.save(ctx)
 	case !c.captured:
 		e.Before, e.After, err = change.Texts()
 	}
@@ -396,6 +400,7 @@ func (c *Change) sealState(ctx context.Context, isOwnChange bool) error {
 	if maps.Equal(now, c.Before) {
 		c.Before = nil
 		c.After = ""
+		c.Origin = nil
 	}
 
 	return nil

@@ -54,6 +54,7 @@ type Decision struct {
 	Account *tools.Reversal
 
 	mustOwnNothing bool
+	isSwapped      bool // see host.ErrSwapped
 }
 
 // Acts reports whether the decision changes the host.
@@ -89,7 +90,28 @@ func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 		d.decline(Keep, handler.WouldGrant)
 	}
 
+	if err := d.checkOrigin(); err != nil {
+		d.decline(Keep, err.Error())
+		d.Overwrites = false
+		d.isSwapped = true
+	}
+
 	return d.Decision, nil
+}
+
+// checkOrigin returns an error if the decision would act on another file than Keel changed. The write checks that again
+// on the open file. Checking here too lets a dry run show the refusal, and lets pruning go on with other objects.
+func (d *decider) checkOrigin() error {
+	switch {
+	case !d.Acts():
+		return nil
+	case d.Edit != nil:
+		return d.files.CheckEdit(d.Edit.Path, d.Edit.Origin)
+	case d.File.merges:
+		return d.files.CheckEdit(d.Record.Path(), d.Record.File.Origin)
+	default:
+		return d.files.CheckRestore(d.Record.File)
+	}
 }
 
 // Compare returns the condition of the path of Record, which is in the state now.

@@ -194,6 +194,9 @@ func (p *Plan) simulate(ctx context.Context) {
 		p.decide(ctx, a, p.draft)
 
 		switch {
+		case a.isSwapped:
+			// An earlier action may take the directory back from the user, and so hide that a swap was possible.
+			a.blocked = a.Reason
 		case !a.Acts(), a.Err != nil:
 		case a.File != nil:
 			p.draft.Stage(a.Object, a.File.Want, a.File.WantText)

@@ -155,7 +155,7 @@ func (p *Plan) restoreFile(ctx context.Context, a *Action) error {
 		return a.Record.Log().Restore(ctx, a.Record, p.recorder(a))
 	}
 
-	tree := p.Tree.Foreign().WithUndo(ctx, p.recorder(a))
+	tree := p.Tree.Foreign().WithUndo(ctx, p.recorder(a)).Reverting(a.Record.File.Origin)
 	_, err := tree.Put(ctx, a.Object, bytes.NewReader(a.File.WantText), host.Attr{Base: a.File.NowText})
 
 	return err
@@ -181,6 +181,10 @@ func (p *Plan) restoreAccount(ctx context.Context, a *Action) error {
 func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 	r := a.Record
 
+	if err := r.CheckPaths(&p.Tree.View); err != nil {
+		return fmt.Errorf("run %s: %w", a.Object, err)
+	}
+
 	var back host.UndoRecord
 
 	switch {
@@ -191,6 +195,8 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 	default:
 		back = host.UndoRecord{Irreversible: a.Object}
 	}
+
+	back.Paths = r.Paths
 
 	if err := p.recorder(a).Record(ctx, host.Change{UndoRecord: back}); err != nil {
 		return err
