@@ -3,8 +3,10 @@ package download
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"io/fs"
 	"maps"
@@ -364,8 +366,25 @@ func (d desired) write(
 		}
 		defer original.Close() //nolint:errcheck // only read
 
-		entry.content = io.NewSectionReader(original, 0, want.Size)
+		// A user who can write to the directory may have renamed a private file to the name of the original.
+		entry.content = &checkedCopy{from: io.LimitReader(original, want.Size), sum: sha256.New(), want: want.SHA256}
 	}
 
 	return tree.Put(ctx, to, entry.content, d.owner.attr(want.Mode))
+}
+
+// A checkedCopy reads an unpacked file again, and fails at the end unless the content has the expected checksum.
+type checkedCopy struct {
+	from io.Reader
+	sum  hash.Hash
+	want string
+}
+
+func (c *checkedCopy) Read(b []byte) (int, error) {
+	n, err := io.TeeReader(c.from, c.sum).Read(b)
+	if errors.Is(err, io.EOF) && hex.EncodeToString(c.sum.Sum(nil)) != c.want {
+		return n, errors.New("another process has replaced the file that this hard link refers to: run again")
+	}
+
+	return n, err
 }

@@ -202,6 +202,10 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 
 	o.addLive(booted, state, live)
 
+	if o.needsPaths(m.absent) {
+		o.refuse(m.checkPaths(req.Files))
+	}
+
 	if live.Value == mounted {
 		return o, m.addUncompared(ctx, req.Query, &o)
 	}
@@ -219,7 +223,12 @@ func (m mount) matcher(files *host.View) func(entry) bool {
 			return name
 		}
 
-		return resolved(files, name)
+		// A user's symlink must not make the entry of another mount pass for this one.
+		if real := resolved(files, name); real != name && files.CheckFixed(name) == nil {
+			return real
+		}
+
+		return name
 	}
 
 	own := canonical(m.path)
@@ -377,8 +386,15 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		}
 	}
 
+	// In a directory such as /tmp, another user may have created the mount point first.
+	if !m.absent {
+		if err := c.Files.CheckFixed(m.path); err != nil {
+			return changed, err
+		}
+	}
+
 	if argv := m.command(live); argv != nil {
-		if err := m.recordUndo(ctx, c, live); err != nil {
+		if err := m.recordUndo(ctx, c.WithPaths(m.paths()...), live); err != nil {
 			return changed, err
 		}
 

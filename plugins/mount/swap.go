@@ -145,7 +145,22 @@ func (s swap) observe(ctx context.Context, req handler.Request) (o observation, 
 	}
 
 	o.addLive(booted, state, live)
+
+	// If all swap is turned off, a symlink could only lead swapoff to another area that is turned off too.
+	if s.path != "" && o.needsPaths(s.absent) {
+		o.refuse(req.Files.CheckFixed(s.path))
+	}
+
 	return o, active, nil
+}
+
+// areas returns the paths for swapon, or those of the active areas for swapoff.
+func (s swap) areas(active map[string]string) []string {
+	if s.absent {
+		return slices.Sorted(maps.Keys(active))
+	}
+
+	return []string{s.path}
 }
 
 // covers reports whether a path, or a tag such as UUID=…, names the declared area.
@@ -215,7 +230,7 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	}
 
 	c.Query = c.Run // without a cache
-	o, areas, err := s.observe(ctx, c.Request)
+	o, priorities, err := s.observe(ctx, c.Request)
 	if err != nil {
 		return false, err
 	}
@@ -231,13 +246,12 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		if !s.absent {
 			program = "swapon"
 			undo, redo = redo, undo
-			areas = map[string]string{s.path: ""}
 		}
 
-		for _, area := range slices.Sorted(maps.Keys(areas)) {
+		for _, area := range s.areas(priorities) {
 			c.ToRedo("sh", "-ec", redo, area, "-1")
 
-			if err := c.OnRollback(ctx, "sh", "-ec", undo, area, areas[area]); err != nil {
+			if err := c.WithPaths(area).OnRollback(ctx, "sh", "-ec", undo, area, priorities[area]); err != nil {
 				return changed, err
 			}
 			if err := change(ctx, c.Run, swapTimeout, program, "--", area); err != nil {

@@ -25,6 +25,7 @@ type observation struct {
 	newUID   int      // see uidForNewUser
 	keyOnly  bool     // a new user must have no password instead of a locked one
 	found    bool     // the declared home exists
+	exposed  bool     // another user could redirect the path of that home
 	joins    bool     // a group with the user's name already exists
 	member   []string // of these groups, sorted
 	locked   bool     // the password, if passwordLocked is declared
@@ -319,10 +320,24 @@ func (o *observation) paths(want desired, files *host.View) {
 		} else {
 			_, err := files.Lstat(want.home)
 			o.found = !host.IsMissing(err)
+			note = o.checkNewHome(files, want.home)
 		}
 
 		o.conflict("home", want.home, field(homeField), note)
 	}
+}
+
+// checkNewHome returns why useradd must not create a home, or "". useradd follows every symlink, and gives the new
+// user whatever has the home's name at that moment.
+func (o *observation) checkNewHome(files *host.View, home string) string {
+	err := files.CheckFixed(home)
+	o.exposed = err != nil
+
+	if !o.exposed || o.found {
+		return ""
+	}
+
+	return err.Error() + ", or create the home first, with a directory resource"
 }
 
 // authorizedKeys adds the fields for the SSH keys, and for whether sshd accepts the

@@ -407,6 +407,8 @@ func (d desired) useradd(is *observation) []string {
 		argv = []string{"useradd", "-M", "-c", unfinished}
 	case d.system && d.home == "" && d.keys == nil:
 		argv = []string{"useradd", "-M", "-c", unfinished}
+	case is.found && is.exposed: // with -m, useradd would create the home if a user removed it now
+		argv = []string{"useradd", "-M", "-c", unfinished}
 	case is.found:
 		argv = []string{"useradd", "-m", "-c", unfinished}
 	default:
