@@ -41,7 +41,7 @@ func domain() kind {
 	return k
 }
 
-// redactURL returns a value for an error, unless it may be a URL with a password.
+// redactURL returns s for use in an error message, or "…" if s may be a URL with a password.
 func redactURL(s string) string {
 	if strings.ContainsAny(s, "@") || strings.Contains(s, "//") {
 		return "…"
@@ -103,7 +103,7 @@ func address() kind {
 	}
 }
 
-// describeNonAddress names a value in the error for an invalid address.
+// describeNonAddress returns the words with which an error message refers to a value that is not an address.
 func describeNonAddress(v *document.Value) string {
 	switch {
 	case v.Kind == document.List:
@@ -133,8 +133,8 @@ func ParseAddress(s string) (netip.Addr, error) {
 	return a, nil
 }
 
-// literalAddress is like address, with a specific error for localhost: Debian resolves it
-// to only one address family.
+// literalAddress is like address, but gives a specific message for localhost. Debian resolves that name to only one
+// address family, so the user must write ::1, 127.0.0.1 or both.
 func literalAddress() kind {
 	k := address()
 	check := k.check
@@ -172,7 +172,8 @@ func familyOf(a netip.Addr) string {
 	return "IPv6"
 }
 
-// interfaceIn accepts an interface address in CIDR notation.
+// interfaceIn accepts an interface address of the given family, "IPv4" or "IPv6", in CIDR notation. An IPv6 address
+// must not be link-local, loopback, multicast or unspecified.
 func interfaceIn(family string) kind {
 	message := "must be an " + family + " address with a prefix length, which other hosts can reach"
 	k := text(prefixes(), message, func(s string) bool {
@@ -190,7 +191,7 @@ func interfaceIn(family string) kind {
 	return k
 }
 
-// prefix accepts a CIDR network without host bits.
+// prefix accepts a network in CIDR notation without host bits. It rejects the prefix length 0.
 func prefix() kind {
 	k := text(prefixes(), "must be a network such as fd00:1::/64, without host bits", func(s string) bool {
 		p, err := netip.ParsePrefix(s)
@@ -205,7 +206,8 @@ func prefixes() schema {
 	return schema{"type": "string", "pattern": "^[0-9A-Fa-f:.]+/[0-9]{1,3}$"}
 }
 
-// canonical normalizes addresses and prefixes.
+// canonical returns the canonical form of an address or prefix, such as fd00::1 for FD00:0::1. Any other text is
+// normalized as a name, with lower.
 func canonical(s string) string {
 	s = strings.TrimSpace(s)
 	if a, err := ParseAddress(s); err == nil {
@@ -249,14 +251,15 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	switch {
 	case strings.HasPrefix(s, "["):
 		return host, port, err == nil && a.Is6() && a.Zone() == ""
-	case strings.Trim(host, "0123456789.") == "": // an IPv4 address, or nothing
+	case strings.Trim(host, "0123456789.") == "": // only digits and dots, or empty: must be an IPv4 address
 		return host, port, err == nil
 	}
 
 	return host, port, err != nil && IsDomain(host)
 }
 
-// httpsURL accepts an https URL. Errors never quote it because it may be a credential.
+// httpsURL accepts an https URL that matches expression and has no user or password. Messages never quote the URL,
+// because the URL itself may be a credential.
 func httpsURL(expression, msg string) kind {
 	k := matching(expression, msg)
 	check := k.check

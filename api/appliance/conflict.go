@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// conflicts runs the cross-field validation. It skips values that are invalid on their
-// own.
+// conflicts checks the rules that involve several fields. The checks skip values that they cannot parse, because the
+// validation of the single fields reports those.
 func (c *validator) conflicts() {
 	c.interfaces()
 	c.wireguard()
@@ -19,8 +19,8 @@ func (c *validator) conflicts() {
 	c.cloud()
 }
 
-// conflict records a problem at path, using the nearest existing ancestor for the
-// position.
+// conflict records a problem at path. If the document has no value at path, the problem gets the position of the
+// nearest ancestor that exists.
 func (c *validator) conflict(path document.Path, format string, args ...any) {
 	at := c.spec.root
 	for _, name := range path {
@@ -63,7 +63,7 @@ func (c *validator) secrets() {
 	known := []string{"root_password", "db_password", "app_password"}
 	for _, name := range c.spec.Keys("secrets") {
 		at := document.Path{"secrets", name}
-		if !slices.Contains(known, name) && !c.has("appliance") { // a manifest may declare more
+		if !slices.Contains(known, name) && !c.has("appliance") { // its manifest may declare other secrets
 			c.conflict(at, "unknown secret; valid keys are %s", strings.Join(known, ", "))
 		}
 
@@ -148,7 +148,7 @@ func (c *validator) channels() {
 	}
 }
 
-// appliance validates the appliance sections as far as is possible without manifests.
+// appliance validates the sections overlays and firewall, as far as is possible without the appliance's manifests.
 func (c *validator) appliance() {
 	advanced := c.spec.Text("installation", "mode") == "cloud_advanced"
 

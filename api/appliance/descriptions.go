@@ -1,7 +1,7 @@
 package appliance
 
-// descriptions returns the documentation of each field and section, by its path in the table. It
-// appears in the JSON Schema, and so in editors and in keel explain.
+// descriptions returns the documentation of each field and section, keyed by its path in the field table. These texts
+// appear in the JSON Schema, and therefore in editors and in keel explain.
 func descriptions() map[string]string {
 	return map[string]string{
 		"version": "The version of the spec's format.",

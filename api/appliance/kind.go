@@ -13,11 +13,11 @@ import (
 
 // A kind defines how values of a field are validated and normalized.
 type kind struct {
-	// schema is the equivalent JSON Schema.
+	// schema is the JSON Schema that corresponds to check.
 	schema schema
 	// check returns a validation message for a non-null value, or "" if it is valid.
 	check func(v *document.Value) string
-	// normalize returns the value to compare. The default trims white space.
+	// normalize returns the form in which a value is compared. If normalize is nil, white space is trimmed.
 	normalize func(string) string
 	// display hides the secret parts of an item of a list.
 	display func(string) string
@@ -26,8 +26,8 @@ type kind struct {
 	item     *kind
 	nonEmpty bool
 	set      bool // ignore the order of items
-	// records marks a list of mappings, whose rows are under "*". Items are identified by
-	// key; without a key the list is compared as one value.
+	// records marks a list of mappings, whose fields have their rows under "*". key names the field that identifies an
+	// item, such as public_key. If key is empty, the whole list is compared as one value.
 	records bool
 	key     string
 
@@ -52,8 +52,7 @@ func normalizedBy(form func(string) string, k kind) kind {
 // zone normalizes a time zone, so that Etc/UTC equals UTC.
 func zone(s string) string { return strings.TrimPrefix(strings.TrimSpace(s), "Etc/") }
 
-// locale returns a locale with its character set as libc compares it: UTF-8 is
-// utf8.
+// locale normalizes a locale's character set as libc does, so that pt_PT.UTF-8 equals pt_PT.utf8.
 func locale(s string) string {
 	language, rest, _ := strings.Cut(strings.TrimSpace(s), ".")
 	set, modifier, _ := strings.Cut(rest, "@")
@@ -80,20 +79,20 @@ func named(name, k kind) kind {
 	return k
 }
 
-// listOf accepts an ordered list. Duplicates are ignored and an empty list equals no
-// value.
+// listOf accepts an ordered list. In a comparison, duplicates are ignored, and an empty list equals a missing value.
 func listOf(item kind) kind { return kind{item: &item} }
 
 // setOf accepts an unordered list.
 func setOf(item kind) kind { return kind{item: &item, set: true} }
 
-// nonEmpty requires at least one item.
+// nonEmpty makes the list kind k require at least one item.
 func nonEmpty(k kind) kind {
 	k.nonEmpty = true
 	return k
 }
 
-// records accepts a list of mappings identified by the given key.
+// records accepts a list of mappings. by names the field that identifies an item. If by is empty, the whole list is
+// compared as one value.
 func records(by string) kind { return kind{records: true, key: by} }
 
 // section accepts a mapping whose keys have their own rows.
@@ -179,7 +178,7 @@ func enum(words ...string) kind {
 	}
 }
 
-// matching accepts a string that matches the anchored regular expression.
+// matching accepts a string that matches the regular expression as a whole. msg is the message for any other value.
 func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
@@ -214,7 +213,7 @@ func skipOr(k kind, msg string) kind {
 	return k
 }
 
-// either accepts values of both kinds.
+// either accepts a value that k or other accepts. If both reject the value, the message is the one from k.
 func either(k, other kind) kind {
 	return kind{
 		secretRef: other.secretRef,
@@ -228,7 +227,7 @@ func either(k, other kind) kind {
 	}
 }
 
-// secret accepts {file: PATH} and, if generate is set, {generate: true}.
+// secret accepts a secret reference: {file: PATH} or, if generate is set, {generate: true}. file validates PATH.
 func secret(file kind, generate bool) kind {
 	path := maps.Clone(file.schema)
 	path["description"] = "The file that holds the secret. Only its owner may have access to it."
@@ -321,7 +320,7 @@ func yamlBoolHint(v *document.Value, format string) string {
 	return fmt.Sprintf(format, v.Text)
 }
 
-// scalar returns the value of a scalar, or nil for other nodes.
+// scalar returns the Go value of a YAML scalar, or nil if v is nil, a list or a mapping.
 func scalar(v *document.Value) any {
 	if v == nil || v.Kind != document.Scalar {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Marshal is the inverse of [Spec.Entries]. It writes sections in canonical order and
-// does not validate the result.
+// Marshal builds a YAML spec from entries in the form that [Spec.Entries] returns. It adds "version", writes the
+// sections in canonical order, and does not validate the result.
 func Marshal(entries []Entry) ([]byte, error) {
 	top := &yaml.Node{Kind: yaml.MappingNode}
 	fields := tree()
@@ -56,7 +56,8 @@ func escapeBreaks(n *yaml.Node) {
 	}
 }
 
-// put adds a value at a path below the mapping or the list of mappings at.
+// put stores value at a path below at, and creates the missing parents. at is a mapping or a list of mappings, and n is
+// the corresponding node of the schema tree.
 func put(at *yaml.Node, n *node, path []string, value any) error {
 	sub := child(at, n, path[0])
 	if len(path) == 1 {
@@ -74,14 +75,14 @@ func put(at *yaml.Node, n *node, path []string, value any) error {
 	return put(sub, next, path[1:], value)
 }
 
-// child returns the value of a key in a mapping, or the mapping with that name in a list.
-// It adds what is missing.
+// child returns the value of the key name in the mapping at. If at is a list of mappings, child returns the item whose
+// identifying key has the value name. A missing key or item is added.
 func child(at *yaml.Node, n *node, name string) *yaml.Node {
 	if at.Kind == yaml.SequenceNode {
 		i := slices.IndexFunc(at.Content, func(item *yaml.Node) bool { return item.Content[1].Value == name })
 		if i < 0 {
 			item := &yaml.Node{Kind: yaml.MappingNode}
-			_ = child(item, nil, n.kind.key).Encode(name) // a string can be encoded
+			_ = child(item, nil, n.kind.key).Encode(name) // encoding a string cannot fail
 			i = len(at.Content)
 			at.Content = append(at.Content, item)
 		}

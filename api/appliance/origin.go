@@ -9,8 +9,8 @@ import (
 
 const originCharacters = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz:._%-"
 
-// origin accepts a replication client: an address, a network, a MariaDB host pattern or a
-// name.
+// origin accepts a place from which database replicas may connect: an address, a network, a MariaDB host pattern such
+// as 192.0.2.%, or a domain name.
 func origin() kind {
 	const message = "must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost"
 
@@ -49,8 +49,8 @@ func normalizeOrigin(s string) string {
 	return p.Masked().String()
 }
 
-// patternPrefix returns the network of a pattern such as 2001:db8:0:5:% or 192.0.2.%, or
-// the zero value.
+// patternPrefix returns the network that a MariaDB host pattern describes, such as 192.0.2.0/24 for 192.0.2.%, or
+// 2001:db8:0:5::/64 for 2001:db8:0:5:%. It returns the zero value if s does not describe a network.
 func patternPrefix(s string) netip.Prefix {
 	s, ok := strings.CutSuffix(s, "%")
 	if !ok || strings.Contains(s, "::") {
@@ -78,9 +78,9 @@ func patternPrefix(s string) netip.Prefix {
 	return netip.PrefixFrom(a, 16*n)
 }
 
-// checkMariaDBOrigin returns a message if a MariaDB grant cannot express the origin.
-// MariaDB matches addresses as text, so a network must end on a group boundary and all
-// its addresses must share a textual prefix.
+// checkMariaDBOrigin returns a message if a MariaDB grant cannot express the origin, and "" otherwise. MariaDB matches
+// addresses as text. A prefix length must therefore be a multiple of 8 for IPv4 or of 16 for IPv6, and the text of all
+// addresses in the network must begin in the same way.
 func checkMariaDBOrigin(s string) string {
 	if isPattern(s) && strings.Contains(s, "::") {
 		return "MariaDB matches the text of an address: write all groups of the pattern, without ::"
@@ -109,8 +109,9 @@ func checkMariaDBOrigin(s string) string {
 	return checkCommonPrefix(p)
 }
 
-// checkCommonPrefix returns a message unless all addresses of an IPv6 network, which ends on a
-// group boundary, are written with the same beginning.
+// checkCommonPrefix returns a message unless the text of all addresses in an IPv6 network begins with the groups of the
+// prefix. The prefix length must be a multiple of 16. For example, 2001:db8:0:0::/64 fails, because its address
+// 2001:db8::1 does not begin with "2001:db8:0:0:".
 func checkCommonPrefix(p netip.Prefix) string {
 	begin := ""
 	bytes := p.Addr().As16()
@@ -119,7 +120,9 @@ func checkCommonPrefix(p netip.Prefix) string {
 		begin += strconv.FormatUint(group, 16) + ":"
 	}
 
-	for _, host := range []byte{0, 1} { // short and long addresses
+	// Try one address whose host part is nearly all zeros and one without zero groups, because "::" may replace
+	// different groups in each.
+	for _, host := range []byte{0, 1} {
 		example := bytes
 		for i := p.Bits()/8 + 1; i < 16; i += 2 {
 			example[i] = host

@@ -14,16 +14,16 @@ type row struct {
 	reasons []reason
 }
 
-// field returns a row. The path has dots between its keys.
+// field returns a row of the field table. The keys in path are separated by dots, as in users.*.shell.
 func field(path string, k kind, reasons ...reason) row {
 	return row{path: strings.Split(path, "."), kind: k, reasons: reasons}
 }
 
-// A reason explains why a field is not compared.
+// A reason explains why keel diff does not compare a field with the host.
 type reason struct {
-	// why returns the reason, or "" if the field is compared with this document.
+	// why returns the explanation, or "" if the reason does not apply to the given spec.
 	why func(*Spec) string
-	// withheld removes the values from all output.
+	// withheld removes the field's values from all output.
 	withheld bool
 	// collapsed shows everything below a mapping as one line.
 	collapsed bool
@@ -43,7 +43,7 @@ func (r reason) collapse() reason {
 	return r
 }
 
-// ifReference skips a field whose value is a secret reference.
+// ifReference returns a reason that applies if the value at path is a secret reference, such as {file: PATH}.
 func ifReference(path ...string) reason {
 	return reason{
 		collapsed: true,
@@ -56,7 +56,7 @@ func ifReference(path ...string) reason {
 	}
 }
 
-// whileOff skips the settings of a disabled feature.
+// whileOff returns a reason that applies unless the section at the path feature has "enabled: true".
 func whileOff(feature ...string) reason {
 	return reason{why: func(s *Spec) string {
 		enabled := s.Get(append(slices.Clip(feature), "enabled")...)
@@ -73,7 +73,7 @@ func whileOff(feature ...string) reason {
 	}}
 }
 
-// unlessRole skips a field unless the database server is declared with that role.
+// unlessRole returns a reason that applies unless database.server.role is the given role.
 func unlessRole(role string) reason {
 	return reason{why: func(s *Spec) string {
 		declared, _ := scalar(s.Get("database", "server", "role")).(string)
@@ -86,7 +86,8 @@ func unlessRole(role string) reason {
 	}}
 }
 
-// onPair skips fields that change when a pair of nodes fails over.
+// onPair returns a reason that applies if appliance.vip is set, which makes the appliance one of a pair of nodes. Use
+// it for fields whose values change when the pair fails over.
 func onPair() reason {
 	return reason{why: func(s *Spec) string {
 		if v := s.Get("appliance", "vip"); v == nil || v.IsNull() {
@@ -98,16 +99,17 @@ func onPair() reason {
 
 // A Field describes how keel diff compares and displays one field of an instance spec, such as instance.hostname.
 type Field struct {
-	// Path is the row's pattern, such as users.*.shell.
+	// Path is the pattern in the field table that matches the field, such as users.*.shell.
 	Path string
-	// Reason explains why they are not compared, or is empty.
+	// Reason explains why the field is not compared. It is empty if the field is compared.
 	Reason string
-	// Withhold removes the values from all output.
+	// Withhold is set if the field's values must not appear in any output.
 	Withhold bool
 	kind     kind
 }
 
-// Field returns the rules for comparing the field at a path. The reason may depend on the document.
+// Field returns the rules for comparing the field at a path. Field.Reason may depend on other values in the spec. For
+// example, tls.acme.domains is compared only if tls.acme.enabled is true.
 func (s *Spec) Field(path []string) Field {
 	r := s.fields.find(path)
 	f := Field{Path: r.path.String(), kind: r.kind}
@@ -122,7 +124,8 @@ func (s *Spec) Field(path []string) Field {
 	return f
 }
 
-// Display returns a value without the parts that may be secret.
+// Display returns a value without the parts that may be secret, such as the command option of an SSH key. It does not
+// apply Withhold, which the caller must check.
 func (f Field) Display(value any) any {
 	list, ok := value.([]string)
 	if !ok || f.kind.item == nil || f.kind.item.display == nil {
@@ -137,14 +140,14 @@ func (f Field) Display(value any) any {
 	return shown
 }
 
-// Comparable normalizes a value for comparison: names in lower case, canonical addresses,
-// sorted sets, and nil for an empty list.
+// Comparable normalizes a value, so that equivalent values compare as equal. Depending on the field, it converts names
+// to lower case, writes addresses in canonical form, and sorts sets. An empty list becomes nil.
 func (f Field) Comparable(value any) any { return f.kind.comparable(value) }
 
-// A node is a key in the schema tree.
+// A node is one key in the schema tree, which is the field table arranged by path.
 type node struct {
 	row
-	names    []string // in canonical order
+	names    []string // the keys of children, in canonical order
 	children map[string]*node
 }
 
@@ -175,7 +178,7 @@ func tree() *node {
 	return top
 }
 
-// get returns the node for a key, or nil, also if n is nil.
+// get returns the child for a key, or else the child "*". It returns nil if neither exists, or if n is nil.
 func (n *node) get(name string) *node {
 	if n == nil {
 		return nil
@@ -188,8 +191,8 @@ func (n *node) get(name string) *node {
 	return n.children["*"]
 }
 
-// find returns the longest row for a path, or the first that shows everything below it as
-// one line.
+// find returns the row that matches the longest prefix of path. It stops early at a collapsed row, because such a row
+// stands for everything below it. For example, secrets.db_password yields the row of secrets.
 func (n *node) find(path []string) row {
 	for _, name := range path {
 		next := n.get(name)

@@ -10,8 +10,8 @@ import (
 // schema is a JSON Schema.
 type schema = map[string]any
 
-// Schema returns the JSON Schema of instance documents. It has every field with its description,
-// and most rules; Validate also checks rules between fields.
+// Schema returns the JSON Schema of instance specs. The schema describes every field and expresses most rules. Rules
+// that involve several fields are checked only by [Spec.Validate].
 func Schema() map[string]any {
 	s := tree().schema(descriptions())
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
@@ -42,7 +42,7 @@ func (n *node) schema(descriptions map[string]string) schema {
 	}
 }
 
-// objectSchema describes a mapping. A child named "*" stands for any key.
+// objectSchema returns the JSON Schema of a mapping. A child named "*" stands for any key.
 func (n *node) objectSchema(descriptions map[string]string) schema {
 	object := schema{"type": "object", "additionalProperties": false}
 	properties := schema{}
@@ -91,7 +91,7 @@ func (n *node) objectSchema(descriptions map[string]string) schema {
 	return object
 }
 
-// orNull returns a schema that also accepts null, which declares nothing.
+// orNull changes s to accept null as well, and returns s. In a spec, null is the same as omitting the field.
 func orNull(s schema) schema {
 	switch {
 	case s["enum"] != nil:
@@ -103,7 +103,7 @@ func orNull(s schema) schema {
 		s["enum"] = words
 	case s["anyOf"] != nil:
 		s["anyOf"] = append(slices.Clone(s["anyOf"].([]schema)), schema{"type": "null"})
-	case s["required"] != nil: // an empty mapping declares nothing either
+	case s["required"] != nil: // an empty mapping is also the same as omitting it, so it needs no keys
 		s["then"] = schema{"required": s["required"]}
 		s["if"] = schema{"minProperties": 1, "type": "object"}
 		delete(s, "required")

@@ -1,17 +1,20 @@
-// Package appliance parses and validates instance specs: YAML documents with a top-level
-// "version: 1" that describe one appliance.
+// Package appliance parses and validates instance specs: YAML documents with a top-level "version: 1" that describe one
+// appliance.
+//
+// [Read] parses a document into a [Spec], and [Spec.Validate] reports all errors in the spec. [Spec.Entries] lists the
+// declared values, each as an [Entry], and a [Field] says how to compare one of them with a host. The main callers are
+// the packages in backends/appliance.
 //
 // To add a field:
 //
-//  1. Add a row to the table in table.go: its path, its kind of value, and reasons if it
-//     is not always compared. Validation, comparison and the JSON Schema follow from it.
-//  2. Add a document with it to testdata/rules.txt, and run "go test
-//     ./backends/appliance -update" for the JSON Schema.
-//  3. Add a line to readers in backends/appliance, unless a reader covers the path.
-//     Until then keel diff lists the field as not compared.
-//  4. Add a host with it to test/fixtures/diff.
-//
-// [Read] parses a spec and [Spec.Validate] reports all its errors.
+//  1. Add a row to the table in table.go, with the field's path, its kind of value and, if the field is not always
+//     compared, the reasons. Validation, comparison and the JSON Schema are derived from the row.
+//  2. Describe the field in descriptions.go.
+//  3. Add a document that uses the field to testdata/rules.txt, and run "go test ./backends/appliance -update" to
+//     regenerate the JSON Schema.
+//  4. Add a reader to the function readers in backends/appliance, unless an existing reader covers the path.
+//     Until then, keel diff lists the field as not compared.
+//  5. Add a host that has the setting to test/fixtures/diff.
 package appliance
 
 import (
@@ -27,12 +30,13 @@ import (
 // Version is the only valid value of "version".
 const Version = 1
 
-// DefaultPath is where an appliance keeps its spec.
+// DefaultPath is the path of the spec on an appliance.
 const DefaultPath = "/etc/keel/instance.yaml"
 
-// A Spec is a parsed instance spec: the YAML document that describes one appliance. It does not change after reading.
+// A Spec is a parsed instance spec: the YAML document that describes one appliance. A Spec does not change after Read
+// has returned it.
 type Spec struct {
-	// Warnings lists the deprecated keys in use.
+	// Warnings has one message for each deprecated key that the document uses.
 	Warnings []string
 
 	root   *document.Value
@@ -48,19 +52,20 @@ type Entry struct {
 	Value any
 }
 
-// Sections returns the names of the top-level sections in canonical order, as in a
-// report. "version" is not a section.
+// Sections returns the names of the top-level sections in canonical order, which is the order of the field table and of
+// reports. "version" is not a section.
 func Sections() []string { return tree().names[1:] }
 
-// Read parses a spec. It fails on an empty document, a duplicate key, an unknown tag or a
-// top level that is not a mapping. Validate reports all other errors.
+// Read parses a spec, and replaces deprecated keys with their current names. It fails on an empty document, a duplicate
+// key, an unknown tag or a top level that is not a mapping. Call Validate to find all other errors.
 func Read(v *document.Value) (*Spec, error) {
 	if v == nil {
 		return nil, errors.New("file is empty")
 	}
 
 	root, problems := v.Merged()
-	switch { // errors contain no values, which may be secrets
+	// These errors must not quote any values, which may be secrets.
+	switch {
 	case root.Kind != document.Mapping:
 		return nil, errors.New("top level must be a mapping")
 	case len(problems) > 0:
@@ -103,7 +108,7 @@ func (s *Spec) renameKey(v *document.Value, path document.Path, old, name string
 	s.Warnings = append(s.Warnings, warning)
 }
 
-// Get returns the value at a path, or nil. A nil Spec declares nothing.
+// Get returns the value at a path, or nil if the path does not exist. On a nil Spec, Get returns nil.
 func (s *Spec) Get(path ...string) *document.Value {
 	if s == nil {
 		return nil
@@ -123,7 +128,7 @@ func (s *Spec) Has(path ...string) bool {
 	return !null(v) && (v.Kind != document.Mapping || len(v.Entries) > 0)
 }
 
-// Text returns the scalar at a path as written, or "".
+// Text returns the scalar at a path as it was written, or "" if the value is missing, null or not a scalar.
 func (s *Spec) Text(path ...string) string {
 	if !s.Has(path...) {
 		return ""
@@ -134,7 +139,7 @@ func (s *Spec) Text(path ...string) string {
 // Bool reports whether the value at a path is true.
 func (s *Spec) Bool(path ...string) bool { return scalar(s.Get(path...)) == true }
 
-// Number returns the number at a path, or fallback.
+// Number returns the number at a path, or fallback if the value is missing or not a number.
 func (s *Spec) Number(fallback float64, path ...string) float64 {
 	if n, ok := number(s.Get(path...)); ok {
 		return n
@@ -164,8 +169,10 @@ func (s *Spec) Strings(path ...string) (items []string) {
 	return items
 }
 
-// Entries returns the declared values of a valid document in its order, without "version".
-// Where a value is missing that has a default on a host, the default is declared.
+// Entries returns the declared values in document order, without "version". The spec must be valid.
+//
+// If a declared mapping omits a field that has a default, the default is included. For example, a WireGuard section
+// without listen_port yields an Entry with the value 51820.
 func (s *Spec) Entries() []Entry {
 	var list []Entry
 	for _, e := range s.root.Entries {
@@ -177,7 +184,8 @@ func (s *Spec) Entries() []Entry {
 	return list
 }
 
-// entries appends the fields of v, which is at path. n is nil below the last row.
+// entries appends an Entry for each value in v, which is at path. n is nil if the field table has no row for path, as
+// inside a value of preseed.
 func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
 	case v.IsNull() || (v.Kind == document.Mapping && len(v.Entries) == 0):
@@ -199,8 +207,9 @@ func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entr
 	return append(to, last...)
 }
 
-// defaults returns the defaults of a mapping that does not declare them. Those at the
-// beginning of its rows come before what it declares.
+// defaults returns an Entry for each field that has a default and that the mapping v omits. The caller puts first
+// before the declared values and last after them. A default belongs to first if all earlier fields of the mapping in
+// the field table have defaults too.
 func (n *node) defaults(path document.Path, v *document.Value) (first, last []Entry) {
 	if n == nil {
 		return nil, nil
@@ -220,7 +229,9 @@ func (n *node) defaults(path document.Path, v *document.Value) (first, last []En
 	return first, last
 }
 
-// records appends the fields of a list of mappings: those of each mapping, or one.
+// records appends the entries for a list of mappings. If the items are identified by a key, each other field of an item
+// becomes an Entry whose path contains the key's value, as in peers.PUBLIC_KEY.endpoint. Otherwise the whole list
+// becomes one Entry, with a string such as "host ::1 port 3306" for each item.
 func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entry {
 	var items []any
 	for _, item := range v.Items {
@@ -260,7 +271,7 @@ func (s *Spec) StaticAddress(family string) string {
 	return ""
 }
 
-// Digest returns a SHA-256 of what the spec declares, in hexadecimal. Comments and layout do not count.
+// Digest returns a SHA-256 of what the spec declares, in hexadecimal. Comments and layout do not affect the digest.
 func (s *Spec) Digest() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%#v", s.root.Plain())))
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// The syntax of a line of authorized_keys. As for sshd, only \" is special in quotes.
+// Regular expressions for a line of authorized_keys. As in sshd, the only escape sequence inside quotes is \".
 const (
 	quotedValue = `"(?:[^"\\\r\n]|\\+[^\\\r\n])*"`
 	keyOption   = `[A-Za-z0-9-]+(?:=` + quotedValue + `)?`
@@ -20,13 +20,17 @@ var (
 	keyOptions     = regexp.MustCompile(`^(?:` + keyOption + `,?)*`)
 	singleOption   = regexp.MustCompile(keyOption)
 	withheldOption = regexp.MustCompile(`="\(withheld [0-9a-f]{12}\)"`)
-	// publicCommand matches a program without arguments, and the message that cloud-init gives to root.
+	// publicCommand matches the commands that are safe to show: a program without arguments, and the command with which
+	// cloud-init tells root to log in as another user.
 	publicCommand = regexp.MustCompile(
 		`^"(?:/[\w./-]+|echo 'Please login as the user \\"[\w.-]+\\" rather than the user \\"[\w.-]+\\"\.';echo;sleep 10(?:;exit 142)?)"$`)
 )
 
-// WithholdKey replaces the command and the variables in a line of authorized_keys, which may hold
-// passwords, with a digest: command="(withheld 0123456789ab)". Both forms compare as equal.
+// WithholdKey replaces the values of the options command and environment in a line of authorized_keys with a digest,
+// because they may contain passwords. The result looks like command="(withheld 0123456789ab)". A program without
+// arguments and cloud-init's login message are left as they are.
+//
+// [Field.Comparable] treats the original line and the withheld line as equal.
 func WithholdKey(line string) string {
 	options := keyOptions.FindString(line)
 
@@ -43,12 +47,13 @@ func WithholdKey(line string) string {
 	return withheld + line[len(options):]
 }
 
-// KeyIsWithheld reports whether a line of authorized_keys has a digest from WithholdKey.
+// KeyIsWithheld reports whether a line of authorized_keys contains a digest from WithholdKey in place of an option's
+// value.
 func KeyIsWithheld(line string) bool {
 	return withheldOption.MatchString(keyOptions.FindString(line))
 }
 
-// sshKey accepts an authorized_keys line. Options are compared, the comment is not.
+// sshKey accepts a line of authorized_keys. Comparisons include the key and its options, but ignore the comment.
 func sshKey() kind {
 	k := matching(keyLine,
 		`must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…"`)

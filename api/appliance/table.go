@@ -2,9 +2,9 @@ package appliance
 
 import "math"
 
-// table returns a row for each field of a document, in canonical order: its path, the
-// kind of its value, and the reasons why it is not compared. A "*" in a path stands for
-// any name, such as that of a user. The last reason that applies is shown.
+// table returns the field table, which has a row for each field of a spec, in canonical order. A row gives the field's
+// path, the kind of its value, and any reasons not to compare the field with the host. If several reasons apply, the
+// last one is shown. A "*" in a path stands for any name, such as the name of a user.
 func table() []row {
 	var (
 		variable = matching("[A-Za-z_][A-Za-z0-9_]*", "is not a valid variable name: use letters, digits and _")

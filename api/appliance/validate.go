@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Validate returns all problems of the document, each with its position. It does not
-// access a host or the secret files. No problem contains a URL or a secret.
+// Validate returns all problems of the spec, each with its position in the document. It accesses neither a host nor the
+// secret files. The messages never contain a URL or a secret.
 func (s *Spec) Validate() document.Problems {
 	c := &validator{spec: s}
 	c.mapping(s.fields, nil, s.root)
@@ -17,7 +17,8 @@ func (s *Spec) Validate() document.Problems {
 	return c.problems
 }
 
-// ValidateFiles calls check for each secret file that a valid spec references.
+// ValidateFiles calls check for each secret file that the spec references, and returns the errors as problems. The spec
+// must be valid. If WireGuard is declared without private_key, the default key file in /etc/wireguard is checked too.
 func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) document.Problems {
 	c := &validator{spec: s, file: check}
 	c.mapping(s.fields, nil, s.root)
@@ -35,7 +36,7 @@ func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) 
 
 type validator struct {
 	spec     *Spec
-	file     func(path document.Path, file string) error // nil: files are not checked
+	file     func(path document.Path, file string) error // checks a secret file; nil except in ValidateFiles
 	problems document.Problems
 }
 
@@ -49,7 +50,7 @@ func (c *validator) fail(path document.Path, v *document.Value, format string, a
 	})
 }
 
-// value checks v, which is at path and not null.
+// value validates v, the value at path, against the schema node n. v must not be null.
 func (c *validator) value(n *node, path document.Path, v *document.Value) {
 	k := n.kind
 	isEmptyMapping := v.Kind == document.Mapping && len(v.Entries) == 0
@@ -58,7 +59,7 @@ func (c *validator) value(n *node, path document.Path, v *document.Value) {
 	case k.item != nil || k.records:
 		c.list(n, path, v)
 	case k.check == nil && isEmptyMapping && k.required == "":
-		return // it declares nothing
+		return // an empty optional section is the same as an omitted one
 	case k.check == nil:
 		c.mapping(n, path, v)
 	case c.file != nil:

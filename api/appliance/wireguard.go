@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// privateRanges returns the address ranges that an overlay may use.
+// privateRanges returns the address ranges that the WireGuard overlay network may use.
 func privateRanges() []netip.Prefix {
 	return []netip.Prefix{
 		netip.MustParsePrefix("fc00::/7"),
@@ -27,8 +27,8 @@ type declaredNetwork struct {
 
 type networks []declaredNetwork
 
-// add adds the network of an address, with or without a prefix length. It ignores other
-// texts, such as names.
+// add appends the network that s describes. An address without a prefix length becomes a network of that one address.
+// Any other text, such as a host name, is ignored.
 func (all *networks) add(s string, path document.Path) {
 	address, err := netip.ParseAddr(s)
 	if err == nil {
@@ -39,7 +39,8 @@ func (all *networks) add(s string, path document.Path) {
 	}
 }
 
-// wireguard validates the overlay network. Its routes must not capture underlay traffic.
+// wireguard validates the WireGuard overlay network. The overlay's routes must not cover the networks and gateways of
+// the interfaces, or the endpoints of the peers, because traffic to those would then be sent into the tunnel.
 func (c *validator) wireguard() {
 	at := document.Path{"network", "overlay", "wireguard"}
 	if !c.has(at...) {
@@ -78,7 +79,7 @@ func (c *validator) wireguard() {
 	c.checkPeers(at.Key("peers"), peers, outside)
 }
 
-// checkPeers validates the routes of the peers, and that no two share a key or a route.
+// checkPeers validates the allowed_ips of each peer, and checks that no two peers share a public key or a route.
 func (c *validator) checkPeers(at document.Path, peers []*document.Value, outside networks) {
 	peerOfKey := map[string]int{}
 	peerOfRoute := map[string]int{}
@@ -120,7 +121,8 @@ func (c *validator) device() string {
 	return cmp.Or(c.spec.Text("network", "overlay", "wireguard", "interface"), "wg0")
 }
 
-// checkOverlayPrefix checks that a network of the overlay is private, and apart from other networks.
+// checkOverlayPrefix checks that a network of the overlay is in a private range, and overlaps none of the networks in
+// outside.
 func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, outside networks) {
 	p, err := netip.ParsePrefix(textOf(v))
 	if err != nil {
@@ -158,7 +160,9 @@ func (c *validator) uplinks() (all networks) {
 	return all
 }
 
-// vip checks the address that the two nodes of a pair share.
+// vip validates appliance.vip, the address that the two nodes of a pair share. The address must consist of the first 96
+// bits of the node's overlay network, followed by ffff and any last group: in fd00:1::/64, fd00:1::ffff:1 is valid. It
+// must not be the node's own address, or lie in the allowed_ips of a peer.
 func (c *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
 	vip, err := netip.ParseAddr(c.spec.Text(path...))

@@ -27,7 +27,7 @@ import (
 
 const defaultLockTimeout = 5 * time.Minute
 
-// convergeSettings holds the flags of the system phase.
+// convergeSettings holds the flags of the system phase, which is the part of keel spec apply that corrects the host.
 type convergeSettings struct {
 	StabilityWindow  time.Duration `flag:"stability-window" for:"apply|spec-apply" usage:"how long a started service must stay active"`
 	SkipNetwork      bool          `flag:"skip-network" for:"spec-apply" usage:"do not report drift in the network section"`
@@ -36,11 +36,12 @@ type convergeSettings struct {
 	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running the programs of that tree as root; for an appliance, these are useradd, usermod and systemctl"`
 }
 
-// targets returns the targets of the system phase.
+// targets returns the targets of the system phase, in the order in which they must run. source is the name under which
+// the history records the spec.
 func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec, source string) ([]drift.Planner, error) {
 	h := observe.NewInspector(env)
 	h.Spec = spec
-	h.Run = command.NewReadOnly(env.Run) // uncached, to see the effect of each change
+	h.Run = command.NewReadOnly(env.Run) // without a cache, so that queries see the effect of each change
 	h.Staged = map[string]string{}
 
 	only, err := converge.Select(spec, s.Only)
@@ -160,7 +161,7 @@ func (s *applySettings) apply(ctx context.Context, env plugin.Env) error {
 	return err
 }
 
-// applyReport is the output of spec apply -o json.
+// applyReport is the output of keel spec apply -o json.
 type applyReport struct {
 	Spec        string          `json:"spec"`
 	Root        string          `json:"root"`
@@ -178,7 +179,7 @@ type applyReport struct {
 	ExitCode int      `json:"exit_code"`
 }
 
-// applyRun holds the state of one spec apply.
+// applyRun holds the state of one run of keel spec apply.
 type applyRun struct {
 	*applySettings
 	env    plugin.Env
@@ -269,7 +270,8 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	return &report.ExitError{Code: a.report.ExitCode}
 }
 
-// begin prepares the transaction of the system phase.
+// begin creates the transaction that guards and records the changes of the system phase, and makes a.env use it. The
+// caller must call release after the transaction has finished.
 func (a *applyRun) begin(files *host.View) (release func(), err error) {
 	settings := transaction.Settings{AllowLockout: a.AllowLockout, ConfirmWithin: a.ConfirmWithin}
 
@@ -288,7 +290,8 @@ func (a *applyRun) begin(files *host.View) (release func(), err error) {
 	return release, nil
 }
 
-// finish ends the transaction, and names the next step. It does not wait for a confirmation.
+// finish ends the transaction and prints what the user can do next, such as how to undo a failed apply. If the changes
+// need keel confirm, finish returns without waiting for that confirmation.
 func (a *applyRun) finish(ctx context.Context) (err error) {
 	undo := a.change.UndoHint()
 
@@ -317,7 +320,8 @@ func (a *applyRun) checkChannels(files *host.View) {
 	}
 }
 
-// writeConf is the conf phase. It never replaces content, which would regenerate secrets.
+// writeConf runs the conf phase, which writes the first-boot variables to the file named by --conf. A file that already
+// has content is kept, because rendering it again would replace the generated secrets with new ones.
 func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 	switch {
 	case a.SystemOnly:
@@ -359,7 +363,8 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 	return nil
 }
 
-// converge is the system phase. A failed target does not stop the others.
+// converge runs the system phase: it applies each target in order, prints the results and sets the exit code in
+// a.report. A failed target does not stop the others, and converge returns an error only if ctx is done.
 func (a *applyRun) converge(ctx context.Context, planners []drift.Planner) error {
 	results := report.Results{DryRun: a.DryRun, List: a.report.Results}
 	counts := &a.report.Counts

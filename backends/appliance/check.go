@@ -22,10 +22,11 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// reportedFile holds a reportedRecord.
+// reportedFile is where keel spec check stores its reportedRecord between runs.
 const reportedFile = "/var/lib/keel/spec/reported.json"
 
-// A reportedRecord lists the findings that a notification has told about, such as "locale.lang (drift)".
+// A reportedRecord lists the findings that keel spec check has already sent a notification about, such as "locale.lang
+// (drift)".
 type reportedRecord struct {
 	Findings []string `json:"findings"`
 }
@@ -96,7 +97,8 @@ func (s *checkSettings) run(ctx context.Context, env plugin.Env) error {
 	return errors.Join(compareErr, metricsErr, reportOnce(ctx, env, files, names))
 }
 
-// compare returns the findings of keel diff. It waits for an apply, whose steps are not drift.
+// compare returns the same findings as keel diff. It takes the host lock first, so that the half-finished changes of a
+// running apply are not reported as drift.
 func (s *checkSettings) compare(ctx context.Context, env plugin.Env) (findings drift.Report, err error) {
 	unlock, err := converge.Lock(ctx, env)
 	if err != nil {
@@ -165,7 +167,9 @@ func (s *checkSettings) writeMetrics(ctx context.Context, env plugin.Env, files 
 	return nil
 }
 
-// reportOnce notifies about the findings that are new, or that none is left. It sends no values.
+// reportOnce sends a warning that lists the findings not reported before, or a recovery message once all findings are
+// resolved. Messages name the fields, but never contain their values. The findings are recorded as reported only if
+// sending did not fail, so the next run retries a failed notification.
 func reportOnce(ctx context.Context, env plugin.Env, files *host.View, findings []string) error {
 	var reported reportedRecord
 

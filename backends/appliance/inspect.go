@@ -35,7 +35,7 @@ type inspectSettings struct {
 // Host implements plugin.HostSettings.
 func (s *inspectSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// inspectCommand returns the subcommand inspect.
+// inspectCommand returns the keel inspect command.
 func inspectCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "inspect",
@@ -89,15 +89,16 @@ func (s *inspectSettings) run(ctx context.Context, env plugin.Env) error {
 	return nil
 }
 
-// destination returns the format of the spec, and its file or "" for standard output.
+// destination returns the format of the generated spec and the file to write it to. file is "" for standard output.
 //
-// --output is the format, as in every command. Scripts for appliances also pass a file to it, so a
-// value that can only be a path keeps working.
+// --output selects the format, as in every command. Existing appliance scripts pass a file name to --output instead, so
+// a value with a dot or a slash, such as instance.yaml, is treated as --output-file.
 func (s *inspectSettings) destination() (format, file string, err error) {
 	format = cmp.Or(s.Output, "yaml")
 	file = s.OutputFile
 
-	isPath := strings.ContainsAny(format, "./") && !strings.Contains(format, "=") // not jsonpath={.name}
+	// A value with "=", such as jsonpath={.name}, is an unsupported format and not a path.
+	isPath := strings.ContainsAny(format, "./") && !strings.Contains(format, "=")
 	if isPath && file == "" {
 		file = format
 		format = "yaml"
@@ -134,7 +135,7 @@ func (i inspection) encode(format string) ([]byte, error) {
 	return text.Bytes(), nil
 }
 
-// writeOutput writes text to a file, or to w if there is none.
+// writeOutput writes text to the named file, or to w if file is "".
 func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) error {
 	if file == "" {
 		_, err := w.Write(text)
@@ -158,7 +159,7 @@ type inspection struct {
 	readings []observe.Reading
 	secrets  string // directory for references to secrets
 
-	omittedKeys []string // lists of keys that no spec can hold
+	omittedKeys []string // paths of the authorized_keys lists that were dropped as invalid
 }
 
 // inspect runs all readers and builds a valid spec from their readings.
@@ -182,7 +183,7 @@ func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspec
 		return r.Unlisted || r.Status
 	})
 
-	// Each round drops readings, until the rest make a valid spec.
+	// Each iteration removes the readings that caused a problem, until the remaining readings form a valid spec.
 	for {
 		text, err := i.generate()
 		if err != nil {
@@ -197,7 +198,7 @@ func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspec
 			continue
 		}
 
-		// Without the switch, a monitor section would declare that monitoring is off.
+		// A monitor section without monitor.enabled would declare that monitoring is off, so drop the section.
 		lacksSwitch := i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled")
 		problem := document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}
 		if lacksSwitch && i.drop(problem) {
@@ -215,7 +216,8 @@ func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspec
 	}
 }
 
-// generate sets the spec that the readings make, which may be invalid, and returns its text.
+// generate builds a spec from the current readings, stores it in i.spec and returns it as YAML. The spec is not
+// validated.
 func (i *inspection) generate() ([]byte, error) {
 	var fields []apispec.Entry
 	for _, r := range i.readings {
@@ -245,7 +247,8 @@ func (i *inspection) generate() ([]byte, error) {
 	return text, err
 }
 
-// checkDerived returns an error unless the host matches what follows from a generated spec.
+// checkDerived returns an error unless the host's overlays, Monit checks and firewall match what Keel derives from
+// h.Spec and the manifests. This keeps inspect from generating a spec that would drift immediately.
 func checkDerived(ctx context.Context, h observe.Inspector) error {
 	selection, err := selectOverlays(h)
 	if err != nil {
@@ -268,7 +271,7 @@ func checkDerived(ctx context.Context, h observe.Inspector) error {
 	return nil
 }
 
-// omit removes whole sections and reports the first one as not inferred.
+// omit removes all readings of the given sections, and reports the first section as not inferred because of cause.
 func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool {
 		return slices.Contains(sections, r.Path[0])
@@ -278,8 +281,9 @@ func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = append(i.readings, observe.Unreadable(problem, sections[0]))
 }
 
-// drop marks the readings behind a validation problem as not inferred, for example a host
-// name that the kernel accepts but the schema does not. It reports whether it found any.
+// drop replaces the readings that caused a validation problem with one that says "not inferred". An example is a host
+// name that the kernel accepts but the schema does not. If a list item is invalid, the whole list is dropped. If the
+// problem's path has no readings, those of its nearest parent are dropped. drop reports whether it removed any reading.
 func (i *inspection) drop(p document.Problem) bool {
 	at := drift.Path(p.Path)
 	item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") })
@@ -298,7 +302,8 @@ func (i *inspection) drop(p document.Problem) bool {
 			problem := observe.Unknownf(drift.Unsupported, "not valid in a spec: %s", p.Reason)
 			i.readings = append(kept, observe.Unreadable(problem, at...))
 
-			if at[len(at)-1] == "authorized_keys" { // without them, diff would accept any key
+			// With a spec that lacks the list, keel diff would accept any key, so report the list as missing.
+			if at[len(at)-1] == "authorized_keys" {
 				i.omittedKeys = append(i.omittedKeys, at.String())
 			}
 
@@ -309,7 +314,8 @@ func (i *inspection) drop(p document.Problem) bool {
 	return false
 }
 
-// missing returns the required fields that could not be read, or of which nothing is known.
+// missing returns the paths that make the generated spec incomplete: the required fields that are unreadable or absent,
+// and the authorized_keys lists that were dropped.
 func (i inspection) missing() (names []string) {
 	for _, r := range readers() {
 		known := func(found observe.Reading) bool {

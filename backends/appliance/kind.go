@@ -1,8 +1,10 @@
-// Package appliance provides the commands and targets for instance specs.
+// Package appliance is the backend for appliances: Debian systems that run a single application and are described by an
+// instance spec. Kind lets keel validate, keel diff and keel apply accept such specs, Commands adds commands such as
+// keel inspect and keel spec apply, and Schemas describes the documents. Package plugins/all registers all three.
 //
-// The field table in api/appliance defines which fields exist and how they are compared.
-// Package observe reads them from a host, package derived compares what follows from the
-// manifests, and package converge corrects drift.
+// The field table in api/appliance defines which fields exist and how they are compared. Package observe reads the
+// fields from a host, package derived compares the settings that Keel derives from the appliance's manifests, and
+// package converge corrects drift.
 package appliance
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Kind returns the kind for instance specs. keel apply runs only the system phase.
+// Kind returns the document kind for instance specs. For this kind, keel apply runs only the system phase of keel spec
+// apply: it corrects the host, but does not write the first-boot variables.
 func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name:     "Instance",
@@ -76,8 +79,8 @@ func Commands() []plugin.Command {
 	return append(commands, manifestCommands()...)
 }
 
-// validate checks each document without access to a host or to the secret files.
-// The exit code is 2 for an unreadable document and 3 for an invalid one.
+// validate checks each document without accessing a host or the secret files, and returns one error, or nil, per
+// document. The error carries exit code 2 for an unreadable document and 3 for an invalid one.
 func validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	errs := make([]error, len(docs))
 	for i, doc := range docs {
@@ -102,7 +105,8 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
-// instanceTargets builds the targets of the first valid spec. Other documents become errors.
+// instanceTargets calls build for the first usable spec in docs, and returns its targets. A host has only one instance
+// spec, so every other document becomes a target that fails and says why.
 func instanceTargets(env plugin.Env, docs []plugin.Doc, build func(*apispec.Spec) ([]drift.Target, error)) []drift.Target {
 	var all []drift.Target
 	first := ""

@@ -32,7 +32,7 @@ type manifestSettings struct {
 // Host implements plugin.HostSettings.
 func (s *manifestSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// A manifestAction is the work of a manifest subcommand.
+// A manifestAction implements a subcommand of keel manifest.
 type manifestAction func(*manifestSettings, context.Context, plugin.Env, manifest.Catalog) error
 
 // withCatalog returns the Run function of a command that calls action with the host's manifests.
@@ -77,8 +77,9 @@ Without an argument, the installed appliance is shown.`,
 	}}
 }
 
-// load returns the manifests that match a name or file, or all for an empty argument. It
-// returns the valid ones along with the errors of the others.
+// load returns the manifests that arg selects. arg is a file if it contains a slash or ends in .yaml, and otherwise the
+// name of an installed manifest. An empty arg selects all installed manifests. Valid manifests are returned in found,
+// and the error of each invalid one in errs.
 func (s *manifestSettings) load(
 	ctx context.Context,
 	c manifest.Catalog,
@@ -147,7 +148,7 @@ func (s *manifestSettings) validate(ctx context.Context, env plugin.Env, c manif
 		}
 	}
 
-	// The first error determines the exit code, and 2 takes precedence over 3.
+	// The first error determines the exit code. Sort so that 2 (unreadable) takes precedence over 3 (invalid).
 	slices.SortStableFunc(errs, func(a, b error) int { return exitCode(a) - exitCode(b) })
 	return errors.Join(errs...)
 }
@@ -226,7 +227,8 @@ func (s *manifestSettings) printDerived(
 	return err
 }
 
-// printChain lists everything in a chain with the manifest it comes from.
+// printChain prints a table of the overlays, processes, ports, checks, secrets, options and first-boot hooks of an
+// appliance and its bases. Each row names the manifest that declares the item.
 func printChain(w io.Writer, chain *manifest.Chain) error {
 	rows := [][]string{{"TYPE", "NAME", "FROM", "DETAILS"}}
 	appliance := ""

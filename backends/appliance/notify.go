@@ -36,7 +36,7 @@ type notifySettings struct {
 // Host implements plugin.HostSettings.
 func (*notifySettings) Host() (root, execMode string) { return "/", "" }
 
-// notifyCommand returns the notify command.
+// notifyCommand returns the keel notify command.
 func notifyCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "notify",
@@ -87,7 +87,8 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 		return err != nil
 	}
 
-	// If that fails, the other channels may still work from here.
+	// Monit's sandbox may hide a secret file, so send from outside the sandbox. If that fails, continue here, because
+	// the channels that do not need the hidden file may still work.
 	if os.Getenv("MONIT_SERVICE") != "" && slices.ContainsFunc(to.SecretFiles(), isHidden) && repeatOutsideSandbox(ctx, env) == nil {
 		return nil
 	}
@@ -112,8 +113,9 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	return nil
 }
 
-// repeatOutsideSandbox runs this command again as a unit of its own, because Monit's unit hides /root and /home on
-// Debian 13. That process does not get MONIT_SERVICE, so it does not repeat itself.
+// repeatOutsideSandbox runs this command again in a transient systemd unit. On Debian 13, Monit's unit hides /root and
+// /home, so a process that Monit starts cannot read secret files there. The new process does not inherit MONIT_SERVICE,
+// which prevents it from repeating itself again.
 func repeatOutsideSandbox(ctx context.Context, env plugin.Env) error {
 	c := command.Cmd{Argv: []string{
 		"systemd-run", "--quiet", "--pipe", "--collect", "--property=ExitType=cgroup", "--property=RuntimeMaxSec=30s",
@@ -134,7 +136,8 @@ func repeatOutsideSandbox(ctx context.Context, env plugin.Env) error {
 
 // cannotGainPrivileges reports whether setuid and setgid programs have no effect for this process.
 func cannotGainPrivileges() bool {
-	status, _ := os.ReadFile("/proc/self/status") // without it, sendmail reports what fails
+	// If the file is unreadable, assume that there is no restriction. At worst, sendmail then fails with its own error.
+	status, _ := os.ReadFile("/proc/self/status")
 
 	return strings.Contains(string(status), "\nNoNewPrivs:\t1\n")
 }

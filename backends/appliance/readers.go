@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe/tls"
 )
 
-// readers returns the readers in report order. Fields without a reader are not compared.
+// readers returns the readers of all fields that keel diff compares, in the order in which they are reported. A field
+// without a reader is not compared.
 func readers() []observe.Reader {
 	return []observe.Reader{
 		{Path: "instance.hostname", Read: system.ReadHostname, Required: true},
@@ -32,8 +33,8 @@ func readers() []observe.Reader {
 	}
 }
 
-// inspectOnlyReaders returns the readers for fields that inspect writes but diff never
-// compares.
+// inspectOnlyReaders returns the additional readers that keel inspect needs to generate a complete spec. keel diff does
+// not run them.
 func inspectOnlyReaders() []observe.Reader {
 	return []observe.Reader{
 		{Path: "secrets", Read: system.ReadSecrets},

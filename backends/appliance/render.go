@@ -20,10 +20,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// masked replaces secret values in previews.
+// masked replaces secret values in the output of keel spec render.
 const masked = "[masked]"
 
-// renderCommand returns the subcommand spec render.
+// renderCommand returns the keel spec render command.
 func renderCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec render",
@@ -52,7 +52,7 @@ masked. Nothing is written.`,
 // A resolver returns the value of a secret reference.
 type resolver func(reference *document.Value) (string, error)
 
-// renderConf returns the content of inithooks.conf. Without a resolver, secrets are masked.
+// renderConf returns the content of inithooks.conf. If resolve is nil, secrets are masked.
 func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
 	h := observe.Inspector{Root: env.Root, Files: files}
 	container, problem := h.Exists(network.ContainerMarker)
@@ -68,16 +68,17 @@ func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *hos
 	return strings.Join(append(boot.lines, ""), "\n"), boot.err
 }
 
-// bootSettings are the variables of inithooks.conf, which the first boot reads.
+// bootSettings collects the lines of inithooks.conf, the shell variables that configure an appliance at its first boot.
 type bootSettings struct {
 	spec    *apispec.Spec
 	resolve resolver
-	err     error // from resolve
+	err     error // the last error from resolve
 	lines   []string
 	notes   []string // warnings about values the file cannot hold
 }
 
-// firstBoot builds the variables. It omits the network if the container host manages it.
+// firstBoot converts a spec to first-boot variables. It omits the network variables if the container's host manages the
+// network, which is the default in a container unless network.managed_by is "file".
 func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettings {
 	b := &bootSettings{spec: spec, resolve: resolve}
 	b.copy("HOSTNAME", "instance", "hostname")
@@ -121,7 +122,9 @@ func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettin
 	return b
 }
 
-// copy sets a variable to a declared value.
+// copy sets a variable to the value that the spec declares at path, and does nothing if the spec declares none.
+// Booleans and the keywords skip and force are written in upper case. A secret reference is resolved, or masked if
+// there is no resolver.
 func (b *bootSettings) copy(variable string, path ...string) {
 	v := b.spec.Get(path...)
 	if v == nil || v.IsNull() {
@@ -162,8 +165,8 @@ func (b *bootSettings) set(variable, value string) {
 	b.lines = append(b.lines, "export "+variable+"="+value)
 }
 
-// network sets the interface variables. inithooks configures a single interface, so the
-// last block of each address family wins.
+// network sets the IP_* and IP6_* variables. inithooks configures only one interface, so if the spec declares several,
+// the last ipv4 block and the last ipv6 block are used.
 func (b *bootSettings) network() {
 	values := map[string]string{}
 
@@ -182,7 +185,7 @@ func (b *bootSettings) network() {
 
 	switch method6 {
 	case "auto":
-		values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
+		values["IP6_CONFIG"] = "dhcp" // inithooks uses "dhcp" for both auto and dhcp
 	case "static":
 		values["IP6_ADDRESS"] = b.spec.Text(block6.Key("address")...)
 		values["IP6_GW"] = b.spec.Text(block6.Key("gateway")...)
@@ -205,8 +208,8 @@ func (b *bootSettings) network() {
 	}
 }
 
-// lastBlock returns the method and path of the last block that configures a family, which is
-// "ipv4" or "ipv6". The method is "" if there is none.
+// lastBlock returns the method and the path of the last interface block that configures an address family, which is
+// "ipv4" or "ipv6". Blocks with the method "none" are ignored. The method is "" if no block configures the family.
 func (b *bootSettings) lastBlock(family string) (method string, block document.Path) {
 	for _, name := range slices.Backward(b.spec.Keys("network", "interfaces")) {
 		block = document.Path{"network", "interfaces", name, family}
@@ -220,8 +223,11 @@ func (b *bootSettings) lastBlock(family string) (method string, block document.P
 	return "", nil
 }
 
-// servers sets two name servers for each family, given the method of each. If only one
-// family is static, only its two are read: they get the first server of each family.
+// servers distributes the declared name servers over IP_DNS1, IP_DNS2, IP6_DNS1 and IP6_DNS2, and adds a warning for
+// each server that does not fit. method4 and method6 are the methods of the two address families.
+//
+// If only one family is static, inithooks reads only the two variables of that family. These variables then get the
+// first IPv4 server and the first IPv6 server, if the spec declares both kinds.
 func (b *bootSettings) servers(values map[string]string, method4, method6 string) {
 	all := b.nameservers()
 
@@ -279,7 +285,8 @@ func (b *bootSettings) nameservers() (servers []string) {
 	return servers
 }
 
-// bothFamiliesFirst moves the first server of each family to the front, and keeps the order otherwise.
+// bothFamiliesFirst returns all with the first IPv4 server and the first IPv6 server moved to the front. The order is
+// otherwise unchanged.
 func bothFamiliesFirst(all, of4, of6 []string) []string {
 	var first, rest []string
 	for _, server := range all {

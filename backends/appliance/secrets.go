@@ -38,7 +38,8 @@ func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
 	return report.Invalid(problems.Err())
 }
 
-// readSecret returns the content of a well-protected file, without one trailing newline.
+// readSecret returns the content of a secret file, with one trailing newline removed. It fails if checkSecret rejects
+// the file, or if the content is empty or not text.
 func readSecret(files *host.View, uid int, file string) (string, error) {
 	if err := checkSecret(files, uid, file); err != nil {
 		return "", err
@@ -54,7 +55,8 @@ func readSecret(files *host.View, uid int, file string) (string, error) {
 	return secret, err
 }
 
-// resolveSecret returns the value of a secret reference.
+// resolveSecret returns the value of a secret reference: the content of the file for {file: PATH}, or a new random
+// string for {generate: true}.
 func resolveSecret(files *host.View, uid int, reference *document.Value) (string, error) {
 	switch {
 	case reference.Get("file") != nil:
@@ -85,8 +87,8 @@ func checkSecret(files *host.View, uid int, file string) error {
 	return nil
 }
 
-// checkPeers rejects a WireGuard peer that has this host's own public key. An unreadable
-// private key is ignored.
+// checkPeers returns an error if a WireGuard peer in the spec has this host's own public key. file holds the host's
+// private key. The check is skipped if that key is unreadable or malformed.
 func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	text, err := files.Read(file, 1<<10)
 	if err != nil {

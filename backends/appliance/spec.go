@@ -29,8 +29,9 @@ func defaultSpecSettings() specSettings {
 // Host implements plugin.HostSettings.
 func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// withSpec loads and validates the spec, then calls do. A missing spec is reported on
-// standard error and is not an error.
+// withSpec loads and validates the spec, then calls do with the spec and a read-only view of the host. If secrets is
+// true, the secret files are validated too. If the spec does not exist, withSpec says so on standard error and returns
+// nil without calling do.
 func (s *specSettings) withSpec(
 	ctx context.Context,
 	env plugin.Env,
@@ -42,7 +43,7 @@ func (s *specSettings) withSpec(
 		return err
 	}
 
-	s.Spec = localfile.InputName(s.Spec) // from here on it only appears in messages
+	s.Spec = localfile.InputName(s.Spec) // from here on, the name is only displayed
 	if spec == nil {
 		_, err := fmt.Fprintf(env.Err, "%s: not found, nothing to do\n", document.Printable(s.Spec))
 		return err
@@ -82,8 +83,8 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 	return spec, nil
 }
 
-// readDocument reads the only document of a file. It returns nil if the file does not
-// exist; a symlink to nothing is an error.
+// readDocument reads a file that must contain exactly one document. It returns nil if the file does not exist, but a
+// dangling symlink is an error.
 func readDocument(ctx context.Context, file string, stdin io.Reader) (*document.Value, error) {
 	data, err := localfile.ReadInput(ctx, file, stdin)
 
@@ -114,7 +115,7 @@ func exitCode(err error) int {
 	return report.ExitFailed
 }
 
-// inFile prefixes each line of err with a file name and keeps its exit code.
+// inFile prefixes each line of err with a file name, and preserves the exit code of err.
 func inFile(file string, err error) error {
 	name := document.Printable(localfile.InputName(file))
 	return report.Exitf(exitCode(err), "%w", report.Named(name, err))

@@ -20,7 +20,8 @@ import (
 // reasonUnsupported is the reason for not comparing a field without a reader.
 const reasonUnsupported = "not supported by this version of keel"
 
-// A target is one section of the spec, compared with the host. It has no Plan.
+// A target compares one section of the spec, such as users, with the host. It implements drift.Target but not
+// drift.Planner, because package converge plans the corrections.
 type target struct {
 	section  string
 	spec     *apispec.Spec
@@ -28,7 +29,8 @@ type target struct {
 	host     observe.Inspector
 }
 
-// allDiffTargets returns the targets of keel diff: the fields, and what else apply would do.
+// allDiffTargets returns all targets of keel diff: those that compare the fields of the spec, and converge.HiddenDrift,
+// which reports any other change that an apply would make.
 func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) {
 	h := observe.NewInspector(env)
 	h.Spec = spec
@@ -39,23 +41,24 @@ func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) 
 	}
 
 	if _, err := env.Handlers.Lookup("file"); err != nil {
-		return fields, nil // a custom build that cannot apply
+		return fields, nil // a custom build without the file handler cannot plan an apply
 	}
 
 	selection, err := selectOverlays(h)
 	if err != nil {
-		return fields, nil // they report the manifests as unknown
+		return fields, nil // these targets already report the overlays as unknown
 	}
 
-	env.Note = nil // the warnings are about changes
+	env.Note = nil // the planner warns about changes, and keel diff makes none
 	env.Run = command.NewReadOnly(env.Run)
 
 	options := converge.Options{Env: env, Host: h, Selection: selection, Diff: fields}
 	return append(slices.Clip(fields), converge.HiddenDrift(options)), nil
 }
 
-// diffTargets returns the targets for the fields of a spec. Unusable manifests make the overlays
-// unknown; a spec that contradicts valid manifests is an error.
+// diffTargets returns the targets that compare the fields of a spec, including the derived ones. If the manifests are
+// missing or invalid, the overlays are reported as unknown. If the manifests are valid but the spec contradicts them,
+// diffTargets returns an error.
 func diffTargets(spec *apispec.Spec, h observe.Inspector) ([]drift.Target, error) {
 	h.Spec = spec
 	selection, err := selectOverlays(h)
@@ -66,8 +69,9 @@ func diffTargets(spec *apispec.Spec, h observe.Inspector) ([]drift.Target, error
 	return append(targets(spec, h), derived.Targets(h, selection)...), err
 }
 
-// selectOverlays resolves the appliance that h.Spec names and validates the spec against it.
-// The selection is nil if the spec names none or the manifests are unusable.
+// selectOverlays loads the manifests of the appliance that h.Spec names, validates the spec against them, and returns
+// the desired state of each overlay. The selection is nil if the spec names no appliance or the manifests are unusable.
+// If only the spec is at fault, both a selection and an error are returned.
 func selectOverlays(h observe.Inspector) (*manifest.Selection, error) {
 	if !h.Spec.Has("appliance") {
 		return nil, nil
@@ -87,8 +91,8 @@ func selectOverlays(h observe.Inspector) (*manifest.Selection, error) {
 	return chain.Select(h)
 }
 
-// targets returns a target for each section that is declared or readable, in canonical
-// order.
+// targets returns a target for each section that the spec declares or that has a reader, in the order of
+// apispec.Sections.
 func targets(spec *apispec.Spec, h observe.Inspector) []drift.Target {
 	h.Spec = spec
 	declared := map[string]drift.State{}
@@ -100,7 +104,7 @@ func targets(spec *apispec.Spec, h observe.Inspector) []drift.Target {
 	var all []drift.Target
 	for _, section := range apispec.Sections() {
 		if section == "overlays" || section == "firewall" {
-			continue // see package derived
+			continue // package derived compares these sections
 		}
 		if len(declared[section]) > 0 || len(readersOf(section)) > 0 {
 			all = append(all, &target{section: section, spec: spec, declared: declared[section], host: h})
@@ -116,8 +120,8 @@ func readersOf(section string) []observe.Reader {
 	})
 }
 
-// declare returns a declared field with its value, or with the reason why it is not
-// compared.
+// declare converts an entry of the spec to a field of the declared state. If the field is not compared, its value is a
+// drift.Skip that gives the reason.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 	declared := drift.Field{Path: entry.Path, Value: entry.Value}
 	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool {
@@ -166,8 +170,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// amend applies what a reader says about the declared side: it may waive a default, or expect
-// a derived field.
+// amend adjusts the declared state as the readings request. A reading whose value is a drift.Skip excludes the declared
+// field from the comparison, such as the default WireGuard port if neither the spec nor the host sets a port. A reading
+// with an Expected value may add a declared field; see expects.
 func (t *target) amend(declared drift.State, readings []observe.Reading) drift.State {
 	for _, r := range readings {
 		if skip, waived := r.Value.(drift.Skip); waived {
@@ -187,7 +192,7 @@ func (t *target) amend(declared drift.State, readings []observe.Reading) drift.S
 	return declared
 }
 
-// declares reports whether the document declares a value at or below a path.
+// declares reports whether the spec declares a value at or below a path.
 func (t *target) declares(p drift.Path) bool {
 	return slices.ContainsFunc(t.declared, func(d drift.Field) bool { return p.Covers(d.Path) })
 }
@@ -200,14 +205,14 @@ func (t *target) matches(r observe.Reading) bool {
 	return finding.Verdict == drift.Same
 }
 
-// expects reports whether a derived field applies, which it does if the spec declares one
-// of its siblings.
+// expects reports whether the Expected value of a reading must be compared, which is the case if the spec declares a
+// sibling field. For example, database.server.read_only is compared if the spec declares database.server.role.
 func (t *target) expects(r observe.Reading) bool {
 	return r.Expected != nil && t.declares(r.Path[:len(r.Path)-1])
 }
 
-// observe returns the fields of one reader, and nil for each declared field that it does
-// not mention.
+// observe converts the readings of one reader to observed fields. If the reader covers a declared field but returned no
+// reading for it, the field is added with the value nil, which means absent.
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
 		_, skip := reading.Value.(drift.Skip)
@@ -226,8 +231,9 @@ func (t *target) observe(r observe.Reader, found []observe.Reading) (observed dr
 	return observed
 }
 
-// observedField returns the field to compare for a reading. Once the configured value is as
-// declared, that is the running one.
+// observedField returns the field to compare for a reading. A reading can have both a configured and a running value,
+// such as the host name in /etc/hostname and in the kernel. The configured value is compared first. If that matches the
+// spec, the running value is compared instead, so the field is in sync only if both match.
 func (t *target) observedField(reading observe.Reading) drift.Field {
 	if reading.Running != nil && t.matches(reading) {
 		reading = *reading.Running
@@ -251,7 +257,7 @@ func (t *target) observedField(reading observe.Reading) drift.Field {
 	return field
 }
 
-// mentions reports whether a reading has the path, or says that it is unknown.
+// mentions reports whether one of the readings is for path, or reports path or one of its parents as unknown.
 func mentions(readings []observe.Reading, path drift.Path) bool {
 	return slices.ContainsFunc(readings, func(r observe.Reading) bool {
 		if _, unknown := r.Value.(drift.Unknown); unknown {
@@ -261,8 +267,9 @@ func mentions(readings []observe.Reading, path drift.Path) bool {
 	})
 }
 
-// isText reports whether a string or a list of texts is valid UTF-8. Reading a file replaces
-// invalid bytes.
+// isText reports whether a string, or each string in a list, is valid UTF-8. It also rejects U+FFFD, because the
+// inspector substitutes that character for invalid bytes when it reads a file. It returns true for values of other
+// types.
 func isText(value any) bool {
 	list, _ := value.([]string)
 	if s, ok := value.(string); ok {
@@ -274,7 +281,8 @@ func isText(value any) bool {
 	})
 }
 
-// normalize converts a field for comparison and keeps the original for output.
+// normalize converts the value of entry to the form in which it is compared, and sets entry.Display to the form in
+// which it is printed.
 func normalize(field apispec.Field, entry drift.Field) drift.Field {
 	entry.Value = drift.Canon(entry.Value)
 	entry.Display = field.Display(entry.Value)

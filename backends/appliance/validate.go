@@ -16,7 +16,7 @@ type validateSettings struct {
 	NoSecretFiles bool `flag:"no-secret-files" usage:"skip the checks of secret files"`
 }
 
-// validateCommand returns the subcommand spec validate.
+// validateCommand returns the keel spec validate command.
 func validateCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec validate",

@@ -9,10 +9,11 @@ import (
 type Alias struct {
 	// Recipients are addresses, local names, "|command", "/file" or ":include:/file".
 	Recipients []string
-	// First and Last are the entry's line numbers.
+	// First and Last are the numbers of the entry's first and last line, counted from 1.
 	First int
 	Last  int
-	// Err is set if the recipients are not a plain list, so Postfix may read them differently.
+	// Err is set if the entry is not a name followed by a plain list of recipients. Keel then cannot tell how Postfix
+	// reads the entry.
 	Err error
 }
 
@@ -22,8 +23,8 @@ var (
 	aliasRecipient  = regexp.MustCompile(`^[ \t,]*(?:"([^"\\]+)"|((?::include:)?[\w+=%|/-]+(?:[.@][\w+=%/-]+)*))[ \t]*(?:\([^()\\]*\)[ \t]*)?(?:,|$)`)
 )
 
-// ParseAliases returns the entries of a Postfix aliases(5) file by lower-case name. The
-// first entry for a name wins.
+// ParseAliases returns the entries of a Postfix aliases(5) file, keyed by lower-case name. If a name has several
+// entries, the first one wins.
 func ParseAliases(text string) map[string]Alias {
 	type entry struct {
 		text  string
@@ -42,7 +43,7 @@ func ParseAliases(text string) map[string]Alias {
 		switch {
 		case !indented:
 			entries = append(entries, entry{text: line, first: number, last: number})
-		case len(entries) > 0: // postalias skips a leading continuation line
+		case len(entries) > 0: // postalias ignores an indented line that has no entry to continue
 			continued := &entries[len(entries)-1]
 			continued.text += line
 			continued.last = number
@@ -67,19 +68,21 @@ func ParseAliases(text string) map[string]Alias {
 	return all
 }
 
-// splitAlias returns the lower-case name of an entry and its list of recipients, which is empty
-// if the entry is not understood.
+// splitAlias splits an entry into the lower-case name and the unparsed list of recipients. The list is empty if the
+// name is not in a form that Keel understands.
 func splitAlias(entry string) (name, recipients string) {
 	if match := aliasName.FindStringSubmatch(entry); match != nil {
 		return strings.ToLower(match[1] + match[2]), match[3]
 	}
 
-	// Postfix may still read it as a name, without quotes, escapes and comments.
+	// Postfix may still accept the entry. Guess the name by removing quotes, backslashes, white space and comments, so
+	// that the caller reports an error for this alias instead of treating the alias as absent.
 	name, _, _ = strings.Cut(aliasDecoration.ReplaceAllString(entry, ""), ":")
 	return strings.ToLower(name), ""
 }
 
-// splitRecipients returns nil unless it understands the whole list.
+// splitRecipients splits a comma-separated list of recipients. It returns nil if the list is empty or any part of the
+// list cannot be parsed.
 func splitRecipients(list string) (recipients []string) {
 	for strings.Trim(list, " \t,") != "" {
 		m := aliasRecipient.FindStringSubmatch(list)

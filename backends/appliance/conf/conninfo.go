@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// errConninfo has no text of the connection string, which may hold a password.
+// errConninfo deliberately does not quote the connection string, which may contain a password.
 var errConninfo = errors.New("not a connection string of libpq")
 
-// ParseConninfo returns the host and the port of a connection string of libpq, a list of
-// "key = value" or a URI. Both are "" if unset, and lists with commas for several hosts.
-// Nothing else is kept.
+// ParseConninfo returns the host and the port of a libpq connection string, which is either a list of "key=value" pairs
+// or a postgresql:// URI. A value that is not set is returned as "". If the string names several hosts, the results are
+// comma-separated lists. All other settings, including the password, are discarded.
 func ParseConninfo(text string) (host, port string, err error) {
 	for _, scheme := range []string{"postgresql://", "postgres://"} {
 		if rest, ok := strings.CutPrefix(text, scheme); ok {
@@ -39,7 +39,7 @@ func ParseConninfo(text string) (host, port string, err error) {
 	}
 }
 
-// conninfoHost returns where libpq connects to: hostaddr takes precedence over host.
+// conninfoHost returns the host that libpq connects to: hostaddr takes precedence over host.
 func conninfoHost(values map[string]string) string {
 	if a := values["hostaddr"]; a != "" {
 		return a
@@ -47,8 +47,9 @@ func conninfoHost(values map[string]string) string {
 	return values["host"]
 }
 
-// conninfoValue cuts the value at the start of a string: a word, or a string in single
-// quotes. A backslash escapes the next character in both.
+// conninfoValue parses the value at the start of text, and returns the value and the remaining text. A value is a word
+// or a string in single quotes. In both forms, a backslash escapes the next character. ok is false if the closing quote
+// is missing.
 func conninfoValue(text string) (value, rest string, ok bool) {
 	text, quoted := strings.CutPrefix(text, "'")
 	var b strings.Builder
@@ -68,9 +69,10 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 	return b.String(), "", !quoted
 }
 
-// conninfoURI reads what follows the scheme: user:password@host:port,host:port/name?key=value.
+// conninfoURI returns the host and the port of a connection URI. text is the part after the scheme, in the form
+// user:password@host:port,host:port/name?key=value.
 func conninfoURI(text string) (host, port string, err error) {
-	// As in libpq, a password may contain a question mark.
+	// Remove the credentials before looking for the query, because libpq allows a question mark in a password.
 	if at := strings.IndexAny(text, "@/"); at >= 0 && text[at] == '@' {
 		text = text[at+1:]
 	}
@@ -109,7 +111,7 @@ func conninfoURI(text string) (host, port string, err error) {
 	return conninfoHost(values), values["port"], nil
 }
 
-// conninfoServer reads one host:port or [address]:port of a URI. The port is optional.
+// conninfoServer parses one server of a URI, in the form host:port or [address]:port. The port is optional.
 func conninfoServer(text string) (host, port string, err error) {
 	if inner, bracketed := strings.CutPrefix(text, "["); bracketed {
 		address, rest, closed := strings.Cut(inner, "]")

@@ -6,16 +6,17 @@ import (
 	"strings"
 )
 
-// An HBARule is a record of pg_hba.conf. Its options are not kept, since they may hold
-// passwords.
+// An HBARule is one record of PostgreSQL's pg_hba.conf. The authentication options of the record are discarded, because
+// they may contain passwords.
 type HBARule struct {
 	Line      int
-	Type      string // local, host, hostssl …, or Include, IncludeIfExists and IncludeDir
-	Path      string // of an include
+	Type      string // a connection type such as local or host, or Include, IncludeIfExists or IncludeDir
+	Path      string // the included file or directory; empty for other records
 	Databases []HBAName
 	Users     []HBAName
-	// Address is the client: a prefix in canonical form, all, samehost, samenet, a host
-	// name, or a suffix such as .example.org. Names are never resolved.
+	// Address selects the clients that the rule applies to. It is a network prefix in canonical form, one of the
+	// keywords all, samehost and samenet, a host name, or a domain suffix such as .example.org. Keel never resolves the
+	// names.
 	Address string
 	Method  string
 }
@@ -72,8 +73,8 @@ func ParseHBA(text string) ([]HBARule, error) {
 	return rules, nil
 }
 
-// hbaFields splits a line into fields, each a list of names with commas. "#" begins a
-// comment. It returns false if a quote is not closed.
+// hbaFields splits a line into fields, each of which is a comma-separated list of names. An unquoted "#" starts a
+// comment. ok is false if a quote is not closed.
 func hbaFields(line string) (fields [][]HBAName, ok bool) {
 	afterComma := false // a trailing comma continues the field
 	for {
@@ -98,8 +99,8 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 	}
 }
 
-// cutHBAName returns the name at the start of text, in which "" in quotes is a quote. It
-// returns false if a quote is not closed.
+// cutHBAName parses the name at the start of text, and returns the name and the remaining text. Inside double quotes,
+// two consecutive double quotes stand for a literal one. ok is false if a quote is not closed.
 func cutHBAName(text string) (name HBAName, rest string, ok bool) {
 	var unquoted strings.Builder
 	inQuotes := false
@@ -125,10 +126,11 @@ func cutHBAName(text string) (name HBAName, rest string, ok bool) {
 	return HBAName{Text: unquoted.String(), Quoted: text[0] == '"'}, text[end:], !inQuotes
 }
 
-// An hbaRecord holds the fields that have not been parsed yet.
+// An hbaRecord holds the fields of a record that have not been parsed yet.
 type hbaRecord [][]HBAName
 
-// word consumes the next field. It returns "" unless that is a single word.
+// word consumes the next field and returns its text. The result is "" if no field is left, or if the field is a list of
+// several names.
 func (f *hbaRecord) word() string {
 	if len(*f) == 0 {
 		return ""
@@ -143,8 +145,8 @@ func (f *hbaRecord) word() string {
 	return field[0].Text
 }
 
-// address consumes an address, and its netmask if that is a field of its own. problem
-// describes an invalid one.
+// address consumes the address field. After an IP address without a prefix length, it also consumes the netmask field.
+// If the address is invalid, problem gives the reason.
 func (f *hbaRecord) address() (address, problem string) {
 	quoted := len(*f) > 0 && (*f)[0][0].Quoted
 	address = f.word()
@@ -170,13 +172,13 @@ func (f *hbaRecord) address() (address, problem string) {
 	case strings.Contains(address, "/"):
 		return address, "a host name with a prefix length, or an invalid prefix"
 	case quoted && slices.Contains([]string{"all", "samehost", "samenet"}, address):
-		return `"` + address + `"`, "" // a host with that name
+		return `"` + address + `"`, "" // keep the quotes: this is a host name, not the keyword
 	}
 
 	return address, ""
 }
 
-// hbaRule parses one record. problem describes an invalid one.
+// hbaRule parses one record. If the record is invalid, problem gives the reason.
 func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 	rule.Type = fields.word()
 	switch rule.Type {
@@ -187,7 +189,7 @@ func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 		}
 
 		return rule, ""
-	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc": // a rule follows
+	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc": // parsed below
 	default:
 		return rule, "not a connection type"
 	}

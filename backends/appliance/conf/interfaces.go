@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// A Stanza is a statement of interfaces(5) with its options.
+// A Stanza is one statement of interfaces(5), together with the option lines that follow the statement.
 type Stanza struct {
-	Words   []string   // "iface eth0 inet static"
-	Options [][]string // "address 192.0.2.1/24"
-	Source  string     // the file, for messages
-	// Err is set if ifupdown rejects the stanza, and with it the whole configuration.
+	Words   []string   // the words of the first line, such as "iface eth0 inet static"
+	Options [][]string // the words of each option line, such as "address 192.0.2.1/24"
+	Source  string     // the path of the file, for messages
+	// Err is set if ifupdown rejects the stanza. One rejected stanza makes ifupdown reject the whole configuration.
 	Err error
 }
 
@@ -95,7 +95,8 @@ func CheckStanzas(stanzas []Stanza) error {
 	return nil
 }
 
-// logicalLines yields the words of each non-blank logical line, with its last line number.
+// logicalLines joins lines that end in a backslash, and yields the words of each resulting line. It skips comments and
+// blank lines. A joined line is reported with the number of its last physical line.
 func logicalLines(text string) iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
 		logical := ""
@@ -132,30 +133,32 @@ func startsStanza(word string) bool {
 // An Interface is the configuration of one address family of a network interface.
 type Interface struct {
 	Name    string
-	Family  string // inet, inet6, or "" if Problem concerns both
+	Family  string // inet or inet6, or "" if Problem applies to both families
 	Method  string // static, dhcp, auto, manual …
 	Address netip.Prefix
 	Gateway netip.Addr
 	// NoSLAAC is set if IPv6 autoconfiguration is disabled.
 	NoSLAAC bool
-	// Start specifies when the interface is brought up: "auto", "hotplug" or another class of
-	// allow-, or "" for never.
+	// Start specifies when ifupdown brings the interface up. It is "auto" for boot, the class of an allow- line (such
+	// as "hotplug" for allow-hotplug), or "" for never.
 	Start  string
 	Source string
-	// Problem explains why the configuration is ambiguous or invalid; the other fields are
-	// then incomplete. With an empty Name it applies to all interfaces.
+	// Problem, if set, explains why the configuration is ambiguous or invalid. The other fields may then be incomplete.
+	// If Name is empty, the problem applies to all interfaces.
 	Problem string
 }
 
-// Supported reports whether a spec can express the method.
+// Supported reports whether an instance spec can express i.Method.
 func (i Interface) Supported() bool {
 	return slices.Contains([]string{"static", "dhcp", "manual", "auto"}, i.Method)
 }
 
-// maxStanzas is the maximum number of stanzas, which bounds the time for a broken file.
+// maxStanzas limits the number of stanzas that Interfaces evaluates, so that a huge or broken file cannot take
+// unbounded time.
 const maxStanzas = 4096
 
-// Interfaces returns what ifup configures, except for lo, in file order. Pass it the stanzas of all files.
+// Interfaces returns the interfaces that ifup configures, with one entry for each address family, in file order. The
+// loopback interface lo is omitted. stanzas must contain the stanzas of all files, with the includes expanded.
 func Interfaces(stanzas []Stanza) []Interface {
 	if len(stanzas) > maxStanzas {
 		return []Interface{{Problem: fmt.Sprintf("%s has more than %d stanzas", stanzas[0].Source, maxStanzas)}}
@@ -173,7 +176,7 @@ func Interfaces(stanzas []Stanza) []Interface {
 			options := iface.resolve(stanzas, s, 0)
 			if iface.Problem == "" {
 				if iface.Family != "inet" && iface.Family != "inet6" {
-					continue // ipx, can
+					continue // Keel does not manage the families ipx and can
 				}
 
 				iface.read(options)
@@ -186,8 +189,9 @@ func Interfaces(stanzas []Stanza) []Interface {
 	return found
 }
 
-// addInterface appends iface. If its address family is configured differently already, that
-// entry gets a problem instead.
+// addInterface appends iface to found, unless found already has an entry for the same interface and address family. If
+// that entry differs from iface, addInterface sets the entry's Problem. A stanza with an unsupported method does not
+// conflict with a stanza whose method is supported.
 func addInterface(found []Interface, iface Interface) []Interface {
 	at := slices.IndexFunc(found, func(other Interface) bool {
 		return other.Name == iface.Name && other.Family == iface.Family && other.Supported() == iface.Supported()
@@ -204,11 +208,11 @@ func addInterface(found []Interface, iface Interface) []Interface {
 	return found
 }
 
-// maxInherits is the maximum length of a chain of inherits.
+// maxInherits limits the length of a chain of stanzas that inherit from each other, which also stops cycles.
 const maxInherits = 16
 
-// resolve sets the address family and the method of a stanza, and returns its options,
-// those of its templates first.
+// resolve sets i.Family and i.Method from the stanza s, following "inherits". It returns the inherited options,
+// followed by the options of s. If the stanza is invalid, resolve sets i.Problem.
 func (i *Interface) resolve(stanzas []Stanza, s Stanza, depth int) (options [][]string) {
 	head := s.Words[2:]
 	if n := len(head); n >= 2 && head[n-2] == "inherits" {
@@ -242,12 +246,14 @@ func (i *Interface) resolve(stanzas []Stanza, s Stanza, depth int) (options [][]
 	return append(options, s.Options...)
 }
 
-// defines reports whether a stanza can be inherited.
+// defines reports whether s is a named iface or template stanza. Only such a stanza can have interface options or be
+// inherited from.
 func defines(s Stanza) bool {
 	return len(s.Words) > 1 && (s.Words[0] == "iface" || s.Words[0] == "template")
 }
 
-// read sets the values of options.
+// read sets the address, the gateway and NoSLAAC from the options of a stanza. An invalid or contradictory option sets
+// i.Problem.
 func (i *Interface) read(options [][]string) {
 	values := map[string]string{}
 	for _, o := range options {
@@ -263,7 +269,8 @@ func (i *Interface) read(options [][]string) {
 		}
 	}
 
-	i.NoSLAAC = i.Family == "inet6" && i.Method == "static" && values["autoconf"] != "1" // ifupdown defaults to 0
+	// For a static stanza, ifupdown's default is "autoconf 0".
+	i.NoSLAAC = i.Family == "inet6" && i.Method == "static" && values["autoconf"] != "1"
 
 	if text, ok := values["gateway"]; ok {
 		gateway, err := netip.ParseAddr(text)
@@ -278,8 +285,8 @@ func (i *Interface) read(options [][]string) {
 	}
 }
 
-// address sets the address of a static stanza. Programs differ in what a missing prefix
-// length means.
+// address sets i.Address from the address and netmask options of a static stanza. An address with neither a prefix
+// length nor a netmask is a problem, because programs assume different defaults.
 func (i *Interface) address(text, mask string) {
 	if text == "" {
 		i.problem("is static without an address")
@@ -323,7 +330,8 @@ func (i *Interface) problem(what string) {
 	}
 }
 
-// Prefix returns the network of an address with a prefix length or a mask.
+// Prefix returns the network that contains address. mask is a prefix length or a netmask. For example, 192.0.2.7 with
+// 24 or 255.255.255.0 gives 192.0.2.0/24. ok is false if either argument is invalid.
 func Prefix(address, mask string) (p netip.Prefix, ok bool) {
 	a, err := netip.ParseAddr(address)
 	if err != nil {
@@ -334,7 +342,8 @@ func Prefix(address, mask string) (p netip.Prefix, ok bool) {
 	return netip.PrefixFrom(a, bits).Masked(), ok
 }
 
-// maskBits reads a prefix length, or a mask such as 255.255.255.0.
+// maskBits returns the prefix length that mask specifies for the address a. mask is a number such as 24, or a netmask
+// such as 255.255.255.0.
 func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 	bits, ok = number(mask, a.BitLen())
 	if ok {
@@ -351,7 +360,7 @@ func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 		ones += mathbits.OnesCount8(b)
 	}
 
-	// A valid mask has only leading ones.
+	// In a valid netmask, all the one bits come before the first zero bit.
 	all, _ := netip.AddrFromSlice(bytes.Repeat([]byte{0xff}, a.BitLen()/8))
 	return ones, netip.PrefixFrom(all, ones).Masked().Addr() == m
 }

@@ -13,8 +13,11 @@ import (
 
 var keyfileAddress = regexp.MustCompile(`^ipv[46]\.address(es)?[0-9]*$`)
 
-// ParseKeyfile parses a connection of nm-settings-keyfile(5). It returns no families for one that
-// NetworkManager does not activate by itself, or that is not a network interface of the spec.
+// ParseKeyfile parses a NetworkManager connection in the format of nm-settings-keyfile(5). source names the file in
+// messages.
+//
+// The profile's Families is empty if NetworkManager does not activate the connection automatically, if the connection
+// is a port of a bond or bridge, or if a spec cannot describe its type (a VPN, for example).
 func ParseKeyfile(source, text string) (p Profile, err error) {
 	withoutComment := func(line string) string {
 		if strings.HasPrefix(line, "#") {
@@ -44,7 +47,7 @@ func ParseKeyfile(source, text string) (p Profile, err error) {
 		MAC:  values["ethernet.mac-address"],
 	}
 
-	p.Priority, _ = strconv.Atoi(values["connection.autoconnect-priority"]) // 0 by default
+	p.Priority, _ = strconv.Atoi(values["connection.autoconnect-priority"]) // a missing priority is 0
 
 	isInterface := slices.Contains([]string{"ethernet", "wifi", "802-11-wireless", "bond", "bridge", "vlan"}, kind)
 	isPort := cmp.Or(values["connection.master"], values["connection.controller"]) != ""
@@ -69,7 +72,8 @@ func ParseKeyfile(source, text string) (p Profile, err error) {
 	return p, nil
 }
 
-// keyfileFamily reads the section ipv4 or ipv6.
+// keyfileFamily returns the configuration in one section of a keyfile, "ipv4" or "ipv6". The result's Method is empty
+// if the family is disabled or link-local only.
 func keyfileFamily(source, section string, values map[string]string) Interface {
 	i := Interface{Name: values["connection.id"], Family: "inet", Start: "auto", Source: source}
 	methods := map[string]string{"auto": "dhcp", "manual": "static", "disabled": ""}

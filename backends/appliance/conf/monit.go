@@ -12,7 +12,7 @@ import (
 type MonitService struct {
 	Type   string // filesystem, system or network
 	Name   string
-	Target string // path or interface
+	Target string // the path of the file system, or the name of the network interface
 	Tests  []MonitTest
 }
 
@@ -21,10 +21,11 @@ type MonitTest struct {
 	Resource string  // space, inode, memory, swap, cpu, loadavg, upload, download or link
 	Operator string  // normalized: >, >=, <, <=, = or !=
 	Limit    float64 // percent, load per core, or bytes per second
-	Cycles   int     // consecutive failures before the action
-	Minutes  int     // from a preceding "# for_minutes: 5" comment, else 0
+	Cycles   int     // the number of consecutive failed cycles that trigger the action
+	Minutes  int     // the value of a preceding comment such as "# for_minutes: 5", or 0
 
-	// The commands that the test runs, if any. They may contain passwords: never print them.
+	// OnFailure and OnRecovery are the commands that the test runs, or "" for none. Never print the commands, because
+	// they may contain passwords.
 	OnFailure  string
 	OnRecovery string
 }
@@ -32,8 +33,9 @@ type MonitTest struct {
 // monitToken matches a comment, a quoted string, an operator, a word, or a stray character.
 var monitToken = regexp.MustCompile(`#[^\n]*|"[^"\n]*"|'[^'\n]*'|[<>=!]+|[^ \t\r\n"'<>=!#%]+|[^ \t\r\n]`)
 
-// ParseMonitSettings returns the "daemon" (poll interval), "httpd" and Include directives of any
-// control file. It does not validate the file.
+// ParseMonitSettings extracts the directives "set daemon" (the poll interval), "set httpd" and "include" from a Monit
+// control file. The results are named "daemon", "httpd" and Include, and each has only its first argument. The file
+// need not have been written by Keel, and is not validated.
 func ParseMonitSettings(text string) (settings []Directive) {
 	tokens := slices.DeleteFunc(monitToken.FindAllString(text, -1), func(s string) bool {
 		return s[0] == '#'
@@ -52,7 +54,8 @@ func ParseMonitSettings(text string) (settings []Directive) {
 	return settings
 }
 
-// The statements that ParseMonitChecks accepts. They match tokens joined by spaces.
+// These patterns match the statements that ParseMonitChecks accepts. They are applied to monitParser.text, in which
+// each token is followed by exactly one space.
 const (
 	monitOperator = `(>=|<=|==|!=|[<>=]|gt|ge|lt|le|eq|ne|greater|less)(?: than)?`
 	monitAction   = `then (?:alert|exec "(/[\w./-]+(?: [^"'\\]*)?)"(?: repeat every [1-9][0-9]* cycles?)?) `
@@ -69,9 +72,9 @@ var (
 	monitElse = regexp.MustCompile(`(?i)^else if succeeded ` + monitAction)
 )
 
-// ParseMonitChecks parses the resource checks that Keel writes, in any equivalent layout.
-// Every other statement is an error, because it could change their meaning or make Monit
-// reject the file.
+// ParseMonitChecks parses the resource checks that Keel writes for Monit. It also accepts equivalent forms, such as
+// different line breaks or "gt" for ">". Any other statement is an error, because the statement could change the
+// meaning of the checks or make Monit reject the file.
 func ParseMonitChecks(text string) (services []MonitService, err error) {
 	p := newMonitParser(text)
 	p.accept(monitHTTPD)
@@ -120,7 +123,8 @@ func (t MonitTest) serviceType() string {
 type monitParser struct {
 	text   string // the tokens, each followed by a space
 	offset int
-	// line number and for_minutes comment by token offset
+	// lines and minutes are keyed by the offset of a token in text. lines holds the token's line number, and minutes
+	// holds the value of the for_minutes comment that precedes the token.
 	lines   map[int]int
 	minutes map[int]int
 }
@@ -144,7 +148,8 @@ func newMonitParser(text string) *monitParser {
 	return p
 }
 
-// accept consumes a statement and returns its non-empty groups, or nil if it does not match.
+// accept matches statement at the current offset. On a match, accept advances the offset and returns the non-empty
+// capture groups. Otherwise it returns nil.
 func (p *monitParser) accept(statement *regexp.Regexp) []string {
 	m := statement.FindStringSubmatch(p.text[p.offset:])
 	if m == nil {
@@ -187,7 +192,7 @@ func (p *monitParser) test() (t MonitTest, ok bool) {
 	return t, ok && t.Cycles > 0
 }
 
-// normalizeOperator returns the symbol for any spelling of a comparison.
+// normalizeOperator returns the symbol for a comparison operator, such as ">" for "gt" or "greater".
 func normalizeOperator(operator string) string {
 	symbols := map[string]string{
 		"gt":      ">",

@@ -8,17 +8,18 @@ import (
 	"strings"
 )
 
-// names maps the logical names in iface lines to physical interfaces.
+// names maps the logical names in iface lines to physical interfaces. The two usually agree, but "auto eth0=home", for
+// example, configures eth0 with the stanza "iface home".
 type names struct {
-	of       map[string][]string // interfaces by logical name
-	start    map[string]string   // class by interface: auto, hotplug
+	of       map[string][]string // the physical interfaces that use each logical name
+	start    map[string]string   // when each physical interface is brought up, as in Interface.Start
 	problems []Interface
 }
 
 func readNames(stanzas []Stanza) names {
 	n := names{of: map[string][]string{}, start: map[string]string{"lo": "auto"}}
 	logical := logicalNames(stanzas)
-	elsewhere := map[string]bool{} // interfaces with a stanza of another name
+	elsewhere := map[string]bool{} // interfaces that use a stanza with a different name
 
 	for _, s := range stanzas {
 		class, isAllow := strings.CutPrefix(s.Words[0], "allow-")
@@ -54,7 +55,8 @@ func readNames(stanzas []Stanza) names {
 	return n
 }
 
-// logicalNames returns the names that a mapping chooses from or that a stanza inherits.
+// logicalNames returns the stanza names that need not be physical interfaces: the names that a mapping can choose, and
+// the names that other stanzas inherit from.
 func logicalNames(stanzas []Stanza) map[string]bool {
 	logical := map[string]bool{}
 	for _, s := range stanzas {
@@ -72,7 +74,8 @@ func logicalNames(stanzas []Stanza) map[string]bool {
 	return logical
 }
 
-// addOwnStanzas gives each interface the stanza of its own name, unless it uses another one.
+// addOwnStanzas handles the usual case, in which "iface eth0" configures the interface eth0. It skips lo, interfaces
+// that use a stanza with a different name, and logical names that no auto or allow- line brings up.
 func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bool) {
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 {
@@ -90,7 +93,8 @@ func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bo
 	}
 }
 
-// begin records that an interface is brought up. Booting takes precedence.
+// begin records the class, such as auto or hotplug, in which an interface is brought up. If the interface is in several
+// classes, auto takes precedence, and otherwise the first class does.
 func (n *names) begin(name, class string) {
 	if class == "auto" || class == "" {
 		n.start[name] = "auto"
@@ -99,8 +103,8 @@ func (n *names) begin(name, class string) {
 	}
 }
 
-// match applies a pattern such as /eth* to the interfaces that have a stanza. Patterns
-// with a variable, such as mac/…, match none of them.
+// match calls begin for each iface stanza whose name matches a pattern such as /eth*. A pattern that tests a variable,
+// such as mac/…, matches no stanza.
 func (n *names) match(stanzas []Stanza, pattern, class string) {
 	pattern, ok := strings.CutPrefix(pattern, "/")
 	pattern, _, _ = strings.Cut(pattern, "/")
@@ -119,7 +123,8 @@ func globMatch(pattern, name string) bool {
 	return ok && err == nil
 }
 
-// dropMapped replaces the interfaces whose stanza a script chooses by a problem.
+// dropMapped removes the interfaces whose stanza is chosen by a mapping script, and records a problem for each. Keel
+// does not run the script, so the configuration of these interfaces is unknown.
 func (n *names) dropMapped(stanzas []Stanza) {
 	done := map[string]bool{}
 	for _, s := range stanzas {

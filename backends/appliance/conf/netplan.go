@@ -13,25 +13,28 @@ import (
 
 // A Profile is the configuration of one device in netplan or NetworkManager.
 type Profile struct {
-	// ID names the profile. Name is the interface, or "" if Pattern or MAC selects it.
+	// ID is the name of the profile. Name, Pattern and MAC select the interface, by exact name, by glob pattern and by
+	// MAC address. Each of the three is "" if the profile does not use that selector.
 	ID      string
 	Name    string
 	Pattern string
 	MAC     string
-	// Priority decides among NetworkManager's profiles for one interface.
+	// Priority is NetworkManager's autoconnect-priority. If several profiles match an interface, the one with the
+	// highest priority applies.
 	Priority    int
 	Nameservers []netip.Addr
-	// Families has an entry for each configured address family. The caller sets their names.
+	// Families has an entry for each configured address family. The Name of each entry is the profile's ID, which the
+	// caller replaces with the name of the matching interface.
 	Families []Interface
 }
 
 // Netplan is the merged content of netplan's files.
 type Netplan struct {
 	merged  map[string]any
-	sources map[string]string // the last file that mentions a device
+	sources map[string]string // by device ID, the last file that mentions the device
 }
 
-// netplanKeys are the keys of a device, of any type, in netplan 1.1.
+// netplanKeys lists the keys that netplan 1.1 accepts in a device, for all of netplanDeviceTypes together.
 const netplanKeys = `accept-ra access-points activation-mode addresses auth critical delay-virtual-functions-rebind
 dhcp-identifier dhcp4 dhcp4-overrides dhcp6 dhcp6-overrides embedded-switch-mode emit-lldp gateway4 gateway6
 generic-receive-offload generic-segmentation-offload hairpin id ignore-carrier infiniband-mode interfaces
@@ -44,8 +47,8 @@ func netplanDeviceTypes() []string {
 	return []string{"ethernets", "wifis", "bonds", "bridges", "vlans"}
 }
 
-// Add merges a file into n: mappings are merged, lists are appended, and scalars are replaced.
-// The error never quotes the file, which may hold passwords.
+// Add merges one netplan file into n: mappings are merged, lists are appended, and scalars are replaced. source names
+// the file in later messages. An error never quotes a value from the file, because the file may contain passwords.
 func (n *Netplan) Add(source, text string) error {
 	var file map[string]map[string]any
 	if yaml.Unmarshal([]byte(text), &file) != nil {
@@ -98,7 +101,8 @@ func mergeYAML(into, from map[string]any) {
 	}
 }
 
-// Profiles returns the devices. An error means that netplan rejects its whole configuration.
+// Profiles returns a profile for each Ethernet, Wi-Fi, bond, bridge and VLAN device. An error means that a device is
+// invalid, which makes netplan reject the whole configuration.
 func (n *Netplan) Profiles() (all []Profile, err error) {
 	members := n.members()
 
@@ -145,7 +149,7 @@ type netplanDevice struct {
 	DHCP6          bool              `yaml:"dhcp6"`
 	AcceptRA       *bool             `yaml:"accept-ra"`
 	LinkLocal      *[]string         `yaml:"link-local"`
-	Addresses      []any             `yaml:"addresses"` // a prefix, or a mapping from one to options
+	Addresses      []any             `yaml:"addresses"` // each is a prefix, or a mapping from a prefix to options
 	Gateway4       string            `yaml:"gateway4"`
 	Gateway6       string            `yaml:"gateway6"`
 	Interfaces     []string          `yaml:"interfaces"`
@@ -217,7 +221,8 @@ func (d netplanDevice) gateways() []string {
 	return slices.DeleteFunc(all, func(gateway string) bool { return gateway == "" })
 }
 
-// profile describes the device by the file that netplan renders for systemd-networkd.
+// profile converts the device to a Profile. It builds the Network that netplan would render for systemd-networkd, and
+// evaluates that Network. member is set if the device is a port of a bond or bridge.
 func (d netplanDevice) profile(id, source string, member bool) Profile {
 	network := Network{dhcp: "no", member: member, addresses: d.prefixes(), gateways: d.gateways()}
 

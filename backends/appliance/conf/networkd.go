@@ -9,23 +9,23 @@ import (
 
 // A Network holds the address settings of one systemd.network(5) file and its drop-ins.
 type Network struct {
-	// Names holds the Name= patterns in [Match]. Conditions is set if [Match] has other
-	// keys, which Keel cannot evaluate.
+	// Names holds the Name= patterns of the [Match] section. Conditions is set if that section has any other key,
+	// because Keel cannot evaluate other conditions.
 	Names      []string
 	Conditions bool
 
 	dhcp        string // yes, no, ipv4 or ipv6
 	acceptRA    string
 	linkLocal   string
-	member      bool // of a bridge or bond, so networkd leaves it alone
+	member      bool // the interface is a port of a bridge or bond
 	unmanaged   bool
 	addresses   []string
 	gateways    []string
 	destination bool
 }
 
-// ParseNetwork parses a file of systemd.network(5), followed by the text of its drop-ins.
-// Like systemd-networkd, it ignores what it does not know.
+// ParseNetwork parses a systemd.network(5) file. text is the content of the file, followed by the content of its
+// drop-ins. Like systemd-networkd, ParseNetwork ignores unknown settings.
 func ParseNetwork(text string) Network {
 	n := Network{dhcp: "no"}
 	for s := range sections(unfolded(text)) {
@@ -67,7 +67,8 @@ func ParseNetwork(text string) Network {
 	return n
 }
 
-// assign appends the words of a value. An empty value clears the list.
+// assign applies an assignment to a list setting, as systemd does: the words of value are appended to list, and an
+// empty value clears the list.
 func assign(list []string, value string) []string {
 	if value == "" {
 		return nil
@@ -75,7 +76,8 @@ func assign(list []string, value string) []string {
 	return append(list, Words(value)...)
 }
 
-// normalizeBool returns yes or no for the spellings of a boolean, and other words in lower case.
+// normalizeBool returns "yes" or "no" for any spelling of a boolean, and "ipv4" or "ipv6" for the old spellings v4 and
+// v6. Any other word is returned in lower case.
 func normalizeBool(value string) string {
 	value = strings.ToLower(value)
 	switch value {
@@ -92,8 +94,9 @@ func normalizeBool(value string) string {
 	return value
 }
 
-// unfolded yields the lines of systemd.syntax(7): a comment is a whole line, and a
-// backslash joins a line with the next one that is not a comment.
+// unfolded yields the logical lines of a file in the format of systemd.syntax(7), each with the number of its first
+// physical line. Comment lines are skipped, and a trailing backslash joins a line with the next line that is not a
+// comment.
 func unfolded(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		logical := ""
@@ -126,8 +129,8 @@ func unfolded(text string) iter.Seq2[int, string] {
 	}
 }
 
-// Interfaces returns the configuration of one interface, without families that have
-// none.
+// Interfaces returns the configuration that n gives to the named interface, with one entry for each address family that
+// n configures. source names the file in messages.
 func (n Network) Interfaces(source, name string) []Interface {
 	var found []Interface
 	for _, family := range []string{"inet6", "inet"} {
@@ -207,7 +210,8 @@ func (n Network) setGateway(i *Interface) {
 	}
 }
 
-// acceptsRouterAdvertisements evaluates IPv6AcceptRA= and its default.
+// acceptsRouterAdvertisements returns the effective value of IPv6AcceptRA=. If that setting is absent, an interface
+// accepts router advertisements unless it is a port of a bridge or bond, or has no IPv6 link-local address.
 func (n Network) acceptsRouterAdvertisements() bool {
 	switch n.acceptRA {
 	case "yes":
@@ -220,7 +224,8 @@ func (n Network) acceptsRouterAdvertisements() bool {
 	return hasLinkLocal && !n.member
 }
 
-// Matches reports whether Name= matches the interface. It ignores other conditions.
+// Matches reports whether the Name= patterns match the interface name. Other conditions in [Match] are ignored, so
+// callers must also check n.Conditions.
 func (n Network) Matches(name string) bool {
 	negated := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
 	listed := slices.ContainsFunc(n.Names, func(pattern string) bool {

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// ParseRedis returns the port and includes of a redis.conf. An error means that the server refuses to start.
+// ParseRedis returns the port and include directives of a redis.conf. An error means that Redis would refuse to start
+// with this file.
 func ParseRedis(text string) ([]Directive, error) {
 	var found []Directive
 	for number, line := range trimmedLines(text) {
@@ -30,8 +31,9 @@ func ParseRedis(text string) ([]Directive, error) {
 	return found, nil
 }
 
-// redisWords splits a line. Words in double quotes have the escapes of C, those in single
-// quotes only \'. After a closing quote, a blank must follow.
+// redisWords splits a line into words, as Redis does. Double quotes allow C escape sequences such as \n and \x41, and
+// single quotes allow only \'. ok is false if a quote is not closed, or if a closing quote is followed by anything but
+// white space or the end of the line.
 func redisWords(line string) (words []string, ok bool) {
 	for {
 		line = strings.TrimLeft(line, Whitespace)

@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// A setting is a line "key = value" below a [section]. A line that begins a section has
-// only its name; a line without "=" has only a key.
+// A setting is one line of an INI-style file, usually "key = value", together with the section that contains the line.
+// For a section header, key and value are empty. For a line without "=", key holds the whole line.
 type setting struct {
 	line     int
 	section  string
 	key      string
 	value    string
-	assigned bool // the line has a "="
+	assigned bool // the line contains "="
 }
 
-// sections yields the settings of a string, whose lines were read with the comments of
-// its format already removed.
+// sections yields a setting for each non-empty line, including section headers. The caller must already have removed
+// the comments, because their syntax differs between formats.
 func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 	return func(yield func(setting) bool) {
 		section := ""
@@ -48,7 +48,8 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 	}
 }
 
-// stripped yields lines without the comments that remove cuts off.
+// stripped yields the numbered, trimmed lines of text without comments. The function remove receives a line, and
+// returns the line without its comment.
 func stripped(text string, remove func(line string) string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for number, line := range trimmedLines(text) {

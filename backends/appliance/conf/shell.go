@@ -5,9 +5,11 @@ import (
 	"strings"
 )
 
-// Assignments returns the values of some variables in a file that a shell or pam_env(8)
-// reads, such as /etc/default/locale. The last value wins. Others are not kept, since
-// they may be passwords. A value that a shell must expand is left out.
+// Assignments returns the values of the named variables in a file that a shell or pam_env(8) reads, such as
+// /etc/default/locale. Other variables are discarded, because they may be passwords.
+//
+// If a variable is assigned more than once, the last assignment wins. The variable is omitted if that assignment needs
+// expansion by a shell, as in LANG=$OTHER.
 func Assignments(text string, names ...string) map[string]string {
 	values := map[string]string{}
 	for _, line := range Lines(text) {
@@ -27,7 +29,8 @@ func Assignments(text string, names ...string) map[string]string {
 	return values
 }
 
-// shellWord reads the word at the start of a string, with the quotes of sh(1).
+// shellWord returns the word at the start of text, after removing quotes and backslashes as sh(1) does. ok is false if
+// a quote is not closed, or if the word contains an expansion with "$" or a backquote.
 func shellWord(text string) (word string, ok bool) {
 	var b strings.Builder
 	quote := byte(0)

@@ -11,23 +11,24 @@ import (
 // WireGuard is a parsed wg-quick(8) configuration file.
 type WireGuard struct {
 	Addresses  []netip.Prefix
-	ListenPort int // 0: any
-	MTU        int // 0: unset
-	// KeyFile is the file that a PostUp command reads the private key from. InlineKey: the
-	// key is in this file; it is never kept.
+	ListenPort int // 0 if the kernel chooses the port
+	MTU        int // 0 if not set
+	// KeyFile is the file from which a hook such as PostUp loads the private key. InlineKey is set if the configuration
+	// file itself contains the private key. The parser never keeps the key.
 	KeyFile   string
 	InlineKey bool
-	// Commands is set if other hooks run, which may add addresses and peers.
+	// Commands is set if the file has hooks other than the one that loads KeyFile. Such hooks may add addresses and
+	// peers that the file does not list.
 	Commands bool
 	Peers    []Peer
 }
 
-// A Peer is a [Peer] of a WireGuard interface.
+// A Peer is one peer section of a WireGuard configuration file.
 type Peer struct {
 	PublicKey  string
 	Endpoint   string // host:port or [address]:port, "" for none
 	AllowedIPs []netip.Prefix
-	Keepalive  int // seconds, 0: off
+	Keepalive  int // in seconds; 0 if keepalives are off
 }
 
 // ParseWireGuard parses a file of wg-quick(8). An error means that wg rejects the file.
@@ -58,7 +59,7 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 	return w, nil
 }
 
-// apply reads one line of the file, and reports whether it is valid.
+// apply stores the setting from one line of the file in w, and reports whether the line is valid.
 func (w *WireGuard) apply(s setting) (ok bool) {
 	section := strings.ToLower(s.section)
 	key := strings.ToLower(s.key)
@@ -104,7 +105,8 @@ func (w *WireGuard) set(key, value string) (ok bool) {
 	return ok
 }
 
-// command reads "wg set %i private-key FILE".
+// command records the command of a hook such as PostUp. The command "wg set %i private-key FILE" sets w.KeyFile, and
+// any other command sets w.Commands.
 func (w *WireGuard) command(line string) {
 	words := Words(line)
 	isSet := len(words) == 5 && words[0] == "wg" && words[1] == "set"
@@ -142,8 +144,8 @@ func (p *Peer) set(key, value string) (ok bool) {
 	return ok
 }
 
-// isEndpoint reports whether a string is host:port. An IPv6 address needs brackets, since
-// its last group could be a port.
+// isEndpoint reports whether s has the form host:port. An IPv6 address must be in brackets, because otherwise the last
+// group of the address could be mistaken for the port.
 func isEndpoint(s string) bool {
 	at := strings.LastIndex(s, ":")
 	if at <= 0 {
@@ -165,7 +167,7 @@ func isEndpoint(s string) bool {
 	return ok && port > 0
 }
 
-// prefixes parses a list of addresses with or without a prefix length.
+// prefixes parses a comma-separated list of addresses. An address without a prefix length gets /32 or /128.
 func prefixes(list string) (found []netip.Prefix, ok bool) {
 	for word := range strings.SplitSeq(list, ",") {
 		word = strings.Trim(word, Whitespace)

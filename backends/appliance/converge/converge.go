@@ -1,6 +1,10 @@
-// Package converge corrects the drift that keel diff reports on an appliance. It observes
-// through the diff targets and writes through the registered file, link, user and service
-// handlers.
+// Package converge corrects the drift that keel diff reports on an appliance. Package appliance calls it for keel spec
+// apply and keel apply.
+//
+// Targets turns Options into a list of tasks. A task is responsible for a group of fields, such as one user or the
+// firewall. It observes the host through the targets of keel diff, and collects the necessary steps in a plan. Most
+// steps change the host through the registered file, link, user and service handlers. Fields that no task can correct
+// get a ReportOnly target.
 package converge
 
 import (
@@ -23,13 +27,14 @@ import (
 // Options configure the targets that keel spec apply runs.
 type Options struct {
 	Env plugin.Env
-	// Host must not cache queries, and its Spec must be set.
+	// Host reads the host's state. Its Spec must be set, and it must not cache queries, because tasks observe the host
+	// again after changing it.
 	Host observe.Inspector
-	// Selection is nil if the spec names no appliance.
+	// Selection holds the desired state of each overlay. It is nil if the spec names no appliance.
 	Selection *manifest.Selection
 	// Diff holds the targets of keel diff, which decide whether a field is in sync.
 	Diff []drift.Target
-	// Skip lists sections that are not checked for uncorrected drift.
+	// Skip lists the sections that get no ReportOnly target, so that drift in them is not reported.
 	Skip []string
 	// Only limits the apply to the fields below these paths. See Select.
 	Only []drift.Path
@@ -40,13 +45,14 @@ type Options struct {
 	// RunRootTools allows running the programs of a root that is not the live system.
 	RunRootTools bool
 
-	// stagedAccounts are the accounts that a dry run would have changed so far.
+	// stagedAccounts holds the accounts that earlier tasks of a dry run would have changed, so that the lockout check
+	// of a later task takes those changes into account.
 	stagedAccounts map[string]access.Account
 }
 
-// Targets returns the targets in the order in which they must be applied: cheap and
-// reversible changes first, the firewall last. Targets for the fields that apply cannot
-// correct follow; those only report.
+// Targets returns the targets in the order in which they must be applied. The tasks come first, beginning with cheap
+// and reversible changes and ending with the firewall. They are followed by ReportOnly targets for the fields that an
+// apply cannot correct.
 func Targets(o Options) (all []drift.Planner) {
 	var covered []drift.Path
 	for _, t := range newTasks(&o) {
@@ -82,7 +88,7 @@ func Targets(o Options) (all []drift.Planner) {
 	return all
 }
 
-// newTasks returns the tasks for a spec, in order.
+// newTasks returns the tasks that the spec needs, in the order in which they must run.
 func newTasks(o *Options) (tasks []*task) {
 	spec := o.Host.Spec
 
@@ -120,8 +126,8 @@ func newTasks(o *Options) (tasks []*task) {
 		add(true, "derived.overlays", planRecord)
 	}
 
-	// Monit validates and reloads its files together, so one task owns them all. It follows the
-	// overlays, because Monit would count a unit that has not started yet as failing.
+	// Monit validates and reloads all of its files together, so one task writes them all. This task runs after the
+	// overlay tasks, because Monit would report a unit that has not been started yet as failing.
 	monitor := add(spec.Has("monitor") || o.Selection != nil, "monitor", planMonitor)
 	monitor.fields = append(monitor.fields, drift.Path{"derived", "monit"})
 	monitor.tolerates = isMonitStatus
@@ -131,15 +137,17 @@ func newTasks(o *Options) (tasks []*task) {
 	return tasks
 }
 
-// Select parses the values of --only. Each is a section of the spec, or a part of one that apply
-// changes on its own.
+// Select parses the values of --only into paths for Options.Only. Each value must be declared in the spec, and must
+// name either a section, such as firewall, or a part that can be applied separately, such as users.ops. The result
+// includes the matching derived paths, such as derived.firewall.
 func Select(spec *apispec.Spec, names []string) (only []drift.Path, err error) {
 	parts := []string{"instance", "users", "locale", "security", "overlays"}
 
 	for _, name := range names {
 		path := drift.Path(strings.Split(name, "."))
 		isPart := len(path) == 2 && slices.Contains(parts, path[0])
-		isImplied := name == "overlays" && spec.Has("appliance") // by the defaults of the manifests
+		// Overlays need not be declared, because the appliance's manifests give them default states.
+		isImplied := name == "overlays" && spec.Has("appliance")
 
 		switch {
 		case !spec.Has(path...) && !isImplied:
@@ -154,7 +162,7 @@ func Select(spec *apispec.Spec, names []string) (only []drift.Path, err error) {
 	return only, nil
 }
 
-// selects reports whether Only includes one of the fields.
+// selects reports whether --only includes at least one of the fields. Without --only, every field is included.
 func (o *Options) selects(fields ...drift.Path) bool {
 	return o.Only == nil || slices.ContainsFunc(fields, func(p drift.Path) bool { return covers(o.Only, p) })
 }
@@ -163,9 +171,9 @@ func covers(prefixes []drift.Path, p drift.Path) bool {
 	return slices.ContainsFunc(prefixes, func(prefix drift.Path) bool { return prefix.Covers(p) })
 }
 
-// keepFields returns the declared fields whose finding is selected.
+// keepFields compares declared with observed, and returns the declared fields for whose finding selected returns true.
 func keepFields(declared, observed drift.State, selected func(drift.Finding) bool) (kept drift.State) {
-	report := drift.Compare(declared, observed) // which begins with the declared fields
+	report := drift.Compare(declared, observed) // report[i] is the finding for declared[i]
 	for i, field := range declared {
 		if selected(report[i]) {
 			kept = append(kept, field)
@@ -182,7 +190,8 @@ type ReportOnly struct {
 	reports func(drift.Finding) bool
 }
 
-// ID returns the section. That of the monitor section belongs to its task.
+// ID returns the name of the section. For the monitor section it returns "monitor.status", because the task that
+// configures Monit already has the ID "monitor".
 func (t ReportOnly) ID() string {
 	if id := t.Target.ID(); id != "monitor" {
 		return id
@@ -197,7 +206,7 @@ func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State
 	return keepFields(declared, observed, t.reports), observed, err
 }
 
-// Plan refuses each field that drifted.
+// Plan returns a refused step for each field that has drifted. The refusal shows both values and says what to do.
 func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, err error) {
 	for _, f := range r {
 		if f.Verdict != drift.Drift {
@@ -216,16 +225,18 @@ func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, e
 	return steps, nil
 }
 
-// A task corrects a group of fields. It is in sync if diff reports no drift in them and its
-// plan is empty; the plan also covers what diff does not compare, such as file modes.
+// A task is a drift.Planner that corrects a group of fields. A task is in sync if keel diff reports no drift in these
+// fields and the task's plan has no steps. The second condition catches differences that no field shows, such as a
+// wrong file mode.
 type task struct {
 	*Options
 	id     string
 	fields []drift.Path
 	plan   func(context.Context, *plan) error
-	after  []*task // must be in sync before this task changes anything
+	after  []*task // tasks that must be in sync before this task changes anything
 
-	// tolerates selects the fields that may be unknown, because the task checks what it writes by itself.
+	// tolerates, if set, selects the fields that may be unknown without blocking the task. This is safe where the task
+	// itself inspects the files that it writes.
 	tolerates     func(drift.Finding) bool
 	affectsAccess bool
 
@@ -236,7 +247,8 @@ type task struct {
 
 func (t *task) ID() string { return t.id }
 
-// observeFields returns what keel diff sees of the task's fields.
+// observeFields runs the targets of keel diff that cover the task's fields. The declared state that it returns is
+// limited to these fields.
 func (t *task) observeFields(ctx context.Context) (declared, observed drift.State, err error) {
 	for _, source := range t.Diff {
 		id := drift.Path(strings.Split(source.ID(), "."))
@@ -257,12 +269,14 @@ func (t *task) observeFields(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// counts reports whether a finding decides if the task is in sync.
+// counts reports whether a finding is relevant to the task. Every finding is, except for an unknown field that the task
+// tolerates.
 func (t *task) counts(f drift.Finding) bool {
 	return f.Verdict != drift.Unreadable || t.tolerates == nil || !t.tolerates(f)
 }
 
-// newPlan returns the finished plan for what diff has observed.
+// newPlan builds the task's plan from the result of observeFields. An error during planning is not returned, but
+// becomes a refused step in the plan.
 func (t *task) newPlan(ctx context.Context, declared, observed drift.State) (*plan, error) {
 	h, release, err := t.Host.Open()
 	if err != nil {
@@ -321,7 +335,8 @@ func (t *task) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 	return t.steps, nil
 }
 
-// warn reports each text once, although a task is planned several times.
+// warn reports warnings to the user. A task is planned several times during one apply, so warn skips any text that it
+// has already reported.
 func (t *task) warn(texts ...string) {
 	for _, text := range texts {
 		if _, seen := t.warned.LoadOrStore(text, true); !seen && t.Env.Note != nil {

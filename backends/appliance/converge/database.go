@@ -15,17 +15,20 @@ const (
 	readOnlyMarker = "# written by keel"
 )
 
-// planReadOnly makes a MariaDB replica read-only, now and after a restart. It never makes a running
-// server writable, because that may be a fenced former primary. It changes nothing while the role
-// is in doubt.
+// planReadOnly makes a MariaDB replica read-only, both in the running server and in its option files. If the server is
+// writable and no longer a replica, it removes Keel's option file.
+//
+// It never makes a running server writable, because the server may be a former primary that was deliberately made
+// read-only after a failover. It changes nothing while the observed role differs from the declared one, except in a
+// pair of nodes with a virtual IP.
 func planReadOnly(ctx context.Context, p *plan) error {
 	finding, observed := p.report.At(p.fields[0])
 	if !observed || finding.Verdict == drift.Unreadable {
-		return nil // the database section reports why
+		return nil // the ReportOnly target of the database section reports the reason
 	}
 
 	role, _ := p.report.At(drift.Path{"database", "server", "role"})
-	inPair := p.spec.Has("appliance", "vip") // whose members change roles by design
+	inPair := p.spec.Has("appliance", "vip") // the two nodes of a pair are expected to swap roles
 	roleDrifts := !inPair && role.Observed != p.spec.Text("database", "server", "role")
 	replica := finding.Declared == true
 
@@ -73,7 +76,8 @@ func planReplica(ctx context.Context, p *plan) {
 	}
 }
 
-// startsReadOnly reports whether the option files turn read_only on.
+// startsReadOnly reports whether MariaDB's option files turn read_only on, so that the server is read-only after a
+// restart.
 func startsReadOnly(ctx context.Context, p *plan) (readOnly bool, err error) {
 	defaults := p.host.Query(ctx, "mariadbd", "--print-defaults")
 	if !defaults.OK() {

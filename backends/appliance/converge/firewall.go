@@ -56,7 +56,8 @@ func planFirewall(ctx context.Context, p *plan) error {
 	return checkClosedPorts(ctx, p, ruleset)
 }
 
-// checkClosedPorts lists the listeners that the ruleset closes, and refuses it if one is a tunnel.
+// checkClosedPorts warns about each listening socket that the ruleset would close. It treats the change as a lockout if
+// the ruleset would close the port of a tunnel, or drop a protocol such as VRRP that the host uses.
 func checkClosedPorts(ctx context.Context, p *plan, ruleset firewall.Ruleset) error {
 	closed, err := ruleset.Closed(ctx, p.host)
 	if err != nil {
@@ -73,7 +74,8 @@ func checkClosedPorts(ctx context.Context, p *plan, ruleset firewall.Ruleset) er
 	return nil
 }
 
-// planFirewallUnits makes the ruleset return after a boot, and after nftables.service has flushed it.
+// planFirewallUnits installs the systemd files that load the ruleset at boot, and again whenever nftables.service has
+// flushed it.
 func planFirewallUnits(ctx context.Context, p *plan) {
 	p.claim(firewall.UnitFile, firewall.UnitHeader)
 	p.claim(firewall.DropInFile, firewall.UnitHeader)
@@ -120,7 +122,8 @@ func planNoFirewall(ctx context.Context, p *plan) {
 	planDaemonReload(p)
 }
 
-// savingTable returns a step that first records the table in the kernel, which may differ from its file.
+// savingTable wraps step so that it first saves the kernel's table inet keel in the undo log. Restoring the ruleset
+// file would not be enough, because the loaded table may differ from the file.
 func (p *plan) savingTable(step drift.Step) drift.Step {
 	do := step.Do
 

@@ -24,7 +24,7 @@ func (u hiddenDrift) Observe(ctx context.Context) (declared, observed drift.Stat
 			return nil, nil, err
 		}
 		if !drift.Compare(want, have).InSync() {
-			continue // diff reports that already
+			continue // keel diff already reports this task's fields
 		}
 
 		p, err := t.newPlan(ctx, want, have)
@@ -42,7 +42,8 @@ func (u hiddenDrift) Observe(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// summary returns what the plan does to the host, an Unknown, or nil.
+// summary describes the plan for keel diff, as in "apply would write /etc/timezone (mode 0644)". It returns a
+// drift.Unknown if planning failed for lack of permission, and nil if the plan has no steps or only internal ones.
 func (p *plan) summary() any {
 	if errors.Is(p.err, fs.ErrPermission) {
 		return drift.UnknownFrom(p.err)

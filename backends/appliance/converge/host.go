@@ -37,7 +37,7 @@ func Lock(ctx context.Context, env plugin.Env) (unlock func(), err error) {
 	}, nil
 }
 
-// Begin returns the transaction of an apply. Call release once it has finished.
+// Begin creates the transaction for one apply. The caller must call release after the transaction has finished.
 func Begin(env plugin.Env, o transaction.Options) (t *transaction.Transaction, release func(), err error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
@@ -47,8 +47,9 @@ func Begin(env plugin.Env, o transaction.Options) (t *transaction.Transaction, r
 	return transaction.New(env, tree, o), func() { _ = tree.Close() }, nil
 }
 
-// WithConsent returns env with a runner that refuses every command on a root that is not the live
-// system, unless the user has agreed. Such a tree may come from anywhere, and its programs run as root.
+// WithConsent returns env with a runner that refuses every command if env.Root is not the live system. Such a tree may
+// come from an untrusted source, and its programs would run as root. If agreed is true, because the user passed
+// --run-root-tools, env is returned unchanged.
 func WithConsent(env plugin.Env, agreed bool) plugin.Env {
 	if agreed || path.Clean(env.Root) == "/" {
 		return env
@@ -73,7 +74,7 @@ func WriteConf(ctx context.Context, root, name, content string) error {
 	})
 }
 
-// WriteMetrics writes a file that node_exporter, which is not root, can read.
+// WriteMetrics writes a metrics file with mode 0644, because node_exporter does not run as root.
 func WriteMetrics(ctx context.Context, root, name, content string) error {
 	return withTree(root, func(tree *host.Tree) error {
 		_, err := tree.Put(ctx, name, strings.NewReader(content), host.Attr{Mode: new(fs.FileMode(0o644))})
@@ -81,7 +82,7 @@ func WriteMetrics(ctx context.Context, root, name, content string) error {
 	})
 }
 
-// SaveRecord writes one of Keel's own records, which only root can read.
+// SaveRecord saves record in one of Keel's own state files. Only the file's owner can read it.
 func SaveRecord(ctx context.Context, root string, format statefile.Format, name string, record any) error {
 	return withTree(root, func(tree *host.Tree) error {
 		return format.Save(ctx, tree.Own(), name, record, host.Attr{Parents: 0o755})

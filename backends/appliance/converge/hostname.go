@@ -39,7 +39,7 @@ func planHostname(ctx context.Context, p *plan) error {
 			checkSudoAfterRename(p, name)
 		}
 
-		// Last, so that an interrupted run still finds the old name.
+		// Write /etc/hostname last. If this run is interrupted, the next run reads the old name from that file.
 		text, _ := p.read(hostnameFile)
 		p.write(ctx, hostnameFile, setHostname(text, name), "0644")
 	}
@@ -51,7 +51,7 @@ func planHostname(ctx context.Context, p *plan) error {
 	if p.host.Booted() && p.exists(postfixConf) && p.exists("/usr/sbin/postfix") {
 		reload := []string{"systemctl", "try-reload-or-restart", "postfix.service"}
 
-		// An undo repeats it last, once the kernel has its name again.
+		// An undo reloads Postfix again as its last action, after the old kernel host name has been restored.
 		undo := host.UndoRecord{Command: reload, Deferred: true, Repeat: true}
 		p.reloads = append(p.reloads, p.recording(p.systemctl(reload[1], reload[2]), undo))
 	}
@@ -59,21 +59,24 @@ func planHostname(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// setKernelHostname returns the step that renames the running host, whose file had the name old.
+// setKernelHostname returns the step that sets the host name in the running kernel. old is the name in /etc/hostname
+// before the change, and determines how an undo restores the kernel's name.
 func setKernelHostname(p *plan, old, name string) drift.Step {
 	step := p.command("set the kernel host name", defaultTimeout, "hostname", name)
 
 	switch running := conf.FirstWord(p.host.ReadFile(system.KernelHostname).Text); running {
 	case "":
 		return step
-	case old: // an undo leaves a later edit of the file alone, and the kernel must still agree with it
+	// The kernel and /etc/hostname agreed, and must agree after an undo too. An undo keeps the file if someone has
+	// edited it since, so read the name from the file instead of restoring the old one.
+	case old:
 		return p.undoneLastBy(step, "hostname", "-F", hostnameFile)
 	default:
 		return p.undoneBy(step, "hostname", "--", running)
 	}
 }
 
-// setHostname returns the text of /etc/hostname with another name, and the same comments.
+// setHostname returns the text of /etc/hostname with the host name replaced by name. Comment lines are preserved.
 func setHostname(text, name string) string {
 	comments := ""
 	for line := range strings.Lines(text) {
@@ -85,7 +88,7 @@ func setHostname(text, name string) string {
 	return appendLine(comments, name)
 }
 
-// planRename replaces the old names in the files of the mail server and in /etc/hosts.
+// planRename replaces the old host name and FQDN in Postfix's main.cf, /etc/mailname and /etc/hosts.
 func planRename(ctx context.Context, p *plan, old, name string) error {
 	text, _ := p.read(observe.HostsFile)
 	hosts := hostsFile{own: network.OwnAddresses(ctx, p.host)}
@@ -96,7 +99,7 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 
 	r := newRenaming(old, name, hosts.fqdn(text, old), p.declaredName("fqdn"))
 
-	// /etc/hosts comes last, so that an interrupted run still finds the old FQDN.
+	// Edit /etc/hosts last. If this run is interrupted, the next run reads the old FQDN from that file.
 	p.edit(ctx, postfixConf, r.inPostfix)
 	p.edit(ctx, "/etc/mailname", r.inMailname)
 	p.edit(ctx, observe.HostsFile, func(text string) string { return hosts.rename(text, r) })
@@ -104,7 +107,8 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 	return nil
 }
 
-// checkSudoAfterRename refuses a name for which sudoers has no administrator.
+// checkSudoAfterRename treats the rename as a lockout if the last administrator would lose sudo, because sudoers grants
+// the rights only on a host with the old name.
 func checkSudoAfterRename(p *plan, name string) {
 	machine, err := readAccess(p.host)
 	if err != nil {
@@ -130,7 +134,8 @@ func planFQDN(ctx context.Context, p *plan) error {
 		return nil
 	}
 
-	// The name that the host has: the declared one may have been refused, or left out with --only.
+	// Take the short name from /etc/hostname, not from the spec. The change to the declared host name may have been
+	// refused, or excluded with --only.
 	fqdn := p.declaredName("fqdn")
 	short := strings.TrimRight(p.configuredHostname(), ".")
 

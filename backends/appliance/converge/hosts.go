@@ -10,12 +10,14 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
-// A hostsFile tells the lines of /etc/hosts that are about this host from those about other machines.
+// A hostsFile distinguishes the lines of /etc/hosts that describe this host from those that describe other machines.
+// Its methods take the text of the file as an argument.
 type hostsFile struct {
-	own []netip.Addr // besides the loopback addresses
+	own []netip.Addr // this host's addresses; loopback addresses need not be listed
 }
 
-// hostsEntry splits a line of /etc/hosts. It returns no names for an invalid line.
+// hostsEntry parses a line of /etc/hosts into its address and names. It returns no names for a comment or an invalid
+// line.
 func hostsEntry(line string) (address netip.Addr, names []string) {
 	line, _, _ = strings.Cut(line, "#")
 
@@ -27,7 +29,7 @@ func hostsEntry(line string) (address netip.Addr, names []string) {
 	return address, conf.Words(line)[1:]
 }
 
-// listsHost returns a predicate for the lines of /etc/hosts that resolve a name.
+// listsHost returns a function that reports whether a line of /etc/hosts lists name, ignoring case.
 func listsHost(name string) func(string) bool {
 	return func(line string) bool {
 		_, names := hostsEntry(line)
@@ -40,8 +42,8 @@ func (h hostsFile) isOwn(line string) bool {
 	return address.IsLoopback() || slices.Contains(h.own, address)
 }
 
-// checkFree returns an error if a name resolves to another machine. Taking the name would send that
-// machine's clients to this host.
+// checkFree returns an error if the first line that lists name has the address of another machine. If this host took
+// the name, connections meant for that machine would reach this host instead.
 func (h hostsFile) checkFree(text, name string) error {
 	lines := strings.Split(text, "\n")
 
@@ -56,7 +58,8 @@ func (h hostsFile) checkFree(text, name string) error {
 		i+1, observe.HostsFile, name, address)
 }
 
-// fqdn returns the qualified name on the host's first line that lists name, or "".
+// fqdn returns the FQDN that this host's lines give for the host name, or "" if there is none. For the name blog and
+// the line "127.0.1.1 blog.example.org blog", it returns blog.example.org.
 func (h hostsFile) fqdn(text, name string) string {
 	for line := range strings.Lines(text) {
 		_, names := hostsEntry(line)
@@ -78,7 +81,8 @@ func (h hostsFile) fqdn(text, name string) string {
 	return ""
 }
 
-// rename renames the host on its own lines, unless they have the new name already.
+// rename applies r to the lines that describe this host. If one of these lines already lists the new name, the text is
+// returned unchanged.
 func (h hostsFile) rename(text string, r renaming) string {
 	lines := strings.SplitAfter(text, "\n")
 
@@ -98,7 +102,7 @@ func (h hostsFile) rename(text string, r renaming) string {
 
 		inLine := r
 		if r.name == r.fqdn && !strings.Contains(r.old, ".") && listsHost(r.oldFQDN)(line) {
-			inLine.name = firstLabel(r.name) // or the line would have the qualified name twice
+			inLine.name = firstLabel(r.name) // otherwise the line would list the new FQDN twice
 		}
 
 		lines[i] = indent + address + inLine.replace(names) + line[len(entry):]
@@ -107,8 +111,11 @@ func (h hostsFile) rename(text string, r renaming) string {
 	return strings.Join(lines, "")
 }
 
-// setFQDN makes fqdn the canonical name on the first line that resolves short, which must be the
-// host's own. Other lines, and other names on that line, are preserved.
+// setFQDN makes fqdn the canonical name on the first line that lists the host name short. The caller must have checked
+// that this line describes this host. A previous FQDN that begins with short is removed. Other names on the line, and
+// all other lines, are preserved.
+//
+// address is used if a new line must be added, or if the existing line only maps short to a loopback address.
 func setFQDN(text, address, fqdn, short string) string {
 	want := slices.Compact([]string{fqdn, short})
 	lines := strings.SplitAfter(text, "\n")
@@ -118,7 +125,8 @@ func setFQDN(text, address, fqdn, short string) string {
 	if i < 0 {
 		return appendLine(text, newLine)
 	}
-	if listsHost("localhost")(lines[i]) { // localhost must stay canonical there
+	// localhost must remain the canonical name of its line, so insert a new line before that one.
+	if listsHost("localhost")(lines[i]) {
 		return strings.Join(slices.Insert(lines, i, newLine+"\n"), "")
 	}
 

@@ -54,7 +54,7 @@ func planMonitor(ctx context.Context, p *plan) error {
 			p.remove(ctx, notify.SettingsFile)
 		}
 	case !linked:
-		return nil // Monit does not read the file
+		return nil // without the symlink, Monit does not read ManifestFile and needs no reload
 	}
 
 	if !p.host.Booted() {
@@ -66,7 +66,8 @@ func planMonitor(ctx context.Context, p *plan) error {
 
 func isMonitStatus(f drift.Finding) bool { return f.Path.String() == "monitor.status" }
 
-// planMonitReload makes a running Monit read its files, or starts it if monitoring is enabled.
+// planMonitReload reloads Monit if it is running. If monitoring is enabled, it also starts a stopped Monit and enables
+// its unit at boot.
 func planMonitReload(ctx context.Context, p *plan, enabled bool) error {
 	running, err := monit.Running(ctx, p.host)
 	if err != nil {
@@ -90,8 +91,9 @@ func planMonitReload(ctx context.Context, p *plan, enabled bool) error {
 	case enabled && running:
 		planMonitStatus(ctx, p)
 	case enabled:
-		// Restart, because systemd may still consider the init script active. Debian orders
-		// Monit after all other services, which would deadlock with a first-boot hook.
+		// Use restart instead of start, because systemd may still consider Monit's init script active. Ignore
+		// dependencies, because Debian orders Monit after all other services. If this apply runs in a first-boot hook,
+		// the hook and Monit would otherwise wait for each other.
 		restart := p.systemctl("restart", monit.Unit, "--job-mode=ignore-dependencies")
 		p.changes = append(p.changes, check, p.awaitingMonit(p.undoneBy(restart, "systemctl", "stop", monit.Unit)))
 	}
@@ -108,30 +110,33 @@ func planMonitBoot(ctx context.Context, p *plan) error {
 	return err
 }
 
-// planMonitStatus makes the running Monit execute all of Keel's checks.
+// planMonitStatus corrects drift in monitor.status, which means that the running Monit is not executing all of Keel's
+// checks. It resumes the checks that are unmonitored, and reloads Monit if no other change is planned.
 func planMonitStatus(ctx context.Context, p *plan) {
 	if finding, _ := p.report.At(drift.Path{"monitor", "status"}); finding.Verdict != drift.Drift {
 		return
 	}
 
-	status, _ := monit.ReadStatus(ctx, p.host) // diff has just read it
+	status, _ := monit.ReadStatus(ctx, p.host) // the same query has just succeeded for monitor.status
 	checks, _ := p.read(monit.ChecksFile)
 	derived, _ := p.read(monit.ManifestFile)
 
-	for _, name := range status.Unmonitored { // but not those that are being removed
+	// Resume only the checks that are still in the planned files. The others are being removed.
+	for _, name := range status.Unmonitored {
 		if slices.Contains(strings.Fields(checks+derived), name) {
 			p.changes = append(p.changes, p.command("resume a check", time.Minute, "monit", "monitor", name))
 		}
 	}
 
-	if len(p.changes) == 0 { // the files are right, but Monit has not read them
+	if len(p.changes) == 0 { // the files are correct, but Monit has not loaded them
 		p.changes = p.reloads
 		p.reloads = nil
 	}
 }
 
-// awaitingMonit returns a step that ends once Monit has loaded Keel's checks, which it does in the
-// background. The verification of the task reports a Monit that never does.
+// awaitingMonit wraps step so that it then waits up to 15 seconds for Monit to load Keel's checks, which Monit does in
+// the background. A timeout is not an error here, because the engine observes the task again afterwards and reports the
+// missing checks.
 func (p *plan) awaitingMonit(step drift.Step) drift.Step {
 	do := step.Do
 

@@ -30,8 +30,8 @@ const (
 // hookName matches the files that run-parts(8) would run.
 var hookName = regexp.MustCompile(`^[\w-]+$`)
 
-// overlayTasks orders the overlays: first those to disable, dependants before their
-// requirements, then those to enable, in the opposite order.
+// overlayTasks returns one task per overlay, in the order in which they must run. Overlays to disable come first, each
+// before the overlays that it requires. Overlays to enable follow, each after the overlays that it requires.
 func overlayTasks(o *Options) (tasks []*task) {
 	byName := map[string]*task{}
 	states := o.Selection.States
@@ -40,7 +40,7 @@ func overlayTasks(o *Options) (tasks []*task) {
 		t.plan = func(ctx context.Context, p *plan) error { return planOverlay(ctx, p, overlay) }
 		byName[overlay.Name] = t
 		enable := states[overlay.Name] == manifest.Enabled
-		t.affectsAccess = !enable // it may be the tunnel or the SSH server
+		t.affectsAccess = !enable // the overlay may run the SSH server or a tunnel
 
 		for _, name := range overlay.Requires {
 			if enable {
@@ -100,7 +100,8 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 	return nil
 }
 
-// planUnmonitor keeps Monit from restarting the units of an overlay that is about to stop.
+// planUnmonitor pauses Monit's checks for an overlay that is about to be stopped. Monit would otherwise restart the
+// overlay's units.
 func planUnmonitor(ctx context.Context, p *plan, overlay *manifest.Manifest) error {
 	if !p.drifted() || !p.host.Booted() || !p.exists(monit.ManifestLink) {
 		return nil
@@ -112,7 +113,7 @@ func planUnmonitor(ctx context.Context, p *plan, overlay *manifest.Manifest) err
 
 	status, problem := monit.ReadStatus(ctx, p.host)
 	if problem != nil {
-		return nil // the task monitor removes the checks a moment later
+		return nil // the monitor task, which runs later, removes the checks anyway
 	}
 
 	for _, process := range overlay.Processes {
@@ -125,7 +126,7 @@ func planUnmonitor(ctx context.Context, p *plan, overlay *manifest.Manifest) err
 	return nil
 }
 
-// accessUnit matches the SSH servers and tunnels.
+// accessUnit matches the units that remote access may depend on: SSH servers and VPN tunnels.
 var accessUnit = regexp.MustCompile(`^(sshd?|dropbear|tailscaled|wg-quick@.*|openvpn.*)\.(service|socket)$`)
 
 // planUnit enables and starts a unit, or disables and stops it.
@@ -160,8 +161,8 @@ func planUnit(ctx context.Context, p *plan, u derived.Unit, enable bool) {
 	p.ensure(ctx, fmt.Sprintf("%s %s (%s)", verb, u.Name, strings.Join(commands, "; ")), "service", values)
 }
 
-// planHooks runs the overlay's state hooks if the state or the hooks changed since their last
-// successful run. They never run on an offline root.
+// planHooks adds steps that run the overlay's state hooks, if the overlay's state or the hooks themselves have changed
+// since the last successful run. Hooks run only on the live system, never under another --root.
 func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 	if !p.host.Live {
 		return nil
@@ -197,7 +198,8 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 
 	var last hookRecord
 	content, _ := p.read(hookRecords + overlay.Name)
-	_ = hookFormat().Decode(overlay.Name, []byte(content), &last) // planHookRuns reports a newer one
+	// Ignore the error here. planHookRuns decodes the record again, and fails if a newer version of Keel wrote it.
+	_ = hookFormat().Decode(overlay.Name, []byte(content), &last)
 
 	var runs []drift.Step
 	for _, hook := range hooks {
@@ -244,7 +246,8 @@ func hookFormat() statefile.Format {
 	return statefile.Format{Version: 1}
 }
 
-// planHookRuns adds the runs and a step that records them, unless file holds that record already.
+// planHookRuns adds the steps in runs, followed by a step that saves record in file. It adds nothing if file already
+// holds the same record.
 func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) error {
 	if content, exists := p.read(file); exists {
 		var last hookRecord
@@ -257,7 +260,8 @@ func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) er
 			return nil
 		}
 
-		// Without a record, the hooks run again if they fail halfway and the spec is reverted.
+		// Remove the old record first. Suppose that the hooks fail halfway and the user then reverts the spec: the old
+		// record would match again, and the hooks would not run to restore the old state.
 		p.changes = append(p.changes, p.ownChange("clear "+file, file, func(context.Context) error {
 			return withTree(p.Env.Root, func(tree *host.Tree) error {
 				return hookFormat().Remove(tree.Own(), file)
@@ -266,7 +270,8 @@ func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) er
 	}
 
 	save := p.ownChange("write "+file, file, func(ctx context.Context) error {
-		attr := host.Attr{Mode: new(fs.FileMode(0o644)), Parents: 0o755} // a dry run needs no root
+		// The record is world-readable, so that a dry run works without root.
+		attr := host.Attr{Mode: new(fs.FileMode(0o644)), Parents: 0o755}
 
 		return withTree(p.Env.Root, func(tree *host.Tree) error {
 			return hookFormat().Save(ctx, tree.Own(), file, record, attr)

@@ -23,26 +23,29 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// A plan collects the steps of a task. Building it changes nothing. Its methods add a step
-// only if one is needed, and record errors instead of returning them; any error refuses the
-// whole task before its first change.
+// A plan collects the steps of a task. Building a plan does not change the host.
+//
+// Methods such as write and ensure add a step only if the host differs from the desired state. They record errors with
+// fail instead of returning them. If any error is recorded, the whole task is refused before it makes its first change.
 type plan struct {
 	*task
 	host   observe.Inspector
 	spec   *apispec.Spec
 	report drift.Report
 
-	// generated is set if Keel renders the task's files from scratch. They may then be
-	// replaced even if diff cannot parse them, and are restored if a later step fails.
+	// generated is set if Keel renders the task's files from scratch instead of editing them. Such files may be
+	// replaced even if keel diff cannot parse them, and they are restored if a later step of the task fails.
 	generated bool
 
 	changes []drift.Step
-	reloads []drift.Step // run after any change, also one by an interrupted apply
+	// reloads run after the changes. They also run if there are no changes now, but an earlier apply was interrupted
+	// before it finished its reloads.
+	reloads []drift.Step
 	err     error
-	steps   []drift.Step // the result
+	steps   []drift.Step // the result of finish
 
-	staged   map[string]string // the content of files after the changes so far
-	onDryRun []func()          // tell the later tasks of a dry run about the changes
+	staged   map[string]string // by path, the content that files will have after the changes planned so far
+	onDryRun []func()          // called in a dry run, to make the planned changes visible to later tasks
 }
 
 const (
@@ -59,7 +62,8 @@ func (p *plan) fail(err error) {
 	}
 }
 
-// drifted reports whether diff found a field at or under path that is not in sync.
+// drifted reports whether a field at or below path has drifted or is unknown. Without a path, it considers all of the
+// task's fields.
 func (p *plan) drifted(path ...string) bool {
 	return slices.ContainsFunc(p.report, func(f drift.Finding) bool {
 		outOfSync := f.Verdict == drift.Drift || f.Verdict == drift.Unreadable
@@ -67,7 +71,11 @@ func (p *plan) drifted(path ...string) bool {
 	})
 }
 
-// finish returns the steps.
+// finish returns the final steps of the plan: the changes followed by the reloads, or a single refused step if planning
+// failed. err is the result of the task's plan function.
+//
+// If there are reloads, the first step creates a marker file and the last reload removes it. A marker left by an
+// interrupted apply makes the next apply run the reloads, even though the files are already correct.
 func (p *plan) finish(err error) []drift.Step {
 	if !p.generated {
 		counted := slices.DeleteFunc(slices.Clone(p.report), func(f drift.Finding) bool {
@@ -121,7 +129,8 @@ func (p *plan) finish(err error) []drift.Step {
 	return steps
 }
 
-// pretend makes the later tasks of a dry run plan as if this one had made its changes.
+// pretend is called in a dry run instead of the task's steps. It publishes the planned changes, so that later tasks
+// plan as if the changes had been made.
 func (p *plan) pretend(context.Context) error {
 	if p.Host.Staged != nil {
 		maps.Copy(p.Host.Staged, p.staged)
@@ -134,7 +143,8 @@ func (p *plan) pretend(context.Context) error {
 	return nil
 }
 
-// checkAccess refuses the task because of a change that ends remote access, unless err is nil.
+// checkAccess handles the result of a lockout check. A non-nil err means that the change may end remote access. The
+// task is then refused, or only gets a warning if the user has allowed a lockout.
 func (p *plan) checkAccess(err error) {
 	switch {
 	case err == nil:
@@ -145,14 +155,16 @@ func (p *plan) checkAccess(err error) {
 	}
 }
 
-// requireTools refuses the task if it would run programs of an offline root without consent.
+// requireTools refuses the task if the root is not the live system and the user has not passed --run-root-tools. names
+// lists the programs that the task would run from that root, for the error message.
 func (p *plan) requireTools(names string) {
 	if !p.host.Live && !p.RunRootTools {
 		p.fail(errNoConsent(names, p.Env.Root))
 	}
 }
 
-// begin checks the task's prerequisites and records that reloads are due.
+// begin runs before the first step. It fails if a task in p.after is not in sync. If the plan has reloads, it creates
+// the marker file that says that they are pending.
 func (p *plan) begin(ctx context.Context, marker string) error {
 	for _, other := range p.after {
 		if r := drift.Check(ctx, other); r.Err != nil || !r.Before.InSync() {
@@ -167,7 +179,7 @@ func (p *plan) begin(ctx context.Context, marker string) error {
 	return p.putState(ctx, marker, "")
 }
 
-// putState writes one of Keel's own files, which handlers refuse to touch.
+// putState writes one of Keel's own state files. It bypasses the file handler, which refuses to change these files.
 func (t *task) putState(ctx context.Context, name, content string) error {
 	return withTree(t.Env.Root, func(tree *host.Tree) error {
 		_, err := tree.Own().Put(ctx, name, strings.NewReader(content), host.Attr{Fresh: 0o644, Parents: 0o755})
@@ -205,7 +217,7 @@ func (t *task) runHandler(
 	return r
 }
 
-// checkHandler returns the dry run of a handler.
+// checkHandler runs a handler as a dry run, and returns the result.
 func (t *task) checkHandler(ctx context.Context, name string, values params) (r drift.Result) {
 	r.Err = withTree(t.Env.Root, func(tree *host.Tree) error {
 		r = t.runHandler(ctx, tree, nil, name, values, drift.Options{DryRun: true})
@@ -223,7 +235,7 @@ func (p *plan) needsHandler(ctx context.Context, name string, values params) boo
 	return r.Err == nil && !r.Before.InSync()
 }
 
-// applyHandler runs a handler, which records its changes.
+// applyHandler runs a handler, and records the handler's changes in the undo log.
 func (p *plan) applyHandler(ctx context.Context, name string, values params) (changed bool, err error) {
 	err = withTree(p.Env.Root, func(tree *host.Tree) error {
 		r := p.runHandler(ctx, tree, p, name, values, drift.Options{})
@@ -235,12 +247,14 @@ func (p *plan) applyHandler(ctx context.Context, name string, values params) (ch
 	return changed, err
 }
 
-// ensure adds a step if a handler has something to change, and reports whether it did.
+// ensure adds a step that runs the named handler with values, unless the host is already in that state. text describes
+// the step to the user. ensure reports whether it added a step.
 func (p *plan) ensure(ctx context.Context, text, name string, values params) bool {
 	staged, isStaged := p.stagedContent(values["path"])
 
 	needed := p.needsHandler(ctx, name, values)
-	if isStaged && name == "file" { // the handler has compared the file as it is before that
+	// The handler compared the file on disk, but an earlier step will have replaced that content.
+	if isStaged && name == "file" {
 		needed = staged != values["content"]
 	}
 
@@ -254,7 +268,8 @@ func (p *plan) ensure(ctx context.Context, text, name string, values params) boo
 	return needed
 }
 
-// stagedContent returns what an earlier step, which has not run yet, writes to a file.
+// stagedContent returns the content that an earlier step, which has not run yet, will write to a file. The step belongs
+// to this plan or, in a dry run, to an earlier task. ok is false if there is no such step.
 func (p *plan) stagedContent(name string) (content string, ok bool) {
 	if content, ok := p.staged[name]; ok {
 		return content, true
@@ -264,7 +279,8 @@ func (p *plan) stagedContent(name string) (content string, ok bool) {
 	return content, ok
 }
 
-// saving returns a step that first records files which its command changes.
+// saving wraps step so that it first saves the given files in the undo log. Use it for a step that changes files
+// without a handler, such as by running locale-gen.
 func (p *plan) saving(step drift.Step, files ...string) drift.Step {
 	do := step.Do
 
@@ -280,7 +296,7 @@ func (p *plan) saving(step drift.Step, files ...string) drift.Step {
 	return step
 }
 
-// recording returns a step that first adds a record to the undo log.
+// recording wraps step so that it first adds record to the undo log.
 func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
 	do := step.Do
 
@@ -295,17 +311,18 @@ func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
 	return step
 }
 
-// undoneBy returns a step that an undo reverts with a command.
+// undoneBy wraps step so that it first records argv in the undo log, as the command that reverts the step.
 func (p *plan) undoneBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv})
 }
 
-// undoneLastBy is like undoneBy, but the command runs once all files are restored.
+// undoneLastBy is like undoneBy, but an undo runs the command only after it has restored all files.
 func (p *plan) undoneLastBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv, Deferred: true})
 }
 
-// ensurePath is ensure for a file or symlink, with a rollback if it is generated.
+// ensurePath is like ensure, for the file or symlink at values["path"]. It attaches the diff of a file to the step. If
+// p.generated is set, the step is rolled back when a later step of the task fails.
 func (p *plan) ensurePath(ctx context.Context, text, name string, values params) bool {
 	file := values["path"]
 
@@ -325,7 +342,8 @@ func (p *plan) ensurePath(ctx context.Context, text, name string, values params)
 	return true
 }
 
-// restorer returns a function that makes a file or symlink as it is now.
+// restorer captures the current state of a file or symlink, and returns a function that restores this state. If the
+// path does not exist now, the function removes it.
 func (p *plan) restorer(file string) func(context.Context) error {
 	name := "file"
 	previous := params{"path": file, "ensure": "absent"}
@@ -344,7 +362,8 @@ func (p *plan) restorer(file string) func(context.Context) error {
 	}
 }
 
-// read returns the exact bytes of a file.
+// read returns the exact content of a file, including the changes planned so far. A missing file is not an error, but
+// any other failure refuses the task.
 func (p *plan) read(name string) (content string, exists bool) {
 	if content, ok := p.staged[name]; ok {
 		return content, true
@@ -380,9 +399,10 @@ func (p *plan) write(ctx context.Context, name, content, mode string) bool {
 	return p.ensurePath(ctx, text, "file", params{"path": name, "content": content, "mode": mode})
 }
 
-// edit rewrites a file that Keel shares with others. A missing file is empty.
+// edit adds a step that replaces the text of a file with the result of change, and reports whether it added one. It is
+// meant for files that other programs edit too, so it preserves the file's mode. A missing file is treated as empty.
 func (p *plan) edit(ctx context.Context, name string, change func(string) string) bool {
-	data, err := p.host.Files.Read(name, maxFile) // only text
+	data, err := p.host.Files.Read(name, maxFile) // fails unless the file is text
 	if err != nil && !host.IsMissing(err) {
 		p.fail(fmt.Errorf("%s: %w", name, err))
 	}
@@ -398,11 +418,12 @@ func (p *plan) edit(ctx context.Context, name string, change func(string) string
 	return p.write(ctx, name, after, p.mode(name))
 }
 
-// ownerComment matches the headers that configuration management puts into its files.
+// ownerComment matches the header comments with which tools such as Ansible and Puppet mark the files that they manage.
 var ownerComment = regexp.MustCompile(
 	`(?im)^#.*(?:\b(?:managed|generated|maintained) by (ansible|puppet|salt|chef|cfengine)|\b(ansible) managed(?:$|[:.,]))`)
 
-// checkOwner tells about another program that writes a whole file.
+// checkOwner looks for another program that manages the whole file and would overwrite Keel's edit. It refuses the task
+// if cloud-init manages /etc/hosts, and warns if text has a header that matches ownerComment.
 func (p *plan) checkOwner(name, text string) {
 	if name == observe.HostsFile {
 		p.fail(system.CheckHostsOwner(p.host))
@@ -423,13 +444,14 @@ func (p *plan) remove(ctx context.Context, name string) {
 	p.ensurePath(ctx, "remove "+name, "file", params{"path": name, "ensure": "absent"})
 }
 
-// foreign reports whether a file has content that lacks Keel's marker.
+// foreign reports whether someone else wrote a file, which is assumed if the file is not empty and does not contain
+// Keel's marker.
 func (p *plan) foreign(name, marker string) bool {
 	content, _ := p.read(name)
 	return content != "" && !strings.Contains(content, marker)
 }
 
-// claim refuses the task if a file belongs to someone else.
+// claim refuses the task if the file is foreign, so that Keel does not overwrite someone else's file.
 func (p *plan) claim(name, marker string) {
 	if p.foreign(name, marker) {
 		p.fail(errForeign(name))
@@ -440,7 +462,7 @@ func errForeign(name string) error {
 	return fmt.Errorf("%s was not written by keel: move it away and apply again", name)
 }
 
-// action returns a step that always counts as a change.
+// action returns a step that calls do, and reports a change whenever do succeeds.
 func action(text string, do func(context.Context) error) drift.Step {
 	return drift.Step{
 		Text: text,
@@ -470,7 +492,8 @@ func (p *plan) systemctl(verb, unit string, flags ...string) drift.Step {
 	})
 }
 
-// ownChange returns a step that changes one of Keel's own files.
+// ownChange returns an internal step that saves one of Keel's own state files in the undo log, and then calls do to
+// change the file.
 func (p *plan) ownChange(text, file string, do func(context.Context) error) drift.Step {
 	step := action(text, do)
 	step.Internal = true
@@ -478,7 +501,7 @@ func (p *plan) ownChange(text, file string, do func(context.Context) error) drif
 	return p.saving(step, file)
 }
 
-// record adds a step that updates one of Keel's own files.
+// record adds a step that writes one of Keel's own state files, unless the file already has this content.
 func (p *plan) record(name, content string) {
 	if current, _ := p.read(name); current != content {
 		put := func(ctx context.Context) error { return p.putState(ctx, name, content) }
@@ -495,7 +518,8 @@ func appendLine(text, line string) string {
 	return text + line + "\n"
 }
 
-// setVariable sets a variable in a shell-style file, in place if it is already assigned.
+// setVariable returns the text of a shell-style file with a variable set to value. It replaces any existing assignments
+// in place, and otherwise appends one.
 func setVariable(text, name, value string) string {
 	assignment := regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?)` + name + `=.*$`)
 	line := name + `="` + value + `"`

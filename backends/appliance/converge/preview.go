@@ -16,9 +16,10 @@ import (
 
 const withheld = "(withheld)"
 
-// showText adds the diff of a file to the last step, and makes later steps see the new content.
+// showText attaches the redacted diff of a file to the most recently added change, for the output of a dry run. It also
+// stages content, so that later steps are planned against the new content.
 func (p *plan) showText(name, content string) {
-	before, _ := p.host.ReadExact(name, maxFile) // an unreadable file has refused the task
+	before, _ := p.host.ReadExact(name, maxFile) // if the file is unreadable, the task is already refused
 	if staged, ok := p.staged[name]; ok {
 		before = staged
 	}
@@ -40,17 +41,20 @@ func (p *plan) showText(name, content string) {
 
 var (
 	assignment = regexp.MustCompile(`^([ \t#]*(?:export[ \t]+)?[\w.-]+[ \t]*=[ \t]*)(.*)$`)
-	// inlineSecret matches a program in an alias, a table of Postfix that holds its values, and a URL.
+	// inlineSecret matches text that may contain a secret: a command after "|" in a mail alias, the values of a static:
+	// or inline: table in Postfix, and the part of a URL after "://".
 	inlineSecret = regexp.MustCompile(`(\||\b(?:static|inline):|://).+`)
-	// secretRemark matches a comment that mentions a secret, and keyOptionRemark one with the options of a key.
+	// secretRemark matches a comment that contains a word such as "password". keyOptionRemark matches the command and
+	// environment options of an SSH key that is commented out.
 	secretRemark    = regexp.MustCompile(`(?i)(#.*?\b(?:password|passphrase|secret|token)\b).+`)
 	keyOptionRemark = regexp.MustCompile(`(?i)\b((?:command|environment)=)".*`)
 	jsonMember      = regexp.MustCompile(`^(\s*"(\w+)":\s*)"[^"]*"(,?)$`)
 	jsonSyntax      = regexp.MustCompile(`^\s*(?:"\w+":\s*)?(?:[{}]|true|false)?,?$`)
 )
 
-// Redact returns the text of a file without what may be secret. Keel writes no secret into the files that keel spec
-// apply edits, but the administrator may have put one there.
+// Redact returns the text of a file with everything that may be a secret replaced, usually by "(withheld)", so that the
+// text can be shown in a diff. name is the file's path, and selects the rules for its format. Keel writes no secrets
+// into the files that keel spec apply edits, but an administrator may have.
 func Redact(name, text string) []byte {
 	redactLine := redactSetting
 
@@ -64,7 +68,7 @@ func Redact(name, text string) []byte {
 	}
 
 	lines := strings.Split(text, "\n")
-	continues := name == postfixConf || name == system.AliasesFile // an entry can have several lines
+	continues := name == postfixConf || name == system.AliasesFile // in these files, an entry can span several lines
 	inSecret := false
 
 	for i, line := range lines {
@@ -76,7 +80,7 @@ func Redact(name, text string) []byte {
 
 		lines[i] = strings.ReplaceAll(strings.ToValidUTF8(redactLine(line), "\uFFFD"), "\x00", `\x00`)
 
-		if !accounts.IsComment(line) { // which does not end an entry
+		if !accounts.IsComment(line) { // a comment does not end a multi-line entry
 			inSecret = strings.HasSuffix(lines[i], withheld)
 		}
 	}

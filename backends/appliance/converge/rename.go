@@ -9,7 +9,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 )
 
-// defaultDestinations is mydestination if main.cf does not set it.
+// defaultDestinations is the setting that Postfix uses if main.cf does not set mydestination.
 const defaultDestinations = "mydestination = $myhostname, localhost.$mydomain, localhost"
 
 var (
@@ -21,21 +21,25 @@ var (
 	uncommented = regexp.MustCompile(`(?m)^[ \t]*[^#\s].*$`)
 )
 
-// postfixValue matches the rest of a setting with its continuation lines, between which there may be comments.
+// postfixValue matches the part of a main.cf setting after its name, including continuation lines and any comments
+// between them.
 const postfixValue = `[ \t]*=.*(?:(?:\n[ \t]*(?:#.*)?)*\n[ \t]+[^#\s].*)*`
 
-// A renaming replaces the exact old name and the exact old FQDN of a host. Other names that begin
-// with the old one, such as a mail domain, are not the host's.
+// A renaming replaces a host's old name and old FQDN with the new ones. Only whole names are replaced. For example,
+// renaming the host acme with the FQDN acme.corp.example does not change the mail domain acme.example.
 type renaming struct {
 	old     string
 	name    string
 	oldFQDN string // "" if there is none
 	fqdn    string
-	// dropsOldFQDN is set if the spec replaces oldFQDN, so that the host need not accept mail for it.
+	// dropsOldFQDN is set if the spec declares an FQDN that replaces oldFQDN, and oldFQDN names a host rather than a
+	// whole domain. The host then no longer needs to accept mail for oldFQDN.
 	dropsOldFQDN bool
 }
 
-// newRenaming derives the new FQDN from the old one, unless it is declared.
+// newRenaming returns the renaming from the host name old to name. If the spec declares no FQDN, declaredFQDN is "" and
+// the new FQDN is derived: renaming db to blog turns db.example.org into blog.example.org. A new name that contains a
+// dot is used as the FQDN.
 func newRenaming(old, name, oldFQDN, declaredFQDN string) renaming {
 	if strings.Contains(old, ".") {
 		oldFQDN = cmp.Or(oldFQDN, old)
@@ -59,7 +63,8 @@ func newRenaming(old, name, oldFQDN, declaredFQDN string) renaming {
 	return r
 }
 
-// isDomain reports whether a name such as acme.example or acme.co.uk has no label for a host.
+// isDomain reports whether name is a whole domain, such as acme.example or acme.co.uk, rather than a host in a domain,
+// such as mx.acme.example.
 func isDomain(name string) bool {
 	_, parent, _ := strings.Cut(strings.ToLower(name), ".")
 	suffix, _ := publicsuffix.PublicSuffix(parent)
@@ -67,7 +72,8 @@ func isDomain(name string) bool {
 	return parent == suffix && parent != "home.arpa"
 }
 
-// forMail treats an old name with dots as an FQDN only, because mail from elsewhere may be addressed to it.
+// forMail returns the renaming to use in the mail configuration. An old host name with dots may receive mail from other
+// machines, so it is treated only as an FQDN and not as a short name that can be discarded.
 func (r renaming) forMail() renaming {
 	if strings.Contains(r.old, ".") {
 		r.old = ""
@@ -89,7 +95,8 @@ func (r renaming) replace(text string) string {
 	})
 }
 
-// inMailname keeps an FQDN such as acme.example, which is also the domain of the host's senders.
+// inMailname renames the host in the text of /etc/mailname. An old FQDN that is a whole domain, such as acme.example,
+// is not replaced, because it is also the domain in the sender address of the host's mail.
 func (r renaming) inMailname(text string) string {
 	if isDomain(r.oldFQDN) {
 		r.oldFQDN = ""
@@ -98,8 +105,9 @@ func (r renaming) inMailname(text string) string {
 	return r.forMail().replace(text)
 }
 
-// inPostfix renames the host in main.cf. Domains that it accepts mail for are added back, unless the
-// spec has given them up.
+// inPostfix renames the host in the myhostname and mydestination settings of main.cf. If Postfix would then stop
+// accepting mail for a domain, that domain is appended to mydestination. The exceptions are localhost names, the old
+// short name, and the old FQDN if r.dropsOldFQDN is set.
 func (r renaming) inPostfix(text string) string {
 	before := destinations(text, r.old)
 	mail := r.forMail()
@@ -108,7 +116,9 @@ func (r renaming) inPostfix(text string) string {
 
 	inList := mail
 	if !r.dropsOldFQDN && slices.Contains(destinations(text, r.name), r.fqdn) {
-		inList.oldFQDN = "" // it has both already, as after an interrupted run
+		// mydestination already lists the new FQDN, for example after an interrupted run. Replacing the old FQDN would
+		// list the new one twice.
+		inList.oldFQDN = ""
 	}
 
 	renamed = inList.inSetting(renamed, myDestination)
@@ -138,8 +148,8 @@ func (r renaming) inSetting(text string, setting *regexp.Regexp) string {
 	})
 }
 
-// destinations returns the words of mydestination on the host of that name, with $myhostname and
-// $mydomain expanded as far as main.cf tells them.
+// destinations returns the domains in mydestination, for which Postfix accepts mail. text is the content of main.cf,
+// and name is the host name. $myhostname and $mydomain are expanded if their values can be determined from these two.
 func destinations(text, name string) (domains []string) {
 	if text == "" {
 		return nil // Postfix is not installed
@@ -172,7 +182,8 @@ func destinations(text, name string) (domains []string) {
 	return domains
 }
 
-// postfixWords returns the value of a setting. Its last occurrence counts.
+// postfixWords returns the words in the value of a main.cf setting. If the setting occurs more than once, the last
+// occurrence is used, as in Postfix.
 func postfixWords(text string, setting *regexp.Regexp) []string {
 	all := setting.FindAllString(text, -1)
 	if all == nil {

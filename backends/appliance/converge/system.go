@@ -14,7 +14,9 @@ import (
 )
 
 func planTimezone(ctx context.Context, p *plan) error {
-	// In a partial copy of a root, /etc/timezone alone is enough for diff. Apply completes it silently.
+	// An offline root may be a partial copy with neither zoneinfo files nor /etc/localtime. keel diff then accepts
+	// /etc/timezone alone. An apply still creates the symlink, but in a step that is marked as internal below, so that
+	// keel diff does not report it as pending.
 	verifiable := p.host.Live || p.exists(system.ZoneInfo)
 	isComplete := verifiable || p.exists("/etc/localtime")
 
@@ -127,7 +129,8 @@ func planAlerts(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// checkAlertAddress returns an error if root's mail would not arrive at an address.
+// checkAlertAddress returns an error if root's mail could not be forwarded to address, because the address cannot be
+// written in /etc/aliases or the host would not deliver to it.
 func checkAlertAddress(ctx context.Context, p *plan, address string) error {
 	roundTrips := slices.Equal(conf.ParseAliases("root: " + address)["root"].Recipients, []string{address})
 	if !roundTrips || strings.IndexAny(address, "|/:") == 0 {
@@ -145,8 +148,8 @@ func checkAlertAddress(ctx context.Context, p *plan, address string) error {
 	return nil
 }
 
-// setRootAlias makes address, which may be empty, root's only recipient on another host. Local
-// recipients stay.
+// setRootAlias returns the text of /etc/aliases with address as root's only remote recipient. An empty address removes
+// all remote recipients. Local recipients are preserved.
 func setRootAlias(text, address string) string {
 	recipients := system.LocalRecipients(conf.ParseAliases(text))
 	for i, name := range recipients {
@@ -166,7 +169,8 @@ func setRootAlias(text, address string) string {
 	return replaceRootAlias(text, "root:    "+strings.Join(recipients, ", "))
 }
 
-// replaceRootAlias replaces all entries for root with the given one, which may be empty.
+// replaceRootAlias returns the text of /etc/aliases with all entries for root replaced by entry. An empty entry only
+// removes them. Comment lines inside the old entries are preserved.
 func replaceRootAlias(text, entry string) string {
 	root, found := conf.ParseAliases(text)["root"]
 	rest := ""

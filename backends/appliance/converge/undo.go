@@ -11,7 +11,9 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// CheckFirewall returns an error if the ruleset would close the port of SSH once files have these texts.
+// CheckFirewall returns an error if restoring files would make Keel's ruleset close a port of the SSH server. files
+// maps each path to the text that keel undo is about to restore. If the current ruleset already fails this check,
+// CheckFirewall does not object.
 func CheckFirewall(ctx context.Context, env plugin.Env, files map[string]string) error {
 	now, release, err := observe.NewInspector(env).Open()
 	if err != nil {
@@ -59,7 +61,8 @@ func (t *task) Document() *history.Document {
 	}
 }
 
-// Record implements host.Recorder. A file that Keel does not generate belongs to other programs too.
+// Record implements host.Recorder by adding a change to the undo log. A file that Keel edits rather than generates,
+// such as /etc/hosts, is marked as shared, because other programs edit it too.
 func (p *plan) Record(ctx context.Context, c host.Change) error {
 	if p.Env.Recorder == nil {
 		return nil

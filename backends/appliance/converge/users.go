@@ -20,25 +20,26 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// readAccess returns who can log in to a host.
+// readAccess reads the host's accounts and the settings that determine who can log in.
 func readAccess(h observe.Inspector) (access.LoginPolicy, error) {
 	return access.Read(access.Source{Files: h.Files, KeyFiles: keyFiles{h}, Now: h.Now()})
 }
 
-// keyFiles reads files as sshd does, even if they are not text.
+// keyFiles reads authorized_keys files for the lockout check. Like sshd, it accepts files that are not valid text.
 type keyFiles struct{ host observe.Inspector }
 
 func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
 	text, err := k.host.ReadExact(name, limit)
-	if staged, ok := k.host.Staged[k.host.ResolveLinks(name)]; ok { // undo records have no symlinks
+	// During an undo, Staged is keyed by the paths in the undo records, in which symlinks are already resolved.
+	if staged, ok := k.host.Staged[k.host.ResolveLinks(name)]; ok {
 		text = staged
 	}
 
 	return []byte(text), err
 }
 
-// usersInSafeOrder returns the declared users, those with the most access first. An administrator
-// is then in place before another one loses access.
+// usersInSafeOrder returns the declared users, sorted so that those who will have the most access come first. If the
+// spec replaces one administrator with another, the new one is thus set up before the old one loses access.
 func usersInSafeOrder(h observe.Inspector) []string {
 	names := h.Spec.Keys("users")
 	if len(names) < 2 {
@@ -47,7 +48,7 @@ func usersInSafeOrder(h observe.Inspector) []string {
 
 	h, release, err := h.Open()
 	if err != nil {
-		return names // the tasks report it
+		return names // the tasks will hit the same error and report it
 	}
 	defer release()
 
@@ -58,7 +59,7 @@ func usersInSafeOrder(h observe.Inspector) []string {
 	return names
 }
 
-// declaredAccount returns an account as it is once the spec is applied.
+// declaredAccount returns the named account as it will be after the spec is applied.
 func declaredAccount(spec *apispec.Spec, machine access.LoginPolicy, name string) access.Account {
 	at := document.Path{"users", name}
 
@@ -79,8 +80,9 @@ func declaredAccount(spec *apispec.Spec, machine access.LoginPolicy, name string
 	return account
 }
 
-// toleratedForUser selects what may be unknown while a user is corrected: which keys sshd accepts
-// in the end, and whether a directory service has a user that /etc/passwd lacks.
+// toleratedForUser reports whether a user's task may proceed although the field of f is unknown. That applies in two
+// cases: Keel cannot tell which keys sshd effectively accepts, or the user is missing from /etc/passwd and may exist in
+// a directory service such as LDAP.
 func toleratedForUser(f drift.Finding) bool {
 	return isKeys(f) || f.Kind == drift.Unsupported
 }
@@ -99,7 +101,7 @@ type userPlan struct {
 func planUser(ctx context.Context, p *plan) error {
 	u := userPlan{plan: p, at: document.Path(p.fields[0]), name: p.fields[0][1]}
 
-	// Without parameters, the handler only checks that the account exists and is complete.
+	// Given only a name, the user handler just checks that the account exists and was completely created.
 	u.create = !p.checkHandler(ctx, "user", params{"name": u.name}).Before.InSync()
 	if !u.create && !p.drifted() {
 		return nil
@@ -137,7 +139,8 @@ func planUser(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// needs reports whether a field of the user must be set.
+// needs reports whether a field of the user, such as "shell", must be set: the spec declares the field, and either the
+// user is new or the field is not in sync.
 func (u userPlan) needs(field string) bool {
 	differs := u.create || u.drifted(u.at.Key(field)...)
 	return differs && u.spec.Has(u.at.Key(field)...)
@@ -201,7 +204,8 @@ func (u userPlan) planAccount(ctx context.Context, machine access.LoginPolicy) e
 	return nil
 }
 
-// checkNotInDirectory returns an error if a service such as LDAP has the user. A local one would hide it.
+// checkNotInDirectory returns an error if the user exists in a directory service such as LDAP. Creating a local account
+// with the same name would hide that user.
 func (u userPlan) checkNotInDirectory(ctx context.Context) error {
 	const notFound = 2
 
@@ -217,7 +221,7 @@ func (u userPlan) checkNotInDirectory(ctx context.Context) error {
 	return err
 }
 
-// commands returns the command lines of the user handler.
+// commands returns the command lines that the user handler would run for values, to show them in the text of the step.
 func (u userPlan) commands(ctx context.Context, values params) (lines []string, err error) {
 	h, err := u.Env.Handlers.Lookup("user")
 	if err != nil {
@@ -243,7 +247,8 @@ func (u userPlan) commands(ctx context.Context, values params) (lines []string, 
 	return lines, err
 }
 
-// planKeys makes authorized_keys hold the declared keys in their order, and keeps its comments.
+// planKeys makes authorized_keys contain exactly the declared keys, in the declared order, and preserves the file's
+// comments. sshd also reads authorized_keys2, so that file is removed if it contains keys.
 func (u userPlan) planKeys(ctx context.Context) error {
 	if !u.needs("authorized_keys") {
 		return nil
@@ -251,7 +256,8 @@ func (u userPlan) planKeys(ctx context.Context) error {
 
 	file := path.Join(u.home, ".ssh/authorized_keys")
 	current, _ := u.read(file)
-	second, _ := u.host.ReadExact(file+"2", maxFile) // the handler removes it if it cannot be read
+	// Ignore the error, because the user handler removes an authorized_keys2 that cannot be read.
+	second, _ := u.host.ReadExact(file+"2", maxFile)
 
 	keys, err := u.declaredKeys(current + "\n" + second)
 	if err != nil {
@@ -282,7 +288,9 @@ func (u userPlan) planKeys(ctx context.Context) error {
 	return nil
 }
 
-// declaredKeys returns the keys of the spec. One with a withheld option is taken from current.
+// declaredKeys returns the user's keys from the spec, without duplicates. keel inspect withholds the values of the
+// command and environment options, so a generated spec may contain incomplete keys. Such a key is replaced by the
+// matching line in current, the text of the user's key files.
 func (u userPlan) declaredKeys(current string) (keys []accounts.Key, err error) {
 	for i, line := range u.spec.Strings(u.at.Key("authorized_keys")...) {
 		key, _ := accounts.ParseKey(line) // the handler rejects an invalid one
@@ -314,7 +322,8 @@ func findWithheld(want accounts.Key, text string) (accounts.Key, error) {
 	return want, errors.New("an option is withheld, and the host no longer has it: write its value into the spec")
 }
 
-// orderKeys sorts the keys of a file like want. The comments before a key move with it.
+// orderKeys returns the text of an authorized_keys file with its keys in the same order as in want. Comments directly
+// above a key move with that key.
 func orderKeys(text string, want []accounts.Key) string {
 	blocks := make([]string, len(want))
 	comments := ""

@@ -1,5 +1,9 @@
-// Package derived compares a host with the settings that Keel derives from the appliance's manifests: the state of
-// the overlays, the Monit checks and the firewall.
+// Package derived compares a host with the settings that Keel derives from the appliance's manifests: the state of the
+// overlays, the Monit checks and the firewall. It never changes the host.
+//
+// Package appliance runs the targets from Targets for keel diff, and calls ReadName and ReadSelection for keel inspect.
+// Package converge corrects the drift that the targets find, and uses ReadUnits and Unit to decide which systemd units
+// to start or stop.
 package derived
 
 import (
@@ -15,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Targets returns the targets that follow from the manifests, in report order. selection is
+// Targets returns the targets that compare the derived settings, in the order in which they are reported. selection is
 // nil if the spec names no appliance.
 func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Target) {
 	add := func(id string, compare compareFunc) {
@@ -41,7 +45,8 @@ func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Ta
 	return all
 }
 
-// Unresolved returns the single target that replaces Targets when the manifests cannot be used.
+// Unresolved returns the target to use instead of Targets when the manifests are missing or invalid. It reports the
+// overlays as unknown, with cause as the reason.
 func Unresolved(h observe.Inspector, cause error) drift.Target {
 	return &target{
 		id:   "overlays",
@@ -55,14 +60,15 @@ func Unresolved(h observe.Inspector, cause error) drift.Target {
 	}
 }
 
-// A comparison holds both sides of one field, and the texts behind them.
+// A comparison holds the declared and the observed value of one field. If the field stands for a file or a ruleset,
+// texts holds both versions so that keel diff can show the difference.
 type comparison struct {
 	declared any
 	observed any
 	texts    drift.Texts
 }
 
-// A compareFunc reads one field.
+// A compareFunc determines the declared and the observed value of one field.
 type compareFunc func(context.Context, observe.Inspector, *manifest.Selection) comparison
 
 // A target compares the single field named by its ID.
@@ -100,7 +106,8 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	return c.texts
 }
 
-// compareFile compares a whole file. problem is set if want could not be rendered.
+// compareFile compares the content of the named file with want. description stands in for the content in reports. If
+// the caller could not render want, it passes the reason as problem, and the field is reported as unknown.
 func compareFile(h observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
 	file := h.ReadFile(name)
 	c := comparison{declared: description}
@@ -119,7 +126,8 @@ func compareFile(h observe.Inspector, name, description, want string, problem *d
 	return c
 }
 
-// linksTo reports whether name is a symlink to target. It returns an Unknown if it cannot tell.
+// linksTo returns true if name is a symlink to target, false if it is not, and a drift.Unknown if name cannot be
+// examined.
 func linksTo(h observe.Inspector, name, target string) any {
 	if _, problem := h.Exists(name); problem != nil {
 		return *problem
@@ -176,8 +184,9 @@ func firewallFile(_ context.Context, h observe.Inspector, s *manifest.Selection)
 	return c
 }
 
-// firewallLoaded computes the digest from the rules in the kernel. The digest in the table's
-// comment would survive an edit.
+// firewallLoaded compares the digest of the desired ruleset with that of the rules in the kernel. It computes the
+// digest from the loaded rules and ignores the digest in the table's comment, which would stay the same if someone
+// edited the rules with nft.
 func firewallLoaded(_ context.Context, h observe.Inspector, s *manifest.Selection) (c comparison) {
 	if !h.Live {
 		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}

@@ -31,8 +31,9 @@ func (u Unit) Fixed() bool {
 	return slices.Contains([]string{"static", "generated", "indirect", "transient"}, u.FileState)
 }
 
-// In reports whether the unit is in the given overlay state. A unit that is still starting,
-// as in a restart loop, or that is enabled only until the next boot, is in neither state.
+// In reports whether the unit is in the given overlay state, manifest.Enabled or manifest.Disabled. An enabled unit
+// must start at boot and be running, and a disabled unit must do neither. Some units are in neither state, such as one
+// that is still starting, is in a restart loop, or is enabled only until the next boot.
 func (u Unit) In(state string) bool {
 	if state == manifest.Enabled {
 		enabled := u.FileState == "enabled" || u.Fixed()
@@ -43,7 +44,8 @@ func (u Unit) In(state string) bool {
 	return stopped && !strings.HasPrefix(u.FileState, "enabled")
 }
 
-// ReadUnits queries systemd on a booted host, and reads the .wants links otherwise.
+// ReadUnits returns the state of the named units. On a booted host, it queries systemd. Otherwise, it derives FileState
+// from the symlinks in /etc/systemd/system, and Active is empty.
 func ReadUnits(ctx context.Context, h observe.Inspector, names []string) (units []Unit, err error) {
 	if len(names) > 0 && h.Booted() {
 		return queryUnits(ctx, h, names)
@@ -120,7 +122,8 @@ func linkState(h observe.Inspector, unit string) (string, error) {
 	return "disabled", nil
 }
 
-// overlayState returns "enabled", "disabled", the state of each unit, or an Unknown.
+// overlayState returns "enabled" or "disabled" if all units of the overlay are in that state. Otherwise it describes
+// each unit, as in "redis.service enabled and failed". It returns a drift.Unknown if the units cannot be read.
 func overlayState(ctx context.Context, h observe.Inspector, overlay *manifest.Manifest) any {
 	units, err := ReadUnits(ctx, h, overlay.Units())
 	if err != nil {
@@ -194,8 +197,9 @@ func ReadName(_ context.Context, h observe.Inspector) []observe.Reading {
 	return nil
 }
 
-// ReadSelection reads the installation, overlays and firewall sections for inspect. Values
-// that leave no trace on the host are taken from its installed spec.
+// ReadSelection reads the installation, overlays and firewall sections for keel inspect. The installation mode and the
+// state of an overlay without processes cannot be observed, so these values are copied from the spec installed on the
+// host.
 func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Reading) {
 	catalog := manifest.Catalog{Host: h}
 	name, _ := catalog.Top() // ReadName reports the error
@@ -207,7 +211,7 @@ func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Read
 
 	file := h.ReadFile(apispec.DefaultPath)
 	value, _ := document.ReadOne([]byte(file.Text))
-	installed, _ := apispec.Read(value) // nil declares nothing
+	installed, _ := apispec.Read(value) // nil if the spec is unreadable; a nil spec declares no fields
 
 	carryOver := func(path ...string) {
 		if installed.Has(path...) {

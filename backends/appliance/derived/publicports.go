@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// publicPorts is the target that reports the public ports which ufw or firewalld closes. It has no field if
-// there are none.
+// publicPorts is the target that reports ports which Keel's ruleset opens to everyone, but ufw or firewalld blocks. If
+// no such port is blocked, the target returns no field, so it does not appear in the report.
 type publicPorts struct {
 	host      observe.Inspector
 	selection *manifest.Selection

@@ -31,12 +31,13 @@ func (r Ruleset) Ports(protocol string) (ports []int) {
 	return ports
 }
 
-// Opens reports whether a port is one of Ports.
+// Opens reports whether the ruleset accepts new connections to a port on all interfaces.
 func (r Ruleset) Opens(protocol string, port int) bool {
 	return slices.Contains(r.Ports(protocol), port)
 }
 
-// Closed returns the listeners of a live host that other machines cannot reach through the ruleset.
+// Closed returns the listening sockets whose ports the ruleset does not open on all interfaces. Sockets on a loopback
+// address and the DHCPv6 client are not included. Closed returns nil unless h is the live system.
 func (r Ruleset) Closed(ctx context.Context, h observe.Inspector) ([]observe.Listener, error) {
 	const dhcpv6Client = 546
 
@@ -75,7 +76,8 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Inspector, closed [
 		}
 	}
 
-	// The kernel's sockets have no process. Without wg(8), any of them may be that of a tunnel.
+	// The socket of an in-kernel WireGuard device belongs to no process, so ask wg(8) for the ports. If wg fails and
+	// the host has such a device, assume that any closed UDP socket without a process is the tunnel's.
 	ports := h.Query(ctx, "wg", "show", "all", "listen-port")
 
 	inKernel := slices.IndexFunc(closed, func(l observe.Listener) bool {
@@ -108,8 +110,11 @@ func hasWireGuardDevice(h observe.Inspector) bool {
 	})
 }
 
-// checkWireGuardFiles checks the tunnels that are up or start at boot. It returns the random ports
-// of those that only dial out, whose replies belong to an established connection.
+// checkWireGuardFiles returns an error if the ruleset closes the ListenPort of a tunnel in /etc/wireguard that is up or
+// starts at boot.
+//
+// A tunnel that has no ListenPort and connects to a peer's endpoint uses a random port. That port need not be open,
+// because the peer's replies belong to an established connection. Such ports are returned in dialing.
 func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Inspector) (dialing []string, err error) {
 	names, problem := h.Glob("/etc/wireguard/*.conf")
 	if problem != nil {

@@ -13,19 +13,21 @@ import (
 )
 
 var (
-	// These match the output of firewall-cmd, with its rich rules.
+	// These patterns match ports and services in the output of firewall-cmd, including those in rich rules.
 	firewalldPort     = regexp.MustCompile(`(\d+)(?:-(\d+))?(?:/|" protocol=")(tcp|udp)`)
 	firewalldServices = regexp.MustCompile(`(?m)^\s*(?:services|includes):(.*)|service name="([^"]+)"`)
 
 	routeDevice = regexp.MustCompile(` dev (\S+)`)
 )
 
-// ClosedByFirewalld is like ClosedByUFW. It also returns the zone that closes the ports: that of the interface with
-// the default route, or else the default zone.
+// ClosedByFirewalld returns the ports, such as "80/tcp", that the ruleset opens to everyone but firewalld blocks. It
+// also returns the zone that it examined: the zone of the interface with the default route, or else the default zone.
+// No ports are returned if firewalld is not running.
 func (r Ruleset) ClosedByFirewalld(ctx context.Context, h observe.Inspector) (closed []string, zone string, problem *drift.Unknown) {
 	const (
 		notRunning = 252
-		// The ruleset opens this port only for replies. DHCP works under firewalld without it.
+		// The ruleset opens this port only for DHCP replies. DHCP works under firewalld even if the zone does not list
+		// the port, so the port is treated as open.
 		dhcpClient = " 68/udp"
 	)
 
@@ -59,7 +61,8 @@ func (r Ruleset) ClosedByFirewalld(ctx context.Context, h observe.Inspector) (cl
 	return closed, conf.FirstWord(settings.Text), problem
 }
 
-// uplinkZone returns the flag that selects the zone of the interface with the default route, if that has one.
+// uplinkZone returns the --zone flag of firewall-cmd for the interface with the default route. It returns nil if there
+// is no default route or the interface is not assigned to a zone.
 func uplinkZone(ctx context.Context, h observe.Inspector) (flags []string) {
 	device := routeDevice.FindStringSubmatch(h.Query(ctx, "ip", "route", "show", "default").Text)
 	if device == nil {
@@ -73,7 +76,9 @@ func uplinkZone(ctx context.Context, h observe.Inspector) (flags []string) {
 	return nil
 }
 
-// withServices appends the definitions of the services that some settings name.
+// withServices returns settings, which is output of firewall-cmd, followed by the definition of each service that it
+// names. The result therefore lists the ports of those services too. Services can include other services, and seen
+// records the ones that are already expanded.
 func withServices(ctx context.Context, h observe.Inspector, settings string, seen map[string]bool) (string, *drift.Unknown) {
 	for _, list := range firewalldServices.FindAllStringSubmatch(settings, -1) {
 		for name := range strings.FieldsSeq(list[1] + list[2]) {

@@ -21,20 +21,23 @@ import (
 
 var (
 	bridgeRule = regexp.MustCompile(`iifname "([\w.-]+)" udp dport \{ 53, 67, 547 \} accept`)
-	// dockerBridge matches bridges whose guests use neither DNS nor DHCP of the host.
+	// dockerBridge matches the names of Docker's bridges. They need no rule, because their containers use neither the
+	// DNS nor the DHCP server of the host.
 	dockerBridge = regexp.MustCompile(`^(docker[0-9]+|docker_gwbridge|br-[0-9a-f]{12})$`)
 	deviceName   = regexp.MustCompile(`^[\w.-]+$`)
-	// disablingSetting matches what can keep a unit from running its command.
+	// disablingSetting matches the systemd settings that can prevent a unit from loading the ruleset.
 	disablingSetting = regexp.MustCompile(`(?m)^\s*(Condition|Assert|Exec|PrivateNetwork|User\s*=)`)
 	trailingPort     = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
 )
 
 const sysfs = "/sys/class/net/"
 
-// Desired returns the ruleset for h.Spec on a host.
+// Desired returns the ruleset that the host should have for h.Spec, including the rules that let containers and virtual
+// machines on local bridges use the host's DNS and DHCP servers.
 //
-// Bridges come and go with their guests. That is no reason to change the firewall, so a ruleset that
-// is otherwise right keeps its bridges, unless the host serves DNS or DHCP and has a new one.
+// Bridges are created and deleted as their guests start and stop, which should not be reported as drift. So if the
+// installed ruleset is otherwise correct, Desired keeps its list of bridges, even those that no longer exist. A new
+// bridge alone changes the ruleset only if the host runs a DNS or DHCP server that the guests may need.
 func Desired(h observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
 	current, problem := guestBridges(h)
 	if problem != nil {
@@ -64,8 +67,11 @@ func Desired(h observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []
 	return r, warnings, nil
 }
 
-// UnitOverride returns a drop-in that may keep the unit from loading the ruleset, or "". systemd.unit(5)
-// lists the directories. Distributions put harmless settings in those that several units share.
+// UnitOverride returns the path of a systemd drop-in that may prevent keel-firewall.service from loading the ruleset,
+// or "" if there is none. See systemd.unit(5) for the directories that are searched.
+//
+// Any drop-in in the unit's own directory is an override. Distributions put harmless settings in shared directories
+// such as service.d, so a drop-in there is an override only if it matches disablingSetting.
 func UnitOverride(h observe.Inspector) (string, *drift.Unknown) {
 	own := path.Base(UnitFile) + ".d"
 
@@ -92,7 +98,7 @@ func UnitOverride(h observe.Inspector) (string, *drift.Unknown) {
 	return "", nil
 }
 
-// servesGuests reports whether a DNS or DHCP server listens on another address than loopback.
+// servesGuests reports whether a DNS or DHCP server listens on an IPv4 address other than loopback.
 func servesGuests(h observe.Inspector) bool {
 	for _, line := range conf.Lines(h.ReadFile("/proc/net/udp").Text) {
 		columns := conf.Words(line)
@@ -100,7 +106,9 @@ func servesGuests(h observe.Inspector) bool {
 			continue
 		}
 
-		address, port, _ := strings.Cut(columns[1], ":") // in hexadecimal, the address in host order
+		// Both parts are hexadecimal, and the address is in host byte order. On a little-endian machine, 127.0.0.1:53
+		// appears as 0100007F:0035.
+		address, port, _ := strings.Cut(columns[1], ":")
 		isDNSOrDHCP := port == "0035" || port == "0043"
 
 		if isDNSOrDHCP && !strings.HasSuffix(address, "7F") {
@@ -187,7 +195,9 @@ func mayLeadOutside(h observe.Inspector, port string) bool {
 	return physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
 }
 
-// CheckSSH returns an error unless every port that sshd uses, now or after a restart, is open.
+// CheckSSH returns an error unless open contains every TCP port on which the SSH server listens now, or will listen
+// after a restart. Listeners on a loopback address are ignored. It also returns an error if the ports cannot be
+// determined.
 func CheckSSH(ctx context.Context, h observe.Inspector, open []int) error {
 	addresses, err := sshAddresses(ctx, h)
 	if err != nil {
@@ -211,7 +221,8 @@ func CheckSSH(ctx context.Context, h observe.Inspector, open []int) error {
 	return nil
 }
 
-// sshAddresses returns the configured and the active listeners, as PORT or ADDRESS:PORT.
+// sshAddresses returns the addresses on which an SSH server is configured to listen or is listening now, each as PORT
+// or ADDRESS:PORT.
 func sshAddresses(ctx context.Context, h observe.Inspector) ([]string, error) {
 	config, err := accounts.LoadSSHDConfig(h.Files)
 	if err != nil {
@@ -249,7 +260,7 @@ func sshAddresses(ctx context.Context, h observe.Inspector) ([]string, error) {
 	return append(addresses, activated...), err
 }
 
-// activatedSSHAddresses returns where systemd listens in the place of an SSH server.
+// activatedSSHAddresses returns the addresses on which systemd listens for a socket-activated SSH server.
 func activatedSSHAddresses(ctx context.Context, h observe.Inspector) (addresses []string, err error) {
 	custom, problem := h.Glob("/etc/systemd/system/*ssh*.socket")
 	if problem != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/google/nftables/expr"
 )
 
-// Loaded reads table inet keel from the kernel, or returns nil if there is none. Rules that
-// Render can produce come back in the same spelling. Anything else is described in a form
-// that Render never produces, so it always counts as drift.
+// Loaded reads the table inet keel from the kernel, and returns nil if the table does not exist. A rule that Render can
+// produce is returned exactly as Render writes it. Any other rule is described in a form that Render never produces, so
+// it is always reported as drift.
 func Loaded() (Ruleset, error) {
 	conn, err := nftables.New(nftables.AsLasting())
 	if err != nil {
@@ -79,8 +79,9 @@ func describeChain(c *nftables.Chain) string {
 	return inputChain
 }
 
-// describeRule writes a token for each expression, then replaces the sequences that nft
-// generates for Keel's matches with their source form.
+// describeRule converts a rule from the kernel back to nft syntax. It writes one token for each of the rule's low-level
+// expressions, and then replaces the token sequences that Keel's rules compile to with their source. For example,
+// "l4proto 6 @2,2,2 22 accept" becomes "tcp dport 22 accept".
 func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 	var tokens []string
 	previous := ""
@@ -140,7 +141,8 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 	return sourceForms.Replace(strings.Join(tokens, " ")), nil
 }
 
-// describeValue formats an operand, given the token that loaded the other one.
+// describeValue formats the constant that an expression compares with, or uses as a mask. loaded is the token of the
+// previous expression, such as "iifname", and determines together with the length how data is decoded.
 func describeValue(loaded string, data []byte) string {
 	switch {
 	case loaded == "iifname":
@@ -163,8 +165,8 @@ func describeValue(loaded string, data []byte) string {
 	return fmt.Sprintf("%#x", data)
 }
 
-// constantPorts returns the ports that a lookup matches, or nil unless it uses a plain
-// anonymous set of ports.
+// constantPorts returns the ports that a set lookup matches, as in "tcp dport { 80, 443 }". It returns nil for any
+// other kind of lookup, such as one that is negated, or that uses a named set or ranges.
 func constantPorts(conn *nftables.Conn, table *nftables.Table, lookup *expr.Lookup) (ports []int, err error) {
 	if lookup.Invert || lookup.IsDestRegSet {
 		return nil, nil

@@ -9,14 +9,15 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
-// CheckProtocols returns an error if a program of a live host receives an IP protocol without ports, which
-// every ruleset drops. Two keepalived that no longer hear each other both take their shared address.
+// CheckProtocols returns an error if a program on the live host has a raw socket for an IP protocol without ports, such
+// as VRRP or OSPF. Every ruleset drops these protocols, and that can do harm: if two keepalived instances no longer
+// receive each other's VRRP packets, both claim the shared address.
 func CheckProtocols(h observe.Inspector) error {
 	if !h.Live {
 		return nil
 	}
 
-	// By their IANA numbers, in hexadecimal as in the tables of proc(5).
+	// The keys are IANA protocol numbers, in hexadecimal as /proc/net/raw prints them.
 	names := map[string]string{
 		"002F": "GRE",
 		"0032": "ESP",
@@ -35,7 +36,8 @@ func CheckProtocols(h observe.Inspector) error {
 
 		for _, line := range conf.Lines(sockets.Text) {
 			_, columns, _ := strings.Cut(line, ":")
-			_, protocol, _ := strings.Cut(conf.FirstWord(columns), ":") // in the place of the local port
+			// For a raw socket, the local address ends with the protocol number instead of a port.
+			_, protocol, _ := strings.Cut(conf.FirstWord(columns), ":")
 
 			if name := names[protocol]; name != "" {
 				return fmt.Errorf("the ruleset would drop %s, which a program of this host receives (see ss -awp): "+

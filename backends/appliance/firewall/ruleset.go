@@ -1,5 +1,9 @@
-// Package firewall derives an nftables ruleset from the manifests and reads the loaded one
-// back from the kernel. Keel's rules live only in table inet keel.
+// Package firewall derives an appliance's nftables ruleset from its manifests. All of Keel's rules are in the table
+// inet keel.
+//
+// The main type is Ruleset. Desired returns the ruleset that a host should have, and Loaded reads the current one from
+// the kernel. Package derived compares the two for keel diff. Package converge installs the ruleset, after calling
+// checks such as CheckSSH to make sure that it does not cut off remote access.
 package firewall
 
 import (
@@ -16,7 +20,7 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 )
 
-// Files on the host.
+// The paths of the ruleset and of the systemd files that load it, and the headers that mark these files as Keel's.
 const (
 	File = "/etc/keel/firewall/keel-manifest.nft"
 	// Header starts File and marks it as managed by Keel.
@@ -28,8 +32,8 @@ const (
 	UnitHeader = "# written by keel"
 )
 
-// Unit loads the ruleset at boot, after nftables.service has flushed all tables, and after the
-// watchdog has removed a ruleset that was never confirmed.
+// Unit is the content of UnitFile, the service that loads the ruleset at boot. The service runs after nftables.service,
+// which flushes all tables, and after the watchdog has reverted any ruleset that was never confirmed.
 const Unit = UnitHeader + `
 [Unit]
 Description=Keel appliance firewall
@@ -48,7 +52,8 @@ ExecStart=/usr/sbin/nft -f ` + File + `
 WantedBy=sysinit.target
 `
 
-// DropIn loads the ruleset again whenever nftables.service has flushed all tables.
+// DropIn is the content of DropInFile. nftables.service flushes all tables when it starts, reloads or stops, so the
+// drop-in loads Keel's ruleset again after each of these.
 const DropIn = UnitHeader + `
 [Unit]
 After=` + watchdog.ConfirmUnit + `
@@ -64,8 +69,9 @@ const inputChain = "type filter hook input priority filter; policy drop;"
 // A Ruleset is the content of the input chain in nft syntax, one statement per item.
 type Ruleset []string
 
-// Render returns the ruleset for a selection. Guests on the given bridges may use the host's
-// DNS and DHCP servers.
+// Render returns the ruleset that opens the ports declared by the selected manifests. Public ports are open on all
+// interfaces, and mesh ports only on the WireGuard interface. If the spec declares no WireGuard interface, mesh ports
+// stay closed and Render returns a warning. Guests on the given bridges may use the host's DNS and DHCP servers.
 func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Ruleset, warnings []string) {
 	r = Ruleset{
 		inputChain,
@@ -139,7 +145,7 @@ func (r Ruleset) String() string {
 	return b.String()
 }
 
-// Digest identifies the statements.
+// Digest returns a short hash of the statements, by which two rulesets can be compared.
 func (r Ruleset) Digest() string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(r.String())))
 }

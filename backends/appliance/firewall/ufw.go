@@ -13,8 +13,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ClosedByUFW returns the ports, such as "80/tcp", that the ruleset opens to everyone and ufw to no IPv4 client. A
-// packet must pass both firewalls. A port that ufw opens to some clients is taken as intended.
+// ClosedByUFW returns the ports, such as "80/tcp", that the ruleset opens to everyone but ufw blocks for all IPv4
+// clients. These ports are unreachable, because a packet must pass both firewalls. If ufw opens a port to some clients
+// only, the restriction is assumed to be intended and the port is not returned.
 func (r Ruleset) ClosedByUFW(ctx context.Context, h observe.Inspector) (closed []string, problem *drift.Unknown) {
 	if installed, problem := h.Exists("/usr/sbin/ufw"); !installed || !h.Live {
 		return nil, problem
@@ -72,7 +73,7 @@ func admits(rule, protocol string, port int) bool {
 	})
 }
 
-// inRange reports whether a port is between two numbers. If to is empty, it must be from.
+// inRange reports whether port lies in the inclusive range between from and to. If to is empty, port must equal from.
 func inRange(port int, from, to string) bool {
 	first, _ := strconv.Atoi(from) // the firewalls print numbers
 	last, _ := strconv.Atoi(cmp.Or(to, from))

@@ -11,11 +11,11 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// applicationKeys are valid only in the last appliance of a chain.
+// applicationKeys lists the keys that describe an application. Only the top appliance of a chain may use these keys.
 const applicationKeys = "hooks.migrate services state workers web"
 
-// Application holds the sections that describe an application to installers and backup
-// tools. Keel validates them but derives nothing from them.
+// Application holds the sections of a manifest that describe an application to installers and backup tools. Keel
+// validates these sections, but does not act on them.
 type Application struct {
 	Services map[string]Service `yaml:"services,omitempty"`
 	State    struct {
@@ -28,18 +28,18 @@ type Application struct {
 	replicated []string // the paths in State.Replicate
 }
 
-// A replicatedPath is the long form of an item of state.replicate.
+// A replicatedPath is an item of state.replicate that is written as a mapping instead of a plain path.
 type replicatedPath struct {
 	Path   string `yaml:"path"`
 	Unless string `yaml:"unless,omitempty"`
 }
 
-// A routeTarget is where a web route leads, unless that is PHP.
+// A routeTarget is the destination of a web route that forwards to a port instead of PHP.
 type routeTarget struct {
 	Port int `yaml:"port"`
 }
 
-// A Service is a backing service that the application uses.
+// A Service is a backing service that the application uses, such as a database.
 type Service struct {
 	Engine    *document.Value `yaml:"engine"` // one name or a list
 	Version   string          `yaml:"version,omitempty"`
@@ -70,7 +70,7 @@ func (s Service) engines() (names []string) {
 	return names
 }
 
-// A Worker is a background job.
+// A Worker is a background job of the application.
 type Worker struct {
 	Name    string `yaml:"name"`
 	Unit    string `yaml:"unit"`
@@ -156,7 +156,7 @@ func (v *validator) worker(at document.Path, w Worker) {
 	v.require(!w.Scaling.Singleton || limit == 1, at.Key("scaling").Key("max"), "must be 1 for a singleton")
 }
 
-// service requires an optional reference to name a service of this manifest.
+// service records a problem if name is neither empty nor declared under services in this manifest.
 func (v *validator) service(at document.Path, name string) {
 	_, ok := v.Services[name]
 	v.require(ok || name == "", at, "%s is not declared under services", name)

@@ -13,13 +13,13 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Path returns where a manifest is installed.
+// Path returns the path at which the manifest with the given kind and name is installed. kind is Appliance or Overlay.
 func Path(kind, name string) string {
 	return "/usr/share/keel/" + kind + "s/" + name + ".yaml"
 }
 
-// A Catalog is the set of manifests installed on a host. Its errors carry exit code 2 for
-// an unreadable manifest and 3 for an invalid one.
+// A Catalog gives access to the manifests that are installed on a host. Errors from loading a manifest carry exit code
+// 2 if the manifest is unreadable, and exit code 3 if it is invalid.
 type Catalog struct{ Host observe.Inspector }
 
 func unreadable(err error) error {
@@ -54,7 +54,9 @@ func (c Catalog) Load(kind, name string) (*Manifest, error) {
 	return c.Parse(kind, file.Source, file.Text)
 }
 
-// Parse validates a single manifest. An empty kind accepts both kinds.
+// Parse decodes and validates the text of one manifest, without loading its base or its overlays. source is the path of
+// the file, and the file name must match the manifest's name. The manifest must be of the given kind, unless kind is
+// empty.
 func (c Catalog) Parse(kind, source, text string) (*Manifest, error) {
 	value, err := document.ReadOne([]byte(text))
 	if err == nil && (value == nil || value.Kind != document.Mapping) {
@@ -81,7 +83,8 @@ func (c Catalog) Parse(kind, source, text string) (*Manifest, error) {
 	return v.Manifest, nil
 }
 
-// Top returns the installed appliance that no other is built on, or "" if none is installed.
+// Top returns the name of the installed appliance that is not the base of any other, or "" if no appliance is
+// installed. It returns an error if the installed appliances do not form a single chain.
 func (c Catalog) Top() (string, error) {
 	names, err := c.Names(Appliance)
 	if len(names) == 0 {
@@ -105,19 +108,19 @@ func (c Catalog) Top() (string, error) {
 	return tops[0], nil
 }
 
-// A Chain is the manifest of an appliance together with those of the appliances it is built on, and their overlays.
-// For example, "web" may be built on "core".
+// A Chain holds the manifests of an appliance, of the appliances that it is built on, and of all their overlays. For
+// example, the appliance "web" may be built on the appliance "core".
 type Chain struct {
-	Appliances []*Manifest           // core first
-	Overlays   []*Manifest           // each after those it requires
+	Appliances []*Manifest           // from core to the top appliance
+	Overlays   []*Manifest           // each overlay comes after the overlays that it requires
 	Members    []*Manifest           // each appliance, followed by its overlays
-	Defaults   map[string]OverlayRef // by overlay name
+	Defaults   map[string]OverlayRef // the default states, by overlay name
 }
 
-// Top returns the appliance that was resolved.
+// Top returns the last appliance of the chain, which is the one that the chain was resolved for.
 func (c *Chain) Top() *Manifest { return c.Appliances[len(c.Appliances)-1] }
 
-// String lists the appliances, core first.
+// String returns the names of the appliances, starting with core and separated by commas.
 func (c *Chain) String() string {
 	var names []string
 	for _, m := range c.Appliances {
@@ -137,8 +140,8 @@ func (c Catalog) Chain(name string) (*Chain, error) {
 	return c.Resolve(m)
 }
 
-// Resolve loads everything that m depends on and validates the combination. For an overlay,
-// only Overlays is set in the result.
+// Resolve loads all manifests that m depends on, and validates them together. If m is an overlay, only the Overlays
+// field of the result is filled.
 func (c Catalog) Resolve(m *Manifest) (*Chain, error) {
 	chain := &Chain{Defaults: map[string]OverlayRef{}}
 	var err error
@@ -158,7 +161,8 @@ func (c Catalog) Resolve(m *Manifest) (*Chain, error) {
 	return chain, nil
 }
 
-// addAppliance adds m after its bases. trail holds the appliances built on it.
+// addAppliance adds the bases of m to the chain, then m, and then the overlays of m. To detect cycles, trail lists the
+// appliances through which the recursion reached m.
 func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	if slices.Contains(trail, m.Name) {
 		return fmt.Errorf("base: cycle %s", strings.Join(append(trail, m.Name), " -> "))
@@ -178,7 +182,8 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	chain.Appliances = append(chain.Appliances, m)
 	chain.Members = append(chain.Members, m)
 
-	listed := cmp.Or(m.value.Get("overlays"), &document.Value{}) // in the order of the file
+	// Iterate over the YAML entries, because the map m.Overlays does not keep the order of the file.
+	listed := cmp.Or(m.value.Get("overlays"), &document.Value{})
 	for _, entry := range listed.Entries {
 		name := entry.Key.Text
 		if _, inherited := chain.Defaults[name]; inherited {
@@ -200,7 +205,8 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	return checkProcesses(m, chain.Members)
 }
 
-// addOverlay adds m after its requirements. trail holds the overlays that require it.
+// addOverlay adds the overlays that m requires to the chain, and then m. To detect cycles, trail lists the overlays
+// through which the recursion reached m.
 func (c Catalog) addOverlay(chain *Chain, m *Manifest, trail []string) error {
 	if slices.Contains(trail, m.Name) {
 		return fmt.Errorf("requires: cycle %s", strings.Join(append(trail, m.Name), " -> "))
@@ -261,7 +267,8 @@ func checkUnique(members []*Manifest) error {
 
 		for _, p := range m.Processes {
 			claim("process " + p.Name)
-			claim("unit " + p.Unit) // or disabling one overlay would stop another's process
+			// If two overlays shared a unit, disabling one overlay would stop the process of the other.
+			claim("unit " + p.Unit)
 
 			for _, l := range p.Listen {
 				claim(fmt.Sprintf("port %d/%s", l.Port, l.Protocol))
@@ -284,7 +291,7 @@ func checkUnique(members []*Manifest) error {
 	return errors.Join(errs...)
 }
 
-// checkProcesses requires the checks of m to refer to processes in scope.
+// checkProcesses returns an error if a check of m refers to a process that no manifest in scope declares.
 func checkProcesses(m *Manifest, scope []*Manifest) error {
 	for _, c := range m.Checks {
 		known := slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process })

@@ -1,6 +1,7 @@
 package manifest
 
-// descriptions returns the documentation of each key. A path does not name the items of lists and maps.
+// descriptions returns the documentation of each manifest key, by dotted path. A path omits list indexes and map keys:
+// "processes.name" describes the name of every item of processes.
 func descriptions() map[string]string {
 	return map[string]string{
 		"manifest_version": "The version of the format, which is 1.",

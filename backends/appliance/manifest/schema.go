@@ -9,8 +9,8 @@ import (
 
 type schema = map[string]any
 
-// Schema returns the keys and types of a manifest as a JSON Schema, for documentation. The rules
-// for values are only in the descriptions.
+// Schema returns the keys and types of a manifest as a JSON Schema. The schema is meant for documentation, not for
+// validation: the rules for values appear only as text in the descriptions.
 func Schema() map[string]any {
 	builder := schemaBuilder{descriptions: descriptions()}
 
@@ -21,7 +21,8 @@ func Schema() map[string]any {
 	return root
 }
 
-// alternatives returns the forms of a key that is decoded by hand because it has several.
+// alternatives returns the Go types of the forms that the key at path accepts. A key with several forms is stored as a
+// *document.Value and decoded by hand, so reflection cannot discover the forms.
 func alternatives(path string) []reflect.Type {
 	text := reflect.TypeFor[string]()
 

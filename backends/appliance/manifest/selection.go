@@ -12,12 +12,13 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// RecordFile lists the overlays that the spec declared when it was last applied. It tells
-// an overlay that an upgrade added from one that was dropped from the spec by accident.
+// RecordFile lists the overlays that the spec declared at the last apply. When the spec does not mention an overlay,
+// this file lets Keel distinguish two cases. An overlay that a package upgrade added gets its default state. An overlay
+// that was removed from the spec, perhaps by accident, is an error.
 const RecordFile = "/var/lib/keel/spec/overlays.yaml"
 
-// recordVersion is the format version of RecordFile. Unlike Keel's other records, the file is YAML
-// and may lack a version, because the appliances' earlier tooling writes it too.
+// recordVersion is the format version of RecordFile. Unlike Keel's other records, this file is YAML and may lack a
+// version, because the tools that managed appliances before Keel also write the file.
 const recordVersion = 1
 
 type record struct {
@@ -39,8 +40,8 @@ func Record(spec *apispec.Spec) string {
 	return "# written by keel\n" + string(text)
 }
 
-// readRecord returns the overlays of the last apply. The result is empty if there is no valid record
-// for this appliance.
+// readRecord reads RecordFile. It returns an empty record if the file is missing or invalid, or belongs to another
+// appliance. The only error is a format version that is newer than recordVersion.
 func readRecord(h observe.Inspector, appliance string) (record, error) {
 	var last record
 
@@ -76,7 +77,8 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 	return s
 }
 
-// Select validates the overlays, secrets and options of h.Spec against the chain.
+// Select returns the state of each overlay according to h.Spec, with the manifests' defaults for overlays that the spec
+// omits. It returns an error if the overlays, secrets or options of the spec do not fit the chain.
 func (c *Chain) Select(h observe.Inspector) (*Selection, error) {
 	last, err := readRecord(h, c.Top().Name)
 	if err != nil {
@@ -92,7 +94,8 @@ func (c *Chain) Select(h observe.Inspector) (*Selection, error) {
 	return s, report.Invalid(problems.Err())
 }
 
-// selectOverlays gives each overlay its state. declaredBefore are those of the last apply.
+// selectOverlays determines the state of each overlay, and records any problems in v. declaredBefore lists the overlays
+// that the spec declared at the last apply.
 func (c *Chain) selectOverlays(v *validator, h observe.Inspector, declaredBefore []string) *Selection {
 	spec := h.Spec
 
@@ -175,7 +178,8 @@ func (s *Selection) Active() []*Manifest {
 // Processes returns the processes that should be running.
 func (s *Selection) Processes() []Process { return processes(s.Active()) }
 
-// Ports returns the sorted ports of those processes with a protocol and exposure.
+// Ports returns the sorted ports on which the active processes listen with the given exposure (Loopback, Mesh or
+// Public) and protocol (tcp or udp).
 func (s *Selection) Ports(expose, protocol string) (ports []int) {
 	for _, p := range s.Processes() {
 		for _, l := range p.Listen {

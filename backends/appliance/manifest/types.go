@@ -1,5 +1,10 @@
-// Package manifest loads, validates and resolves the manifests that appliance and overlay
-// packages install. Monit checks and the firewall are derived from them.
+// Package manifest loads and validates the manifests that appliance and overlay packages install. A manifest describes
+// the processes, ports and health checks of an appliance or an overlay.
+//
+// A [Catalog] loads each [Manifest] from a host, and resolves an appliance into a [Chain] with its bases and overlays.
+// A [Selection] adds which overlays the instance spec enables. The packages monit and firewall derive Monit's checks
+// and the firewall rules from a Selection. The appliance commands and the packages derived and converge also call this
+// package.
 package manifest
 
 import (
@@ -21,10 +26,10 @@ const (
 	Ask      = "ask"
 )
 
-// How a port is exposed.
+// The values of Listener.Expose, which specify who may connect to a port.
 const (
 	Loopback = "loopback"
-	Mesh     = "mesh" // on the WireGuard overlay
+	Mesh     = "mesh" // only peers on the WireGuard overlay network
 	Public   = "public"
 )
 
@@ -58,7 +63,7 @@ type Manifest struct {
 	Options  []Option              `yaml:"options,omitempty"`
 	Application
 
-	// Source is the file's path for messages, and Text its content.
+	// Source is the path of the manifest file, for messages. Text is the content of the file.
 	Source string
 	Text   string
 	value  *document.Value
@@ -97,11 +102,12 @@ type Process struct {
 	Unit    string          `yaml:"unit"`
 	Listen  []Listener      `yaml:"listen,omitempty"`
 	Restart *document.Value `yaml:"restart,omitempty"` // "never" or a RestartLimit
-	// Limit is Restart with defaults applied. It is nil for "never".
+	// Limit is the decoded form of Restart, with defaults applied. Validation sets Limit, which is nil if Restart is
+	// "never".
 	Limit *RestartLimit
 }
 
-// A RestartLimit bounds how often Monit restarts a process.
+// A RestartLimit makes Monit give up on a process after Attempts restarts within WithinCycles poll cycles.
 type RestartLimit struct {
 	Attempts     int `yaml:"attempts"`
 	WithinCycles int `yaml:"within_cycles"`
@@ -179,7 +185,7 @@ func (m *Manifest) Units() (units []string) {
 // HookDir returns the directory of an overlay's state hooks.
 func (m *Manifest) HookDir() string { return "/usr/lib/keel/overlays/" + m.Name }
 
-// has reports whether the file sets a dotted key.
+// has reports whether the manifest file sets a key, which is given as a dotted path such as "hooks.state".
 func (m *Manifest) has(key string) bool {
 	v := m.value
 	for name := range strings.SplitSeq(key, ".") {

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
-// MaxCycles is the longest window that Monit supports.
+// MaxCycles is the largest number of poll cycles over which Monit can count failures or restarts.
 const MaxCycles = 64
 
 const (
@@ -29,7 +29,8 @@ var (
 	constraint   = regexp.MustCompile(`^((<<|<=|=|>=|>>) ?[0-9][\w.+:~-]*(, ?|$))*$`)
 )
 
-// A validator checks one manifest, and the files it refers to.
+// A validator checks one manifest and the files that the manifest refers to. Its methods collect their findings in
+// problems instead of stopping at the first one.
 type validator struct {
 	*Manifest
 	host     observe.Inspector
@@ -48,7 +49,7 @@ func (v *validator) match(at document.Path, value string, pattern *regexp.Regexp
 	v.require(pattern.MatchString(value), at, "must match %s", pattern)
 }
 
-// oneOf requires one of the space-separated choices.
+// oneOf records a problem unless value is one of the space-separated choices.
 func (v *validator) oneOf(at document.Path, value, choices string) {
 	valid := strings.Fields(choices)
 	v.require(slices.Contains(valid, value), at, "must be one of %s", strings.Join(valid, ", "))
@@ -205,7 +206,7 @@ func (v *validator) option(at document.Path, o Option) {
 	}
 }
 
-// check validates a value of the option.
+// check returns an error if v does not fit the option's type, list of values or pattern.
 func (o Option) check(v *document.Value) error {
 	value, _ := v.Scalar()
 	_, integer := value.(int64)
@@ -243,7 +244,7 @@ func (v *validator) process(at document.Path, p *Process) {
 	v.restart(at.Key("restart"), p)
 }
 
-// restart validates the restart setting of a process, and sets its Limit.
+// restart validates p.Restart, and sets p.Limit accordingly.
 func (v *validator) restart(at document.Path, p *Process) {
 	p.Limit = &RestartLimit{Attempts: 3, WithinCycles: 5}
 	if p.Restart == nil {
@@ -260,7 +261,8 @@ func (v *validator) restart(at document.Path, p *Process) {
 	v.between(at.Key("attempts"), p.Limit.Attempts, 1, p.Limit.WithinCycles)
 }
 
-// unit requires a unit file, its template, or an init script.
+// unit records a problem unless the unit name is valid and the unit is installed. A unit file, a template for the unit,
+// or an executable init script satisfies the check.
 func (v *validator) unit(at document.Path, unit string) {
 	if !unitName.MatchString(unit) || len(unit) > 255 {
 		v.problems.Add(at, "must be a unit name that ends in .service")
@@ -314,8 +316,10 @@ func (v *validator) check(at document.Path, c Check) {
 	}
 }
 
-// CheckHook returns an error unless file is an executable inside dir that only root can
-// modify or replace. In an unprivileged copy of a root, the owner of the copy stands in for root.
+// CheckHook returns an error unless file is an executable inside dir that only root can modify or replace.
+//
+// The owner of the root directory is trusted like root. This allows an unprivileged user to check their own copy of a
+// root file system.
 func CheckHook(h observe.Inspector, dir, file string) error {
 	target := h.ResolveLinks(file)
 	base := h.ResolveLinks(dir)
@@ -349,6 +353,8 @@ func CheckHook(h observe.Inspector, dir, file string) error {
 	return nil
 }
 
+// within reports whether the path name is dir itself or lies below dir.
 func within(name, dir string) bool { return strings.HasPrefix(name+"/", dir+"/") }
 
+// nested reports whether the paths are equal or one lies below the other.
 func nested(a, b string) bool { return a == "/" || b == "/" || within(a, b) || within(b, a) }

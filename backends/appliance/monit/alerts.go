@@ -7,10 +7,12 @@ import (
 	"github.com/tlspu/keel/backends/appliance/conf"
 )
 
-// thresholdFlag only affects the alert's text. The test's own limit is compared separately.
+// thresholdFlag matches the --threshold flag of an alert command. Notifies ignores the flag, because it affects only
+// the text of the alert. The limit that Monit tests is compared with the spec separately.
 var thresholdFlag = regexp.MustCompile(` --threshold [0-9]+(\.[0-9]+)?$`)
 
-// Notifies reports whether a test runs the commands that RenderChecks writes for it.
+// Notifies reports whether the test t runs the "keel notify" commands that RenderChecks would write, both on failure
+// and on recovery. A false result usually means that someone has edited the commands.
 func (s Settings) Notifies(service conf.MonitService, t conf.MonitTest) bool {
 	level := "warn"
 	check := t.Resource

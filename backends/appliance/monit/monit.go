@@ -1,4 +1,9 @@
-// Package monit reads Monit's settings and renders the Monit files that Keel manages.
+// Package monit renders the files that Keel manages for the Monit daemon, and reads Monit's settings and status.
+//
+// [Settings] holds the relevant parts of Monit's own configuration, and renders two files: the resource checks of the
+// spec's monitor section, and the service checks of the manifests. [Services] records where the checked services
+// listen, and [Status] lists the checks that Monit is running. The packages converge and derived write and compare the
+// files, and observe/system reads the settings and the status.
 package monit
 
 import (
@@ -13,9 +18,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Files and names on the host.
+// The paths and names of Monit's files and unit on the host.
 const (
-	// ChecksFile holds the resource checks of the monitor section.
+	// ChecksFile holds the resource checks of the spec's monitor section.
 	ChecksFile = "/etc/monit/conf.d/keel.conf"
 	// ManifestFile holds the checks derived from the manifests. Monit reads it through ManifestLink.
 	ManifestFile = "/etc/keel/monit/keel-manifest.conf"
@@ -35,12 +40,14 @@ type Settings struct {
 	Keel       string // path of the binary that alerts run
 	includes   []string
 	configured bool
-	// hasHTTPD is set if another file configures the HTTP interface. Monit has one access list, so
-	// Keel's own settings would lock that file's clients out.
+	// hasHTTPD is set if a file that Keel does not manage configures Monit's HTTP interface. Keel then omits its own
+	// "set httpd" statement. Monit has a single access list, so Keel's statement would lock out the clients that the
+	// other file allows.
 	hasHTTPD bool
 }
 
-// ReadSettings reads the control file and its includes.
+// ReadSettings reads Monit's control file and the files that it includes. Without a control file, it returns Debian's
+// defaults.
 func ReadSettings(h observe.Inspector) (Settings, *drift.Unknown) {
 	s := Settings{Cycle: defaultCycle, Keel: "/usr/bin/keel"}
 	if packaged, _ := h.Exists(s.Keel); !packaged {
@@ -75,7 +82,8 @@ func ReadSettings(h observe.Inspector) (Settings, *drift.Unknown) {
 	return s, problem
 }
 
-// Includes reports whether Monit reads a file. Without a control file, Debian's is assumed.
+// Includes reports whether Monit's configuration includes the given file. If there is no control file, Includes returns
+// true, because Debian's default control file includes /etc/monit/conf.d.
 func (s Settings) Includes(file string) bool {
 	return !s.configured || slices.ContainsFunc(s.includes, func(pattern string) bool {
 		ok, _ := path.Match(path.Clean(pattern), file)
@@ -83,11 +91,11 @@ func (s Settings) Includes(file string) bool {
 	})
 }
 
-// Cycles converts a duration to poll cycles, rounding up.
+// Cycles converts minutes to a number of poll cycles, rounding up.
 func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / s.Cycle }
 
-// Running reports whether the daemon runs on a booted host. It checks the process, because
-// systemd considers Debian's init script active even after Monit has exited.
+// Running reports whether the Monit daemon is running. h must be a booted host. Running looks for the process instead
+// of asking systemd, because systemd considers Debian's init script active even after Monit has exited.
 func Running(ctx context.Context, h observe.Inspector) (bool, error) {
 	return h.Succeeds(ctx, 1, "pidof", "-c", "monit")
 }

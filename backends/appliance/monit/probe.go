@@ -12,19 +12,20 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 )
 
-// anyLoopback makes Monit try each address of that name, and so both families.
+// anyLoopback is the default address of a probe. Monit tries each address that the name resolves to, so the probe can
+// reach a service on either 127.0.0.1 or ::1.
 const anyLoopback = "localhost"
 
-// Services records where the services in the manifests really listen on a host, so that Monit's checks can be
-// adapted.
+// Services records where the services of a host actually listen. RenderManifest uses this information to choose an
+// address at which each check can reach its service.
 type Services struct {
 	listeners []observe.Listener
-	// probed has the address of each check in the current ManifestFile. A service that is down
-	// keeps it, so that the file does not change with the state of the service.
+	// probed holds the address of each check in the current ManifestFile, by check name. While a service is down, its
+	// check keeps this address, so that stopping a service does not change the rendered file.
 	probed map[string]string
-	// socketUnits start a service on demand.
+	// socketUnits lists the enabled socket units, which start their services on demand.
 	socketUnits []string
-	// localhost has the addresses of that name.
+	// localhost lists the addresses of the name localhost in /etc/hosts.
 	localhost []netip.Addr
 }
 
@@ -33,7 +34,8 @@ var (
 	localhostEntry = regexp.MustCompile(`(?m)^[ \t]*(\S+)[^#\n]*[ \t]localhost(?:[ \t#]|$)`)
 )
 
-// ReadServices reads where services listen. Without that knowledge, checks stay as they are.
+// ReadServices reads where the services of a host listen. It ignores read errors. If the listening sockets are unknown,
+// as on an offline root, existing checks keep their current addresses.
 func ReadServices(ctx context.Context, h observe.Inspector) Services {
 	s := Services{probed: map[string]string{}}
 	s.socketUnits, _ = h.List("/etc/systemd/system/sockets.target.wants")
@@ -62,7 +64,7 @@ func (s Services) onPort(port int) []observe.Listener {
 	})
 }
 
-// reaches reports whether something listens where a probe connects.
+// reaches reports whether a TCP socket accepts connections to host and port. host is an IP address or "localhost".
 func (s Services) reaches(host string, port int) bool {
 	addresses := s.localhost
 	if address, err := netip.ParseAddr(host); err == nil {
@@ -74,7 +76,12 @@ func (s Services) reaches(host string, port int) bool {
 	})
 }
 
-// address returns where to probe a local service. declared is its address in the manifest, or "".
+// address returns the address at which the check c should probe a local service. declared is the service's address in
+// the manifest, or "".
+//
+// The result is the first of these candidates that reaches the service: the declared address, the check's current
+// address, localhost, 127.0.0.1 and ::1. If none does, the result is the address that the service listens on. If
+// nothing listens on the port, an existing check keeps its current address.
 func (s Services) address(c manifest.Check, declared string) string {
 	candidates := []string{declared, s.probed[c.Name], anyLoopback, "127.0.0.1", "::1"}
 	candidates = slices.DeleteFunc(candidates, func(host string) bool { return host == "" })
@@ -93,7 +100,9 @@ func (s Services) address(c manifest.Check, declared string) string {
 	return listeners[0].Address.String()
 }
 
-// units returns the units of which one must be active for a service to be available.
+// units returns the space-separated units that "systemctl is-active" should test for a service. The list includes the
+// service's socket unit if that is enabled, because a socket-activated service is available even while the service unit
+// is inactive.
 func (s Services) units(service string) string {
 	socket := strings.TrimSuffix(service, ".service") + ".socket"
 	if slices.Contains(s.socketUnits, socket) {
@@ -103,8 +112,9 @@ func (s Services) units(service string) string {
 	return service
 }
 
-// ListensElsewhere reports whether a probe fails only because it connects to the wrong place: nothing
-// listens there, but the unit accepts connections on another address or port.
+// ListensElsewhere reports whether nothing listens on host and port, while a process of the unit accepts TCP
+// connections on another address or port. In that case the service has moved and the probe is out of date, so "keel
+// monit-restart" does not restart the unit.
 func ListensElsewhere(ctx context.Context, h observe.Inspector, unit, host string, port int) bool {
 	s := ReadServices(ctx, h)
 	if s.reaches(host, port) {

@@ -10,7 +10,9 @@ var (
 	ownProgram  = regexp.MustCompile(`"/usr/(?:local/)?bin/(?:keel|systemctl) `)
 )
 
-// Redact withholds credentials, and the programs that Keel has not put into a file of Monit.
+// Redact returns the text of a Monit file in a form that is safe to print. It replaces credentials with "(withheld)".
+// It also replaces each exec action and start, stop or restart program that runs anything other than keel or systemctl,
+// because the command's arguments may contain a password.
 func Redact(text string) string {
 	text = credentials.ReplaceAllString(text, "${1}"+withheld)
 

@@ -33,14 +33,16 @@ func (w *writer) line(format string, args ...any) {
 	_, _ = fmt.Fprintf(w, format+"\n", args...)
 }
 
-// alert writes a test that notifies on failure, hourly while it lasts, and on recovery.
+// alert writes a test that runs "keel notify" when the test fails, about once an hour while the failure lasts, and on
+// recovery.
 func (w *writer) alert(test, level, args string) {
 	w.line(`    if %s then exec "%s"`, test, w.notifyCommand(level, args))
 	w.line("        repeat every %d cycles", max(1, (3600+w.Cycle/2)/w.Cycle))
 	w.line(`    else if succeeded then exec "%s"`, w.notifyCommand("recovery", args))
 }
 
-// sustained is alert for a test that must fail for some minutes.
+// sustained is like alert, but the test must fail for the given number of minutes before Monit notifies. If that takes
+// more cycles than Monit supports, sustained records an error that names check, the key in the spec.
 func (w *writer) sustained(check string, minutes float64, test, level, args string) {
 	cycles := w.Cycles(int(minutes))
 	if cycles > manifest.MaxCycles {
@@ -76,15 +78,16 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 	return w.String(), errors.Join(w.errs...)
 }
 
-// checkSetting returns a number below monitor.checks.
+// checkSetting returns the number at path below monitor.checks in the spec, or fallback if the spec omits the setting.
 func checkSetting(spec *apispec.Spec, fallback float64, path ...string) float64 {
 	return spec.Number(fallback, append([]string{"monitor", "checks"}, path...)...)
 }
 
-// slugs holds the lower-case names that are taken in a control file.
+// slugs is the set of name suffixes that the checks of a control file already use, in lower case.
 type slugs map[string]bool
 
-// add returns a form of name that Monit accepts and that is not taken yet.
+// add converts name to a unique suffix for a check name, and marks the suffix as taken. For example, "/var/lib" becomes
+// "var_lib", or "var_lib_2" if "var_lib" is taken. "/" becomes "root".
 func (taken slugs) add(name string) string {
 	base := cmp.Or(strings.Trim(nonAlphanumeric.ReplaceAllString(name, "_"), "_"), "root")
 
@@ -160,7 +163,8 @@ func (w *writer) networkChecks(spec *apispec.Spec, names slugs) {
 	}
 }
 
-// RenderManifest returns the content of ManifestFile, and a warning for each check it omits.
+// RenderManifest returns the content of ManifestFile, which checks each active process and runs the probes of the
+// active manifests. It also returns a warning for each probe that is omitted because Monit could not run it.
 func (s Settings) RenderManifest(
 	spec *apispec.Spec,
 	selection *manifest.Selection,
@@ -189,7 +193,7 @@ func (s Settings) RenderManifest(
 		for _, c := range m.Checks {
 			process, running := processes[c.Process]
 			if c.Process != "" && !running {
-				continue // its overlay is disabled
+				continue // the process belongs to a disabled overlay
 			}
 
 			switch {
@@ -211,8 +215,9 @@ func (s Settings) RenderManifest(
 	return w.String(), warnings
 }
 
-// asMonitCounts returns p with the restart limit for the check of its unit. If other checks depend on
-// that one, Monit reads its failed result again while it starts them, and counts each restart twice.
+// asMonitCounts returns p with the restart limit to write into the check of p's unit. The limit is doubled if a probe
+// depends on that check. While Monit starts the dependent checks, it reads the failed result of the unit's check again,
+// and so counts each restart twice.
 func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.Process {
 	hasProbe := slices.ContainsFunc(selection.Active(), func(m *manifest.Manifest) bool {
 		return slices.ContainsFunc(m.Checks, func(c manifest.Check) bool { return c.Process == p.Name })
@@ -220,7 +225,7 @@ func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.P
 
 	if p.Limit != nil && hasProbe {
 		attempts := min(2*p.Limit.Attempts, manifest.MaxCycles)
-		cycles := max(p.Limit.WithinCycles, attempts) // Monit rejects fewer
+		cycles := max(p.Limit.WithinCycles, attempts) // Monit rejects a limit with fewer cycles than restarts
 
 		p.Limit = &manifest.RestartLimit{Attempts: attempts, WithinCycles: cycles}
 	}
@@ -233,6 +238,8 @@ func needsQuotes(arg string) bool {
 	return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\")
 }
 
+// probe writes the Monit check for c, which connects to address unless c runs a command. p is the process that c
+// checks, or the zero Process if c names none.
 func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	head := fmt.Sprintf("host keel-check-%s with address %s", c.Name, address)
 	test := fmt.Sprintf("failed port %d ", c.Port)
@@ -268,8 +275,9 @@ func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 		p.Limit = nil
 	}
 
-	// If the unit has stopped, its own check must act first. Otherwise both would restart it. That
-	// check takes two cycles, and Monit reads the result of a program one cycle late.
+	// If the unit has stopped, the check of the unit must act before this probe does. Otherwise both would restart the
+	// unit. That check takes two cycles, and Monit reads the result of a program one cycle late, so a probe that
+	// restarts the unit waits for four cycles.
 	cycles := 2
 	if p.Limit != nil {
 		cycles = 4
@@ -278,7 +286,8 @@ func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	w.supervise(fmt.Sprintf("%s for %d cycles", test, cycles), c.Name, p, restart)
 }
 
-// supervise writes the reactions to a failed test: an alert, and restarts if p allows them.
+// supervise writes what Monit does when a test fails. Monit always sends an alert. If p.Limit is set, Monit also runs
+// the restart command. Once the limit is reached, Monit stops running the check and sends another alert.
 func (w *writer) supervise(test, name string, p manifest.Process, restart string) {
 	args := " --name " + name
 	if p.Unit != "" {
@@ -306,7 +315,9 @@ var (
 	plainPath      = regexp.MustCompile(`^/[\w.+=~/-]*$`)
 )
 
-// Mounts returns "/" and one mount point for each other local disk in a mountinfo table.
+// Mounts returns the sorted mount points to monitor, given the content of /proc/self/mountinfo. These are "/" and one
+// mount point for each other local disk file system. A mount point with special characters in its path is skipped with
+// a warning.
 func Mounts(mountinfo string) (mounts, warnings []string) {
 	mounts = []string{"/"}
 	devices := map[string]bool{}
@@ -327,7 +338,7 @@ func Mounts(mountinfo string) (mounts, warnings []string) {
 		isBindMount := root != "/" && kind != "btrfs"
 
 		switch {
-		case slices.Contains(mounts, point): // only its device is new
+		case slices.Contains(mounts, point): // already listed, so only mark the device as seen
 		case devices[device] || !isDisk || isBindMount:
 			continue
 		case !plainPath.MatchString(point):

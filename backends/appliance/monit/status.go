@@ -17,13 +17,14 @@ var checkName = regexp.MustCompile(`(?m)^check \w+ (keel[_-]\S+)`)
 // UnitCheck returns the name of the check that watches the unit of a process.
 func UnitCheck(p manifest.Process) string { return "keel-unit-" + p.Name }
 
-// Status lists which of Keel's checks the running Monit monitors, has stopped monitoring, or does not have.
+// Status lists the names of Keel's checks by their state in the running Monit daemon.
 type Status struct {
-	// Monitored checks run.
+	// Monitored lists the checks that Monit is running.
 	Monitored []string
-	// Unmonitored checks are loaded, but Monit does not run them.
+	// Unmonitored lists the checks that Monit has loaded but is not running, for example because a service has reached
+	// its restart limit.
 	Unmonitored []string
-	// Missing checks are in the files, but Monit has not loaded them.
+	// Missing lists the checks that are in Keel's files, but that Monit has not loaded.
 	Missing []string
 }
 
@@ -64,10 +65,10 @@ func ReadStatus(ctx context.Context, h observe.Inspector) (s Status, problem *dr
 	return s, nil
 }
 
-// nameColumn is the width to which monit summary may cut a name.
+// nameColumn is the width to which "monit summary" may truncate the name of a check.
 const nameColumn = 31
 
-// summary runs monit summary. It tries again for a while, because Monit does not answer during a reload.
+// summary runs "monit summary". It retries for about five seconds, because Monit does not answer during a reload.
 func summary(ctx context.Context, h observe.Inspector) observe.Content {
 	const script = `for try in 1 2 3 4 5 6 7 8 9 10; do monit -B summary && exit; sleep 0.5; done; exit 1`
 

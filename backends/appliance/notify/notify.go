@@ -1,4 +1,7 @@
 // Package notify delivers Monit's alerts by email, webhook, ntfy and Telegram.
+//
+// During an apply, package converge calls [Render] to store the spec's channels as [Settings] in [SettingsFile]. When a
+// check fails or recovers, Monit runs "keel notify", which passes those settings and a [Message] to a [Sender].
 package notify
 
 import (
@@ -24,13 +27,14 @@ import (
 // SettingsFile holds the notification channels. Only root may read it.
 const SettingsFile = "/etc/keel/monitor.json"
 
-// Marker identifies a SettingsFile that Keel wrote.
+// Marker is text that appears in every SettingsFile that Keel wrote. It distinguishes Keel's file from a file that
+// someone else created.
 const Marker = `"written_by": "keel`
 
-// timeout bounds the delivery to one channel.
+// timeout limits the delivery of one alert. All channels are tried concurrently, so each has the full time.
 const timeout = 20 * time.Second
 
-// Settings is the content of SettingsFile. It refers to token files and never holds a token.
+// Settings is the content of SettingsFile. It contains the paths of token files, but never a token itself.
 type Settings struct {
 	Address   string   `json:"address,omitempty"`
 	Details   bool     `json:"details"`
@@ -50,7 +54,7 @@ type Channel struct {
 	URLFile   string `json:"url_file,omitempty"`
 }
 
-// SecretFiles returns the paths of the tokens and URLs that the channels read.
+// SecretFiles returns the paths of the files that contain the channels' tokens and URLs.
 func (s Settings) SecretFiles() (files []string) {
 	for _, c := range []*Channel{s.Ntfy, s.Telegram, s.Webhook} {
 		if c != nil {
@@ -61,7 +65,7 @@ func (s Settings) SecretFiles() (files []string) {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
-// Render returns the content of SettingsFile.
+// Render returns the content of SettingsFile for a spec.
 func Render(spec *apispec.Spec) string {
 	channel := func(name string) *Channel {
 		text := func(keys ...string) string {
@@ -95,8 +99,12 @@ func Render(spec *apispec.Spec) string {
 	return string(text) + "\n"
 }
 
-// Suffices reports whether the current content of SettingsFile can stay instead of want. It may lack
-// the domain and the address, which only label a message. keel inspect adds those to a spec.
+// Suffices reports whether current, the existing content of SettingsFile, is close enough to want that the file need
+// not be rewritten. current may lack the address, the host name or the host name's domain, because these only label a
+// message.
+//
+// "keel inspect" adds those values to the spec that it generates. Without this tolerance, applying that spec would
+// rewrite the file.
 func Suffices(current, want string) bool {
 	var have, next Settings
 	if json.Unmarshal([]byte(current), &have) != nil || json.Unmarshal([]byte(want), &next) != nil {
@@ -127,13 +135,14 @@ type Sender struct {
 	Run        command.Runner
 	Transport  http.RoundTripper
 	ReadSecret func(file string) (string, error)
-	// Sandboxed is set within a hardened systemd unit, such as Monit's on Debian 13. sendmail can neither gain its
-	// group nor write its queue there, so it gets a unit of its own.
+	// Sandboxed is set if Keel runs inside a hardened systemd unit, such as Monit's unit on Debian 13. In such a unit,
+	// sendmail can neither switch to its group nor write to the mail queue, so the Sender runs sendmail in a separate
+	// unit with systemd-run.
 	Sandboxed bool
 }
 
-// Send delivers m to all channels concurrently and returns the result by channel name.
-// Errors never contain a URL or token.
+// Send delivers m to all channels concurrently. The result has an entry for each configured channel, by name, which is
+// nil if the delivery succeeded. Errors never contain a URL or a token.
 func (s Sender) Send(ctx context.Context, to Settings, m Message) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -163,7 +172,7 @@ func (s Sender) Send(ctx context.Context, to Settings, m Message) map[string]err
 	return results
 }
 
-// mail sends to root, whose alias is security.alerts.
+// mail sends m to root with sendmail. The spec's security.alerts sets root's alias, and thereby the actual recipient.
 func (s Sender) mail(ctx context.Context, m Message) error {
 	text := fmt.Sprintf(
 		"To: root\nSubject: %s\nAuto-Submitted: auto-generated\nContent-Type: text/plain; charset=utf-8\n\n%s\n",
@@ -173,8 +182,10 @@ func (s Sender) mail(ctx context.Context, m Message) error {
 	if s.Sandboxed {
 		argv = []string{
 			"systemd-run", "--quiet", "--pipe", "--collect",
-			"--property=ExitType=cgroup",                   // Exim delivers in a child, which outlives sendmail
-			"--property=RuntimeMaxSec=" + timeout.String(), // Postfix waits forever for a broken queue
+			// Exim delivers the mail in a child process that outlives sendmail, so the unit must wait for the child.
+			"--property=ExitType=cgroup",
+			// Postfix's sendmail waits forever if the queue is broken.
+			"--property=RuntimeMaxSec=" + timeout.String(),
 		}
 	}
 
@@ -231,7 +242,8 @@ func (s Sender) deliver(ctx context.Context, url string, header http.Header, bod
 
 	request.Header = header
 
-	// Unlike a Client, a transport follows no redirects and keeps the URL out of its errors.
+	// Use the transport directly. Unlike an http.Client, a transport does not follow redirects, and does not include
+	// the URL in its errors.
 	response, err := s.Transport.RoundTrip(request)
 	if err != nil {
 		hostname := cmp.Or(request.URL.Hostname(), url)

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// List returns the names in a directory, sorted, or none if there is no such directory.
+// List returns the sorted names of the entries in a directory. A missing directory is treated as empty.
 func (h Inspector) List(dir string) ([]string, *drift.Unknown) {
 	names, err := h.Files.List(dir)
 	if host.IsMissing(err) {
@@ -21,8 +21,9 @@ func (h Inspector) List(dir string) ([]string, *drift.Unknown) {
 	return names, nil
 }
 
-// Glob returns the matching paths, sorted, like a shell: a pattern does not match a
-// leading dot, and a word without special characters is returned unchanged.
+// Glob returns the sorted paths that match pattern. As in a shell, a wildcard does not match a leading dot. Path
+// components without wildcards are not checked for existence, so a returned path may not exist. Use GlobExisting to
+// exclude such paths.
 func (h Inspector) Glob(pattern string) ([]string, *drift.Unknown) {
 	found := []string{"/"}
 	parts := strings.Split(strings.Trim(path.Clean(pattern), "/"), "/")

@@ -7,14 +7,15 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Limits that stop include loops.
+// These limits on the nesting depth and on the total number of included files stop include loops.
 const (
 	MaxIncludeDepth  = 8
 	MaxIncludedFiles = 256
 )
 
-// Directives parses a configuration file and expands its includes in place. Directory
-// includes are filtered by suffix. A missing top-level file is treated as empty.
+// Directives parses the named configuration file with parse, and replaces each include directive with the directives of
+// the included files. When a directory is included, only the files whose names end in suffix are read. If the top-level
+// file does not exist, the result is empty.
 func (h Inspector) Directives(
 	name, suffix string,
 	parse func(string) ([]conf.Directive, error),
@@ -35,7 +36,8 @@ type includes struct {
 	found  []conf.Directive
 }
 
-// file collects the directives of a file, and of those that it includes.
+// file appends the directives of the named file to r.found, with includes expanded. If optional is set, a missing file
+// is not a problem.
 func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 	file := r.h.ReadFile(name)
 	switch {
@@ -74,7 +76,7 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 	return nil
 }
 
-// include reads the files that a directive names. A relative path starts at dir.
+// include reads the files that the include directive d names. A relative path is resolved against dir.
 func (r *includes) include(d conf.Directive, dir string, depth int) *drift.Unknown {
 	pattern := d.Args[0]
 	if !path.IsAbs(pattern) {

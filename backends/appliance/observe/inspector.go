@@ -1,6 +1,11 @@
-// Package observe defines the Reader, which reads the actual value of spec fields such as the host name, and the
-// Inspector, which gives a Reader read-only access to a host. Its subpackages contain the readers, which diff,
-// inspect and apply share.
+// Package observe provides the types for reading the actual state of an appliance.
+//
+// A [Reader] reads one part of the instance spec, such as the host name, and returns a [Reading] for each field. An
+// [Inspector] gives the reader read-only access to the host's files and commands. The host is either the live system or
+// an offline root, such as a mounted image, on which no commands run.
+//
+// The readers themselves are in the subpackages database, network, system and tls. Package appliance runs the same
+// readers for diff, inspect and apply.
 package observe
 
 import (
@@ -29,9 +34,9 @@ const (
 	// File size limits in bytes. /etc/hosts may hold large block lists.
 	maxFile  = 1 << 20
 	maxHosts = 16 << 20
-	// DefaultTimeout bounds commands that normally return immediately.
+	// DefaultTimeout is the time limit for commands that normally return immediately.
 	DefaultTimeout = 10 * time.Second
-	// maxLinks is the maximum number of symlinks to follow for messages.
+	// maxLinks stops ResolveLinks in a symlink loop. After this many path components, it follows no more symlinks.
 	maxLinks = 40
 )
 
@@ -45,11 +50,12 @@ type FS interface {
 	Lstat(path string) (host.Info, error)
 }
 
-// TextFS is an FS that refuses to read binary or corrupted files: those with a NUL byte, as left by a power failure,
-// and those without any valid UTF-8 line outside comments.
+// TextFS is an FS whose Read method refuses binary or corrupted files. It refuses a file that contains a NUL byte, as a
+// power failure can leave behind. It also refuses a file in which every line other than comments and blank lines is
+// invalid UTF-8.
 type TextFS struct {
 	*host.View
-	// Staged replaces the content of some files, see Host.Staged.
+	// Staged holds content, by path, that Read returns instead of the file on disk. See Inspector.Staged.
 	Staged map[string]string
 }
 
@@ -69,7 +75,8 @@ func (t TextFS) Read(path string, max int64) ([]byte, error) {
 	return data, err
 }
 
-// hasText reports whether a line that is no comment is UTF-8, or all lines are comments.
+// hasText reports whether data looks like text despite some invalid UTF-8. That is the case if at least one line other
+// than comments and blank lines is valid UTF-8, or if there are no such lines.
 func hasText(data []byte) bool {
 	onlyComments := true
 	for line := range bytes.Lines(data) {
@@ -88,23 +95,24 @@ func hasText(data []byte) bool {
 	return onlyComments
 }
 
-// An Inspector gives readers access to the files below root and, on a running system, to
-// commands. It cannot change anything.
+// An Inspector gives readers read-only access to the files below a root directory. On the live system, it also runs
+// commands that query the system's state. Call Open before reading files.
 type Inspector struct {
-	Root  string // absolute, for messages
-	Live  bool   // root is the running system
+	Root  string // the absolute path of the root directory
+	Live  bool   // set if Root is "/", the running system
 	Files FS
 	Run   command.Runner
 	Now   func() time.Time
-	// Spec is the desired state, or nil during inspect. Readers use it only to choose among
-	// equally valid observations, such as which of two database servers to query.
+	// Spec is the desired state, or nil during inspect. Readers use the spec only to choose among equally valid
+	// observations, such as which of two database servers to query.
 	Spec *apispec.Spec
-	// Staged holds the files that a dry run would have written so far, by path. Later steps
-	// are planned on top of them.
+	// Staged holds the content, by path, of the files that a dry run would have written so far. Reads return this
+	// content, so later steps are planned as if the earlier steps had run.
 	Staged map[string]string
 }
 
-// NewInspector returns an Inspector for the host at env.Root. Query results are cached.
+// NewInspector returns an Inspector for the host at env.Root. The Inspector caches the results of commands, so a
+// repeated query does not see later changes to the host.
 func NewInspector(env plugin.Env) Inspector {
 	root := path.Clean(env.Root)
 	h := Inspector{Root: root, Live: root == "/", Now: env.Now}
@@ -115,10 +123,9 @@ func NewInspector(env plugin.Env) Inspector {
 	return h
 }
 
-// Content is the text of a file or the output of a command, or the reason it is
-// unavailable.
+// Content is the text of a file or the output of a command. If the text is unavailable, Problem gives the reason.
 type Content struct {
-	Source  string // for messages: the path with the root, or the command line
+	Source  string // for messages: the file's path including the root, or the command line
 	Text    string // valid UTF-8
 	Problem *drift.Unknown
 }
@@ -134,7 +141,8 @@ func (a Content) Absent() bool {
 // DisplayPath returns name prefixed with the root, for messages.
 func (h Inspector) DisplayPath(name string) string { return path.Join(h.Root, name) }
 
-// ReadFile reads a file of the host. Invalid UTF-8 becomes the replacement character.
+// ReadFile reads a text file of the host, where name is relative to the root. Invalid UTF-8 is replaced with U+FFFD. If
+// the file is missing, too large or unreadable, the result's Problem is set.
 func (h Inspector) ReadFile(name string) Content {
 	file := Content{Source: h.DisplayPath(name)}
 	limit := int64(maxFile)
@@ -155,7 +163,8 @@ func (h Inspector) ReadFile(name string) Content {
 	return file
 }
 
-// ReadExact returns the bytes of a file, even if they are not text.
+// ReadExact returns the unmodified content of a file of at most limit bytes. Unlike ReadFile, it accepts files that are
+// not text.
 func (h Inspector) ReadExact(name string, limit int64) (string, error) {
 	read := h.Files.Read
 	if _, staged := h.Staged[name]; !staged {
@@ -168,8 +177,8 @@ func (h Inspector) ReadExact(name string, limit int64) (string, error) {
 	return string(data), err
 }
 
-// Exists reports whether one of several paths exists. A dangling symlink exists. The file
-// is not opened, so it may be a secret.
+// Exists reports whether at least one of the paths exists. Symlinks are not followed, so a dangling symlink exists.
+// Exists does not open the file, and is therefore safe to use on secrets.
 func (h Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 	for _, name := range names {
 		_, err := h.Files.Lstat(name)
@@ -184,8 +193,8 @@ func (h Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 	return false, nil
 }
 
-// missing explains a missing file. On an offline root, a symlink into /run is unknown
-// rather than absent.
+// missing returns the problem to report for a file that does not exist. The kind is normally drift.Absent. For a
+// symlink into /run on an offline root, the kind is drift.Offline, because the target may be created at boot.
 func (h Inspector) missing(name string) *drift.Unknown {
 	target := h.ResolveLinks(name)
 	switch {
@@ -199,7 +208,7 @@ func (h Inspector) missing(name string) *drift.Unknown {
 		h.DisplayPath(name), target)
 }
 
-// ResolveLinks follows the symlinks in name as far as possible. The result need not
+// ResolveLinks returns name with the symlinks in the path resolved as far as possible. The resulting path need not
 // exist.
 func (h Inspector) ResolveLinks(name string) string {
 	at := "/"
@@ -225,7 +234,9 @@ func (h Inspector) ResolveLinks(name string) string {
 	return at
 }
 
-// Query runs a read-only command on a live host. Nothing is run on an offline root.
+// Query runs a read-only command with DefaultTimeout, and returns the command's output. A non-zero exit status is
+// reported as a problem of kind drift.Malformed. On an offline root, Query runs nothing and reports a problem of kind
+// drift.Offline.
 func (h Inspector) Query(ctx context.Context, argv ...string) Content {
 	return h.QueryTimeout(ctx, DefaultTimeout, argv...)
 }
@@ -272,7 +283,8 @@ func ReadError(source string, err error) *drift.Unknown {
 	return &u
 }
 
-// cause returns the text of err without the operation, which the reason already names.
+// cause returns the text of the error that err wraps, or of err itself if it wraps none. This removes the operation and
+// the path, which the caller's message already names.
 func cause(err error) string {
 	if inner := errors.Unwrap(err); inner != nil {
 		return inner.Error()
@@ -293,7 +305,8 @@ func Unknownf(kind, format string, args ...any) *drift.Unknown {
 // Failed reports whether the source exists but could not be read.
 func (a Content) Failed() bool { return !a.OK() && !a.Absent() }
 
-// Open returns a copy of h with Files set, and a function that releases them.
+// Open opens the root directory, and returns a copy of h whose Files field reads from that directory. The caller must
+// call release when it has finished reading.
 func (h Inspector) Open() (opened Inspector, release func(), err error) {
 	view, err := host.OpenView(h.Root)
 	if err != nil {
@@ -310,6 +323,7 @@ func (h Inspector) Booted() bool {
 	return h.Live && booted
 }
 
-// PendingFile returns the marker that exists while apply has changed the files behind a
-// field but not yet reloaded the service that reads them. A reboot clears it.
+// PendingFile returns the path of the marker file for a spec field. The marker exists while apply has changed the
+// field's configuration files, but has not yet reloaded the service that reads them. This lets the next run detect an
+// interrupted apply. The marker is in /run, so a reboot removes it.
 func PendingFile(field string) string { return "/run/keel/pending-" + field }

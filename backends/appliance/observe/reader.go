@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A Reader reads from a host the actual values of all spec fields below Path, such as network.interfaces. A declared
-// field that it does not return is absent on the host.
+// A Reader reads the actual values of all spec fields below Path, such as network.interfaces, from a host. If the spec
+// declares a field for which Read returns no reading, that field is considered absent on the host.
 type Reader struct {
 	Path string
 	Read func(ctx context.Context, h Inspector) []Reading
@@ -16,7 +16,7 @@ type Reader struct {
 	Required bool
 }
 
-// Covers reports whether p is the path of the reader or below it.
+// Covers reports whether p is equal to r.Path or lies below r.Path.
 func (r Reader) Covers(p drift.Path) bool {
 	rest := r.Path
 	for _, name := range p {
@@ -33,39 +33,41 @@ func (r Reader) Covers(p drift.Path) bool {
 
 // A Reading is the value that a Reader found for one field, with the file or command that it came from.
 type Reading struct {
-	// Field holds the value, nil if absent, or a drift.Unknown that covers the whole
-	// subtree. If a value and an Unknown share a path, diff compares the value and inspect
-	// reports both.
+	// Field holds the path and the value. The value is nil if the field is absent. A drift.Unknown as the value means
+	// that the field and all fields below it could not be read. If a reader returns both a value and an Unknown for one
+	// path, diff compares the value and inspect reports both.
 	drift.Field
 	Source string // file or command the value came from
-	// Remark explains how an indirect value was inferred.
+	// Remark explains how the value was inferred, if Source does not state the value directly.
 	Remark string
-	// Secret is the name of a secret file. inspect writes a reference to it instead of a
-	// value.
+	// Secret, if set, is the name of a secret file. In place of the field's value, inspect writes a reference to that
+	// file.
 	Secret string
-	// Unlisted hides the field unless the spec declares it.
+	// Unlisted hides the field from inspect. It also hides the field from diff, unless the spec declares the field or
+	// Expected applies.
 	Unlisted bool
-	// Expected is the desired value of a derived field, such as read_only on a replica. It
-	// is compared if the spec declares a sibling field.
+	// Expected is the desired value of a field that the spec implies but does not declare, such as read_only on a
+	// replica. diff compares the field with Expected if the spec declares a sibling of the field.
 	Expected any
 	// Status marks runtime information that diff lists but a spec cannot declare.
 	Status bool
-	// Running is the value in effect on a live host, if that can differ from the files.
-	// inspect writes Value; diff requires both to match.
+	// Running is the value that is in effect on the live system, if that can differ from the value in the configuration
+	// files. inspect writes only Value, whereas diff requires both values to match the spec.
 	Running *Reading
 }
 
-// Found returns the reading of a value from source.
+// Found returns a reading for the field at path. source names the file or command that the value came from.
 func Found(value any, source string, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: value}, Source: source}
 }
 
-// Unreadable returns the reading of a value that could not be read.
+// Unreadable returns a reading that marks the field at path, and all fields below it, as unknown because of problem.
 func Unreadable(problem *drift.Unknown, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: *problem}}
 }
 
-// WithRunning returns r with the value that source reports for the running system.
+// WithRunning returns a copy of r whose Running field holds value. source names the command or file that reported the
+// value for the running system.
 func (r Reading) WithRunning(value any, source string) Reading {
 	running := Found(value, source, r.Path...)
 	running.Hint = "running state according to " + source + "; the configuration files match the spec"
@@ -74,8 +76,9 @@ func (r Reading) WithRunning(value any, source string) Reading {
 	return r
 }
 
-// ReadAll runs the readers concurrently. It fails if the root cannot be opened or ctx is
-// cancelled.
+// ReadAll opens the root and runs the readers concurrently. found[i] holds the readings of all[i]. ReadAll returns an
+// error only if the root cannot be opened or ctx is cancelled. Any other failure, including a panic in a reader,
+// becomes a reading with an unknown value.
 func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
 	h, release, err := h.Open()
 	if err != nil {
@@ -106,7 +109,8 @@ func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading
 	return found, ctx.Err()
 }
 
-// checkRoot detects a root without /etc, usually a wrong path or a missing mount.
+// checkRoot returns a problem if the root has no accessible /etc directory. The usual cause is a wrong path or a file
+// system that is not mounted.
 func (h Inspector) checkRoot() *drift.Unknown {
 	info, err := h.Files.Stat("/etc")
 	switch {

@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Succeeds runs a query whose exit status is its answer: 0 means yes, and the given status no.
+// Succeeds runs a read-only command that answers a question with its exit status. It returns true for status 0, false
+// for the status given in no, and an error for any other outcome. h must be the live system.
 func (h Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
 	_, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == no {
@@ -25,7 +26,8 @@ func (h Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, 
 	return err == nil, err
 }
 
-// StartsAtBoot reports whether a unit of a booted host is enabled. It also knows init scripts.
+// StartsAtBoot reports whether a unit or an init script is enabled. A unit that is enabled only until the next reboot
+// (enabled-runtime) is reported as disabled. h must be a booted host.
 func (h Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
 	const script = `state=$(systemctl is-enabled -- "$0") && [ "$state" != enabled-runtime ]`
 	return h.Succeeds(ctx, 1, "sh", "-c", script, unit)
@@ -34,9 +36,9 @@ func (h Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) 
 // A Listener is a TCP or UDP socket that accepts traffic.
 type Listener struct {
 	Protocol string     // tcp or udp
-	Address  netip.Addr // invalid for all addresses of both families
+	Address  netip.Addr // the zero Addr if the socket listens on all addresses of both families
 	Port     int
-	Process  string // "" for the kernel
+	Process  string // the name of the owning process, or "" if ss shows none, as for a kernel socket
 	PID      int
 }
 
@@ -53,7 +55,8 @@ func (l Listener) String() string {
 	return text
 }
 
-// Accepts reports whether a connection to an address of the host reaches l.
+// Accepts reports whether l receives connections to address, which must be one of the host's addresses. The port is not
+// considered.
 func (l Listener) Accepts(address netip.Addr) bool {
 	isWildcard := l.Address.IsUnspecified() && l.Address.Is4() == address.Is4()
 	return !l.Address.IsValid() || isWildcard || l.Address == address
@@ -81,7 +84,8 @@ func (h Inspector) Listeners(ctx context.Context) (all []Listener, problem *drif
 	return all, nil
 }
 
-// parseListener reads a line such as "tcp LISTEN 0 128 [::1]%lo:22 [::]:* users:(("sshd",pid=1,fd=3))".
+// parseListener parses one line of the output of ss, such as "tcp LISTEN 0 128 [::1]%lo:22 [::]:*
+// users:(("sshd",pid=1,fd=3))".
 func parseListener(line string) (l Listener, ok bool) {
 	columns := conf.Words(line)
 	if len(columns) < 6 {
@@ -97,19 +101,19 @@ func parseListener(line string) (l Listener, ok bool) {
 	}
 
 	host, _, _ := strings.Cut(local[:colon], "%")
-	address, _ := netip.ParseAddr(strings.Trim(host, "[]")) // invalid for "*"
+	address, _ := netip.ParseAddr(strings.Trim(host, "[]")) // "*" gives the zero Addr
 	l = Listener{Protocol: columns[0], Address: address.Unmap(), Port: port}
 
 	if owner := socketOwner.FindStringSubmatch(line); owner != nil {
 		l.Process = owner[1]
-		l.PID, _ = strconv.Atoi(owner[2]) // digits
+		l.PID, _ = strconv.Atoi(owner[2]) // the pattern matches only digits
 	}
 
 	return l, true
 }
 
-// ProcessFile returns a file in the /proc directory of a process, with spaces for NUL bytes, or ""
-// if it cannot be read.
+// ProcessFile returns the content of /proc/PID/NAME, with each NUL byte replaced by a space. The result is "" if the
+// file cannot be read.
 func (h Inspector) ProcessFile(pid, name string) string {
 	if pid == "" {
 		return ""

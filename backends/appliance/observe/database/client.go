@@ -22,10 +22,12 @@ type client struct {
 	user   string
 }
 
-// A clientParser reads an application's settings. invalid says why they cannot be declared.
+// A clientParser extracts the database settings from an application's configuration file. If the settings cannot be
+// parsed or cannot be expressed in a spec, invalid gives the reason.
 type clientParser func(text string) (c client, invalid string)
 
-// ReadClient reads the database settings of the first supported application it finds.
+// ReadClient reads database.client from the configuration file of the first supported application that it finds.
+// WordPress and NodeBB are supported.
 func ReadClient(_ context.Context, h observe.Inspector) []observe.Reading {
 	apps := []struct {
 		files string
@@ -58,7 +60,8 @@ func readClientFile(h observe.Inspector, file observe.Content, parse clientParse
 	}
 
 	c, invalid := parse(file.Text)
-	if c.host == "localhost" { // matches either loopback address
+	// The spec requires an address. localhost can mean either loopback address, so use the one that the spec declares.
+	if c.host == "localhost" {
 		c.host = "127.0.0.1"
 		if h.Spec.Text("database", "client", "primary", "host") == "::1" {
 			c.host = "::1"
@@ -97,13 +100,14 @@ func (c client) readings(source string) []observe.Reading {
 	return append(all, noReplicas())
 }
 
-// noReplicas reports the replicas as unknown: no supported application configures them.
+// noReplicas returns a reading that marks database.client.replicas as unknown, because no supported application
+// configures read replicas.
 func noReplicas() observe.Reading {
 	problem := observe.Unknownf(drift.Unsupported, "no supported application configures read replicas")
 	return observe.Unreadable(problem, "database", "client", "replicas")
 }
 
-// wordPressDefine is a line such as define( 'DB_NAME', 'blog' ); of wp-config.php.
+// wordPressDefine matches a line of wp-config.php such as define( 'DB_NAME', 'blog' );.
 var wordPressDefine = regexp.MustCompile(`(?m)^[ \t]*define\s*\(\s*['"](DB_NAME|DB_USER|DB_HOST)['"]\s*,\s*(?:'([^'\\]*)'|"([^"\\$]*)")\s*\)`)
 
 // phpToken matches a PHP string literal or comment.
@@ -121,7 +125,8 @@ func wordPress(text string) (c client, invalid string) {
 	for _, match := range wordPressDefine.FindAllStringSubmatch(text, -1) {
 		name := match[1]
 		value := match[2] + match[3]
-		if first, again := values[name]; again && value != first { // the definitions may be conditional
+		// The definitions may be in different branches of an if statement, so Keel cannot tell which one applies.
+		if first, again := values[name]; again && value != first {
 			return c, "defines " + name + " more than once"
 		}
 
@@ -135,7 +140,7 @@ func wordPress(text string) (c client, invalid string) {
 	c = client{engine: "mariadb", name: values["DB_NAME"], user: values["DB_USER"], host: values["DB_HOST"]}
 	if host, port, err := net.SplitHostPort(c.host); err == nil {
 		c.host = host
-		if !strings.HasPrefix(port, "/") { // not a socket path
+		if !strings.HasPrefix(port, "/") { // WordPress also allows a socket path after the colon
 			c.port = port
 		}
 	}
@@ -158,7 +163,8 @@ func nodeBB(text string) (c client, invalid string) {
 		Postgres settings
 	}
 
-	if json.Unmarshal([]byte(text), &config) != nil { // the error may quote a password
+	// Discard the decoder's error, because it may quote part of a password.
+	if json.Unmarshal([]byte(text), &config) != nil {
 		return c, "is not valid JSON"
 	}
 

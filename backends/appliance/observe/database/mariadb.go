@@ -11,14 +11,16 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readMariaDB queries the server for its role, which its option files do not record.
+// readMariaDB queries the running MariaDB server for its replication state, because the option files do not record the
+// server's role.
 func readMariaDB(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"mariadb", "--batch", "--execute"}
 	texts, problem := queryAll(ctx, h, client,
 		`SHOW ALL REPLICAS STATUS\G`,
 		"SHOW REPLICA HOSTS",
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
-		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'", // administrators are not replicas
+		// Exclude administrators, who have the replication privilege but are not replicas.
+		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'",
 	)
 
 	if problem != nil {
@@ -61,7 +63,7 @@ func readMariaDB(ctx context.Context, h observe.Inspector) (s server, problem *d
 			Reason: "it is in a Galera cluster, which the spec does not support",
 		}
 	case strings.Count(statusText, " Master_Host:") > 1:
-		s.role = "replica" // multi-source: there is no single primary
+		s.role = "replica" // with multi-source replication, there is no single primary to report
 		s.replicating = strings.Contains(statusText, " Slave_IO_Running: Yes") &&
 			!strings.Contains(statusText, " Slave_SQL_Running: No")
 	case replica:
@@ -76,8 +78,8 @@ func readMariaDB(ctx context.Context, h observe.Inspector) (s server, problem *d
 	return s, nil
 }
 
-// column returns the first column of batch output, and whether it has the expected
-// heading. An empty result has no heading.
+// column returns the values in the first column of the output of "mariadb --batch", and reports whether the column's
+// heading is name. Empty output is valid, because mariadb prints no heading for an empty result.
 func column(text, name string) (values []string, ok bool) {
 	if text == "" {
 		return nil, true
@@ -91,7 +93,7 @@ func column(text, name string) (values []string, ok bool) {
 	return values[1:], values[0] == name
 }
 
-// parseKeyValues returns the values in lines "name: value".
+// parseKeyValues parses lines of the form "name: value", and returns the values by name.
 func parseKeyValues(text string) map[string]string {
 	values := map[string]string{}
 	for _, line := range conf.Lines(text) {
@@ -103,8 +105,9 @@ func parseKeyValues(text string) map[string]string {
 	return values
 }
 
-// mariadbOrigins returns the remote hosts among MariaDB account hosts.
-// "10.0.0.0/255.0.0.0" is a network; other values with a "/" match no client.
+// mariadbOrigins converts the host parts of MariaDB accounts to a list of remote clients, without duplicates or local
+// addresses. An IPv4 address with a netmask, such as "10.0.0.0/255.0.0.0", becomes a prefix. Any other value with a "/"
+// is dropped, because it matches no client.
 func mariadbOrigins(hosts []string) (origins []string) {
 	for _, host := range hosts {
 		address, mask, network := strings.Cut(host, "/")

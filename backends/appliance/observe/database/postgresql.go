@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readPostgreSQL queries the server for its role.
+// readPostgreSQL queries the running PostgreSQL server for its replication state. Unless the server is a replica, it
+// also reads from pg_hba.conf which clients may replicate.
 func readPostgreSQL(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c"}
 	texts, problem := queryAll(ctx, h, client,
@@ -87,9 +88,12 @@ func includesFile(r conf.HBARule) bool {
 		slices.ContainsFunc(r.Databases, func(n conf.HBAName) bool { return strings.HasPrefix(n.Text, "@") })
 }
 
-// replicationOrigins returns the remote addresses from which one of the roles may replicate.
-// The first matching rule wins, so a reject hides the rules after it. unknown is set if it
-// hides only part of one.
+// replicationOrigins returns the remote addresses from which one of the roles may replicate, according to the rules of
+// pg_hba.conf.
+//
+// PostgreSQL uses the first matching rule, so an address is omitted if an earlier reject rule covers it completely. If
+// a reject rule may cover only some of the clients of a later rule, a list of addresses cannot describe the result, and
+// unknown gives the reason.
 func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string, unknown string) {
 	all := conf.HBAName{Text: "all"}
 	mayReplicate := func(n conf.HBAName) bool {
@@ -134,7 +138,9 @@ func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string,
 	return origins, unknown
 }
 
-// relate compares two pg_hba addresses. Names are not resolved, so they may overlap anything.
+// relate reports whether the pg_hba.conf address a includes all clients of the address b (covers), and whether the two
+// may have a client in common (overlaps). Keel does not resolve host names, so a name or keyword is assumed to overlap
+// every address.
 func relate(a, b string) (covers, overlaps bool) {
 	outer, errA := netip.ParsePrefix(a)
 	inner, errB := netip.ParsePrefix(b)

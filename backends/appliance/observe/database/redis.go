@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readRedis queries the server for its role.
+// readRedis queries the running Redis server for its replication state, on the port that redis.conf specifies.
 func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
 	options, problem := redisConf(h)
 	if problem != nil {
@@ -57,7 +57,7 @@ func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *dri
 	return s, nil
 }
 
-// redisConf reads the configuration file of the server.
+// redisConf returns the port directives of redis.conf and of the files that it includes.
 func redisConf(h observe.Inspector) ([]conf.Directive, *drift.Unknown) {
 	name := "/etc/redis/redis.conf"
 	if exists, _ := h.Exists(name); !exists {

@@ -1,4 +1,6 @@
-// Package database reads the role of a database server and the connection settings of its clients.
+// Package database contains the readers for the database section of an instance spec. [ReadServer] reads the
+// replication state of a MariaDB, PostgreSQL or Redis server on the host. [ReadClient] reads which database an
+// installed application connects to. Package appliance registers both functions as an [observe.Reader].
 package database
 
 import (
@@ -16,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Timeout bounds each database query.
+// Timeout is the time limit of each database query.
 const Timeout = 15 * time.Second
 
 // A server holds the replication state of a database server.
@@ -25,10 +27,10 @@ type server struct {
 	port           string   // "" for the default
 	primaryHost    string   // replicas only
 	primaryPort    string   // replicas only
-	allowed        []string // clients that may replicate from it
-	allowedUnknown string   // why allowed is unreliable, if it is
-	source         string   // for messages
-	// readOnly is MariaDB's read_only variable, or "" if the server has none.
+	allowed        []string // the clients that may replicate from this server
+	allowedUnknown string   // if set, the reason why allowed is unreliable
+	source         string   // the command that reported the state, for messages
+	// readOnly is the value of MariaDB's read_only variable, or "" if the server does not report that variable.
 	readOnly string
 	// replicating is set while a MariaDB replica receives and applies the changes of its primary.
 	replicating bool
@@ -38,7 +40,7 @@ type server struct {
 type engine struct {
 	name     string
 	port     string
-	binaries []string // patterns
+	binaries []string // glob patterns for the path of the server's executable
 	// read returns the server's replication state.
 	read func(ctx context.Context, h observe.Inspector) (server, *drift.Unknown)
 }
@@ -51,8 +53,8 @@ func engines() []engine {
 	}
 }
 
-// ReadServer reads the database server that is installed. Without one, nothing
-// below database.server exists.
+// ReadServer reads the fields below database.server from the installed database server. If no server is installed, it
+// returns no readings, which means that all those fields are absent.
 func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "server"}, names...) }
 
@@ -64,7 +66,8 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 		return nil
 	}
 
-	// Prefer the declared engine. Otherwise, Redis beside an SQL server is only its cache.
+	// If several engines are installed, read the one that the spec declares. Otherwise read the SQL server, on the
+	// assumption that Redis beside an SQL server is only a cache. Two SQL servers are ambiguous.
 	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
 	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
 		problem := observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s",
@@ -100,7 +103,8 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 	return all
 }
 
-// installedEngines returns the engines on the host, and the binary of each for messages.
+// installedEngines returns the engines that are installed on the host, in the order of engines(). binaries holds the
+// path of each engine's executable, for messages.
 func installedEngines(h observe.Inspector) (installed []engine, binaries []string, problem *drift.Unknown) {
 	for _, e := range engines() {
 		for _, pattern := range e.binaries {
@@ -120,7 +124,8 @@ func installedEngines(h observe.Inspector) (installed []engine, binaries []strin
 	return installed, binaries, nil
 }
 
-// roleWarning returns the note for a role drift whose correction would destroy data.
+// roleWarning returns a warning if changing the server from the observed role to the declared role could destroy data,
+// and "" otherwise. The warning becomes the field's Note, which prevents an automatic correction.
 func roleWarning(declared, observed string) string {
 	switch {
 	case declared == "replica" && observed == "primary":
@@ -132,7 +137,8 @@ func roleWarning(declared, observed string) string {
 	return ""
 }
 
-// readOnlyReading compares read_only with the observed role, not the declared one.
+// readOnlyReading returns the reading of MariaDB's read_only variable, which should be on for a replica and off
+// otherwise. The expected value follows the observed role, not the declared role.
 func (s server) readOnlyReading() observe.Reading {
 	r := observe.Found(!strings.EqualFold(s.readOnly, "off"), s.source, "database", "server", "read_only")
 	r.Unlisted = true
@@ -152,8 +158,8 @@ func (s server) readOnlyReading() observe.Reading {
 	return r
 }
 
-// portReading returns a configured port. An omitted port is the engine's default, which is
-// listed only if the spec declares it.
+// portReading returns the reading of a configured port. If port is empty, the reading has the engine's default port,
+// and is listed only if the spec declares the field.
 func portReading(port, engineName, source string, path ...string) observe.Reading {
 	known := engines()
 	i := slices.IndexFunc(known, func(e engine) bool { return e.name == engineName })
@@ -168,8 +174,9 @@ func portReading(port, engineName, source string, path ...string) observe.Readin
 	return r
 }
 
-// replication returns the replication fields. Those that do not apply to the observed
-// role are unknown, so that a role mismatch is a single drift line.
+// replication returns the readings below database.server.replication. Fields that do not apply to the observed role are
+// reported as unknown instead of absent. A wrong role then appears as one drifted field, instead of also making the
+// replication fields drift.
 func (s server) replication(e engine) []observe.Reading {
 	at := func(names ...string) []string {
 		return append([]string{"database", "server", "replication"}, names...)
@@ -243,7 +250,8 @@ func listenAddresses(ctx context.Context, h observe.Inspector, e engine, port st
 	return observe.Found(listen, sockets.Source, at...)
 }
 
-// anyAddress returns the address for a "*", which means both families.
+// anyAddress converts the wildcard "*", which ss prints for a socket that listens on both address families, to "::".
+// Other addresses are returned unchanged.
 func anyAddress(s string) string {
 	if s == "*" {
 		return "::"
@@ -251,7 +259,7 @@ func anyAddress(s string) string {
 	return s
 }
 
-// localOrigin reports whether a client address is this host.
+// localOrigin reports whether the client address s is empty, localhost, or a loopback address or prefix.
 func localOrigin(s string) bool {
 	if s == "" || s == "localhost" {
 		return true
@@ -262,7 +270,8 @@ func localOrigin(s string) bool {
 	return err == nil && a.Unmap().IsLoopback()
 }
 
-// queryAll runs queries concurrently and returns their output or the first failure.
+// queryAll runs the command argv once for each query, concurrently, with the query as the last argument. It returns the
+// outputs in the order of the queries, or the problem of the first query that failed.
 func queryAll(ctx context.Context, h observe.Inspector, argv []string, queries ...string) ([]string, *drift.Unknown) {
 	results := make([]observe.Content, len(queries))
 	var all sync.WaitGroup

@@ -10,11 +10,13 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ifcfgInterfaces returns the interfaces in the ifcfg files of Red Hat and SUSE. Keel does not understand their
-// settings, so those are unknown, rather than absent.
+// ifcfgInterfaces returns the interfaces that the ifcfg files of Red Hat and SUSE configure. Keel does not parse the
+// settings in these files. Each interface therefore has a Problem, so that its fields are reported as unknown instead
+// of absent.
 func ifcfgInterfaces(h observe.Inspector) (found []conf.Interface, problem *drift.Unknown) {
 	dir := "/etc/sysconfig/network-scripts"
-	if info, err := h.Files.Stat("/etc/sysconfig/network"); err == nil && info.IsDir() { // Red Hat has a file there
+	// SUSE keeps the ifcfg files in this directory. On Red Hat, the same path is a regular file.
+	if info, err := h.Files.Stat("/etc/sysconfig/network"); err == nil && info.IsDir() {
 		dir = "/etc/sysconfig/network"
 	}
 
@@ -34,7 +36,8 @@ func ifcfgInterfaces(h observe.Inspector) (found []conf.Interface, problem *drif
 		i := conf.Interface{Name: device, Source: file.Source}
 		i.Problem = file.Source + " configures " + device + ", and Keel does not read ifcfg files"
 
-		found = append(found, besides([]conf.Interface{i}, found)...) // a backup names it again
+		// Skip a device that is already listed, because a backup copy of an ifcfg file names the same device.
+		found = append(found, besides([]conf.Interface{i}, found)...)
 	}
 
 	return found, problem

@@ -11,8 +11,8 @@ import (
 
 const interfacesFile = "/etc/network/interfaces"
 
-// loadStanzas reads interfaces(5) and every file that it includes, in place. A missing
-// file is empty. An unreadable one makes everything unknown.
+// loadStanzas returns the stanzas of /etc/network/interfaces, with each source statement replaced by the stanzas of the
+// included files. A missing file is treated as empty. If any file is unreadable, loadStanzas returns only a problem.
 func loadStanzas(h observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
 	r := interfacesReader{h: h}
 	if problem := r.file(interfacesFile, 0); problem != nil {
@@ -61,7 +61,8 @@ func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
 	return nil
 }
 
-// follow reads the files that match one word of a source statement.
+// follow reads the files that match pattern, which is one argument of the source or source-directory statement s. A
+// relative pattern is resolved against dir.
 func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int) *drift.Unknown {
 	if strings.ContainsAny(pattern, "$`~\"'\\{}|&;<>()") {
 		return observe.Unknownf(drift.Unsupported, "%s names %q, which only a shell can expand", s.Source, pattern)
@@ -84,7 +85,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 
 	for _, name := range names {
 		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
-			continue // like ifupdown
+			continue // ifupdown also skips directories
 		}
 		if problem := r.file(name, depth+1); problem != nil {
 			return problem
@@ -112,7 +113,8 @@ func (r *interfacesReader) filesIn(dirs []string) (files []string, problem *drif
 	return files, nil
 }
 
-// runParts reports whether source-directory reads a file with that name.
+// runParts reports whether source-directory reads a file with the given name. As with run-parts(8), the name must
+// consist only of ASCII letters, digits, hyphens and underscores.
 func runParts(name string) bool {
 	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
 		digit := r >= '0' && r <= '9'

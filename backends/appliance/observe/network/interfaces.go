@@ -1,4 +1,8 @@
-// Package network reads the interfaces, name servers and WireGuard configuration of a host.
+// Package network contains the readers for the network section of an instance spec: [ReadManagedBy], [ReadInterfaces],
+// [ReadNameservers] and [ReadWireGuard]. Package appliance registers each as an [observe.Reader].
+//
+// The readers evaluate the configuration files of ifupdown, systemd-networkd, netplan, NetworkManager and wg-quick. On
+// the live system, they also check that the configured values are in effect.
 package network
 
 import (
@@ -14,10 +18,11 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ContainerMarker exists in a container whose host manages the network.
+// ContainerMarker is a file that exists if the appliance runs in a container whose host manages the network.
 const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
 
-// ReadManagedBy reads whether the host of a container configures the network.
+// ReadManagedBy reads network.managed_by. The value is "host" if ContainerMarker exists, and "file" otherwise. The
+// field is unknown if no interface is configured.
 func ReadManagedBy(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"network", "managed_by"}
 	uplinks, problem := configuredInterfaces(h)
@@ -71,7 +76,7 @@ func ReadInterfaces(ctx context.Context, h observe.Inspector) []observe.Reading 
 	return all
 }
 
-// interfaceReadings returns the readings of one address family.
+// interfaceReadings returns the readings for one address family of one interface.
 func interfaceReadings(ctx context.Context, h observe.Inspector, i conf.Interface) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	if i.Name != "" {
@@ -120,7 +125,7 @@ func interfaceReadings(ctx context.Context, h observe.Inspector, i conf.Interfac
 	return all
 }
 
-// undeclarable returns why no spec can describe an interface, or nil.
+// undeclarable returns the reason why no spec can describe the interface, or nil if a spec can.
 func undeclarable(i conf.Interface) *drift.Unknown {
 	isStarted := i.Start == "auto" || i.Start == "hotplug"
 
@@ -138,11 +143,12 @@ func undeclarable(i conf.Interface) *drift.Unknown {
 	return nil
 }
 
-// dhcpOrAuto finds out what "inet6 dhcp" of interfaces(5) means: it is also written for
-// SLAAC. A lease shows DHCPv6, an address from a router advertisement SLAAC.
+// dhcpOrAuto determines whether "inet6 dhcp" in interfaces(5) means DHCPv6 or SLAAC, because that method is written for
+// both. If a DHCPv6 lease exists, the method remains "dhcp". Otherwise, if the interface has an address from a router
+// advertisement, the method becomes "auto". With neither, the method is unknown.
 func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
-		return method // networkd distinguishes the two
+		return method // the other network managers have separate settings for DHCPv6 and SLAAC
 	}
 
 	const (
@@ -187,8 +193,8 @@ func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, meth
 	return observe.Unreadable(problem, method.Path...)
 }
 
-// advertised returns a global address of an interface that SLAAC made, according to
-// "ip addr show".
+// advertised returns a global address that SLAAC has assigned to the named interface, or "" if there is none. text is
+// the output of "ip addr show".
 func advertised(text, name string) string {
 	current := ""
 	for line := range strings.Lines(text) {
@@ -207,8 +213,9 @@ func advertised(text, name string) string {
 	return ""
 }
 
-// configuredInterfaces returns the interfaces in the host's configuration files. If it
-// also returns a problem, the list may be incomplete.
+// configuredInterfaces returns the interfaces in the host's configuration files. If ifup is installed, ifupdown's
+// configuration of an interface takes precedence over that of other network managers. If a problem is also returned,
+// the list may be incomplete. When no interface is configured, the problem has the kind drift.Absent.
 func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	stanzas, problem := loadStanzas(h)
 	if problem != nil {
@@ -244,15 +251,15 @@ func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown
 	}
 }
 
-// besides returns the managed interfaces that are not among the known ones.
+// besides returns the entries of managed whose interface name does not occur in known. It modifies managed in place.
 func besides(managed, known []conf.Interface) []conf.Interface {
 	return slices.DeleteFunc(managed, func(i conf.Interface) bool {
 		return slices.ContainsFunc(known, func(other conf.Interface) bool { return other.Name == i.Name })
 	})
 }
 
-// managedInterfaces returns the interfaces of systemd-networkd, netplan and NetworkManager, and a
-// problem if the list may be incomplete.
+// managedInterfaces returns the interfaces that systemd-networkd, netplan, NetworkManager and ifcfg files configure. It
+// also returns a problem if the list may be incomplete.
 func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	found, networkdProblem := networkdInterfaces(h)
 	profiles, profileProblem := profileInterfaces(h)
@@ -271,7 +278,7 @@ func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	}
 
 	if networkdProblem != nil && len(profiles) > 0 && len(found) == len(profiles) {
-		return nil, networkdProblem // its files may override them
+		return nil, networkdProblem // the networkd files that could not be evaluated may override the profiles
 	}
 
 	legacy, legacyProblem := ifcfgInterfaces(h)
@@ -279,7 +286,8 @@ func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
-// startsAtBoot makes the method of an interface drift if the service that configures it is disabled.
+// startsAtBoot checks that the service that configures the interface is enabled. If the service is disabled,
+// startsAtBoot adds a running value to the method reading, which makes the field drift.
 func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !h.Booted() || i.Method == "manual" {
 		return method
@@ -291,7 +299,8 @@ func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, me
 		unit = "NetworkManager.service"
 	case strings.HasPrefix(i.Source, "/etc/network/"):
 		unit = "networking.service"
-	case strings.Contains(i.Source, "/netplan/"): // its generator enables the service, unless that is masked
+	// netplan's generator enables the service at boot, unless the service is masked.
+	case strings.Contains(i.Source, "/netplan/"):
 		if target, _ := h.Files.Readlink("/etc/systemd/system/" + unit); target != "/dev/null" {
 			return method
 		}
@@ -301,7 +310,7 @@ func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, me
 	switch {
 	case err != nil:
 		return method.WithRunning(drift.UnknownFrom(err), "systemctl is-enabled")
-	case !enabled && i.Start != "hotplug": // udev starts those
+	case !enabled && i.Start != "hotplug": // udev brings up hotplug interfaces without the service
 		return method.WithRunning(i.Method+", but "+unit+" does not start at boot", "systemctl is-enabled")
 	}
 

@@ -12,22 +12,25 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// upstreams lists the servers behind the systemd-resolved stub.
+// upstreams is the file in which systemd-resolved lists the servers that it forwards queries to.
 const upstreams = "/run/systemd/resolve/resolv.conf"
 
 func isStub(a netip.Addr) bool {
 	return a == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || a == netip.AddrFrom4([4]byte{127, 0, 0, 54})
 }
 
-// ReadNameservers reads the name servers of the host: first those in dns-nameservers
-// options of interfaces(5), then those in resolv.conf, without duplicates, IPv6 first.
-// A loopback address is a local resolver that hides its servers. It is omitted, with a
-// hint.
+// ReadNameservers reads network.nameservers. It collects the servers in the dns-nameservers options of interfaces(5)
+// and then those in resolv.conf, without duplicates. If systemd-resolved or NetworkManager writes resolv.conf, the
+// servers in the profiles of netplan and NetworkManager are also taken into account.
+//
+// A loopback address is a local resolver, and is omitted from the list. If the only resolver is systemd-resolved, its
+// upstream servers are reported instead. The upstream servers of other local resolvers are unknown.
 func ReadNameservers(_ context.Context, h observe.Inspector) []observe.Reading {
 	effective, problem := findNameservers(h)
 	configured, complete := profileNameservers(h)
 
-	// The servers of a profile reach only a resolv.conf that its manager writes.
+	// The servers in a netplan or NetworkManager profile take effect only if systemd-resolved or NetworkManager writes
+	// resolv.conf.
 	manager := resolvConfManager(h, "/etc/resolv.conf", h.ReadFile("/etc/resolv.conf").Text)
 	applies := len(configured.servers) > 0 && (manager == "systemd-resolved" || manager == "NetworkManager")
 
@@ -47,9 +50,10 @@ func ReadNameservers(_ context.Context, h observe.Inspector) []observe.Reading {
 	return []observe.Reading{effective.reading(h)}
 }
 
-// reading returns the servers in the order that the spec has chosen.
+// reading returns the reading of network.nameservers. If the spec lists exactly these servers in the order of the
+// files, that order is kept. Otherwise the IPv6 servers come first.
 func (all nameservers) reading(h observe.Inspector) observe.Reading {
-	// Specs conventionally list IPv6 first, but the order of the files is just as right.
+	// Specs conventionally list IPv6 first, but a spec that uses the order of the files must not drift.
 	equal := func(a netip.Addr, s string) bool {
 		declared, _ := netip.ParseAddr(s)
 		return a == declared
@@ -59,7 +63,7 @@ func (all nameservers) reading(h observe.Inspector) observe.Reading {
 		slices.SortStableFunc(all.servers, func(a, b netip.Addr) int { return family(a) - family(b) })
 	}
 
-	var value any // absent
+	var value any // nil means that the field is absent
 	if len(all.servers) > 0 {
 		value = addressStrings(all.servers)
 	}
@@ -69,7 +73,8 @@ func (all nameservers) reading(h observe.Inspector) observe.Reading {
 	return r
 }
 
-// nameservers holds the effective servers, their source, and a hint on changing them.
+// nameservers holds a list of name servers, the files that the list came from, and a hint for the user on how to change
+// the servers.
 type nameservers struct {
 	servers []netip.Addr
 	source  string
@@ -116,13 +121,14 @@ func findNameservers(h observe.Inspector) (nameservers, *drift.Unknown) {
 		file.Source, addressStrings(local)[0])
 }
 
-// upstream reads the servers behind systemd-resolved.
+// upstream reads the servers that systemd-resolved forwards queries to. For messages, source names the resolv.conf that
+// lists stub, the local address of systemd-resolved.
 func upstream(h observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
 	file := h.ReadFile(upstreams)
 	switch {
 	case file.OK():
 		named, _ := resolvers(file.Source, file.Text)
-		servers, _ := split(addressesOf(named)) // resolved has no limit of three
+		servers, _ := split(addressesOf(named)) // unlike libc, systemd-resolved uses more than three servers
 		return nameservers{servers, file.Source, writtenBy(file.Source, "systemd-resolved")}, nil
 	case file.Absent():
 		kind := drift.Absent
@@ -138,7 +144,7 @@ func upstream(h observe.Inspector, source string, stub netip.Addr) (nameservers,
 	return nameservers{}, file.Problem
 }
 
-// split separates servers from local resolvers and removes duplicates.
+// split separates the addresses of remote name servers from those of local resolvers, and removes duplicates.
 func split(all []netip.Addr) (servers, local []netip.Addr) {
 	for _, a := range all {
 		list := &servers
@@ -160,9 +166,9 @@ func family(a netip.Addr) int {
 	return 0
 }
 
-// dnsOptions returns the dns-nameservers of interfaces(5) in file order. They reach
-// resolv.conf only through a program such as resolvconf(8); without one they have no
-// effect, and a hint reports that.
+// dnsOptions returns the servers in the dns-nameservers options of interfaces(5), in file order. These options take
+// effect only if a program such as resolvconf(8) passes them to the resolver. If no such program is installed,
+// dnsOptions returns no servers, and a hint that says why.
 func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drift.Unknown) {
 	statements, problem := loadStanzas(h)
 	if problem != nil {
@@ -191,8 +197,8 @@ func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drif
 		return nil, "", nil
 	}
 
-	// These apply dns-nameservers: resolvconf, openresolv, that of systemd, and ifupdown's
-	// script for systemd-resolved.
+	// Look for a program that applies dns-nameservers: the resolvconf command (from resolvconf, openresolv or systemd),
+	// or ifupdown's script for systemd-resolved.
 	installed, problem := h.Exists("/sbin/resolvconf", "/usr/sbin/resolvconf", "/etc/network/if-up.d/resolved")
 	if problem != nil {
 		return nil, "", problem
@@ -208,8 +214,9 @@ func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drif
 	return found, "", nil
 }
 
-// resolvConfManager returns the program that writes resolv.conf, according to its location or its
-// comments, or "" if a person may have written it.
+// resolvConfManager returns the name of the program that generates the resolv.conf at the path name, whose content is
+// text. The program is recognized by the target of the symlink or by the comments in the file. The result is "" if no
+// program is recognized, in which case the file may be hand-written.
 func resolvConfManager(h observe.Inspector, name, text string) string {
 	target := h.ResolveLinks(name)
 	var comments strings.Builder
@@ -248,7 +255,7 @@ func writtenBy(source, program string) string {
 	return fmt.Sprintf("%s is written by %s: change the servers there", source, program)
 }
 
-// sources returns the files that name servers.
+// sources returns a comma-separated list of the files that the servers came from.
 func sources(servers []server) string {
 	var files []string
 	for _, s := range servers {

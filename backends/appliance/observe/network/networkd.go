@@ -62,8 +62,9 @@ func networkdInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) 
 
 const otherConditions = " has [Match] conditions other than Name="
 
-// matchedNames returns the interfaces that the files name literally, and the first reason why
-// the files may match others. On a live system, the kernel's list covers the patterns.
+// matchedNames returns the interface names that the files list literally in Name=. If the files may also match other
+// interfaces, incomplete gives the first reason. A pattern such as eth* is no such reason on the live system, where the
+// caller tests the patterns against the kernel's list of interfaces.
 func matchedNames(files []networkFile, live bool) (names []string, incomplete *drift.Unknown) {
 	for _, f := range files {
 		for _, name := range f.Names {
@@ -97,7 +98,7 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 	var files []networkFile
 	for _, name := range names {
 		if h.ResolveLinks(name) == "/dev/null" {
-			continue // masked
+			continue // a symlink to /dev/null masks the file
 		}
 
 		more, problem := layeredFiles(h, dirs, path.Base(name)+".d", ".conf")
@@ -105,7 +106,8 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 			return nil, problem
 		}
 
-		// netplan renders its files again at the next boot, so only their drop-ins are of interest.
+		// netplan regenerates its .network files at each boot, and Keel reads netplan's own YAML files instead. For a
+		// generated file, check only whether a drop-in overrides the addresses.
 		parts := append([]string{name}, more...)
 		isRendered := strings.HasPrefix(name, "/run/systemd/network/10-netplan-")
 		if isRendered {
@@ -133,8 +135,9 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 	return files, nil
 }
 
-// layeredFiles returns the files with a suffix in a directory below several others, sorted by
-// name. A file hides those of the same name in later directories.
+// layeredFiles returns the paths of the files whose names end in suffix, sorted by file name. It searches the
+// subdirectory named by below in each of dirs, or dirs themselves if below is empty. As in systemd, a file hides the
+// files with the same name in later directories.
 func layeredFiles(h observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
 	pathOf := map[string]string{}
 	for _, dir := range dirs {

@@ -13,8 +13,8 @@ import (
 
 const keyfileDir = "/etc/NetworkManager/system-connections"
 
-// loadProfiles returns the devices of netplan and then those of NetworkManager, in the order
-// in which they claim interfaces.
+// loadProfiles returns the profiles of netplan, followed by the profiles of NetworkManager in order of descending
+// priority. If several profiles match an interface, the earliest in this list applies.
 func loadProfiles(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
 	netplan, problem := loadNetplan(h)
 	if problem != nil {
@@ -125,7 +125,8 @@ func profileInterfaces(h observe.Inspector) (found []conf.Interface, incomplete 
 	return found, incomplete
 }
 
-// selectedNames returns the interfaces to which a profile applies.
+// selectedNames returns the names of the interfaces that a profile applies to. An offline root has no list of
+// interfaces, so the name is inferred from the profile if possible.
 func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem *drift.Unknown) {
 	isLiteral := p.Pattern != "" && !strings.ContainsAny(p.Pattern, "*?[")
 
@@ -146,7 +147,7 @@ func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem
 		dir := "/sys/class/net/" + name
 		mac := conf.FirstWord(h.ReadFile(dir + "/address").Text)
 
-		// A bond, bridge or VLAN has the address of its port.
+		// Skip a bond, bridge or VLAN, which would match because it shares the MAC address of its underlying interface.
 		ports, _ := h.Glob(dir + "/lower_*")
 		if name != "lo" && len(ports) == 0 && p.Matches(name, mac) {
 			names = append(names, name)
@@ -161,8 +162,8 @@ func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem
 	return names, problem
 }
 
-// profileNameservers returns the servers that netplan and NetworkManager configure. complete is
-// false if DHCP or the configuration of systemd-resolved may add others.
+// profileNameservers returns the name servers that netplan and NetworkManager configure. complete is false if DHCP or
+// the configuration of systemd-resolved may add more servers.
 func profileNameservers(h observe.Inspector) (found nameservers, complete bool) {
 	profiles, _ := loadProfiles(h) // ReadInterfaces reports the problem
 	complete = true
@@ -188,7 +189,9 @@ func profileNameservers(h observe.Inspector) (found nameservers, complete bool) 
 	return found, complete
 }
 
-// OwnAddresses returns the addresses of the host: the declared, the configured and the running ones.
+// OwnAddresses returns the host's IP addresses: those that are currently assigned, those that the spec declares, and
+// those in the configuration files. The list may contain duplicates. Package converge uses the list to recognize the
+// host's own lines in /etc/hosts.
 func OwnAddresses(ctx context.Context, h observe.Inspector) (own []netip.Addr) {
 	texts := conf.Words(h.Query(ctx, "ip", "-brief", "addr", "show").Text)
 	for _, name := range h.Spec.Keys("network", "interfaces") {
@@ -197,7 +200,8 @@ func OwnAddresses(ctx context.Context, h observe.Inspector) (own []netip.Addr) {
 		}
 	}
 
-	configured, _ := configuredInterfaces(h) // an address that is missed is only left alone
+	// Ignore any problem. If an address is missed, callers treat it as another host's and do not edit its lines.
+	configured, _ := configuredInterfaces(h)
 	for _, i := range configured {
 		texts = append(texts, i.Address.String())
 	}

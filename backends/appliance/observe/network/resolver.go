@@ -15,16 +15,15 @@ import (
 // ignores the rest.
 const maxServers = 3
 
-// A server is a name server in a file.
+// A server is a name server that a configuration file lists.
 type server struct {
 	netip.Addr
-	word   string // address as written
-	source string // the file
+	word   string // the address as written in the file
+	source string // the path of the file
 }
 
-// inetAton parses an IPv4 address like inet_aton of libc: one to four numbers
-// in decimal, octal (017) or hexadecimal (0x0f). The last one fills the rest of the 32
-// bits.
+// inetAton parses an IPv4 address as libc's inet_aton does. The address consists of one to four numbers, each in
+// decimal, octal (017) or hexadecimal (0x0f). The last number fills the remaining bytes, so 127.1 is 127.0.0.1.
 func inetAton(s string) (a netip.Addr, ok bool) {
 	parts := strings.Split(s, ".")
 	if len(parts) > 4 {
@@ -38,7 +37,7 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 			bits = 8 * (5 - len(parts))
 		}
 
-		// ParseUint also accepts 0b, 0o and _, unlike libc.
+		// Reject the prefixes 0b and 0o and the separator _, which ParseUint accepts but libc does not.
 		startsWithDigit := part != "" && part[0] >= '0' && part[0] <= '9'
 		hasGoPrefix := len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO")
 		if !startsWithDigit || hasGoPrefix || strings.Contains(part, "_") {
@@ -56,8 +55,8 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 	return netip.AddrFrom4([4]byte{byte(all >> 24), byte(all >> 16), byte(all >> 8), byte(all)}), true
 }
 
-// readServer parses the address of a server like a resolver; ok is false if a resolver
-// ignores it.
+// readServer parses word as the address of a name server, as libc's resolver does. ok is false if the resolver would
+// ignore the address.
 func readServer(source, word string) (s server, ok bool) {
 	a, err := apispec.ParseAddress(word)
 	if err != nil {
@@ -70,10 +69,9 @@ func readServer(source, word string) (s server, ok bool) {
 	return server{a, word, source}, true
 }
 
-// resolvers returns the name servers of a resolv.conf in order, parsed like the C
-// library does: the keyword is at the start of the line, white space are space and tab, and
-// invalid addresses are ignored. The hint names the first ignored line that looks valid
-// to a person.
+// resolvers returns the name servers of a resolv.conf in file order. It parses the file as libc does: the keyword must
+// start the line, only spaces and tabs separate words, and invalid addresses are ignored. hint names the first line
+// that looks valid but that libc ignores, such as an indented line or a line that ends in CRLF.
 func resolvers(source, text string) (found []server, hint string) {
 	number := 0
 	for line := range strings.Lines(text) {
@@ -97,8 +95,8 @@ func resolvers(source, text string) (found []server, hint string) {
 	return found, hint
 }
 
-// nameserver returns the word in a line of resolv.conf that libc reads as
-// address, or "".
+// nameserver returns the word that libc reads as the address in a line of resolv.conf, or "" if the line is not a
+// nameserver line.
 func nameserver(line string) string {
 	rest, ok := strings.CutPrefix(line, "nameserver")
 	word := strings.TrimLeft(rest, " \t")
@@ -113,8 +111,8 @@ func nameserver(line string) string {
 	return word
 }
 
-// ambiguous rejects addresses that glibc parses as octal or hexadecimal and other
-// resolvers reject: 192.0.2.053 is 192.0.2.43.
+// ambiguous returns a problem if an address is in a form that glibc accepts but other resolvers reject, such as octal
+// or hexadecimal. For example, glibc reads 192.0.2.053 as 192.0.2.43.
 func ambiguous(servers []server) *drift.Unknown {
 	for _, s := range servers {
 		if _, err := netip.ParseAddr(s.word); err != nil {
@@ -127,7 +125,8 @@ func ambiguous(servers []server) *drift.Unknown {
 	return nil
 }
 
-// ignoredServersHint returns the hint about ignored servers after the first ones.
+// ignoredServersHint returns a hint that the resolver never queries the given servers, because they come after the
+// first maxServers. The result is "" if there are no such servers.
 func ignoredServersHint(source string, never []server) string {
 	if len(never) == 0 {
 		return ""
@@ -137,7 +136,6 @@ func ignoredServersHint(source string, never []server) string {
 		source, strings.Join(addressStrings(addressesOf(never)), ", "), maxServers)
 }
 
-// addressesOf returns the addresses of servers.
 func addressesOf(servers []server) []netip.Addr {
 	addresses := make([]netip.Addr, len(servers))
 	for i, s := range servers {

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// runningAddress adds the interface's current addresses to r if they lack the configured one.
+// runningAddress checks on the live system that the interface has the address in the reading r. If not, the interface's
+// current addresses become the running value of r, which makes the field drift.
 func runningAddress(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !h.Live {
 		return r
@@ -46,7 +47,8 @@ func runningAddress(ctx context.Context, h observe.Inspector, i conf.Interface, 
 	return requireRunning(r, running, out)
 }
 
-// runningGateway adds the interface's current default gateways to r if they lack the configured one.
+// runningGateway checks on the live system that the gateway in the reading r is a default gateway of the interface. If
+// not, the interface's current default gateways become the running value of r, which makes the field drift.
 func runningGateway(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !h.Live {
 		return r
@@ -69,6 +71,8 @@ func runningGateway(ctx context.Context, h observe.Inspector, i conf.Interface, 
 	return requireRunning(r, running, out)
 }
 
+// requireRunning returns r unchanged if r.Value is among the running values, which were parsed from out. Otherwise it
+// adds those values to r, or the problem if the command failed.
 func requireRunning(r observe.Reading, running []string, out observe.Content) observe.Reading {
 	switch {
 	case !out.OK():
@@ -89,9 +93,10 @@ func wordAfter(words []string, key string) string {
 	return ""
 }
 
-// runningWireGuard adds the kernel's state to the readings from a wg-quick file. An interface
-// that is down and idle peers are only listed: no spec declares either. Endpoints are not
-// compared, because peers roam.
+// runningWireGuard adds the kernel's state of the device to all, the readings from a wg-quick file. If the interface is
+// down, that fact is reported as status and is not drift. The same applies to the age of each peer's latest handshake,
+// because a spec can declare neither. Endpoints are not compared with the kernel's, because a peer's endpoint changes
+// when the peer roams.
 func runningWireGuard(
 	ctx context.Context,
 	h observe.Inspector,
@@ -144,7 +149,7 @@ func runningWireGuard(
 	return all
 }
 
-// wireGuardStatus returns a reading that is listed, but never compared.
+// wireGuardStatus returns a reading that diff lists for information, but never compares with the spec.
 func wireGuardStatus(value string, keys ...string) observe.Reading {
 	r := observe.Found(value, "wg show", wireGuardPath(keys...)...)
 	r.Status = true
@@ -182,8 +187,8 @@ func handshakes(ctx context.Context, h observe.Inspector, device string, peers [
 	return found
 }
 
-// peerTable returns one column of "wg show" by public key. It avoids "wg show dump", which
-// prints the private key.
+// peerTable runs "wg show DEVICE COLUMN", and returns the values for each peer by public key. The Content reports
+// whether the command failed. peerTable avoids "wg show dump", which would print the private key.
 func peerTable(ctx context.Context, h observe.Inspector, device, column string) (map[string][]string, observe.Content) {
 	const keyLength = 44
 	out := h.Query(ctx, "wg", "show", device, column)

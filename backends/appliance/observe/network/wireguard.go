@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadWireGuard reads the wg-quick file of the declared interface, or else wg0.conf, or else
-// the first file. The private key is never read.
+// ReadWireGuard reads network.overlay.wireguard from one file in /etc/wireguard. It prefers the file of the interface
+// that the spec declares, then wg0.conf, and then the first file by name. The readings never contain the private key.
 func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
 	names, problem := h.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
@@ -59,18 +59,19 @@ func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
 	return runningWireGuard(ctx, h, device, config, found.all)
 }
 
-// wireGuardPath returns the path of a field of the overlay in the spec.
+// wireGuardPath returns the path of a field below network.overlay.wireguard in the spec.
 func wireGuardPath(keys ...string) []string {
 	return append([]string{"network", "overlay", "wireguard"}, keys...)
 }
 
-// wireGuardReadings collects the fields of a wg-quick file.
+// wireGuardReadings collects the readings from one wg-quick file.
 type wireGuardReadings struct {
 	source string
 	all    []observe.Reading
 }
 
-// add returns the new reading, which may be changed until the next call.
+// add appends a reading and returns a pointer to it. The pointer is valid only until the next reading is appended,
+// because the slice may be reallocated.
 func (r *wireGuardReadings) add(value any, keys ...string) *observe.Reading {
 	r.all = append(r.all, observe.Found(value, r.source, wireGuardPath(keys...)...))
 	return &r.all[len(r.all)-1]

@@ -34,7 +34,7 @@ func CheckHostsOwner(h observe.Inspector) error {
 
 		file := h.ReadFile(name)
 		if yaml.Unmarshal([]byte(file.Text), &config) != nil {
-			continue // cloud-init skips it too
+			continue // cloud-init also skips a file that is not valid YAML
 		}
 
 		if config.Modules != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadSecrets names the secrets that the host needs. It reads none of them.
+// ReadSecrets returns a reading for each secret that the host needs, so that inspect can write references to secret
+// files. The readings contain only the names of the secrets, never the values.
 func ReadSecrets(_ context.Context, h observe.Inspector) []observe.Reading {
 	variables := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
@@ -37,11 +38,12 @@ func ReadSecrets(_ context.Context, h observe.Inspector) []observe.Reading {
 	return all
 }
 
-// ReadApp reads the application's first-boot variables, except possible secrets.
+// ReadApp reads the app section from the APP_ variables in /etc/inithooks.conf, which configure the application at the
+// first boot. Variables that may be secrets are omitted.
 func ReadApp(_ context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(inithooksConf)
 	switch {
-	case file.Absent(): // the first boot may remove it
+	case file.Absent(): // the file may have been deleted after the first boot
 		return nil
 	case !file.OK():
 		return []observe.Reading{observe.Unreadable(file.Problem, "app")}
@@ -75,14 +77,14 @@ var (
 	credentialURL = regexp.MustCompile(`://\S*@`)
 )
 
-// MayBeSecret reports whether a variable may hold a secret: by its name, or because its
-// value is a URL with a user.
+// MayBeSecret reports whether a variable may hold a secret. That is the case if the name contains a word such as PASS
+// or TOKEN, or if the value contains a URL with credentials.
 func MayBeSecret(name, value string) bool {
 	return secretName.MatchString(name) || credentialURL.MatchString(value)
 }
 
-// ReadChannels reads the channels for notifications. A URL may be a credential, so the
-// document refers to a file with it.
+// ReadChannels reads monitor.notify, the channels that receive alerts. A URL may be a credential, so the readings never
+// contain a URL or a token. The generated spec refers to a secret file instead.
 func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile("/etc/keel/monitor.json")
 	if file.Absent() {
@@ -98,7 +100,7 @@ func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
 	}
 
 	decoder := json.NewDecoder(strings.NewReader(file.Text))
-	decoder.UseNumber() // a chat_id has up to 52 bits
+	decoder.UseNumber() // a float64 would print a large chat_id with an exponent
 
 	if file.OK() && decoder.Decode(&channels) != nil {
 		file.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is not valid JSON"}
@@ -146,7 +148,8 @@ func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
 	return all
 }
 
-// ReadIdentity reads name, version, release and architecture of the appliance's image.
+// ReadIdentity reads the name, version, release and architecture of the appliance's image from /etc/turnkey_version. It
+// returns one reading with a description, which inspect puts in the header of the generated spec.
 func ReadIdentity(_ context.Context, h observe.Inspector) []observe.Reading {
 	identity := "unknown appliance"
 	name := conf.FirstWord(h.ReadFile("/etc/turnkey_version").Text)

@@ -1,4 +1,7 @@
-// Package system reads the host name, users, locale, mail aliases and monitoring of a host.
+// Package system contains the readers for the general settings of an appliance: the host name, users and their SSH
+// keys, the locale, mail alerts, monitoring and the first-boot settings. Package appliance registers functions such as
+// [ReadHostname], [ReadUsers] and [ReadMonitor] as an [observe.Reader]. Package converge also calls helpers such as
+// [LocalRecipients] when it plans changes.
 package system
 
 import (
@@ -17,7 +20,8 @@ import (
 // KernelHostname holds the running host name on Linux.
 const KernelHostname = "/proc/sys/kernel/hostname"
 
-// ReadHostname reads the name that the host gets at boot.
+// ReadHostname reads instance.hostname from /etc/hostname, which sets the name at boot. On the live system, it also
+// reads the kernel's current host name.
 func ReadHostname(_ context.Context, h observe.Inspector) []observe.Reading {
 	name, problem := hostname(h)
 	if problem != nil {
@@ -39,7 +43,8 @@ func ReadHostname(_ context.Context, h observe.Inspector) []observe.Reading {
 	return []observe.Reading{r}
 }
 
-// hostname returns the first word of the first line that is not a comment.
+// hostname returns the host name in /etc/hostname, which is the first word of the first line that is not a comment. If
+// the file is missing or empty, the problem has the kind drift.Unset, which allows apply to write the file.
 func hostname(h observe.Inspector) (string, *drift.Unknown) {
 	file := h.ReadFile("/etc/hostname")
 	if file.Absent() {
@@ -75,8 +80,8 @@ func unprintable(r rune) bool {
 	return r == unicode.ReplacementChar || !unicode.IsPrint(r)
 }
 
-// ReadFQDN reads the host's fully qualified name. The first source that has one wins:
-// /etc/hosts, on a running system "hostname -f", then a host name with a domain.
+// ReadFQDN reads instance.fqdn, the host's fully qualified name. It tries these sources in order: /etc/hosts, "hostname
+// -f" on the live system, and the host name itself if that includes a domain.
 func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
 	fqdn := func(value any, source string) observe.Reading {
 		return observe.Found(value, source, "instance", "fqdn")
@@ -90,7 +95,8 @@ func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
 
 	hosts := h.ReadFile(observe.HostsFile)
 	if hosts.Failed() {
-		return []observe.Reading{fqdn(*hosts.Problem, "")} // the file would take precedence
+		// /etc/hosts takes precedence over the other sources, so they cannot stand in for an unreadable file.
+		return []observe.Reading{fqdn(*hosts.Problem, "")}
 	}
 
 	found := lookup(hosts.Text, name)
@@ -134,7 +140,7 @@ func queryFQDN(ctx context.Context, h observe.Inspector) observe.Content {
 	}
 
 	result := h.Query(ctx, "hostname", "-f")
-	if result.OK() && len(conf.Words(result.Text)) > 1 { // an error message
+	if result.OK() && len(conf.Words(result.Text)) > 1 { // several words are an error message, not a name
 		result.Problem = observe.UnexpectedOutput(result)
 	}
 
@@ -148,13 +154,13 @@ func qualified(name string) bool {
 
 // hostsMatch is the result of looking up a name in /etc/hosts.
 type hostsMatch struct {
-	canonical string // first name on the first line with the name
-	line      int    // number of that line; 0: none
-	full      string // first name in the file with a domain whose first label is the name
+	canonical string // the first name on the first line that lists the name
+	line      int    // the number of that line, or 0 if no line lists the name
+	full      string // the first qualified name in the file whose first label is the name
 }
 
-// fqdn returns the canonical name if it is fully qualified. If no line has the short
-// name, it falls back to a qualified name with that first label.
+// fqdn returns the canonical name if that name is fully qualified, and "" otherwise. If no line lists the short name,
+// fqdn falls back to a qualified name that starts with the short name, such as web.example.org for web.
 func (e hostsMatch) fqdn() string {
 	switch {
 	case e.line == 0:
@@ -179,8 +185,8 @@ func (e hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
 	return fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name)
 }
 
-// lookup reads /etc/hosts like a resolver: "#" starts a comment, a line without an
-// address is ignored, and the first line with the name wins.
+// lookup searches hosts, the content of /etc/hosts, for name as the resolver does: "#" starts a comment, a line without
+// a valid address is ignored, and the first line that lists the name wins.
 func lookup(hosts, name string) hostsMatch {
 	var found hostsMatch
 	number := 0
@@ -209,7 +215,8 @@ func lookup(hosts, name string) hostsMatch {
 	return found
 }
 
-// isAddress reports whether inet_pton accepts an address, which excludes zones.
+// isAddress reports whether inet_pton would accept s as an IP address. An address with a zone, such as fe80::1%eth0, is
+// not accepted.
 func isAddress(s string) bool {
 	a, err := netip.ParseAddr(s)
 	return err == nil && a.Zone() == ""

@@ -13,13 +13,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// ZoneInfo is the time zone database.
+// ZoneInfo is the directory of the time zone database.
 const ZoneInfo = "/usr/share/zoneinfo"
 
 // maxZoneFile is the size limit of a TZif file in bytes.
 const maxZoneFile = 1 << 20
 
-// ReadTimezone reads the time zone that libc uses: that of /etc/localtime, or UTC without it.
+// ReadTimezone reads locale.timezone, the time zone that libc uses. That is the zone of /etc/localtime, or UTC if the
+// file is missing.
 func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 	const link = "/etc/localtime"
 
@@ -32,7 +33,7 @@ func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 	missing := host.IsMissing(err)
 
 	installed, _ := h.Exists(ZoneInfo)
-	isCopy := !installed && !h.Live // a copy of /etc has no zoneinfo
+	isCopy := !installed && !h.Live // the root may be a copy of /etc only, without the zone files
 
 	r := observe.Found("UTC", h.DisplayPath(link), "locale", "timezone")
 	switch {
@@ -65,7 +66,9 @@ func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 	return []observe.Reading{r}
 }
 
-// identifyZone sets r to the first of the candidate zones whose file has the given content.
+// identifyZone handles an /etc/localtime that is a copy of a zone file instead of a symlink. It sets r.Value to the
+// first candidate zone whose file equals content. If no candidate matches, the value is "a copy of another zone". If
+// there is no candidate file to compare with, the value is unknown.
 func identifyZone(h observe.Inspector, r *observe.Reading, content []byte, candidates ...string) {
 	r.Value = *observe.Unknownf(drift.Unsupported,
 		"%s is not a symlink into %s, and there is no zone to compare its content with",
@@ -87,8 +90,8 @@ func identifyZone(h observe.Inspector, r *observe.Reading, content []byte, candi
 	}
 }
 
-// ReadLang reads the locale of new sessions. systemd and newer Debian releases have it in
-// /etc/locale.conf.
+// ReadLang reads locale.lang, the LANG variable of new sessions. It tries /etc/default/locale first, and then
+// /etc/locale.conf, which systemd and newer Debian releases use.
 func ReadLang(_ context.Context, h observe.Inspector) []observe.Reading {
 	for _, name := range []string{"/etc/default/locale", "/etc/locale.conf"} {
 		file := h.ReadFile(name)

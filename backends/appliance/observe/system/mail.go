@@ -12,8 +12,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Undeliverable returns why a booted host cannot deliver mail to an address, with a remedy, or "".
-// It knows only what the host itself rejects, and sends nothing.
+// Undeliverable returns the reason why the host cannot deliver mail to address, together with a remedy. The result is
+// "" if no obstacle is found or the host is not booted. Undeliverable examines only the local mail configuration and
+// sends no mail, so it cannot detect that a remote server would reject the address.
 func Undeliverable(ctx context.Context, h observe.Inspector, address string) (string, *drift.Unknown) {
 	if !h.Booted() {
 		return "", nil
@@ -63,7 +64,7 @@ func Undeliverable(ctx context.Context, h observe.Inspector, address string) (st
 	delete(settings, "myorigin")
 
 	if len(settings) > 0 {
-		return "", nil // a table may route the address
+		return "", nil // a lookup table or a special transport may deliver the mail, so assume that it arrives
 	}
 
 	user, domain, _ := strings.Cut(strings.ToLower(address), "@")
@@ -81,8 +82,9 @@ func Undeliverable(ctx context.Context, h observe.Inspector, address string) (st
 	return "", nil
 }
 
-// bypassesAliases returns why root's mail reaches neither its alias nor address, or "". Postfix asks
-// virtual_alias_maps first: see TABLE SEARCH ORDER in virtual(5).
+// bypassesAliases returns an explanation if virtual_alias_maps redirects root's mail to somewhere other than root or
+// address, and "" otherwise. Postfix consults virtual_alias_maps before /etc/aliases, so such an entry overrides root's
+// alias. The keys are tried as described under TABLE SEARCH ORDER in virtual(5).
 func bypassesAliases(
 	ctx context.Context,
 	h observe.Inspector,
@@ -95,7 +97,7 @@ func bypassesAliases(
 	}
 
 	origin := settings["myorigin"]
-	if strings.HasPrefix(origin, "/") { // an extension of Debian
+	if strings.HasPrefix(origin, "/") { // Debian's Postfix accepts the path of a file that contains the name
 		origin = conf.FirstWord(h.ReadFile(origin).Text)
 	}
 
@@ -104,7 +106,7 @@ func bypassesAliases(
 
 		switch {
 		case out.OK():
-		case out.Problem.Kind == drift.Malformed: // it exits 1 if no table has the key
+		case out.Problem.Kind == drift.Malformed: // postmap exits with status 1 if no table has the key
 			continue
 		default:
 			return "", out.Problem
@@ -128,7 +130,8 @@ func bypassesAliases(
 // postfixList splits a value at commas and white space.
 func postfixList(value string) []string { return strings.Fields(strings.ReplaceAll(value, ",", " ")) }
 
-// isRecipient reports whether a name may be an alias or a user.
+// isRecipient reports whether name is a mail alias, an existing user, or a user that the spec declares. It also returns
+// true if the users cannot be listed completely, for example because they come from LDAP.
 func isRecipient(h observe.Inspector, name string) bool {
 	_, isAlias := conf.ParseAliases(h.ReadFile(AliasesFile).Text)[name]
 	if isAlias || h.Spec.Has("users", name) {
@@ -144,7 +147,8 @@ func isRecipient(h observe.Inspector, name string) bool {
 	return err == nil
 }
 
-// deliverableAlerts makes the reading of security.alerts drift if mail does not reach its address.
+// deliverableAlerts checks that the host can deliver mail to the address in r, the reading of security.alerts. If not,
+// it adds a running value to r, which makes the field drift. Only a single address is checked, not a list.
 func deliverableAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
@@ -163,11 +167,12 @@ func deliverableAlerts(ctx context.Context, h observe.Inspector, r observe.Readi
 	return r
 }
 
-// LocalRecipients returns what remains of root's alias without the recipients on other hosts. An
-// alias that leads to both kinds is replaced by its local recipients.
+// LocalRecipients returns the recipients of root's alias, without those on other hosts. If a recipient is itself an
+// alias that expands to a remote address, that recipient is replaced by the local recipients that it expands to.
+// LocalRecipients deletes the entry for root from aliases.
 func LocalRecipients(aliases map[string]conf.Alias) (kept []string) {
 	root := aliases["root"]
-	delete(aliases, "root") // within its own alias, root is the mailbox
+	delete(aliases, "root") // within root's own alias, the name root means the local mailbox
 
 	for _, name := range root.Recipients {
 		remote, local, _ := recipients(aliases, name) // ReadAlerts reports the error

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// ReadMonitor reads the checks in Keel's file for Monit.
+// ReadMonitor reads monitor.enabled and monitor.checks from monit.ChecksFile. On a booted host, it also verifies that
+// Monit is running the checks.
 func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(monit.ChecksFile)
 	if file.Absent() {
@@ -72,7 +73,8 @@ func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 	return c.all
 }
 
-// monitStatus compares Keel's checks with those that the running Monit executes.
+// monitStatus returns the reading of monitor.status, which drifts if the running Monit has not loaded one of Keel's
+// checks or has stopped monitoring one.
 func monitStatus(ctx context.Context, h observe.Inspector) observe.Reading {
 	const want = "all checks run"
 
@@ -106,7 +108,9 @@ func runningMonit(ctx context.Context, h observe.Inspector, enabled observe.Read
 		return enabled.WithRunning(false, "pidof monit"), nil
 	}
 
-	if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
+	// Run "monit -t" only if the daemon is running. Monit creates files on its first run, and a reader must not change
+	// the host.
+	if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() {
 		return enabled, syntax.Problem
 	}
 
@@ -133,7 +137,8 @@ type checks struct {
 	all      []observe.Reading
 }
 
-// service extracts the thresholds of one Monit service. All file systems share theirs.
+// service records the thresholds of one Monit service. The spec has one set of thresholds for all file systems, so the
+// services of different file systems contribute to the same fields.
 func (c *checks) service(s conf.MonitService) {
 	name, ok := strings.CutPrefix(s.Name, "keel_")
 	if !ok {
@@ -164,8 +169,9 @@ func (c *checks) service(s conf.MonitService) {
 	}
 }
 
-// threshold records the upper limit for a resource, in multiples of unit. A missing or
-// different test is recorded as a description, which never equals a declared number.
+// threshold records the upper limit that the service s sets for a resource, divided by unit. If the test is missing or
+// uses an operator other than ">", threshold records a description instead. A description never equals the declared
+// number, so the field drifts.
 func (c *checks) threshold(s conf.MonitService, resource string, unit float64, path ...string) {
 	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool {
 		return t.Resource != resource
@@ -188,7 +194,8 @@ func (c *checks) threshold(s conf.MonitService, resource string, unit float64, p
 	}
 }
 
-// add records a value. Conflicting values are listed together, which is drift.
+// add records a value for the field at path below monitor.checks. If the field already has a different value, both
+// values are joined into a string such as "80, 85", which makes the field drift.
 func (c *checks) add(value any, path ...string) {
 	r := observe.Found(value, c.source, append([]string{"monitor", "checks"}, path...)...)
 	at := slices.IndexFunc(c.all, func(o observe.Reading) bool { return slices.Equal(o.Path, r.Path) })
@@ -200,8 +207,10 @@ func (c *checks) add(value any, path ...string) {
 	}
 }
 
-// minutes adds how long a test must fail. The comment of the test has the declared
-// minutes, which count if they still give the number of cycles.
+// minutes records for_minutes, the time for which a test must fail before Monit alerts. Monit counts whole cycles, so
+// Keel writes the declared minutes in a comment above the test. That value is reported if it still converts to the
+// test's number of cycles. For example, with a cycle of 120 seconds, 5 declared minutes become 3 cycles, and are
+// reported as 5 instead of 6.
 func (c *checks) minutes(t conf.MonitTest, path ...string) {
 	path = append(slices.Clone(path), "for_minutes")
 	if c.problem != nil {

@@ -19,7 +19,8 @@ const inithooksConf = "/etc/inithooks.conf"
 // AliasesFile holds the mail aliases.
 const AliasesFile = "/etc/aliases"
 
-// ReadAlerts reads who receives root's mail. "skip" means that it is delivered locally.
+// ReadAlerts reads security.alerts, the remote addresses that receive root's mail. The value "skip" means that root's
+// mail is only delivered locally.
 func ReadAlerts(ctx context.Context, h observe.Inspector) []observe.Reading {
 	file := h.ReadFile(AliasesFile)
 	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
@@ -47,7 +48,7 @@ func ReadAlerts(ctx context.Context, h observe.Inspector) []observe.Reading {
 	return []observe.Reading{r}
 }
 
-// StaleAliases reports whether Postfix's alias database is older than its source.
+// StaleAliases reports whether Postfix's compiled alias database, /etc/aliases.db, is older than /etc/aliases.
 func StaleAliases(h observe.Inspector) bool {
 	source, errSource := h.Files.Stat(AliasesFile)
 	compiled, errCompiled := h.Files.Stat(AliasesFile + ".db")
@@ -56,7 +57,8 @@ func StaleAliases(h observe.Inspector) bool {
 	return postfix && errSource == nil && errCompiled == nil && compiled.ModTime().Before(source.ModTime())
 }
 
-// runningAlerts adds the recipients in the alias database, which is what Postfix uses.
+// runningAlerts adds root's recipients in the compiled alias database to r as the running value. Postfix reads that
+// database, not /etc/aliases.
 func runningAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
 	out := h.Query(ctx, "postalias", "-s", AliasesFile)
 	if !out.OK() {
@@ -66,7 +68,9 @@ func runningAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) 
 	return r.WithRunning(rootRecipients(h, conf.ParseAliases(out.Text)), out.Source)
 }
 
-// rootRecipients returns the remote addresses for root's mail, "skip", or an Unknown.
+// rootRecipients returns the value of security.alerts for the given aliases. The value is a comma-separated list of the
+// remote addresses that receive root's mail, "skip" if there are none, or a drift.Unknown if Keel cannot determine
+// where the mail is delivered.
 func rootRecipients(h observe.Inspector, aliases map[string]conf.Alias) any {
 	source := h.DisplayPath(AliasesFile)
 
@@ -90,7 +94,8 @@ func rootRecipients(h observe.Inspector, aliases map[string]conf.Alias) any {
 	return cmp.Or(strings.Join(addresses, ", "), "skip")
 }
 
-// checkForwardFiles returns a problem if a user who gets mail may forward it with a .forward file.
+// checkForwardFiles returns a problem if one of the named users has a .forward file. Such a file may send the mail
+// elsewhere, and Keel does not read it.
 func checkForwardFiles(h observe.Inspector, names []string) *drift.Unknown {
 	if len(names) == 0 {
 		return nil
@@ -159,8 +164,9 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 	return addresses, local, nil
 }
 
-// ReadFirstBootUpdates reads whether the first boot installed security updates, using the
-// update schedule as a proxy if there is no record.
+// ReadFirstBootUpdates reads security.updates_at_first_boot, which is "force" if the first boot installed security
+// updates and "skip" otherwise. If inithooks has no record of that choice, the value is inferred from whether cron-apt
+// or unattended-upgrades installs updates automatically.
 func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"security", "updates_at_first_boot"}
 	setting := func(text string) string { return conf.Assignments(text, "SEC_UPDATES")["SEC_UPDATES"] }
@@ -205,7 +211,8 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Read
 	return []observe.Reading{r}
 }
 
-// ReadHub reads whether the host is registered with the hub. The key is never read.
+// ReadHub reads hub.api_key by checking whether the host is registered with the hub. It only tests whether the key
+// files exist, and never reads the key.
 func ReadHub(_ context.Context, h observe.Inspector) []observe.Reading {
 	at := []string{"hub", "api_key"}
 	key, problem := h.Exists("/etc/keel/secrets/cloud_api_key")

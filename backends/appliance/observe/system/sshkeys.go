@@ -12,20 +12,20 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// keyPolicy describes how sshd finds authorized keys.
+// A keyPolicy holds the settings that determine which authorized keys sshd accepts.
 type keyPolicy struct {
 	config    accounts.SSHDConfig
 	passwords map[string]accounts.Password
 	trust     access.FileTrust
-	problem   *drift.Unknown // set if the files do not determine which keys are accepted
+	problem   *drift.Unknown // set if Keel cannot determine which keys sshd accepts
 }
 
-// loadKeyPolicy reads the files.
+// loadKeyPolicy reads sshd's configuration and the users' password entries, without running any command.
 func loadKeyPolicy(h observe.Inspector) keyPolicy {
 	config, err := accounts.LoadSSHDConfig(h.Files)
 
 	p := keyPolicy{config: config, trust: access.NewFileTrust(h.Files, config)}
-	p.passwords, _ = accounts.LoadPasswords(h.Files) // only root may read them
+	p.passwords, _ = accounts.LoadPasswords(h.Files) // ignore errors, because only root may read the shadow file
 
 	if err != nil {
 		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
@@ -34,11 +34,11 @@ func loadKeyPolicy(h observe.Inspector) keyPolicy {
 	return p
 }
 
-// readKeyPolicy also checks that the configuration is valid and in effect.
+// readKeyPolicy is like loadKeyPolicy, but also checks that sshd's configuration is valid and in effect.
 func readKeyPolicy(ctx context.Context, h observe.Inspector) keyPolicy {
 	p := loadKeyPolicy(h)
 
-	// sshd validates its own configuration best, but needs this directory to do so.
+	// "sshd -t" is the most reliable validation, but it fails if /run/sshd does not exist.
 	ready, _ := h.Exists("/run/sshd")
 	switch {
 	case p.problem != nil:
@@ -51,7 +51,8 @@ func readKeyPolicy(ctx context.Context, h observe.Inspector) keyPolicy {
 	return p
 }
 
-// checkRunningSSHD returns a problem if sshd rejects its configuration, or runs with another one.
+// checkRunningSSHD returns a problem if "sshd -t" rejects the configuration, or if the running sshd was started with
+// arguments that differ from those now configured for its service.
 func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.SSHDConfig) *drift.Unknown {
 	if syntax := h.Query(ctx, append([]string{"sshd", "-t"}, config.Arguments()...)...); !syntax.OK() {
 		return syntax.Problem
@@ -60,7 +61,7 @@ func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.
 	pid := strings.TrimSpace(h.ReadFile("/run/sshd.pid").Text)
 	title := h.ProcessFile(pid, "cmdline")
 	if !strings.HasPrefix(title, "sshd: ") {
-		return nil // it does not run, or starts on demand
+		return nil // sshd is not running, or is started on demand
 	}
 
 	if err := config.StartedWith(title); err != nil {
@@ -70,7 +71,7 @@ func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.
 	return nil
 }
 
-// authorizedKeys reads the keys that sshd accepts for a user, with their options.
+// authorizedKeys returns the reading of the keys that sshd accepts for a user, including the options of each key.
 func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) observe.Reading {
 	r := observe.Found(nil, "", "users", user.Name, "authorized_keys")
 	var keys, sources []string
@@ -109,7 +110,8 @@ func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) obse
 
 	r.Unlisted = keys == nil && user.Name != "root"
 
-	// An unknown field blocks writes, which must not prevent revoking a denied user's keys.
+	// If sshd denies the user's login, the field becomes unknown, and apply does not write unknown fields. Skip that
+	// check if the spec declares an empty list of keys, so that the keys of such a user can still be revoked.
 	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
 	if err == nil && keys != nil && !revoked {
 		err = p.config.CheckLogin(user.Name, user.UID, user.AllGroups())
@@ -131,8 +133,9 @@ func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) obse
 	return r
 }
 
-// listKeys returns the keys in an authorized_keys file, with a placeholder for each that sshd
-// does not accept.
+// listKeys returns the keys in an authorized_keys file. A line that looks like a key but is not valid is returned as a
+// placeholder with the line number. hasOtherLines reports whether the file has lines that are neither keys nor
+// comments.
 func listKeys(text string) (keys []string, hasOtherLines bool) {
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimLeft(strings.TrimRight(line, " \t\r"), " \t")
@@ -144,7 +147,7 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 		switch {
 		case ok && key.Complete() && key.ValidOptions():
 			keys = append(keys, apispec.WithholdKey(key.Line))
-		case strings.Contains(line, "AAAA"): // every key blob starts with this
+		case strings.Contains(line, "AAAA"): // the base64 form of every public key starts with AAAA
 			keys = append(keys, fmt.Sprintf("(an unrecognized key on line %d)", i+1))
 		default:
 			hasOtherLines = true
@@ -154,7 +157,7 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 	return keys, hasOtherLines
 }
 
-// rejects returns why sshd ignores a key file, or "".
+// rejects returns the reason why sshd ignores a key file, such as unsafe permissions, or "" if sshd uses the file.
 func (p keyPolicy) rejects(h observe.Inspector, user access.Account, file string) string {
 	cause := p.trust.Distrusts(user, file)
 

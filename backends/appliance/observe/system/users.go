@@ -14,11 +14,12 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// maxUsers is the maximum number of accounts. Each has files to read.
+// maxUsers limits the number of accounts that ReadUsers handles, because it reads key files for each account.
 const maxUsers = 10000
 
-// ReadUsers reads the accounts of passwd(5). An account without SSH keys is compared with
-// a document that declares it, but not listed.
+// ReadUsers reads the SSH keys, the shell and the groups of each account in /etc/passwd. The readings of an account
+// without SSH keys are marked Unlisted, so that system accounts appear only if the spec declares them. The reading of
+// root's keys is always listed.
 func ReadUsers(ctx context.Context, h observe.Inspector) []observe.Reading {
 	source := h.DisplayPath("/etc/passwd")
 	users, err := accounts.Users().Load(h.Files)
@@ -78,13 +79,13 @@ func shellReading(source, user, shell string) observe.Reading {
 	return r
 }
 
-// groupFile is what group(5) says about users.
+// A groupFile holds the group memberships from /etc/group.
 type groupFile struct {
 	source    string
-	err       error               // from reading it
+	err       error               // the error from reading the file, if any
 	groupsOf  map[string][]string // supplementary groups by user
-	nameOf    map[string]string   // by GID
-	irregular map[string]bool     // users in malformed lines
+	nameOf    map[string]string   // group names by GID
+	irregular map[string]bool     // the users that appear in malformed lines
 }
 
 func readGroupFile(h observe.Inspector) groupFile {
@@ -100,7 +101,7 @@ func readGroupFile(h observe.Inspector) groupFile {
 	}
 }
 
-// account returns the user of a regular entry of passwd(5).
+// account returns the Account for an entry of passwd(5), with the user's groups. The entry must be well-formed.
 func (g groupFile) account(entry []string) access.Account {
 	user := access.Account{
 		Name:    entry[0],
@@ -108,13 +109,14 @@ func (g groupFile) account(entry []string) access.Account {
 		Primary: g.nameOf[entry[3]],
 		Groups:  g.groupsOf[entry[0]],
 	}
-	user.UID, _ = accounts.Number(entry[2]) // validated by Irregular
+	user.UID, _ = accounts.Number(entry[2]) // ReadUsers skips entries with invalid IDs
 	user.GID, _ = accounts.Number(entry[3])
 
 	return user
 }
 
-// membership returns the supplementary groups of a user whose primary group is gid.
+// membership returns the reading of a user's supplementary groups. gid is the ID of the user's primary group, which is
+// mentioned only in the hint.
 func (g groupFile) membership(user, gid string) observe.Reading {
 	r := observe.Found(nil, g.source, "users", user, "groups")
 	switch {
@@ -134,8 +136,8 @@ func (g groupFile) membership(user, gid string) observe.Reading {
 	return r
 }
 
-// memberships returns the groups that list each user, in file order, and the name of the
-// group for each ID.
+// memberships returns the names of each user's supplementary groups in file order, and the name of the group for each
+// GID.
 func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map[string]string) {
 	groupsOf = map[string][]string{}
 	nameOf = map[string]string{}
@@ -150,7 +152,8 @@ func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map
 			nameOf[gid] = entry[0]
 		}
 
-		for _, user := range accounts.Members(entry) { // membership is by ID
+		// Membership is by GID. If several groups share a GID, their members are reported under the first group's name.
+		for _, user := range accounts.Members(entry) {
 			if !slices.Contains(groupsOf[user], nameOf[gid]) {
 				groupsOf[user] = append(groupsOf[user], nameOf[gid])
 			}
@@ -160,8 +163,8 @@ func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map
 	return groupsOf, nameOf
 }
 
-// checkAccountSources returns why an account that passwd does not list may exist: the lines of
-// compat mode, or a name service such as LDAP.
+// checkAccountSources returns a problem if the host may have accounts that /etc/passwd does not list. Such accounts
+// come from the "+" lines of compat mode, or from a name service such as LDAP.
 func checkAccountSources(h observe.Inspector, users accounts.List) *drift.Unknown {
 	if users.Compat() {
 		return &drift.Unknown{
@@ -189,8 +192,8 @@ func checkAccountSources(h observe.Inspector, users accounts.List) *drift.Unknow
 
 const nsswitch = "/etc/nsswitch.conf"
 
-// nameServices returns where libc looks names of a database up, see
-// nsswitch.conf(5).
+// nameServices returns the services that nsswitch.conf(5) lists for a database such as "passwd" or "hosts". The result
+// includes actions in brackets, such as [NOTFOUND=return].
 func nameServices(h observe.Inspector, database string) (services []string, problem *drift.Unknown) {
 	file := h.ReadFile(nsswitch)
 	if file.Failed() {

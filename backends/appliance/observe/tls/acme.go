@@ -1,4 +1,6 @@
-// Package tls reads the ACME configuration and the served certificate of a host.
+// Package tls contains [ReadACME], the reader for the tls.acme section of an instance spec. The reader examines the
+// configuration of the ACME client dehydrated and the certificate that the host serves. Package appliance registers the
+// function as an [observe.Reader].
 package tls
 
 import (
@@ -16,12 +18,13 @@ import (
 
 const (
 	servedCertificate = "/etc/ssl/private/cert.pem"
-	// maxCertificates is the maximum number of certificates in a file.
+	// maxCertificates limits the number of PEM blocks that leafOf examines in a file.
 	maxCertificates = 8
 )
 
-// ReadACME reads whether the host serves a certificate that dehydrated requested, and
-// for which domains. It reads no private key.
+// ReadACME reads whether the host serves a valid certificate for the domains that dehydrated is configured for. It also
+// reads those domains and the challenge type. If no such certificate is served and another ACME client such as certbot
+// is set up, tls.acme is unknown. The readings never contain a private key.
 func ReadACME(_ context.Context, h observe.Inspector) []observe.Reading {
 	found := readDehydrated(h)
 	if found[0].Value != false {
@@ -35,7 +38,8 @@ func ReadACME(_ context.Context, h observe.Inspector) []observe.Reading {
 	return found
 }
 
-// readDehydrated returns the reading of tls.acme.enabled first.
+// readDehydrated returns the readings below tls.acme according to dehydrated's configuration. The result is never
+// empty. The first reading is either tls.acme.enabled, or an unknown value for the whole section.
 func readDehydrated(h observe.Inspector) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
 	off := func(source, remark string) observe.Reading {
@@ -105,8 +109,8 @@ func checkOtherClients(h observe.Inspector) *drift.Unknown {
 	return nil
 }
 
-// dehydratedDomains returns the names in a domains.txt, without the aliases of
-// certificates after ">".
+// dehydratedDomains returns the domains in a domains.txt, without duplicates. It ignores the text after ">", which is
+// an alias for the certificate and not a domain.
 func dehydratedDomains(text string) (domains []string) {
 	seen := map[string]bool{}
 	for _, line := range conf.Lines(text) {
@@ -147,8 +151,8 @@ func challenge(h observe.Inspector) observe.Reading {
 	return r
 }
 
-// certificate reads from the served certificate whether ACME is on: a CA issued it, it is
-// valid now, and it covers the domains.
+// certificate returns the reading of tls.acme.enabled. The value is true if the served certificate is not self-signed,
+// is currently valid, and covers all the domains. The chain of trust is not verified.
 func certificate(h observe.Inspector, domains []string) observe.Reading {
 	file := h.ReadFile(servedCertificate)
 	r := observe.Found(false, file.Source, "tls", "acme", "enabled")
@@ -227,8 +231,8 @@ func leafOf(data []byte) (leaf *x509.Certificate, err error) {
 	return leaf, nil
 }
 
-// selfSigned checks the signature instead of comparing subject and issuer, which may be
-// equal in a CA-issued certificate.
+// selfSigned reports whether c is signed with its own key. Comparing the subject with the issuer would not be enough,
+// because the two may also be equal in a certificate that a CA issued.
 func selfSigned(c *x509.Certificate) bool {
 	return c.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
