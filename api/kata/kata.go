@@ -1,6 +1,11 @@
-// Package kata defines the Node label and annotations through which a controller and the
-// kata agents communicate. They are compatible with 5-Spot's controller and agent. The
-// package depends only on the standard library.
+// Package kata defines the Node label and annotations through which a controller and the kata agents communicate. A
+// kata agent delivers a containerd drop-in for Kata Containers to one k0s node, and restarts k0s afterwards.
+//
+// The controller writes a [Ref] to tell the agent what to deliver. The agent answers with a [Restarted] and, if the
+// delivery fails, a [Failure]. The main callers are the packages controller and kataagent in backends/kubernetes.
+//
+// The label and annotations are compatible with the controller and agent of the 5-Spot project. The package depends
+// only on the standard library.
 package kata
 
 import (
@@ -13,30 +18,32 @@ import (
 )
 
 const (
-	// Label schedules the agent on a Node. The controller sets it, and the agent removes it
-	// after teardown.
+	// Label is the Node label that makes the DaemonSet run the agent on a Node. The controller sets the label, and the
+	// agent removes it as the last step of teardown.
 	Label = "5spot.finos.org/kata-config"
 	// Enabled is the value of Label.
 	Enabled = "enabled"
-	// RefAnnotation holds a Ref. Only the controller writes it.
+	// RefAnnotation holds a Ref as JSON. Only the controller writes this annotation, and removing it starts the
+	// teardown.
 	RefAnnotation = "5spot.finos.org/kata-config-ref"
-	// OwnerAnnotation records, as JSON, which object the reference was written for. Only
-	// Keel's controller uses it.
+	// OwnerAnnotation records, as JSON, the KataConfig or ScheduledMachine for which the controller wrote
+	// RefAnnotation. Only Keel's controller uses this annotation.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
-	// RolloutAnnotation holds NAME/GENERATION of a KataConfig with spec.rollout. The agent then
-	// writes new content only while its node has an update slot.
+	// RolloutAnnotation holds NAME/GENERATION of a KataConfig with spec.rollout. While the annotation is set, the agent
+	// writes new content only when the controller has given the node an update slot.
 	RolloutAnnotation = "keel.tlspu.io/kata-config-rollout"
-	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
-	// service for, or Absent.
+	// AppliedAnnotation holds the Hash of the content that the agent last restarted the service for, or Absent. The
+	// agent sets it before the restart, so check RestartedAnnotation to learn whether the restart has finished.
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"
-	// RestartedAnnotation holds a Restarted. 5-Spot's agent does not write it.
+	// RestartedAnnotation holds a Restarted as JSON. 5-Spot's agent does not write this annotation.
 	RestartedAnnotation = "5spot.finos.org/kata-config-restarted"
-	// FailureAnnotation holds a Failure while the agent's runs fail. 5-Spot's agent does not write it.
+	// FailureAnnotation holds a Failure as JSON while the delivery fails or k0s ignores the drop-in. 5-Spot's agent
+	// does not write this annotation.
 	FailureAnnotation = "5spot.finos.org/kata-config-failure"
-	// BootAnnotation holds the Node's boot ID at the agent's last successful check. 5-Spot's
-	// agent does not write it.
+	// BootAnnotation holds the boot ID that the Node had at the agent's last successful check. A different boot ID
+	// means that the agent has not checked the node since a reboot. 5-Spot's agent does not write this annotation.
 	BootAnnotation = "5spot.finos.org/kata-config-boot"
-	// Absent stands for the hash of a file that was removed.
+	// Absent takes the place of a hash when the drop-in has been removed.
 	Absent = "absent"
 
 	// DefaultNamespace is the default for Ref.Namespace.
@@ -52,11 +59,11 @@ const (
 	Secret = "Secret"
 )
 
-// FormatVersion is the version of the records that only Keel writes, Restarted and Failure.
+// FormatVersion is the version of the JSON format of Restarted and Failure, the two records that only Keel writes.
 const FormatVersion = 1
 
-// ErrNewerFormat is wrapped by the error for a record of a higher FormatVersion. Unlike a malformed
-// one, it must be left as it is.
+// ErrNewerFormat is wrapped by the error for a record whose format version is higher than FormatVersion. A caller may
+// overwrite a malformed record, but must leave a newer record unchanged.
 var ErrNewerFormat = errors.New("was written by a newer Keel")
 
 // Hash returns the hex-encoded SHA-256 of content.
@@ -66,7 +73,8 @@ func Hash(content []byte) string {
 }
 
 // Ref is the Node annotation that tells the kata agent which key of a ConfigMap or Secret to write, and which systemd
-// unit to restart afterwards. All fields are required. They are sorted to match 5-Spot's encoding.
+// unit to restart afterwards. All fields are required. They are declared in alphabetical order, so that the JSON
+// matches 5-Spot's encoding.
 type Ref struct {
 	Key            string `json:"key"`
 	Kind           string `json:"kind"` // ConfigMap or Secret
@@ -75,8 +83,8 @@ type Ref struct {
 	RestartService string `json:"restartService"`
 }
 
-// ParseRef parses and validates RefAnnotation. It ignores unknown fields, such as
-// destPath from 5-Spot's older controllers. The error wraps a *FieldError for each invalid field.
+// ParseRef parses and validates the value of RefAnnotation. It ignores unknown fields, such as destPath from 5-Spot's
+// older controllers. The error wraps a *FieldError for each invalid field.
 func ParseRef(text string) (Ref, error) {
 	var r Ref
 	if err := parse(text, r.fields()); err != nil {
@@ -86,8 +94,8 @@ func ParseRef(text string) (Ref, error) {
 	return r, nil
 }
 
-// Validate joins the errors from Invalid. A valid Ref is safe to use in a request path
-// and as a systemctl argument after "--".
+// Validate returns the errors from Invalid as one error, or nil if r is valid. The fields of a valid Ref are safe to
+// use in the path of an API request, and as a systemctl argument after "--".
 func (r Ref) Validate() error { return join(r.Invalid()) }
 
 // Invalid returns an error for each invalid field.
@@ -132,20 +140,22 @@ func (r *Ref) fields() []field {
 
 // Values of Restarted.State.
 const (
-	Pending = "pending" // the unit may run with its previous configuration
+	Pending = "pending" // the restart is not verified yet, so the unit may still use its previous configuration
 	Done    = "done"
 )
 
-// Restarted is the Node annotation in which the kata agent records the restart of a unit. The agent writes it
-// beforehand, because the restart may kill the agent.
+// Restarted is the Node annotation in which the kata agent records the restart of a unit. The agent writes the record
+// before the restart, because the restart may kill the agent. The next agent compares Before with the unit's current
+// InvocationID to find out whether the restart took place.
 type Restarted struct {
-	Hash   string `json:"hash"` // of the content to restart for, or Absent
+	Hash   string `json:"hash"` // Hash of the content that requires the restart, or Absent
 	Unit   string `json:"unit"`
 	Before string `json:"before"` // InvocationID of the unit before the restart; empty if it had none
 	State  string `json:"state"`  // Pending or Done
 }
 
-// ParseRestarted parses and validates RestartedAnnotation.
+// ParseRestarted parses and validates the value of RestartedAnnotation. The error wraps ErrNewerFormat if the record
+// has a higher format version than this build reads.
 func ParseRestarted(text string) (Restarted, error) {
 	var r Restarted
 	fields := []field{
@@ -196,7 +206,8 @@ type Failure struct {
 	Message string `json:"message"`
 }
 
-// ParseFailure parses and validates FailureAnnotation.
+// ParseFailure parses and validates the value of FailureAnnotation. The error wraps ErrNewerFormat if the record has a
+// higher format version than this build reads.
 func ParseFailure(text string) (Failure, error) {
 	var f Failure
 	fields := []field{
@@ -237,18 +248,18 @@ func hashField(value *string) field {
 	}
 }
 
-// compactRecord is compact with FormatVersion as the first key.
+// compactRecord encodes v like compact, and adds formatVersion as the first key.
 func compactRecord(v any) string {
 	members := strings.TrimPrefix(compact(v), "{")
 
 	return fmt.Sprintf(`{"formatVersion":%d,%s`, FormatVersion, members)
 }
 
-// compact returns v as JSON on one line. v has only strings, which always encode.
+// compact returns v as JSON on one line. All fields of v must be strings, so that encoding cannot fail.
 func compact(v any) string {
 	var b strings.Builder
 	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false) // matches 5-Spot
+	e.SetEscapeHTML(false) // 5-Spot does not escape <, > and & either
 	_ = e.Encode(v)
 
 	return strings.TrimSuffix(b.String(), "\n")

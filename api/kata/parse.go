@@ -11,14 +11,14 @@ import (
 
 // FieldError describes an invalid field in an annotation.
 type FieldError struct {
-	Field  string // as in the JSON, such as restartService
-	Reason string // with the value, quoted and shortened
+	Field  string // the field's name in the JSON, such as restartService
+	Reason string // what is wrong; an invalid value is quoted, and shortened if it is long
 }
 
 func (e *FieldError) Error() string { return e.Field + ": " + e.Reason }
 
-// field is a string field and its validation rule. The KataConfig CRD repeats the rules
-// for Ref.
+// field is a string field of an annotation, together with its validation rule. The KataConfig CRD repeats the rules for
+// the fields of Ref, so change both together.
 type field struct {
 	name    string
 	value   *string
@@ -27,8 +27,8 @@ type field struct {
 	message string
 }
 
-// unit returns the rule for a systemd service name. A bare template such as a@.service
-// cannot be started.
+// unit returns a field that holds the name of a systemd service. The rule rejects a template without an instance, such
+// as a@.service, because systemd cannot start one.
 func unit(name string, value *string) field {
 	return field{
 		name:    name,
@@ -51,7 +51,8 @@ func invalid(fields []field) []*FieldError {
 	return errs
 }
 
-// patterns caches compiled rules, because the controller parses annotations for every Node.
+// patterns caches the compiled regular expressions by their source, because the controller parses the annotations of
+// every Node.
 var patterns sync.Map //nolint:gochecknoglobals // a cache of constants
 
 func compiled(pattern string) *regexp.Regexp {
@@ -83,18 +84,17 @@ func quote(s string) string {
 	return fmt.Sprintf("%q", s)
 }
 
-// maxText is the maximum length of an annotation in bytes. A valid one needs less than 1 KiB,
-// without unknown fields.
+// maxText is the maximum length of an annotation in bytes. A valid annotation without unknown fields is much shorter.
 const maxText = 16 << 10
 
-// parseRecord is parse for an object that has a FormatVersion. It checks that first, because a
-// newer record may have other fields and limits.
+// parseRecord is like parse, for an object that also has the key formatVersion. It checks the version first, because a
+// newer record may have other fields and limits, and must not be reported as malformed.
 func parseRecord(text string, fields []field) error {
 	var header struct {
 		Version int `json:"formatVersion"`
 	}
 
-	_ = json.Unmarshal([]byte(text), &header) // parse describes what is wrong
+	_ = json.Unmarshal([]byte(text), &header) // the checks below report malformed JSON and a missing version
 
 	if header.Version > FormatVersion {
 		return fmt.Errorf("%w (format version %d, this build reads up to %d): upgrade Keel",
@@ -112,8 +112,8 @@ func parseRecord(text string, fields []field) error {
 	return nil
 }
 
-// parse reads a JSON object into fields, which are required strings, and checks their rules.
-// Names must match exactly. Other fields of the object are ignored.
+// parse reads the JSON object in text into fields, and checks their rules. Each field must be present as a string.
+// Names are case-sensitive, unlike in json.Unmarshal. Other members of the object are ignored.
 func parse(text string, fields []field) error {
 	given, err := readObject(text)
 	if err != nil {

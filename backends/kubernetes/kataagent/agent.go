@@ -35,11 +35,11 @@ const (
 	lockTimeout = 5 * time.Minute
 	// runTimeout bounds one run, including the lock wait and a restart.
 	runTimeout = 15 * time.Minute
-	// flushTimeout bounds sending the remaining Events at shutdown.
+	// flushTimeout limits how long the agent sends its remaining Events and its rollout report at shutdown.
 	flushTimeout = 3 * time.Second
-	// rolloutPoll is how often a rollout is advanced, while there is one.
+	// rolloutPoll is how often the loop wakes up to advance a rollout, while the node takes part in one.
 	rolloutPoll = 2 * time.Second
-	// component is the reporting component of Events.
+	// component is the name under which the agent reports Events.
 	component = "keel-kata-agent"
 )
 
@@ -58,7 +58,7 @@ type agent struct {
 	env      plugin.Env
 	log      *slog.Logger
 	api      *cachedAPI
-	run      command.Runner // on the host
+	run      command.Runner // runs commands on the host
 	events   *kubeclient.EventRecorder
 	metrics  *metrics
 	stager   *stager // nil in a dry run and with --once
@@ -68,9 +68,9 @@ type agent struct {
 	watch    host.Watch
 	touched  atomic.Bool // set when inotify reports a possible change
 
-	tree    *host.Tree         // nil if the current run could not open it
-	current *target            // of the current run; nil if tree is
-	lastErr string             // error of the last run
+	tree    *host.Tree         // the host's /etc/k0s; nil if the current run could not open it
+	current *target            // the target of the current run; nil if tree is nil
+	lastErr string             // error of the last run; empty after a success
 	plan    []string           // the plan of the last dry run
 	ignored bool               // whether k0s ignored the file in the last run
 	changes drift.BackoffState // backoff for repeated drift corrections
@@ -133,7 +133,8 @@ func newAgent(env plugin.Env, s settings, run command.Runner) (*agent, error) {
 
 // start reconciles until ctx is cancelled, or a single time with --once.
 func (a *agent) start(ctx context.Context) (err error) {
-	eventsCtx, stop := context.WithCancel(context.WithoutCancel(ctx)) // Events of the last run are still sent
+	// eventsCtx outlives ctx, so that the Events of the last run are still sent during shutdown.
+	eventsCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { a.events.Run(eventsCtx) })
 
@@ -182,7 +183,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	return a.serve(ctx)
 }
 
-// startStager prepares for rollouts, and resumes the one that an earlier agent has left.
+// startStager creates the stager and lets the loop advance rollouts. If an earlier agent left rollout records on the
+// host, startStager loads them, so that an interrupted update resumes.
 func (a *agent) startStager(ctx context.Context) {
 	env := a.env
 	env.Root = a.settings.SystemRoot
@@ -230,7 +232,8 @@ func (a *agent) containerd() containerd {
 	return containerd{reported: a.api.runtimeVersion, serves: cri.Runtime{Root: a.settings.SystemRoot}.Serves}
 }
 
-// recordRollout lets a rollout know how a node that it has updated is doing.
+// recordRollout adds the result of a run to the node's rollout report, so that the controller learns if the service
+// fails after an update. It also turns the loop's polling on during a rollout, and off otherwise.
 func (a *agent) recordRollout(res drift.Result) {
 	r := a.current.rollout
 	if r == nil || a.stager == nil {
@@ -240,7 +243,8 @@ func (a *agent) recordRollout(res drift.Result) {
 
 	a.loop.Poll = rolloutPoll
 
-	// An API server that fails, or a Node that others write too, is not the content's fault.
+	// Report only a success or a failed service. Other errors, such as an API server outage or a conflicting write to
+	// the Node, say nothing about the content.
 	if res.Err == nil || errors.As(res.Err, new(*systemd.UnitError)) {
 		a.stager.updates.RecordRun(r.name, r.Selection, report.OneLine(res.Err))
 	}
@@ -299,9 +303,9 @@ func (a *agent) once(ctx context.Context) error {
 	return nil
 }
 
-// refresh schedules a run when the desired state or the file has changed. Drift
-// corrections back off, because each makes k0s restart containerd and another program may
-// keep reverting the file.
+// refresh schedules a run when the desired state or the drop-in has changed. A change of the desired state runs at
+// once. Repeated corrections of the file back off, because each one makes k0s restart containerd, and another program
+// may keep overwriting the file.
 func (a *agent) refresh(context.Context) error {
 	now := a.env.Now()
 	a.health.Heartbeat(now, runTimeout+checkInterval)
@@ -309,7 +313,7 @@ func (a *agent) refresh(context.Context) error {
 	if a.api.dirty.Swap(false) {
 		a.loop.Schedule.Request(path, now)
 	}
-	if a.touched.Swap(false) && a.lastErr == "" { // a failed run has its own back-off
+	if a.touched.Swap(false) && a.lastErr == "" { // after a failure, keep the backoff of the retry
 		a.loop.Schedule.Put(a.item, now, max(a.changes.Until.Sub(now), 0))
 	}
 
@@ -318,11 +322,12 @@ func (a *agent) refresh(context.Context) error {
 
 func (a *agent) close() {
 	if a.tree != nil {
-		_ = a.tree.Close() // writes were synced
+		_ = a.tree.Close() // all writes are already synced, so an error loses nothing
 	}
 }
 
-// target opens the directory again for each run: it may have been replaced.
+// target returns the target for a new run. It opens /etc/k0s again each time, because the directory may have been
+// replaced since the last run.
 func (a *agent) target() drift.Target {
 	a.close()
 
@@ -360,7 +365,8 @@ func (a *agent) target() drift.Target {
 	return a.current
 }
 
-// yieldToCorrection aborts the wait for the service once the desired state has changed.
+// yieldToCorrection returns a *drift.Wait once the desired state has changed. That error aborts the wait for a
+// restarted service, so that corrected content does not have to wait until the broken content has timed out.
 func (a *agent) yieldToCorrection() error {
 	if !a.api.dirty.Load() {
 		return nil
@@ -368,7 +374,8 @@ func (a *agent) yieldToCorrection() error {
 	return &drift.Wait{Until: a.env.Now(), Reason: "the configuration has changed"}
 }
 
-// lock excludes other agents on this node.
+// lock locks /etc/k0s against other agents on this node, and returns the function that unlocks it. It waits for at most
+// lockTimeout.
 func (a *agent) lock(ctx context.Context) (func(), error) {
 	lockCtx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
@@ -382,7 +389,8 @@ func (a *agent) lock(ctx context.Context) (func(), error) {
 		return nil, err
 	}
 
-	if err := a.tree.Sweep("temporary", host.Refuse); err != nil { // left by a killed agent
+	// Remove the temporary files that a killed agent may have left behind.
+	if err := a.tree.Sweep("temporary", host.Refuse); err != nil {
 		unlock()
 		return nil, inDirectory(err)
 	}
@@ -395,7 +403,7 @@ func (a *agent) note(message string) {
 	a.event(corev1.EventTypeWarning, reasonNote, message)
 }
 
-// event emits an Event about the Node.
+// event emits an Event about the Node, except in a dry run.
 func (a *agent) event(kind, reason, message string) {
 	if a.settings.DryRun {
 		return
@@ -404,7 +412,8 @@ func (a *agent) event(kind, reason, message string) {
 	a.events.Event(a.api.nodeReference(), kind, reason, message)
 }
 
-// hook reports each step immediately, because the restart may kill this agent.
+// hook logs each step that changes something, and emits an Event for it. The engine calls hook before a step, with a
+// nil outcome, and again afterwards. A restart is reported beforehand, because the restart may kill this agent.
 func (a *agent) hook(_ context.Context, _ int, s drift.Step, o *drift.Outcome) error {
 	restarts := slices.ContainsFunc(s.Writes, func(p drift.Path) bool { return p.String() == restart.Field })
 	switch {
@@ -419,7 +428,8 @@ func (a *agent) hook(_ context.Context, _ int, s drift.Step, o *drift.Outcome) e
 	return nil
 }
 
-// report publishes the result of a run. A repeated error is logged once.
+// report records the result of a run in the log, the Events, the metrics and the readiness endpoint. If consecutive
+// runs fail with the same error, only the first one produces a warning and an Event.
 func (a *agent) report(res drift.Result) {
 	message := report.OneLine(res.Err)
 	log := a.log.With("changed", res.Changed, "took", res.Took)
@@ -466,7 +476,7 @@ func (a *agent) report(res drift.Result) {
 	a.health.SetReady(res.Err == nil, res.Err)
 }
 
-// logPlan logs the steps of a dry run if they differ from the previous ones.
+// logPlan logs the steps of a dry run if they differ from those of the previous run.
 func (a *agent) logPlan(steps []drift.Outcome) {
 	var plan []string
 	for _, o := range steps {
@@ -484,7 +494,7 @@ func (a *agent) logPlan(steps []drift.Outcome) {
 	a.plan = plan
 }
 
-// warnIfIgnored warns once if k0s does not import the drop-in.
+// warnIfIgnored warns if k0s does not import the drop-in, unless the previous check has already warned about that.
 func (a *agent) warnIfIgnored() {
 	if a.current == nil {
 		return

@@ -28,21 +28,21 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// cachedAPI implements nodeAPI. It watches the Node, and watches the source if RBAC allows
-// it or polls it otherwise.
+// cachedAPI implements nodeAPI with a cache of the Node and the source. A watch keeps the Node current. The source is
+// watched too if RBAC allows that, and polled otherwise.
 type cachedAPI struct {
 	client       *kubeclient.Client
 	nodeName     string
 	pollInterval time.Duration
 	now          func() time.Time
 	woken        wait.Signal // signalled when dirty is set
-	dirty        atomic.Bool // the reference or the watched content has changed
+	dirty        atomic.Bool // the reference, rollout, boot ID or watched content has changed
 
 	mu           sync.Mutex
 	nodeUID      types.UID
 	nodeBootID   string
 	nodeRuntime  string // containerRuntimeVersion
-	cachedNode   *node  // nil if not synced or deleted
+	cachedNode   *node  // nil until the watch delivers the Node, and after the Node is deleted
 	watchErr     error
 	cachedSource *sourceCache
 }
@@ -56,7 +56,7 @@ type sourceCache struct {
 	stopWatch func()
 }
 
-// connect creates the client. It makes no requests.
+// connect returns a cachedAPI with an empty cache. It sends no requests to the API server.
 func connect(
 	kubeconfig, nodeName, version string,
 	pollInterval time.Duration,
@@ -89,7 +89,7 @@ func connect(
 	}, nil
 }
 
-// watchNode keeps the cache current until ctx is cancelled.
+// watchNode starts a background watch that keeps the cached Node current until ctx is cancelled.
 func (c *cachedAPI) watchNode(ctx context.Context) {
 	c.client.StartWatch(ctx, kubeclient.Watch{
 		Group:    corev1.SchemeGroupVersion,
@@ -111,8 +111,10 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node. Only a new reference, rollout or boot wakes the agent, because its own annotations
-// must not cut short the backoff after a failed restart.
+// onNode caches the Node that the watch has delivered. n is nil if the Node does not exist.
+//
+// The agent is woken only when the Node appears or disappears, or when its reference, rollout annotation or boot ID
+// changes. If the agent's own annotations woke it too, they would cut short the backoff after a failed restart.
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,8 +149,9 @@ func (c *cachedAPI) wake() {
 	c.woken.Notify()
 }
 
-// watchSource switches the cache to the source that the Node references. The shipped RBAC
-// allows only get, so a forbidden watch falls back to polling. The caller must hold c.mu.
+// watchSource discards the cached source, and starts to watch the source that the Node now references. The RBAC rules
+// that ship with Keel allow only get. If the watch is forbidden, it is stopped, and the method source polls instead.
+// The caller must hold c.mu.
 func (c *cachedAPI) watchSource(ctx context.Context) {
 	if c.cachedSource != nil {
 		c.cachedSource.stopWatch()
@@ -226,8 +229,9 @@ func (c *cachedAPI) runtimeVersion() string {
 
 func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }
 
-// node returns the watch's error during an outage instead of sending a request, so that
-// thousands of agents do not overload a recovering API server.
+// node implements nodeAPI. While the watch is failing, node returns the watch's error instead of sending a request, so
+// that thousands of agents do not overload a recovering API server. It does send the request if fresh is set, or if
+// RBAC forbids the watch.
 func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	c.mu.Lock()
 	cached := c.cachedNode
@@ -301,7 +305,8 @@ func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (
 	return newNode(obj.ObjectMeta), err
 }
 
-// source returns nil only if the API server confirms that the object or key does not exist.
+// source implements nodeAPI. It returns nil content without an error only if the API server confirms that the object or
+// key does not exist, because the agent then deletes the drop-in.
 func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
 	var options metav1.GetOptions
 
@@ -314,7 +319,9 @@ func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byt
 			return cached.content, nil
 		}
 
-		options.ResourceVersion = "0" // polls may be stale; a fresh read precedes every change
+		// Let the API server answer a poll from its own cache. A stale answer is harmless, because the agent reads the
+		// source again with fresh set before it changes anything.
+		options.ResourceVersion = "0"
 	}
 
 	c.mu.Unlock()

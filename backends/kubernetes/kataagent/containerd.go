@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// containerdTimeout is how long containerd may take to answer after a restart. k0s itself stays
-	// active for 100 s without it.
+	// containerdTimeout is how long containerd may take to answer after a restart. The state of the unit does not show
+	// this in time: k0s stays active for 100 s even if containerd does not start.
 	containerdTimeout = time.Minute
-	// containerdRequestTimeout bounds one attempt.
+	// containerdRequestTimeout limits a single request to containerd.
 	containerdRequestTimeout = 5 * time.Second
 )
 
-// containerd is the runtime that reads the drop-in.
+// containerd gives access to the node's container runtime, which reads the drop-in.
 type containerd struct {
-	// reported returns the Node's containerRuntimeVersion, such as containerd://1.7.34. While the
-	// runtime is down, the version is Unknown.
+	// reported returns the Node's containerRuntimeVersion, such as containerd://1.7.34. While the runtime is down, the
+	// kubelet reports containerd://Unknown.
 	reported func() string
 	serves   func(context.Context) error
 }
@@ -42,7 +42,8 @@ var managedVersion = regexp.MustCompile(`(?ms)\A# k0s_managed=true$.*^version = 
 
 // major returns the major version of containerd, or 0 if it is unknown.
 func (c containerd) major(tree *host.Tree) int {
-	// k0s writes this before containerd starts, so it is known even if that fails.
+	// Prefer containerd.toml to the version that the kubelet reports. k0s writes the file before it starts containerd,
+	// so the file identifies containerd 2 even if containerd fails to start.
 	text, err := tree.Read("containerd.toml", katasource.MaxSize)
 	if err == nil && managedVersion.Match(text) {
 		return 2
@@ -59,7 +60,8 @@ func (c containerd) major(tree *host.Tree) int {
 	return major
 }
 
-// awaitContainerd waits until the containerd of a restarted unit answers.
+// awaitContainerd waits until containerd answers after unit was restarted. It fails after containerdTimeout, or earlier
+// if the unit's log shows that containerd could not start.
 func (t *target) awaitContainerd(ctx context.Context, unit string, verifier systemd.Verifier) error {
 	var failure error
 
@@ -78,7 +80,7 @@ func (t *target) awaitContainerd(ctx context.Context, unit string, verifier syst
 				failure = errors.New(cause)
 			}
 
-			return false, wait.ErrTimeout // it would fail in the same way again
+			return false, wait.ErrTimeout // stop waiting: containerd would fail in the same way again
 		}
 
 		if verifier.Interrupt != nil {
@@ -95,10 +97,12 @@ func (t *target) awaitContainerd(ctx context.Context, unit string, verifier syst
 	return err
 }
 
-// withContainerdError replaces the last lines of a failed unit, which are about k0s giving up, with the cause.
+// withContainerdError replaces the log lines in a *systemd.UnitError with containerd's startup error, if the unit's log
+// contains one. The original lines are the last ones of the log, and only say that k0s gave up. Other errors are
+// returned unchanged.
 func (t *target) withContainerdError(ctx context.Context, err error) error {
 	failure, ok := errors.AsType[*systemd.UnitError](err)
-	if !ok || len(failure.Log) == 0 { // or it is withheld
+	if !ok || len(failure.Log) == 0 { // an empty log may have been withheld to protect a Secret
 		return err
 	}
 

@@ -25,7 +25,8 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 		return nil
 	}
 
-	// A rollout that holds content back for good has failed, even if the run has not.
+	// If a rollout has rejected the content, report a failure even if the run itself succeeded. A node that only waits
+	// for an update slot has not failed.
 	refused := t.rollout != nil && t.rollout.Outdated != nil && !t.waiting()
 	if refused {
 		runErr = t.rollout.Outdated
@@ -50,7 +51,8 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 
 	failure.Message = failureMessage(runErr)
 
-	// Keep the first message. Journal lines differ on every retry, and Node updates are expensive.
+	// Do not patch the Node if only the message differs: the message quotes the service's log, which changes on every
+	// retry, and Node updates are expensive. A new message from a rollout is still published.
 	if previous, err := kata.ParseFailure(t.node.keys[kata.FailureAnnotation]); err == nil {
 		if !refused {
 			previous.Message = failure.Message
@@ -64,7 +66,8 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})
 }
 
-// publishDelivery is publishResult for a run that has succeeded.
+// publishDelivery updates kata.FailureAnnotation after a successful run. It sets the annotation if k0s ignores the
+// drop-in, and removes the annotation otherwise.
 func (t *target) publishDelivery(ctx context.Context) error {
 	published, exists := t.node.keys[kata.FailureAnnotation]
 	failure, ignored := t.importFailure()
@@ -79,7 +82,8 @@ func (t *target) publishDelivery(ctx context.Context) error {
 	return nil
 }
 
-// importFailure returns the failure to report if there is content, and k0s may ignore it.
+// importFailure returns the failure to report if k0s does not import the drop-in, or if the agent cannot tell. ignored
+// is false if k0s imports the drop-in, or if there is no content to deliver.
 func (t *target) importFailure() (failure kata.Failure, ignored bool) {
 	if t.desired.content == nil {
 		return failure, false
@@ -100,7 +104,7 @@ func failureMessage(err error) string {
 	return strings.ToValidUTF8(message, "") // the cut may have split a character
 }
 
-// waiting reports whether the node needs a slot in a rollout.
+// waiting reports whether the node is waiting for an update slot. t.rollout must not be nil.
 func (t *target) waiting() bool {
 	outdated, ok := errors.AsType[*update.OutdatedError](t.rollout.Outdated)
 	return ok && outdated.Phase == v1alpha1.PhaseWaiting

@@ -63,10 +63,11 @@ func (f fileState) hash() any {
 	return f.sum
 }
 
-// hashOrAbsent returns the value of kata.AppliedAnnotation for the file.
+// hashOrAbsent returns the file's hash, or kata.Absent if the file does not exist, as in kata.AppliedAnnotation.
 func (f fileState) hashOrAbsent() string { return cmp.Or(f.sum, kata.Absent) }
 
-// mode returns the observed permissions. An ACL is drift only for content from a Secret.
+// mode returns the observed permissions as text, such as "0644", or nil if the file does not exist. Special bits add a
+// suffix, so that they appear as drift. An ACL does so only if the content comes from a Secret.
 func (f fileState) mode(ref kata.Ref) any {
 	if !f.exists {
 		return nil
@@ -90,8 +91,8 @@ func (f fileState) owner() any {
 	return fmt.Sprintf("%d:%d", f.info.UID, f.info.GID)
 }
 
-// writeFile atomically replaces the drop-in. k0s restarts containerd whenever a file
-// appears in containerd.d, so the temporary file goes in the parent directory.
+// writeFile atomically replaces the drop-in. It creates the temporary file in /etc/k0s, because k0s restarts containerd
+// whenever a file appears in containerd.d.
 func writeFile(ctx context.Context, tree *host.Tree, want desiredState, uid, gid int) (changed bool, err error) {
 	mode := katasource.Perm(want.ref)
 	changed, err = tree.Put(ctx, name, bytes.NewReader(want.content), host.Attr{
@@ -108,7 +109,8 @@ func writeFile(ctx context.Context, tree *host.Tree, want desiredState, uid, gid
 	return changed, inDirectory(err)
 }
 
-// inDirectory prefixes an error from the Tree, whose paths are relative to directory.
+// inDirectory prefixes an error from the host.Tree with /etc/k0s, because the paths in such errors are relative to that
+// directory. It returns nil for a nil error.
 func inDirectory(err error) error {
 	if err == nil {
 		return nil
@@ -119,8 +121,12 @@ func inDirectory(err error) error {
 var errIgnored = errors.New("k0s ignores the file, because " + directory + "/containerd.toml has no line " +
 	"\"# k0s_managed=true\": remove that file, or import " + path + " there, and then restart k0s")
 
-// checkImported returns an error unless containerd reads the drop-in. k0s adds drop-ins only to a containerd.toml
-// with its marker. Since k0s 1.36, which has containerd 2, that counts only on the first line.
+// checkImported returns an error if containerd does not read the drop-in, or if containerd.toml is unreadable. The
+// argument containerd is the major version, or 0 if unknown.
+//
+// containerd reads the drop-in if k0s manages containerd.toml, or if that file imports the drop-in explicitly. k0s
+// manages the file if it is missing or contains the line "# k0s_managed=true". Since k0s 1.36, which ships containerd
+// 2, that line must be the first one.
 func checkImported(tree *host.Tree, containerd int) error {
 	text, err := tree.Read("containerd.toml", katasource.MaxSize)
 	if host.IsMissing(err) {
@@ -150,7 +156,7 @@ func checkImported(tree *host.Tree, containerd int) error {
 	return nil
 }
 
-// matchesDropIn reports whether an import of containerd.toml includes the drop-in.
+// matchesDropIn reports whether a pattern from the imports of containerd.toml matches the path of the drop-in.
 func matchesDropIn(pattern string) bool {
 	if !filepath.IsAbs(pattern) {
 		pattern = filepath.Join(directory, pattern)

@@ -8,19 +8,20 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// leftDown replaces the InvocationID of a unit that the agent's restart left inactive.
-// systemd never assigns the null ID.
+// leftDown is stored in kata.Restarted.Before, in place of an InvocationID, if the agent's restart left the unit
+// inactive. systemd never assigns the all-zero ID.
 const leftDown = "00000000000000000000000000000000"
 
-// journal implements restart.Journal on Node annotations. Each Save is a single patch, so
-// readers never see content as applied without its pending restart.
+// journal implements restart.Journal with annotations on the Node. Each Save is a single patch, so a reader never sees
+// content marked as applied without also seeing that its restart is pending.
 type journal struct {
 	target *target
 	unit   string
 }
 
-// Load returns the pending restart. If none is recorded yet, its phase tells the caller
-// to read the InvocationID first.
+// Load always returns a pending restart of the unit, because the target uses a journal only when a restart is due. If
+// the Node already records the unit's InvocationID for the desired content, the phase is restart.Restarting. Otherwise
+// the phase is restart.Ensuring, which tells the caller to read the InvocationID first.
 func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	rec, _ := j.target.node.restarted()
 	r := restart.Record{Phase: restart.Ensuring, Units: map[string]string{j.unit: ""}}
@@ -35,7 +36,8 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	return r, true, nil
 }
 
-// Save records the content as applied. The restart is pending as long as r has the unit.
+// Save records the desired content as applied. It records the restart as pending if r still lists the unit, and as done
+// otherwise.
 func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {
@@ -50,7 +52,7 @@ func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	return j.target.recordApplied(ctx, rec)
 }
 
-// Clear marks the restart as done. During teardown it also releases the Node.
+// Clear marks the restart as done. During teardown, it removes the agent's label and annotations instead.
 func (j *journal) Clear(ctx context.Context) error {
 	if j.target.node == nil { // an earlier Save hit a conflict
 		return errConflict

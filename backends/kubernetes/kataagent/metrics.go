@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 )
 
-// metrics use 5-Spot's names, so that its alerts and dashboards keep working.
+// metrics holds the agent's Prometheus metrics. They have the same names as those of 5-Spot's agent, so that existing
+// alerts and dashboards keep working.
 type metrics struct {
 	registry *prometheus.Registry
 
@@ -41,8 +42,8 @@ func newMetrics() *metrics {
 	}
 }
 
-// recordWrite counts a write, which is a drift correction if the content was already
-// applied.
+// recordWrite counts a write of the drop-in. driftCorrection is true if the write restored content that was already
+// recorded as applied.
 func (m *metrics) recordWrite(driftCorrection bool) {
 	m.writes.Inc()
 	if driftCorrection {

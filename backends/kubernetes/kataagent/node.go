@@ -1,5 +1,11 @@
-// Package kataagent delivers a containerd drop-in for Kata Containers to a k0s node. Node
-// annotations select the source and record what was applied; see package api/kata.
+// Package kataagent implements keel kata-agent, which delivers a containerd drop-in for Kata Containers to one k0s node
+// and restarts k0s when the content changes. An annotation on the Node, the reference, names the ConfigMap or Secret
+// that is the source of the content. The agent records what it has applied in further annotations; see package
+// api/kata.
+//
+// The type agent runs the reconcile loop. For each run it creates a target, which compares the drop-in with the source
+// and plans the changes. cachedAPI reads the Node and the source, and stager handles a KataConfig with spec.rollout.
+// Package plugins/all registers [Command], the only entry point.
 package kataagent
 
 import (
@@ -40,7 +46,8 @@ func newNode(m metav1.ObjectMeta) node {
 	return n
 }
 
-// ownedKeys returns the keys that the agent removes during teardown.
+// ownedKeys returns the sorted keys of the label and annotations that are on the Node and that the agent removes during
+// teardown.
 func (n node) ownedKeys() []string {
 	keys := []string{}
 	for key := range n.keys {
@@ -53,7 +60,7 @@ func (n node) ownedKeys() []string {
 	return keys
 }
 
-// checkFormats fails if a later release wrote one of the agent's records.
+// checkFormats returns an error if the restart record or the failure record has a newer format than this build reads.
 func (n node) checkFormats() error {
 	_, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
 	if errors.Is(err, kata.ErrNewerFormat) {
@@ -67,9 +74,11 @@ func (n node) checkFormats() error {
 	return nil
 }
 
-// restarted returns the record of the last restart. It is empty if 5-Spot's agent, which
-// does not maintain it, has applied other content since. A malformed record may hide a
-// pending restart.
+// restarted returns the record of the restart for the applied content. The result is empty if there is no record, or if
+// the record is for other content than kata.AppliedAnnotation names. That happens, for example, after 5-Spot's agent
+// has applied new content, because that agent does not update the record.
+//
+// malformed is true if the annotation cannot be parsed. The caller must then assume that a restart is pending.
 func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	text, ok := n.keys[kata.RestartedAnnotation]
 	if !ok {
@@ -87,8 +96,8 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	return rec, false
 }
 
-// unit returns the service in the restart record, even if that content is not applied
-// yet.
+// unit returns the service that the restart record names, or "" without a valid record. Unlike restarted, unit also
+// accepts a record whose content is not applied yet.
 func (n node) unit() string {
 	rec, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
 	if err != nil {

@@ -24,23 +24,26 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// syncRetryInterval keeps the checks of an update from hammering an API server that fails.
+// syncRetryInterval is how long Sync waits after an error before it tries again. An update calls Sync often, and would
+// otherwise flood a failing API server with requests.
 const syncRetryInterval = 5 * time.Second
 
-// stager delivers the content of a KataConfig with spec.rollout as the node agent applies a NodeConfig:
-// in an update slot, with health checks and the watchdog. It is the update.Catalog of its update.Manager.
+// stager delivers the content of a KataConfig with spec.rollout in the same way as the node agent applies a NodeConfig:
+// in an update slot, with health checks and the watchdog. An update.Manager does that work, and the stager serves as
+// the manager's update.Catalog.
 //
-// Only for that does the agent open the host's root and its NodeState. Use it on the goroutine of the loop.
+// The stager opens the host's root directory and the NodeState only once a rollout needs them. Use a stager only on the
+// goroutine of the agent's loop.
 type stager struct {
-	env    plugin.Env // for the host's root
+	env    plugin.Env // env.Root is the host's root directory
 	api    *cachedAPI
 	window time.Duration
 	// check returns an error for content that the node's containerd cannot use.
 	check func(content []byte) error
-	// committed is called after an update, with the number of its restarts.
+	// committed is called after an update was committed, with the number of service restarts that it performed.
 	committed func(restarts int)
 
-	// lifetime bounds the writer of the NodeState.
+	// lifetime is the context of the goroutine that writes the NodeState. writer waits for that goroutine.
 	lifetime context.Context
 	writer   sync.WaitGroup
 
@@ -48,29 +51,30 @@ type stager struct {
 	store   *kubestatus.Store
 	updates *update.Manager
 
-	synced     bool   // it is known whether there is a rollout
-	annotation string // for which kataConfig was read
+	synced     bool   // resolve has succeeded, so a nil desired means that there is no rollout
+	annotation string // the value of kata.RolloutAnnotation when kataConfig was read
 	kataConfig *v1alpha1.KataConfig
 	desired    *nodeconfig.Config // nil without a rollout
-	inputs     string             // from which desired was built
+	inputs     string             // identifies the inputs of desired, to detect when it must be rebuilt
 	nextSync   time.Time
 }
 
-// staged is what a rollout lets a run do.
+// staged is a rollout's decision about which content one run may enforce.
 type staged struct {
 	update.Selection
 	name string
-	// enforced is the committed content, or nil if the node has none.
+	// enforced is the revision that the node has committed, or nil if the node has not committed any.
 	enforced *desiredState
 }
 
-// hasRecords reports whether an earlier agent has left a rollout on the host.
+// hasRecords reports whether the host has records of a KataConfig's rollout, which an earlier agent wrote.
 func (s *stager) hasRecords() bool {
 	found, _ := filepath.Glob(filepath.Join(s.env.Root, watchdog.Dir, v1alpha1.KataRolloutPrefix+"*"))
 	return len(found) > 0
 }
 
-// open does nothing after its first success.
+// open opens the host's root directory, loads the rollout records, and starts the goroutine that writes the NodeState.
+// After the first success, further calls do nothing.
 func (s *stager) open() error {
 	if s.updates != nil {
 		return nil
@@ -116,7 +120,7 @@ func (s *stager) open() error {
 	return nil
 }
 
-// flush sends the last report.
+// flush sends any unsent rollout report to the NodeState. s may be nil.
 func (s *stager) flush(ctx context.Context) error {
 	if s == nil || s.store == nil {
 		return nil
@@ -125,7 +129,8 @@ func (s *stager) flush(ctx context.Context) error {
 	return s.store.Flush(ctx)
 }
 
-// close waits for the end of lifetime.
+// close waits for the goroutine that writes the NodeState, and closes the host's root directory. Cancel s.lifetime
+// first, or close blocks. s may be nil.
 func (s *stager) close() {
 	if s == nil {
 		return
@@ -134,11 +139,12 @@ func (s *stager) close() {
 	s.writer.Wait()
 
 	if s.host != nil {
-		_ = s.host.Tree.Close() // writes were synced
+		_ = s.host.Tree.Close() // all writes are already synced, so an error loses nothing
 	}
 }
 
-// advance performs the update that has a slot or was interrupted, and reports whether a run must follow.
+// advance resumes an interrupted update, or performs the update for which the node has a slot. It blocks until the
+// outcome is known, and reports whether the loop must run the target afterwards.
 func (s *stager) advance(ctx context.Context) bool {
 	if s.updates == nil {
 		return false
@@ -149,8 +155,8 @@ func (s *stager) advance(ctx context.Context) bool {
 	return len(s.updates.Advance(ctx, nil)) > 0
 }
 
-// stage publishes the node's report on the desired state, and returns what a run may do. It returns
-// nil if no rollout applies.
+// stage publishes the node's rollout report for want, and returns the content that a run may enforce. It returns nil if
+// want is not subject to a rollout.
 func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged, error) {
 	if err := s.resolve(ctx, n, want); err != nil {
 		return nil, err
@@ -158,7 +164,8 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 
 	if s.desired == nil {
 		if s.updates != nil {
-			s.updates.Advance(ctx, nil) // removes the records, before a teardown removes this agent
+			// Delete the records of an earlier rollout now, because a teardown is about to remove this agent.
+			s.updates.Advance(ctx, nil)
 		}
 
 		return nil, nil
@@ -184,7 +191,8 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 		return nil, err
 	}
 
-	// A committed revision keeps its own service and permissions.
+	// Take the service and the kind of source, which determines the permissions, from the committed revision. The
+	// Node's reference may already describe a newer revision.
 	enforced := desiredState{ref: want.ref, content: []byte(spec.Params["content"])}
 	enforced.ref.RestartService = spec.Services[0]
 	enforced.ref.Kind = kata.ConfigMap
@@ -199,7 +207,8 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 	return result, nil
 }
 
-// resolve updates desired. Removing the file is not staged.
+// resolve sets s.desired to the NodeConfig that delivers want, or to nil if no rollout applies. The removal of the
+// drop-in is never subject to a rollout.
 func (s *stager) resolve(ctx context.Context, n node, want desiredState) error {
 	annotation := n.keys[kata.RolloutAnnotation]
 	if annotation == "" || want.content == nil {
@@ -210,7 +219,8 @@ func (s *stager) resolve(ctx context.Context, n node, want desiredState) error {
 		return nil
 	}
 
-	// Its health checks are commands, so they must not come from an annotation.
+	// Read the rollout settings from the KataConfig itself. They include health checks that run commands on the host,
+	// so they must not come from a Node annotation.
 	if annotation != s.annotation {
 		name, _, _ := strings.Cut(annotation, "/")
 		kc := new(v1alpha1.KataConfig)
@@ -244,7 +254,8 @@ func (s *stager) resolve(ctx context.Context, n node, want desiredState) error {
 	return nil
 }
 
-// Sync implements update.Catalog. After an error the last state stays; the next run reports it.
+// Sync implements update.Catalog by reading the Node and the source again. After an error it keeps the previous state,
+// and leaves reporting the error to the next run.
 func (s *stager) Sync(ctx context.Context) {
 	if s.env.Now().Before(s.nextSync) {
 		return
@@ -260,7 +271,8 @@ func (s *stager) Sync(ctx context.Context) {
 	}
 }
 
-// Names implements update.Catalog. A deleted KataConfig is torn down, so none continues it.
+// Names implements update.Catalog. It returns nil, because a deleted KataConfig is torn down, and no other KataConfig
+// can take over its rollout records.
 func (*stager) Names() []string { return nil }
 
 // Desired implements update.Catalog.
@@ -275,10 +287,12 @@ func (s *stager) Desired(name string) *nodeconfig.Config {
 // Deleted implements update.Catalog.
 func (s *stager) Deleted(name string) bool { return s.synced && s.Desired(name) == nil }
 
-// Invalidate implements update.Catalog. With one file, there are no claims to resolve.
+// Invalidate implements update.Catalog. It does nothing, because the agent manages a single file, so there are no
+// competing claims to resolve again.
 func (*stager) Invalidate(string) {}
 
-// nodeOnly is the kubestatus.Cache of an agent that reports on no NodeConfig.
+// nodeOnly is a kubestatus.Cache that knows only the UID of the Node. That is enough, because the kata agent reports no
+// results for NodeConfigs.
 type nodeOnly struct{ api *cachedAPI }
 
 func (nodeOnly) Metadata(string) (kubesource.Metadata, bool) {

@@ -23,19 +23,20 @@ import (
 type nodeAPI interface {
 	// node returns the agent's Node. fresh bypasses the cache.
 	node(ctx context.Context, fresh bool) (node, error)
-	// source returns the referenced content, or nil if it does not exist. fresh bypasses
-	// the cache.
+	// source returns the content that ref points to, or nil if the object or key does not exist. fresh bypasses the
+	// cache.
 	source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error)
-	// patch sets labels and annotations in one request; a nil value removes a key. It
-	// returns errConflict if the Node has changed since n was read.
+	// patch sets labels and annotations in one request, and returns the updated Node. A nil value removes a key. The
+	// error is errConflict if the Node has changed since n was read.
 	patch(ctx context.Context, n node, changes map[string]any) (node, error)
 }
 
 var errConflict = errors.New("the Node was modified concurrently; will retry")
 
-// target reconciles the drop-in and its restart record for one run.
+// target is the drift.Target for one run of the agent. It reconciles the drop-in, the restart of the service, and the
+// annotations that record both.
 type target struct {
-	tree     *host.Tree // rooted at directory
+	tree     *host.Tree // rooted at the host's /etc/k0s
 	server   nodeAPI
 	run      command.Runner
 	uid      int // owner of the file
@@ -46,24 +47,26 @@ type target struct {
 	note     func(message string)
 
 	containerd containerd
-	// stage is stager.stage. If it is nil, a rollout blocks all content.
+	// stage is stager.stage, or nil in a dry run and with --once. Without stage, the target writes no content that is
+	// subject to a rollout.
 	stage func(context.Context, node, desiredState) (*staged, error)
 
-	mu      sync.Mutex // Observe may run concurrently
+	mu      sync.Mutex // guards against concurrent calls of Observe
 	fresh   bool       // bypass the cache
 	node    *node      // nil until read
 	desired desiredState
-	// offered is the content of the source. During a rollout, desired may be an earlier one.
+	// offered is the state that the source currently specifies. desired is the state that this run enforces. They
+	// differ while a rollout keeps the node on an earlier revision.
 	offered desiredState
 	rollout *staged // nil without a rollout
 	file    fileState
 }
 
-// ID returns the file's path.
+// ID returns the path of the drop-in.
 func (t *target) ID() string { return path }
 
-// Forget makes the next Observe read from the API server. From then on the run ignores
-// the watch, which may lag behind its own patches.
+// Forget makes the next Observe read from the API server. For the rest of the run, the target bypasses the cache,
+// because the watch may not have delivered the target's own patches yet.
 func (t *target) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,12 +76,13 @@ func (t *target) Forget() {
 	t.tree.Forget()
 }
 
-// desiredState is what the Node's reference specifies.
+// desiredState is the state of the drop-in that the Node's reference and its source specify.
 type desiredState struct {
 	ref     kata.Ref
-	release bool   // no reference: remove the file, the annotations and the label
+	release bool   // teardown: the Node has no reference, so remove the file, annotations and label
 	content []byte // nil if the file must not exist
-	// restarted is set if a rollout has already restarted the service for the content.
+	// restarted is set if a rollout has already restarted the service for this content, so the target must not restart
+	// it again.
 	restarted bool
 }
 
@@ -97,8 +101,8 @@ const (
 	bootField    = "boot"
 )
 
-// Observe compares the file with the source and checks for a pending restart. It fails on
-// invalid or unreadable input, so that nothing is changed.
+// Observe compares the drop-in with the source, and checks for a pending restart. If the Node or the source is invalid
+// or unreadable, Observe returns an error, so that the run changes nothing.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,7 +153,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 
 	field(restart.Field, nil, unit)
 
-	if unit == nil && drift.Compare(declared, observed).InSync() { // never blocks a repair
+	// Check the service only if the file is correct and no restart is due. Otherwise the error for a failed service
+	// would block the very change that may repair it.
+	if unit == nil && drift.Compare(declared, observed).InSync() {
 		if err := t.checkUnit(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -163,7 +169,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		recorded := rec.Hash == t.desired.hash() && rec.State == kata.Done
 
 		if t.desired.restarted && !recorded {
-			rec.Unit = "" // it must be recorded anew
+			// The rollout restarted the service without updating the annotations. Report drift, so that Plan records
+			// the restart.
+			rec.Unit = ""
 		}
 
 		field(recordField, t.desired.ref.RestartService, rec.Unit)
@@ -176,10 +184,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// outdated reports whether a rollout leaves no content to enforce.
+// outdated reports whether a rollout holds the offered content back, and there is no earlier revision to enforce
+// instead.
 func (t *target) outdated() bool { return t.rollout != nil && t.rollout.enforced == nil }
 
-// observeOutdated leaves the file alone. Only the record of content that was undone is corrected.
+// observeOutdated returns the states for a run with no content to enforce. The file is not compared. The only possible
+// drift is a kata.AppliedAnnotation that still names content that the rollout has rolled back.
 func (t *target) observeOutdated() (declared, observed drift.State) {
 	skip := drift.Skip{Reason: "the rollout holds the content back"}
 	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
@@ -204,7 +214,8 @@ func (t *target) rolledBack() bool {
 	return ok && outdated.Phase != v1alpha1.PhaseWaiting
 }
 
-// checkVersion refuses to write content that the node's containerd cannot use.
+// checkVersion returns an error if the run would write content that the node's containerd cannot use. Content that is
+// already in the file is not checked.
 func (t *target) checkVersion() error {
 	if t.desired.content == nil || t.file.sum == t.desired.hash() {
 		return nil
@@ -213,7 +224,8 @@ func (t *target) checkVersion() error {
 	return katasource.CheckVersion(t.desired.content, t.containerd.major(t.tree))
 }
 
-// read reads the Node and the source, and asks a rollout what may be written.
+// read reads the Node and the source, and sets t.offered and t.desired. During a rollout, the stager decides which
+// revision is desired.
 func (t *target) read(ctx context.Context) error {
 	n, offered, err := readDesired(ctx, t.server, t.fresh)
 	if err != nil {
@@ -243,7 +255,7 @@ func (t *target) read(ctx context.Context) error {
 	return nil
 }
 
-// readDesired reads the Node and the source. fresh bypasses the cache.
+// readDesired reads the Node and the source that it references, and validates both. fresh bypasses the cache.
 func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want desiredState, err error) {
 	n, err = server.node(ctx, fresh)
 	if err != nil {
@@ -280,8 +292,9 @@ func leavingUnchanged(cause error) error {
 	return fmt.Errorf("%w; leaving %s unchanged", cause, path)
 }
 
-// unitToRestart returns the unit that needs a restart, or "". One is needed for content
-// that is not recorded as applied, and after applied content is removed.
+// unitToRestart returns the unit that needs a restart, or "" if no restart is needed or the unit is unknown. A restart
+// is needed if the desired content is not recorded as applied, if the drop-in is being removed, or if an earlier
+// restart is still pending.
 func (t *target) unitToRestart() string {
 	applied := t.node.keys[kata.AppliedAnnotation]
 	rec, malformed := t.node.restarted()
@@ -299,7 +312,8 @@ func (t *target) unitToRestart() string {
 	return t.unit()
 }
 
-// unit returns the service that uses the file, or "" if it is unknown.
+// unit returns the service that uses the drop-in, or "" if the service is unknown. During teardown the reference is
+// gone, so the name comes from the restart record.
 func (t *target) unit() string {
 	if t.desired.release {
 		return t.node.unit()
@@ -307,21 +321,21 @@ func (t *target) unit() string {
 	return t.desired.ref.RestartService
 }
 
-// unrecorded reports whether the file must be removed although it is not recorded as
-// applied. A killed agent or an operator may have written it.
+// unrecorded reports whether the drop-in must be removed although no content is recorded as applied. The file may have
+// been written by an operator, or by an agent that was killed before it could record the write.
 func (t *target) unrecorded() bool {
 	return t.desired.content == nil && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && !t.foreign()
 }
 
 const foreignReason = "no agent has recorded that it wrote the file"
 
-// foreign reports whether the file belongs to an operator: the Node has no reference and
-// no record of a write.
+// foreign reports whether the existing file belongs to an operator, so that teardown must keep it. That is the case if
+// the Node has neither a reference nor any record that an agent wrote the file.
 func (t *target) foreign() bool {
 	return t.desired.release && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && t.node.unit() == ""
 }
 
-// Plan writes or removes the file, and then restarts the unit.
+// Plan returns the steps that write or remove the drop-in, restart the service, and update the Node's annotations.
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	var steps []drift.Step
 	add := func(text string, do func(context.Context) (bool, error), writes ...string) {
@@ -349,7 +363,8 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	unit := t.unitToRestart()
 
 	if t.unrecorded() {
-		// Otherwise a crash after the removal would lose the restart.
+		// Record a pending restart before removing the file. Otherwise, after a crash right after the removal, the next
+		// run would find neither a file nor a record, and would skip the restart.
 		add("record the existing file", t.record(t.file.sum, kata.Pending), recordField)
 	}
 
@@ -358,7 +373,8 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		add("remove "+path, t.remove, contentField)
 	case drifts(contentField), drifts("mode"), drifts("owner"):
 		if t.node.keys[kata.AppliedAnnotation] == "" && t.node.unit() == "" {
-			// Otherwise the file would be orphaned if the reference were removed now.
+			// Record the first write beforehand. Otherwise, if the agent were killed after the write and the reference
+			// were removed, teardown would mistake the file for an operator's and keep it.
 			add("record the pending write", t.recordIntent, recordField)
 		}
 
@@ -404,22 +420,24 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 	return changed, inDirectory(err)
 }
 
-// record returns an action that records content as applied without restarting: as done
-// when adopting it from 5-Spot's agent, or as pending when its origin is unknown.
+// record returns an action that records the content with the given hash as applied, without restarting the service.
+// state is kata.Done if no restart is needed, for example because 5-Spot's agent or a rollout has performed it. state
+// is kata.Pending for a file of unknown origin that is about to be removed.
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		return true, t.recordApplied(ctx, kata.Restarted{Hash: hash, Unit: t.unit(), State: state})
 	}
 }
 
-// recordApplied records content as applied, with the state of its restart.
+// recordApplied sets kata.AppliedAnnotation and kata.RestartedAnnotation from rec, in one patch.
 func (t *target) recordApplied(ctx context.Context, rec kata.Restarted) error {
 	changes := map[string]any{
 		kata.AppliedAnnotation:   rec.Hash,
 		kata.RestartedAnnotation: rec.String(),
 	}
 
-	// In a later patch, this would leave the KataConfig Ready for long enough to end a kubectl wait.
+	// If k0s ignores the file, say so in the same patch. With a separate patch, the KataConfig would be Ready in
+	// between, which is long enough for kubectl wait to report success.
 	if failure, ignored := t.importFailure(); ignored {
 		changes[kata.FailureAnnotation] = failure.String()
 	}
@@ -427,13 +445,15 @@ func (t *target) recordApplied(ctx context.Context, rec kata.Restarted) error {
 	return t.patchNode(ctx, changes)
 }
 
-// recordIntent records the first write before it happens.
+// recordIntent records on the Node that the agent is about to write the drop-in for the first time. It does not mark
+// the content as applied.
 func (t *target) recordIntent(ctx context.Context) (bool, error) {
 	rec := kata.Restarted{Hash: t.desired.hash(), Unit: t.unit(), State: kata.Pending}
 	return true, t.patchNode(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
 }
 
-// restart returns an action that records a pending restart, performs it and verifies it.
+// restart returns an action that records a pending restart on the Node, restarts the unit, and verifies that the unit
+// stays active. If the node uses containerd, the action also waits until containerd answers.
 func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		p := t.restarter(unit)
@@ -449,8 +469,10 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	}
 }
 
-// interruptOnEdit extends the verifier's Interrupt to a source that is polled instead of
-// watched. Reads are cached for the poll interval, and stop after an error.
+// interruptOnEdit returns an Interrupt function for the verifier that also aborts the wait when the content of the
+// source changes. The verifier's own Interrupt notices that only if the source is watched, so this function polls.
+//
+// The cache limits the polling to one request in each poll interval. Polling stops after the first error.
 func (t *target) interruptOnEdit(ctx context.Context) func() error {
 	if t.verifier.Interrupt == nil {
 		return nil
@@ -486,8 +508,8 @@ func (t *target) restarter(unit string) restart.Pending {
 	}
 }
 
-// checkUnit returns an error if the service is failed or crash-looping although the file is
-// delivered. It restarts nothing.
+// checkUnit returns an error if the service is failed or crash-looping although the drop-in is delivered. It does not
+// restart the service.
 func (t *target) checkUnit(ctx context.Context) error {
 	if t.desired.content == nil {
 		return nil
@@ -500,7 +522,8 @@ func (t *target) checkUnit(ctx context.Context) error {
 	return nil
 }
 
-// release removes the agent's annotations and the label, which deschedules this pod.
+// release finishes the teardown by removing the agent's annotations and the label from the Node. Without the label, the
+// DaemonSet deletes this pod.
 func (t *target) release(ctx context.Context) (bool, error) {
 	if t.foreign() {
 		t.note(path + " was kept: " + foreignReason)
@@ -516,10 +539,11 @@ func (t *target) release(ctx context.Context) (bool, error) {
 	return true, t.patchNode(ctx, changes)
 }
 
-// patchNode patches the Node, retrying conflicts unless the kata keys themselves have
-// changed.
+// patchNode applies changes to the Node's label and annotations. After a conflict, it reads the Node again and retries.
+// It returns errConflict if the conflicts persist, or if another writer has changed the kata label or annotations, on
+// which the plan was based.
 func (t *target) patchNode(ctx context.Context, changes map[string]any) error {
-	const tries = 10 // the kubelet changes the Node too
+	const tries = 10 // conflicts are normal, because the kubelet also updates the Node
 	for range tries {
 		now, err := t.server.patch(ctx, *t.node, changes)
 		if err == nil {
@@ -542,6 +566,6 @@ func (t *target) patchNode(ctx context.Context, changes map[string]any) error {
 		t.node = &now
 	}
 
-	t.node = nil // Observe reads it again
+	t.node = nil // makes the next Observe read the Node again
 	return errConflict
 }

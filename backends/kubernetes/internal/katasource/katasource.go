@@ -1,5 +1,9 @@
-// Package katasource extracts and validates the containerd configuration that a kata.Ref
-// points to. The controller and the kata agent share it, so they agree on what is deliverable.
+// Package katasource extracts and validates the containerd drop-in that a kata.Ref points to. The source of a drop-in
+// is one key of a ConfigMap or Secret.
+//
+// [Content] extracts the drop-in, and [Validate] and [CheckVersion] check it. [NodeConfig] wraps the drop-in for a
+// rollout. The controller, the kata agent and keel rollout share this package, so that they agree on which content can
+// be delivered.
 package katasource
 
 import (
@@ -18,8 +22,9 @@ import (
 const (
 	// MaxSize is the maximum size of the content in bytes.
 	MaxSize = 256 << 10
-	// MaxDelimiters limits the characters that nest or assign values. With many more, TOML
-	// parsers, including containerd's, run out of stack or time.
+	// MaxDelimiters limits how often the characters "[", "{", "." and "=" may occur in the content, in total. These
+	// characters nest or assign values. With many more of them, TOML parsers, including containerd's, overflow their
+	// stack or take too long.
 	MaxDelimiters = 10_000
 )
 
@@ -33,8 +38,8 @@ func NewObject(ref kata.Ref) client.Object {
 	return &corev1.ConfigMap{ObjectMeta: objectMeta}
 }
 
-// Content returns the value of a key in a ConfigMap or Secret. The result is nil only if the
-// key does not exist.
+// Content returns a copy of the value of a key in a ConfigMap or Secret. The result is nil only if the key does not
+// exist: an empty value yields an empty slice.
 func Content(obj client.Object, key string) []byte {
 	var binary map[string][]byte
 	switch o := obj.(type) {
@@ -55,8 +60,8 @@ func Content(obj client.Object, key string) []byte {
 	return nil
 }
 
-// Validate returns an error if containerd could not parse the content. The error never
-// quotes the content, which may come from a Secret.
+// Validate returns an error if the content is not valid TOML, or exceeds MaxSize or MaxDelimiters. The error names the
+// source in ref, but never quotes the content, which may come from a Secret.
 func Validate(ref kata.Ref, content []byte) error {
 	if err := validate(content); err != nil {
 		return fmt.Errorf("%s %s/%s, key %s: %w", ref.Kind, ref.Namespace, ref.Name, ref.Key, err)

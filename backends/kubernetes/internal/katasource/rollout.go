@@ -8,10 +8,10 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// Path is where the content goes. It is deliberately not configurable.
+// Path is the path of the drop-in on the node. It is deliberately not configurable.
 const Path = "/etc/k0s/containerd.d/kata.toml"
 
-// Perm returns the permissions of the file. Content from a Secret is readable only by root.
+// Perm returns the permissions of the drop-in. Content from a Secret is readable only by root.
 func Perm(ref kata.Ref) fs.FileMode {
 	if ref.Kind == kata.Secret {
 		return 0o600
@@ -20,8 +20,12 @@ func Perm(ref kata.Ref) fs.FileMode {
 	return 0o644
 }
 
-// NodeConfig returns the NodeConfig that delivers content during the rollout of kc, and the function
-// that finds the data of its template. The controller has already selected the nodes.
+// NodeConfig returns a NodeConfig that writes content to Path and restarts the service of kc. This lets a KataConfig
+// use the same rollout code as any NodeConfig. The NodeConfig has no node selector, because the controller has already
+// selected the nodes.
+//
+// The NodeConfig reads the content through a template. The second result is the lookup function that supplies the
+// template's data.
 func NodeConfig(kc *v1alpha1.KataConfig, content []byte) (*v1alpha1.NodeConfig, func(string) (*v1alpha1.Data, error)) {
 	ref := kc.Ref()
 	refs := []v1alpha1.DataRef{{Namespace: kata.DefaultNamespace, Name: "source", As: "source"}}
@@ -40,7 +44,8 @@ func NodeConfig(kc *v1alpha1.KataConfig, content []byte) (*v1alpha1.NodeConfig, 
 		nc.Spec.Params["content"] = "{{ .ConfigMaps.source.content }}"
 	}
 
-	// The hash is public anyway, in the annotations. Unlike a real version, it changes only with the content.
+	// Use the content's hash as the version, because a real resourceVersion also changes when other parts of the object
+	// do. The hash reveals nothing new about a Secret: the Node's annotations already show it.
 	data := &v1alpha1.Data{ResourceVersion: kata.Hash(content), Values: map[string]string{"content": string(content)}}
 
 	return nc, func(string) (*v1alpha1.Data, error) { return data, nil }

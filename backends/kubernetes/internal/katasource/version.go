@@ -7,18 +7,20 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// The tables of the CRI plugin in the two formats of containerd's configuration.
+// Names of the CRI plugin's TOML tables in containerd's configuration. containerd 1 uses version 2 of the configuration
+// format, and containerd 2 uses version 3.
 const (
 	criOfVersion2     = "io.containerd.grpc.v1.cri"
 	runtimeOfVersion3 = "io.containerd.cri.v1.runtime"
 	imagesOfVersion3  = "io.containerd.cri.v1.images"
 )
 
-// CheckVersion returns an error if content, which must be valid, is not in the format for a major version
-// of containerd. 0 stands for an unknown one. The error quotes nothing that may be secret.
+// CheckVersion returns an error if content is written for another major version of containerd than the given one. If
+// containerd is 0, the version is unknown and both formats are accepted. The content must have passed Validate. The
+// error never quotes the content, which may come from a Secret.
 //
-// k0s refuses to start containerd 2 with a drop-in of version 2; see ValidateConfigFile in k0s 1.36.
-// containerd 1 silently ignores the tables of version 3.
+// Both mismatches do harm. k0s refuses to start containerd 2 with a drop-in in format version 2; see ValidateConfigFile
+// in k0s 1.36. containerd 1 silently ignores the tables of format version 3.
 func CheckVersion(content []byte, containerd int) error {
 	var config map[string]any
 	if toml.Unmarshal(content, &config) != nil {
