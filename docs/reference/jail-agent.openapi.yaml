@@ -386,10 +386,22 @@ components:
             required:
                 - port
             type: object
+        HandedOver:
+            description: HandedOver is the response to SetVolumeOwner.
+            properties:
+                changed:
+                    description: false if the volume had that owner already
+                    type: boolean
+            required:
+                - changed
+            type: object
         Host:
             description: A Host is what an agent tells its local clients about its host.
             properties:
                 free:
+                    type: integer
+                lowSpace:
+                    description: LowSpace is the agent's setting low-disk-space, or 0 if the default applies.
                     type: integer
                 restrict:
                     description: 'Restrict is the agent''s setting of that name: cluster, all or none.'
@@ -1363,7 +1375,7 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: LockApplication holds the advisory lock of an application until the client closes the connection
-    /disk:
+    /host:
         get:
             description: ""
             responses:
@@ -2587,6 +2599,35 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
+    /volumes/{name}/owner:
+        put:
+            description: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster. No jail may declare the volume meanwhile. The response is a HandedOver.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/HandedOver'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/HandedOver'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster
     /volumes/{name}/promote:
         post:
             description: ""
