@@ -71,7 +71,8 @@ mount_overlay() {
 
 mount_root() {
 	if [ "$who" = container ]; then
-		mount_overlay "$base" "$root"
+		cp -a "$base" "$disk/image"
+		mount_overlay "$disk/image" "$root"
 	else
 		cp -a "$base" "$root"
 		mount --bind "$root" "$root" # pivot_root needs a mount point
@@ -81,11 +82,17 @@ mount_root() {
 	mount --rbind /sys "$root/sys"
 	mount --rbind /dev "$root/dev"
 
-	if [ "$who" = container ]; then
+	case $who in
+	root)
+		# As on a booted Debian 13. The other two keep /tmp on the disk, so all three kinds of /tmp are tried.
+		mount -t tmpfs tmpfs "$root/tmp"
+		;;
+	container)
 		mount -t tmpfs -o size=64m,noexec tmpfs "$root/dev/shm"
 		mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
 		mount -o remount,bind,ro "$root/sys"
-	fi
+		;;
+	esac
 }
 
 # The newcomer can add to Go's build cache, but root's own copy never changes.

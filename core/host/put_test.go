@@ -358,7 +358,7 @@ func (z *zeros) Read(b []byte) (int, error) {
 
 func TestPut_largeContentIsStreamed(t *testing.T) {
 	const size = 64 << 20
-	root := scratch(t)
+	root := t.TempDir() // in a container, /dev/shm is too small
 	tree := openTree(t, root)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -39,7 +39,7 @@ func TestWalks_refuseAPathThatIsTooLong(t *testing.T) {
 		findErr,
 		Export(ctx, dir, io.Discard),
 		Send(ctx, dir, io.Discard, nil),
-		Mirror(ctx, []volumefs.Pair{{From: dir, To: t.TempDir() + "/copy"}}, func(func(context.Context) error) error { return nil }),
+		Mirror(ctx, []volumefs.Pair{{From: dir, To: t.TempDir() + "/copy"}}, func(finish func(context.Context) error) error { return finish(ctx) }),
 	} {
 		if !errors.Is(err, volumefs.ErrOverLimit) {
 			t.Errorf("call %d: got %v", i, err)
