@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,10 +105,25 @@ func (f jailFiles) run(ctx context.Context, in io.Reader, out io.Writer, argv ..
 func (f jailFiles) stat(ctx context.Context, file string) (archive.CopyInfo, error) {
 	const script = `if [ -d "$0" ]; then echo directory; elif [ -e "$0" ] || [ -L "$0" ]; then echo file; fi`
 
-	var kind bytes.Buffer
+	var kind shortAnswer
 	err := f.run(ctx, strings.NewReader(""), &kind, "sh", "-c", script, file)
 
-	return archive.CopyInfo{Path: file, Exists: kind.Len() > 0, IsDir: kind.String() == "directory\n"}, err
+	return archive.CopyInfo{Path: file, Exists: len(kind) > 0, IsDir: string(kind) == "directory\n"}, err
+}
+
+// A shortAnswer collects one word from a jail. The jail has its own sh, which may print without end.
+type shortAnswer []byte
+
+func (a *shortAnswer) Write(p []byte) (int, error) {
+	const limit = 64 // bytes
+
+	if len(*a)+len(p) > limit {
+		return 0, io.ErrShortBuffer // which ends the command
+	}
+
+	*a = append(*a, p...)
+
+	return len(p), nil
 }
 
 func (f jailFiles) download(ctx context.Context, from, to string) error {
@@ -123,7 +138,7 @@ func (f jailFiles) download(ctx context.Context, from, to string) error {
 
 	dir, name := archive.SplitPathDirEntry(from)
 
-	local, err := f.project.findDestination(ctx, to)
+	local, err := f.project.findLocalPath(ctx, to)
 	if err != nil {
 		return err
 	}
@@ -146,18 +161,33 @@ func (f jailFiles) download(ctx context.Context, from, to string) error {
 }
 
 func (f jailFiles) upload(ctx context.Context, from, to string, keepOwners bool) error {
-	source, sourceErr := archive.CopyInfoSourcePath(from, false)
-	destination, err := f.stat(ctx, to)
-
-	if err := errors.Join(sourceErr, err); err != nil {
-		return err
-	}
-
-	packed, err := archive.TarResource(source)
+	local, source, err := findSource(from, func(name string) (localPath, error) { return f.project.findLocalPath(ctx, name) })
 	if err != nil {
 		return err
 	}
-	defer packed.Close() //nolint:errcheck // read-only
+
+	destination, err := f.stat(ctx, to)
+	if err != nil {
+		return err
+	}
+
+	_, top := archive.SplitPathDirEntry(source.Path)
+
+	packed, packing := io.Pipe()
+	defer packed.Close() //nolint:errcheck // it ends the goroutine
+
+	// After a file that cannot be read, tar in the jail would wait for the rest of the archive.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	go func() {
+		err := local.pack(packing, top)
+		if err != nil && !errors.Is(err, io.ErrClosedPipe) {
+			cancel(fmt.Errorf("cannot copy %s: %w", from, err))
+		}
+
+		_ = packing.CloseWithError(err)
+	}()
 
 	dir, renamed, err := archive.PrepareArchiveCopy(packed, source, destination)
 	if err != nil {
@@ -170,5 +200,7 @@ func (f jailFiles) upload(ctx context.Context, from, to string, keepOwners bool)
 		owners = "--numeric-owner"
 	}
 
-	return f.run(ctx, renamed, io.Discard, "tar", "-x", owners, "-f", "-", "-C", dir)
+	err = f.run(ctx, renamed, io.Discard, "tar", "-x", owners, "-f", "-", "-C", dir)
+
+	return cmp.Or(context.Cause(ctx), err)
 }

@@ -2,79 +2,19 @@ package cli
 
 import (
 	"archive/tar"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
-	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
-
-// A destination is a local path for data from a jail, without symlinks. No jail can replace base. A jail may have
-// a mount of the directories below it, so rest must be opened without following symlinks.
-type destination struct {
-	base string
-	rest string // relative; "." for base itself
-}
-
-// findDestination resolves a local path. It refuses one that passes through a symlink in a directory where a jail can
-// write, or once could.
-func (c *Client) findDestination(ctx context.Context, name string) (destination, error) {
-	statuses, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
-	if err != nil {
-		return destination{}, err
-	}
-
-	var jails []*apijail.Jail
-
-	for _, status := range statuses {
-		if status.Record.Spec != nil {
-			jails = append(jails, status.Record.Spec)
-		}
-	}
-
-	return resolveDestination(name, jails)
-}
-
-func resolveDestination(name string, jails []*apijail.Jail) (destination, error) {
-	if !filepath.IsAbs(name) {
-		dir, err := os.Getwd()
-		if err != nil {
-			return destination{}, err
-		}
-
-		name = rootfs.Follow(dir).Target + "/" + name
-	}
-
-	lookup := rootfs.Follow(name)
-
-	for _, link := range lookup.Symlinks {
-		if permission.WritableAbove(link, jails) != "" {
-			return destination{}, fmt.Errorf("cannot write through the symlink %s, which a jail may have planted: "+
-				"check it with ls -l, and name the real path", document.Quote(link))
-		}
-	}
-
-	base := permission.WritableAbove(lookup.Target, jails)
-	if base == "" {
-		base = path.Dir(lookup.Target)
-	}
-
-	rest, err := filepath.Rel(base, lookup.Target)
-
-	return destination{base: base, rest: rest}, err
-}
 
 // A download extracts the archive that tar in a jail has made of one file or directory. A hostile jail has its own tar,
 // so nothing in the archive is trusted.
@@ -82,14 +22,16 @@ func resolveDestination(name string, jails []*apijail.Jail) (destination, error)
 // A download creates only directories and regular files, and follows no symlink. A symlink from a jail would otherwise
 // redirect a later download, or any other program of root, to a file of the host.
 type download struct {
-	source string      // the name that the archive must have at its top
-	to     destination // what becomes of source
+	source string    // the name that the archive must have at its top
+	to     localPath // what becomes of source
 	warn   func(text string)
+
+	written map[string]bool // the regular files so far, relative to the base of the destination
 }
 
 // newDownload chooses the destination as cp does: an existing directory receives the source under its own name.
-// written is the destination as the user wrote it.
-func newDownload(source string, isDir bool, to destination, written string) (download, error) {
+// given is the destination as the user wrote it.
+func newDownload(source string, isDir bool, to localPath, given string) (download, error) {
 	info, err := os.Lstat(path.Join(to.base, to.rest))
 
 	switch {
@@ -98,14 +40,14 @@ func newDownload(source string, isDir bool, to destination, written string) (dow
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return download{}, err
 	case err == nil && !info.Mode().IsRegular():
-		return download{}, fmt.Errorf("%s is neither a directory nor a regular file: choose another destination", written)
+		return download{}, fmt.Errorf("%s is neither a directory nor a regular file: choose another destination", given)
 	case err == nil && isDir:
-		return download{}, fmt.Errorf("cannot copy a directory to the file %s: choose another destination", written)
-	case !isDir && (strings.HasSuffix(written, "/") || strings.HasSuffix(written, "/.")):
-		return download{}, fmt.Errorf("there is no directory %s: create it", written)
+		return download{}, fmt.Errorf("cannot copy a directory to the file %s: choose another destination", given)
+	case !isDir && (strings.HasSuffix(given, "/") || strings.HasSuffix(given, "/.")):
+		return download{}, fmt.Errorf("there is no directory %s: create it", given)
 	}
 
-	return download{source: source, to: to}, nil
+	return download{source: source, to: to, written: map[string]bool{}}, nil
 }
 
 // extract reads an archive to its end.
@@ -138,7 +80,7 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 
 	switch {
 	case h.Typeflag == tar.TypeDir:
-		return d.inParent(name, func(dir *os.Root, base string) error { return makeDirectory(dir, base, mode) })
+		return d.to.inParent(name, func(dir *os.Root, base string) error { return makeDirectory(dir, base, mode) })
 	case h.Typeflag == tar.TypeReg, h.Typeflag == tar.TypeGNUSparse:
 		return d.writeFile(name, mode, h.ModTime, content)
 	case name == d.to.rest:
@@ -167,47 +109,6 @@ func (d download) localName(entry string) (string, error) {
 	return path.Join(d.to.rest, strings.TrimPrefix(name, source)), nil
 }
 
-// inParent opens the directory that contains a local path, and passes it to use with the last element of the path.
-func (d download) inParent(name string, use func(dir *os.Root, base string) error) error {
-	dir, err := os.OpenRoot(d.to.base)
-
-	for element := range strings.SplitSeq(path.Dir(name), "/") {
-		if err != nil {
-			return err
-		}
-
-		parent := dir
-		dir, err = openDirectory(parent, element)
-		_ = parent.Close() // only a handle
-	}
-
-	if err != nil {
-		return err
-	}
-	defer dir.Close() //nolint:errcheck // only a handle
-
-	return use(dir, path.Base(name))
-}
-
-// openDirectory refuses a symlink, which [os.Root] would follow to any other place below the parent.
-func openDirectory(parent *os.Root, name string) (*os.Root, error) {
-	dir, err := parent.OpenRoot(name)
-	if err != nil {
-		return nil, err
-	}
-
-	opened, openedErr := dir.Stat(".")
-	entry, entryErr := parent.Lstat(name)
-
-	if openedErr != nil || entryErr != nil || !os.SameFile(opened, entry) {
-		_ = dir.Close() // only a handle
-
-		return nil, fmt.Errorf("%s is a symlink: remove it, or choose another destination", document.Quote(dir.Name()))
-	}
-
-	return dir, nil
-}
-
 // makeDirectory leaves an existing directory as it is. A new one is writable for its owner, who has yet to fill it.
 func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
 	err := parent.Mkdir(name, 0o700)
@@ -232,7 +133,7 @@ func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
 
 // writeFile replaces an existing file or symlink, and never writes into it.
 func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, content io.Reader) error {
-	return d.inParent(name, func(dir *os.Root, base string) error {
+	return d.to.inParent(name, func(dir *os.Root, base string) error {
 		if info, err := dir.Lstat(base); err == nil && !info.IsDir() {
 			_ = dir.Remove(base) // the next step fails if it is still there
 		}
@@ -247,20 +148,23 @@ func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, c
 			return err
 		}
 
+		d.written[name] = true
+
 		return dir.Chtimes(base, modified, modified)
 	})
 }
 
-// copyLinked turns a hard link into a copy of the file that came earlier in the archive.
+// copyLinked turns a hard link into a copy of the file that came earlier in the archive. It copies no other file.
+// A jail could otherwise have a file of the host, such as the project's .env, copied into a directory that it mounts.
 func (d download) copyLinked(name string, h *tar.Header) error {
 	earlier, err := d.localName(h.Linkname)
 	if err != nil {
 		return err
 	}
 
-	return d.inParent(earlier, func(dir *os.Root, base string) error {
+	return d.to.inParent(earlier, func(dir *os.Root, base string) error {
 		info, err := dir.Lstat(base)
-		if err != nil || !info.Mode().IsRegular() {
+		if err != nil || !info.Mode().IsRegular() || !d.written[earlier] {
 			d.skip(h)
 			return nil
 		}

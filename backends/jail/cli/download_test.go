@@ -75,6 +75,7 @@ func TestDownload(t *testing.T) {
 		{"below a planted directory", "ln -s ../private data/out", "dump", "data/out/file", planted},
 		{"into a symlink of the tree", "ln -s private logs", "logs/ logs/file", ".", "is a symlink"},
 		{"without its directory entry", "ln -s private logs", "logs/file", ".", "is a symlink"},
+		{"hard link to an earlier local file", "touch .env", "./ ./data/ ./data/loot=./.env", ".", ".env, 1"},
 		{"hard link to a symlink", "mkdir logs; touch logs/c; ln -s c logs/a", "logs/ logs/b=logs/a", ".", "logs/a@ logs/c, 1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -98,7 +99,7 @@ func TestDownload(t *testing.T) {
 
 			var d download
 
-			to, err := resolveDestination(tt.to, []*apijail.Jail{jail})
+			to, err := resolveLocalPath(tt.to, []*apijail.Jail{jail})
 			if err == nil {
 				d, err = newDownload(path.Base(source), strings.HasPrefix(tt.entries, source+"/"), to, tt.to)
 			}
@@ -127,7 +128,7 @@ func TestDownload_toADirectoryThatIsReplacedLater(t *testing.T) {
 	dir := t.TempDir()
 	jail := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: dir}}}}
 
-	to, err := resolveDestination(dir+"/out/dump", []*apijail.Jail{jail})
+	to, err := resolveLocalPath(dir+"/out/dump", []*apijail.Jail{jail})
 	if err := errors.Join(err, os.Symlink(t.TempDir(), dir+"/out")); err != nil {
 		t.Fatal(err)
 	}

@@ -249,12 +249,12 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 		return usage("an archive is not for a terminal: redirect the output, or name a file")
 	}
 
-	var to destination
+	var to localPath
 
 	if file != "-" {
 		var err error
 
-		to, err = s.findDestination(ctx, file)
+		to, err = s.findLocalPath(ctx, file)
 		if err != nil {
 			return err
 		}
@@ -282,7 +282,7 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 }
 
 // writePrivateFile replaces a file once all of the content has arrived.
-func writePrivateFile(ctx context.Context, to destination, content io.Reader) error {
+func writePrivateFile(ctx context.Context, to localPath, content io.Reader) error {
 	dir, err := host.OpenTree(to.base)
 	if err != nil {
 		return err

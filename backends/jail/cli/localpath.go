@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+)
+
+// A localPath is a path on this machine, without symlinks, to or from which data of a jail is copied.
+// No jail can replace base. A jail may have a mount of the directories below base, so rest must be opened without
+// following symlinks.
+type localPath struct {
+	base string
+	rest string // relative; "." for base itself
+}
+
+// findLocalPath resolves a local path. It refuses one that passes through a symlink in a directory where a jail can
+// write, or once could.
+func (c *Client) findLocalPath(ctx context.Context, name string) (localPath, error) {
+	statuses, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
+	if err != nil {
+		return localPath{}, err
+	}
+
+	var jails []*apijail.Jail
+
+	for _, status := range statuses {
+		if status.Record.Spec != nil {
+			jails = append(jails, status.Record.Spec)
+		}
+	}
+
+	return resolveLocalPath(name, jails)
+}
+
+func resolveLocalPath(name string, jails []*apijail.Jail) (localPath, error) {
+	if !filepath.IsAbs(name) {
+		dir, err := os.Getwd()
+		if err != nil {
+			return localPath{}, err
+		}
+
+		name = rootfs.Follow(dir).Target + "/" + name
+	}
+
+	lookup := rootfs.Follow(name)
+
+	for _, link := range lookup.Symlinks {
+		if permission.WritableAbove(link, jails) != "" {
+			return localPath{}, fmt.Errorf("cannot follow the symlink %s, which a jail may have planted: "+
+				"check it with ls -l, and name the real path", document.Quote(link))
+		}
+	}
+
+	base := permission.WritableAbove(lookup.Target, jails)
+	if base == "" {
+		base = path.Dir(lookup.Target)
+	}
+
+	rest, err := filepath.Rel(base, lookup.Target)
+
+	return localPath{base: base, rest: rest}, err
+}
+
+// inParent opens the directory that contains name, which is relative to the base. It passes that directory to use,
+// with the last element of name.
+func (p localPath) inParent(name string, use func(dir *os.Root, base string) error) error {
+	dir, err := os.OpenRoot(p.base)
+
+	for element := range strings.SplitSeq(path.Dir(name), "/") {
+		if err != nil {
+			return err
+		}
+
+		parent := dir
+		dir, err = openDirectory(parent, element)
+		_ = parent.Close() // only a handle
+	}
+
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // only a handle
+
+	return use(dir, path.Base(name))
+}
+
+// openDirectory refuses a symlink, which [os.Root] would follow to any other place below the parent.
+func openDirectory(parent *os.Root, name string) (*os.Root, error) {
+	dir, err := parent.OpenRoot(name)
+	if err != nil {
+		return nil, err
+	}
+
+	opened, openedErr := dir.Stat(".")
+	entry, entryErr := parent.Lstat(name)
+
+	if openedErr != nil || entryErr != nil || !os.SameFile(opened, entry) {
+		_ = dir.Close() // only a handle
+
+		return nil, fmt.Errorf("%s is a symlink: remove it, or choose another path", document.Quote(dir.Name()))
+	}
+
+	return dir, nil
+}
