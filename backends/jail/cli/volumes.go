@@ -50,7 +50,8 @@ the node that has the volumes, after you have deleted their jails.
 
 A volume belongs to whoever created it: root on the host, or the cluster. A jail can
 mount only the volumes of its own owner, and the cluster's operators cannot read or
-change the volumes of the host.`,
+change the volumes of the host. Scheduled backups of a volume end with the change,
+and resume when a jail of the new owner declares them.`,
 		Example:  "  keel volume set-owner cluster shop-data shop-uploads --context-file=",
 		Settings: func() any { return new(defaultClient()) },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {

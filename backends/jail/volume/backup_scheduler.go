@@ -137,18 +137,18 @@ func (b *backupScheduler) isDue(plan backupPlan) bool {
 
 // due returns the backups that should begin now, by jail. A volume takes those with its schedule along, because
 // a recovery needs one instant of them all. After one failure, their times would otherwise never meet again.
-func (b *backupScheduler) due() map[string][]backupPlan {
+func (b *backupScheduler) due() map[jailID][]backupPlan {
 	all := b.store.activePlans()
 
 	due := slices.DeleteFunc(slices.Clone(all), func(plan backupPlan) bool {
 		return plan.jail.isOnTrial() || !b.isDue(plan)
 	})
 
-	byJail := map[string][]backupPlan{}
+	byJail := map[jailID][]backupPlan{}
 
 	for _, plan := range all {
 		if slices.ContainsFunc(due, plan.sharesSchedule) {
-			byJail[plan.Jail] = append(byJail[plan.Jail], plan)
+			byJail[plan.jailID()] = append(byJail[plan.jailID()], plan)
 		}
 	}
 
@@ -177,7 +177,7 @@ func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 		failure := b.attempts.failureOf(plan.Volume)
 
 		needsRetry := errors.Is(failure.err, errRetention) && !failure.isPausing(b.store.Now())
-		if needsRetry && due[plan.Jail] == nil {
+		if needsRetry && due[plan.jailID()] == nil {
 			retry := func(ctx context.Context) { b.retryRetention(ctx, plan) }
 			jobs = append(jobs, backupJob{plans: []backupPlan{plan}, perform: retry})
 		}

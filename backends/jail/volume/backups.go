@@ -325,7 +325,7 @@ func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backu
 		return nil, cmp.Or(checkComplete(volume, wanted.meta), wanted.meta.CheckCurrent(volume))
 	}
 
-	plans := slices.DeleteFunc(b.store.activePlans(), func(plan backupPlan) bool { return plan.Jail != wanted.Jail })
+	plans := slices.DeleteFunc(b.store.activePlans(), func(plan backupPlan) bool { return plan.jailID() != wanted.jailID() })
 
 	err = b.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim

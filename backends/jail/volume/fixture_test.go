@@ -87,6 +87,9 @@ func newFixture(t *testing.T) *fixture {
 	running.Go(func() { f.options.Tasks.Run(f.ctx) })
 	t.Cleanup(running.Wait)
 
+	// A background job is dropped unless the group is running already.
+	f.do(f.options.Tasks.Call(f.ctx, func(context.Context) error { return nil }))
+
 	f.restart()
 	f.create("data", "first")
 	f.create("wal", "first")

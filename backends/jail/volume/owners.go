@@ -95,8 +95,9 @@ func (s *store) ownerForNew(ctx context.Context, volume string) (jailapi.Owner, 
 	return cmp.Or(owner, jailapi.HostOwner), err
 }
 
-// Set hands an existing volume over, with its snapshots, and reports whether the owner has changed. It returns
-// driver.ErrBusy while a jail declares the volume, because that jail would keep its access.
+// Set hands an existing volume over, with its snapshots, and reports whether the owner has changed. Scheduled backups
+// end until a jail of the new owner declares them. Set returns driver.ErrBusy while a jail declares the volume, because
+// that jail would keep its access.
 func (o *Owners) Set(ctx context.Context, volume string, owner jailapi.Owner) (changed bool, err error) {
 	if owner != jailapi.HostOwner && owner != jailapi.ClusterOwner {
 		return false, jailapi.Invalid.Errorf("the owner of a volume is host or cluster, not %s", document.Quote(string(owner)))
@@ -133,7 +134,12 @@ func (o *Owners) Set(ctx context.Context, volume string, owner jailapi.Owner) (c
 		return false, err
 	}
 
-	_, err = o.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Owner = owner })
+	_, err = o.store.metadata.Update(ctx, volume, func(l *metadata.Volume) {
+		l.Owner = owner
+
+		// The plan names a Secret of the previous owner, whose repository must not receive the new owner's data.
+		l.Plan = metadata.Plan{}
+	})
 
 	return err == nil, err
 }

@@ -1,7 +1,9 @@
 package volume_test
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
@@ -27,6 +29,13 @@ func clusterUse(name string) volume.Use {
 	use.Owner = jailapi.ClusterOwner
 
 	return use
+}
+
+// adoptedDatasets lists data as the directory /srv/shop of the host.
+type adoptedDatasets struct{ driver.Datasets }
+
+func (adoptedDatasets) List(context.Context) (map[string]driver.Dataset, error) {
+	return map[string]driver.Dataset{dataset("data"): {HostPath: "/srv/shop"}}, nil
 }
 
 func TestOwners_everyOperationRefusesTheClusterAVolumeOfTheHost(t *testing.T) {
@@ -130,6 +139,16 @@ func TestOwners(t *testing.T) {
 			f.is(errorOf(f.Owners.Set(f.ctx, "none", jailapi.ClusterOwner)), driver.ErrNotFound)
 		},
 
+		"a directory of the host needs the agent's permission": func(f *fixture) {
+			f.options.Driver.Datasets = adoptedDatasets{f.options.Driver.Datasets}
+			f.restart()
+			f.fails(errorOf(f.Owners.Set(f.ctx, "data", jailapi.ClusterOwner)), "allow-host-path")
+
+			f.options.Allowed.HostPaths = []string{"/srv"}
+			f.restart()
+			f.handOver(jailapi.ClusterOwner, "data")
+		},
+
 		"a snapshot gives no access to the other volumes in it": func(f *fixture) {
 			f.declare("data", "wal")
 			snapshot := f.snapshot("data")
@@ -144,7 +163,6 @@ func TestOwners(t *testing.T) {
 
 		"the cluster cannot open the host's repository": func(f *fixture) {
 			f.backUpAndLeave()
-			f.handOver(jailapi.ClusterOwner, "data")
 
 			for _, request := range []volume.RestoreRequest{
 				{Volume: "copy", Backup: firstBackup, Secret: volume.BackupSecret{Name: "backups"}},
@@ -153,6 +171,30 @@ func TestOwners(t *testing.T) {
 			} {
 				f.fails(errorOf(f.Backups.Restore(volume.ForCluster(f.ctx), request)), "cannot use the host's Secret")
 			}
+		},
+
+		"a volume that is handed over leaves the previous owner's repository": func(f *fixture) {
+			f.backUpAndLeave()
+			f.handOver(jailapi.ClusterOwner, "data")
+
+			f.hasMade(1, 2*time.Hour)
+			f.is(errorOf(f.Backups.Take(f.ctx, "data")), driver.ErrNotFound)
+			f.is(errorOf(f.Backups.List(f.ctx, "data")), driver.ErrNotFound)
+		},
+
+		"a jail of the cluster does not share the plan of a deleted namesake": func(f *fixture) {
+			f.backUpAndLeave()
+			f.handOver(jailapi.ClusterOwner, "wal")
+
+			namesake := f.declare("wal")
+			namesake.Owner = jailapi.ClusterOwner
+			namesake.Backups[0].Local = false
+			namesake.Unprotected = []string{"data"}
+
+			made, err := f.Backups.Take(volume.ForCluster(f.ctx), "wal")
+			f.do(err)
+			f.equal("backups", len(made), 1)
+			f.equal("the host's schedule", f.Backups.Statuses()["data"].Every, "1h")
 		},
 
 		"an assignment does not keep root's jail off its volume": func(f *fixture) {

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
@@ -42,7 +43,18 @@ func (p backupPlan) settings() string {
 
 func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
 
-func (p backupPlan) sharesSchedule(other backupPlan) bool { return p.schedule() == other.schedule() }
+// A jailID tells the jail of a plan from a namesake of the other owner. A plan outlasts its jail, so root and the
+// cluster may both have plans for one name.
+type jailID struct {
+	name    string
+	isLocal bool
+}
+
+func (p backupPlan) jailID() jailID { return jailID{name: p.Jail, isLocal: p.Local} }
+
+func (p backupPlan) sharesSchedule(other backupPlan) bool {
+	return p.jailID() == other.jailID() && p.Every == other.Every
+}
 
 // dumps is false while the jail is down. Its files are then complete, and need no pause.
 func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
@@ -72,14 +84,19 @@ func (s *store) plans() (plans []backupPlan) {
 	}
 
 	for volume, l := range all {
+		jail := jails[l.Plan.Jail]
+		if l.Plan.Local && jail.Owner == jailapi.ClusterOwner {
+			jail = Jail{} // the cluster has reused the name of a deleted jail
+		}
+
 		_, isDeclared := byVolume[volume]
-		if isDeclared || !l.Plan.IsSet() || slices.Contains(jails[l.Plan.Jail].Unprotected, volume) {
+		if isDeclared || !l.Plan.IsSet() || slices.Contains(jail.Unprotected, volume) {
 			continue
 		}
 
 		plan := backupPlan{DeclaredBackup: DeclaredBackup{Plan: l.Plan, Volume: volume}, meta: l}
 
-		if jail := jails[l.Plan.Jail]; jail.declaresAny(volume) {
+		if jail.declaresAny(volume) {
 			plan.jail = jail
 		}
 

@@ -82,7 +82,7 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 			}
 
 			for _, other := range v.store.plans() {
-				if other.Jail == plan.Jail && ctx.Err() == nil {
+				if other.jailID() == plan.jailID() && ctx.Err() == nil {
 					v.backups.verifications.record(other, err, v.store.Now())
 				}
 			}

@@ -19,6 +19,15 @@ func identity(id string, epoch uint64) jailapi.VolumeIdentity {
 	return jailapi.VolumeIdentity{ID: id, Epoch: epoch}
 }
 
+func TestFollowing_leavesAVolumeOfTheHostAlone(t *testing.T) {
+	own := Volume{VolumeIdentity: identity("a", 2)}
+	assigned := clusterapi.VolumeAssignment{Node: "other", Identity: identity("a", 3)}
+
+	if err := own.Following(assigned, "own", false).CheckCurrent("data"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestFollowing(t *testing.T) {
 	for name, tt := range map[string]struct {
 		node     string
