@@ -227,3 +227,17 @@ func TestDiff_predictsThatAnUpdateDoesNotFit(t *testing.T) {
 		t.Errorf("predicted %q, got %v", c.Conflict, err)
 	}
 }
+
+func TestDiff_comparesTheRequestedNode(t *testing.T) {
+	f := start(t)
+	f.addNode()
+	must(0, f.put("app"))
+
+	var c jailapi.Comparison
+	must(0, f.operator.Call(t.Context(), "POST /nodes/y/jails/{name}/diff", "app", jailDoc("app", ""), &c))
+
+	last := len(c.Declared) - 1
+	if c.Declared[last].Value != "y" || c.Observed[last].Value != "x" {
+		t.Errorf("declared %+v, observed %+v", c.Declared[last], c.Observed[last])
+	}
+}

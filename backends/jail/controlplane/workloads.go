@@ -189,7 +189,17 @@ func diffJail(r *request) (any, error) {
 	}
 
 	return query(r, func(c *cluster.Cluster) (any, error) {
-		return compareJail(c, doc, c.Jails().DryRun(doc, r.node, r.recreate())), nil
+		comparison := compareJail(c, doc, c.Jails().DryRun(doc, r.node, r.recreate()))
+
+		// The document does not name the node, so a jail on another node than --node would look unchanged.
+		if status, _ := c.Jails().Get(doc.Metadata.Name); r.node != "" && status.Node != "" {
+			path := []string{"node"}
+
+			comparison.Declared = append(comparison.Declared, jailapi.Field{Path: path, Value: r.node})
+			comparison.Observed = append(comparison.Observed, jailapi.Field{Path: path, Value: status.Node})
+		}
+
+		return comparison, nil
 	})
 }
 
