@@ -1,6 +1,7 @@
 package permission
 
 import (
+	"path"
 	"slices"
 	"strings"
 
@@ -8,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// HostAccess describes what a jail gets of its host, other than the directory of its project. Each item is a phrase
+// HostAccess describes what a jail gets of its host, other than the data in its project. Each item is a phrase
 // such as "/mnt/media (read-only)" or "capability NET_ADMIN". socket is the absolute path of the agent's socket.
 func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (access []string) {
 	for _, v := range spec.Volumes {
@@ -27,6 +28,8 @@ func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (a
 			access = append(access, item+" (this includes the agent's socket, and so control of the host)")
 		case spec.ProjectDir == "" || !rootfs.Within(v.HostPath, spec.ProjectDir):
 			access = append(access, item)
+		case !v.ReadOnly && definesProject(v.HostPath, spec.ProjectDir):
+			access = append(access, item+" (this lets the service change what the next up deploys)")
 		}
 	}
 
@@ -61,4 +64,13 @@ func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (a
 	}
 
 	return access
+}
+
+// definesProject reports whether a path is a project's directory, or one of the files there that keel compose reads by
+// default. Whoever can write to .env can name further Compose files in it.
+func definesProject(hostPath, projectDir string) bool {
+	name := strings.TrimPrefix(path.Base(hostPath), "docker-")
+	isDefinition := name == ".env" || strings.HasPrefix(name, "compose.")
+
+	return hostPath == projectDir || (isDefinition && path.Dir(hostPath) == projectDir)
 }

@@ -33,3 +33,23 @@ func TestHostAccess_saysWhenAMountIncludesTheSocket(t *testing.T) {
 		}
 	}
 }
+
+func TestHostAccess_saysWhenAServiceCanChangeItsProject(t *testing.T) {
+	for _, tt := range []struct {
+		volume apijail.Volume
+		want   bool
+	}{
+		{apijail.Volume{HostPath: "/srv/shop"}, true},
+		{apijail.Volume{HostPath: "/srv/shop/.env"}, true},
+		{apijail.Volume{HostPath: "/srv/shop/docker-compose.yml"}, true},
+		{apijail.Volume{HostPath: "/srv/shop/.env", ReadOnly: true}, false},
+		{apijail.Volume{HostPath: "/srv/shop/data"}, false},
+		{apijail.Volume{HostPath: "/srv/shop/app/.env"}, false},
+	} {
+		spec := &apijail.Spec{ProjectDir: "/srv/shop", Volumes: []apijail.Volume{tt.volume}}
+
+		if got := HostAccess(apijail.Metadata{}, spec, "/run/keel/agent"); (len(got) > 0) != tt.want {
+			t.Errorf("%v: got %q", tt.volume, got)
+		}
+	}
+}

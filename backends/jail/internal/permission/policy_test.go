@@ -9,6 +9,18 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
+func TestPolicy_letsClusterUse(t *testing.T) {
+	restricted := Policy{Restrict: RestrictCluster, HostPaths: []string{"/srv"}}
+
+	if !restricted.LetsClusterUse("/srv/shop") || restricted.LetsClusterUse("/root/shop") {
+		t.Error("allow-host-path does not decide")
+	}
+
+	if !(Policy{Restrict: RestrictNone}).LetsClusterUse("/root/shop") {
+		t.Error("an unrestricted cluster is refused")
+	}
+}
+
 func TestPolicy_checkSandbox(t *testing.T) {
 	allowed := Policy{
 		Devices:      []string{"/dev/net/tun", "/dev/dri"},
