@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -278,6 +279,19 @@ func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
 	} {
 		b.says(b.manager.CheckPreparation(t.Context(), "web", spec), "not allowed")
 	}
+}
+
+func TestVolumeOfTheHost_isRefusedToTheCluster(t *testing.T) {
+	b := newFixture(t)
+	withData := func(s *apijail.Spec) { s.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data"}} }
+
+	b.up("web", withData)
+
+	intruder := spec("db", withData)
+	intruder.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "any"}
+
+	b.says(b.manager.Record(t.Context(), intruder), "belongs to the host")
+	b.says(b.manager.CheckPreparation(t.Context(), "db", intruder.Spec), "belongs to the host")
 }
 
 func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {

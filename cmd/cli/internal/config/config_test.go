@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -27,6 +28,15 @@ type loadCase struct {
 func (c loadCase) load(t *testing.T) (applySettings, error) {
 	t.Helper()
 
+	got := applySettings{Root: "default"}
+	_, err := c.loadInto(t, &got)
+
+	return got, err
+}
+
+func (c loadCase) loadInto(t *testing.T, into any) (Loader, error) {
+	t.Helper()
+
 	path := t.TempDir() + "/keel.yaml"
 	must(t, os.WriteFile(path, []byte(c.file), 0o600))
 	t.Setenv("KEEL_CONFIG", path)
@@ -39,15 +49,14 @@ func (c loadCase) load(t *testing.T) (applySettings, error) {
 	cmd.Flags().String("config", "", "")
 	new(cobra.Command).AddCommand(cmd)
 
-	got := applySettings{Root: "default"}
-	settings := SettingsOf("apply", &got)
+	settings := SettingsOf("apply", into)
 	AddFlags(cmd, settings)
 	must(t, cmd.ParseFlags(strings.Fields(c.flags)))
 
 	loader := Loader{Log: slog.New(slog.DiscardHandler)}
 	err := loader.Load(t.Context(), cmd, "apply", settings)
 
-	return got, err
+	return loader, err
 }
 
 func TestLoad_prefersTheNearestSource(t *testing.T) {
@@ -83,6 +92,28 @@ func TestLoad_refusesMistakes(t *testing.T) {
 		t.Run(c.want, func(t *testing.T) {
 			if _, err := c.load(t); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("Load = %v", err)
+			}
+		})
+	}
+}
+
+func TestLoad_findsBindings(t *testing.T) {
+	type settings struct {
+		Root   string `flag:"root" binding:"setting"`
+		Within string `flag:"within" binding:"flag" off:"0"`
+		Color  string `flag:"color"`
+	}
+
+	for _, c := range []loadCase{
+		{flags: "--root=/mnt --within=5m --color=red", want: "[{root --root} {within --within}]"},
+		{flags: "--root=/ --within=0", want: "[]"},
+		{env: "ROOT=/mnt", want: "[{root environment variable KEEL_APPLY_ROOT}]"},
+		{env: "WITHIN=5m", want: "[]"},
+	} {
+		t.Run(c.flags+c.env, func(t *testing.T) {
+			loader, err := c.loadInto(t, &settings{Root: "/"})
+			if got := fmt.Sprint(loader.Bindings); err != nil || got != c.want {
+				t.Errorf("got %s, %v, want %s", got, err, c.want)
 			}
 		})
 	}
