@@ -119,7 +119,7 @@ type AlwaysReversible struct{}
 func (AlwaysReversible) Reversible(map[string]string, drift.Report) bool { return true }
 
 // WithPaths returns a Call whose recorded commands take these host paths as arguments. A revert may come months later,
-// so it runs such a command only if the paths still pass host.View.CheckFixed.
+// so it runs such a command only if the paths still pass host.View.CheckFixedWhileMounted.
 func (c Call) WithPaths(paths ...string) Call {
 	c.paths = paths
 

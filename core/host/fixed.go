@@ -1,10 +1,10 @@
 package host
 
 import (
-	"bytes"
 	"fmt"
 	"io/fs"
 	"path"
+	"strconv"
 	"strings"
 )
 
@@ -16,25 +16,54 @@ import (
 //
 // A missing path is fixed if only trusted users can create it. In a sticky directory such as /tmp, the error for a
 // missing path satisfies IsMissing, and the path is fixed once root has created it.
-func (v *View) CheckFixed(name string) error {
-	check := v.checkFixed
+//
+// A mount on an entry of a sticky directory hides who owns that entry, so no path through such a mount is fixed.
+func (v *View) CheckFixed(name string) error { return v.checkFixed(name, false) }
+
+// CheckFixedWhileMounted is CheckFixed for a path that is used only while its present mounts last, as by umount. Nobody
+// can rename a mount point, so it accepts a mount in a sticky directory, unless an untrusted user can unmount that.
+func (v *View) CheckFixedWhileMounted(name string) error { return v.checkFixed(name, true) }
+
+func (v *View) checkFixed(name string, whileMounted bool) error {
+	mounts := v.mountOwners()
+
+	var w *walk
+	var err error
+
 	if v.IsDrafted(name) {
-		check = v.draft.checkFixed
+		w, err = v.draft.lookUp(name)
+	} else {
+		w, err = v.lookUp(name, mounts)
 	}
 
-	if err := check(name); err != nil {
+	if w.loose != nil {
+		err = w.loose
+	}
+
+	for _, entry := range w.stickyEntries {
+		owner, isMounted := mounts[entry]
+
+		if isMounted && (!whileMounted || !v.trusts(owner)) {
+			err = fmt.Errorf("the mount on %s hides who owns that name, and other users can write to %s: refused; "+
+				"unmount it first, or choose a path whose directories only root can write to", entry, path.Dir(entry))
+		}
+	}
+
+	if err != nil {
 		return fmt.Errorf("cannot safely use %s: %w", name, err)
 	}
 
 	return nil
 }
 
-func (v *View) checkFixed(name string) error {
+// lookUp walks a path in order to note who can replace its names. A missing path is no error.
+func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	name = strings.TrimRight(name, "/")
+	base := path.Base(name)
 
 	// Looking at a mount blocks if its server is down. A mount point is no symlink, so its directory decides.
-	isMounted := name == "" || v.isMountPoint(name)
-	if isMounted {
+	_, isMounted := mounts[name]
+	if isMounted || name == "" {
 		name = path.Dir("/"+name) + "/"
 	}
 
@@ -44,45 +73,42 @@ func (v *View) checkFixed(name string) error {
 	}
 
 	if IsMissing(err) || (err == nil && !p.there) {
-		w.noteLookup(nil)
+		w.noteLookup(base, nil)
 		err = nil
 	} else if err == nil && isMounted {
-		w.noteLookup(&Info{}) // as for an entry of root
+		w.noteLookup(base, &Info{}) // the owner is hidden, which checkFixed takes into account
 	}
 
-	if w.loose != nil {
-		return w.loose
-	}
-
-	return err
+	return w, err
 }
 
-// checkFixed foresees the result for the planned owners and modes of the directories above a path.
-func (d *Draft) checkFixed(name string) error {
-	w, err := d.walkTo(path.Dir(d.Resolve(name, Follow)))
-	w.noteLookup(&Info{})
+// lookUp foresees View.lookUp for the planned owners and modes of the directories above a path.
+func (d *Draft) lookUp(name string) (*walk, error) {
+	name = d.Resolve(name, Follow)
 
-	if w.loose != nil {
-		return w.loose
-	}
+	w, err := d.walkTo(path.Dir(name))
+	w.noteLookup(path.Base(name), &Info{})
 
-	return err
+	return w, err
 }
 
-// isMountPoint reports whether the kernel lists a mount at a path.
-func (v *View) isMountPoint(name string) bool {
+// mountOwners returns the mount points that the kernel lists, each with the UID that can unmount it. That is 0, except
+// for a FUSE file system that a user has mounted.
+func (v *View) mountOwners() map[string]int {
 	const maxMounts = 16 << 20 // bytes
 
 	mounts, _ := v.read("/proc/1/mounts", maxMounts) // a root that is not booted has none
-	field := " " + strings.ReplaceAll(name, " ", `\040`) + " "
+	owners := map[string]int{}
 
-	for line := range bytes.Lines(mounts) {
-		if at := bytes.IndexByte(line, ' '); at >= 0 && bytes.HasPrefix(line[at:], []byte(field)) {
-			return true
-		}
+	for line := range strings.Lines(string(mounts)) {
+		fields := fstabFields(line)
+
+		_, rest, _ := strings.Cut(fields[3], ",user_id=")
+		uid, _, _ := strings.Cut(rest, ",")
+		owners[fields[1]], _ = strconv.Atoi(uid) // 0 without that option
 	}
 
-	return false
+	return owners
 }
 
 // A looseError says who can change what a path leads to.
@@ -101,8 +127,8 @@ func (e *looseError) Error() string {
 func (e *looseError) Is(target error) bool { return e.isMissing && target == fs.ErrNotExist }
 
 // noteLookup records the first name on the way that an untrusted user could replace. entry describes what the walk has
-// found in its current directory, and is nil for a missing name.
-func (w *walk) noteLookup(entry *Info) {
+// found under name in its current directory, and is nil if the name is missing.
+func (w *walk) noteLookup(name string, entry *Info) {
 	switch dir := w.here(); {
 	case w.loose != nil:
 	case dir.writers != nil:
@@ -111,5 +137,7 @@ func (w *walk) noteLookup(entry *Info) {
 		w.loose = &looseError{who: dir.guests[0], dir: dir.path, isMissing: true}
 	case dir.guests != nil && !w.view.trusts(entry.UID):
 		w.loose = &looseError{who: writer{kind: owningUser, id: entry.UID}, dir: dir.path}
+	case dir.guests != nil:
+		w.stickyEntries = append(w.stickyEntries, w.join(name))
 	}
 }

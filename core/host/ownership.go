@@ -61,9 +61,25 @@ func (w *walk) mayUseTree(top string) error {
 	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
 }
 
-// isCertainTree reports whether no writer could have put any directory of root in the place of the tree below top.
-func (w *walk) isCertainTree(top string) bool {
-	return w.checkRootsDirectories(strings.Count(top, "/"), func(level, writer) bool { return true }) == nil
+// suspects returns the writers who could gain by a change of attributes in the walk's current directory. top is
+// Attr.WholeTree, and may be empty.
+//
+// If the change covers a whole tree, renaming within that tree gains nothing. But a writer of a directory above the
+// tree could have moved a private file from there into the tree, or put a directory of root in the place of the tree.
+func (w *walk) suspects(top string) (suspects []writer) {
+	depth := strings.Count(top, "/")
+
+	if top == "" || w.checkRootsDirectories(depth, func(level, writer) bool { return true }) != nil {
+		return w.writers()
+	}
+
+	for _, l := range w.levels {
+		if l.depth < depth {
+			suspects = append(suspects, l.writers...)
+		}
+	}
+
+	return slices.DeleteFunc(suspects, w.isInstaller)
 }
 
 // isInstaller reports whether a writer is a system account in /etc. Installers such as Kubespray give /etc/kubernetes
@@ -172,7 +188,7 @@ func (w *walk) pass(child Info, access acl, name string) error {
 		return err
 	}
 
-	w.noteLookup(&child)
+	w.noteLookup(name, &child)
 
 	// Most walks pass only directories that nobody but root can write to, and need no levels.
 	if len(w.levels) > 0 || w.view.mayHaveWriters(child) {
@@ -225,7 +241,7 @@ func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Inf
 
 // mayOpenUp keeps a writer from getting the private file or directory of another owner by renaming it to one whose
 // owner, group or mode admits that writer.
-func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
+func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {
 		mode = *wanted.mode
@@ -236,7 +252,6 @@ func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr) error {
 		toRead = 0o5
 	}
 
-	writers := p.w.writers()
 	outsider := slices.IndexFunc(writers, func(wr writer) bool { return !wr.has(toRead, f.info) })
 
 	// Keel does not know the members of a group, so any untrusted user may be one.

@@ -149,12 +149,11 @@ func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 		return false, nil
 	}
 
-	namesDoNotMatter := a.WholeTree != "" && c.entry.w.isCertainTree(a.WholeTree)
-	if err := c.entry.mayChattr(c.file); err != nil || namesDoNotMatter {
+	if err := c.entry.mayChattr(c.file); err != nil {
 		return true, err
 	}
 
-	return true, c.entry.mayOpenUp(c.file, c.wanted)
+	return true, c.entry.mayOpenUp(c.file, c.wanted, c.entry.w.suspects(a.WholeTree))
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.

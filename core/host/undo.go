@@ -20,7 +20,7 @@ type UndoRecord struct {
 	Command []string `json:"command,omitempty"`
 	// Redo, if set, makes the change again once the files are back in place.
 	Redo []string `json:"redo,omitempty"`
-	// Paths are the host paths that Command and Redo resolve. The commands run only if these pass View.CheckFixed.
+	// Paths are the host paths that Command and Redo resolve. The commands run only if CheckPaths passes.
 	Paths []string `json:"paths,omitempty"`
 	// Deferred commands run after all other records are reverted, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
@@ -92,7 +92,7 @@ func (r *UndoRecord) Path() string {
 // CheckPaths returns an error if the command of r must not run, because a user could redirect one of its Paths.
 func (r *UndoRecord) CheckPaths(files *View) error {
 	for _, name := range r.Paths {
-		if err := files.CheckFixed(name); err != nil {
+		if err := files.CheckFixedWhileMounted(name); err != nil {
 			return err
 		}
 	}

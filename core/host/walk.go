@@ -88,6 +88,9 @@ type walk struct {
 	linkers   []writer    // those who made the symlinks on the way, or could have renamed them
 	loose     *looseError // see CheckFixed
 	tookRoute bool        // see followRoute
+
+	// stickyEntries are the paths on the way that only the sticky bit and their owner protect from being replaced.
+	stickyEntries []string
 }
 
 // walk resolves a path. Only the last component may be missing. The caller closes the
@@ -315,7 +318,7 @@ func (w *walk) link(name, text string, info Info) error {
 	}
 
 	w.links = append(w.links, path)
-	w.noteLookup(&info)
+	w.noteLookup(name, &info)
 
 	writers := w.writers()
 	if !w.view.trusts(info.UID) {
@@ -426,7 +429,7 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 		return nil, w.link(s.name, text, info)
 	}
 
-	w.noteLookup(&info)
+	w.noteLookup(s.name, &info)
 
 	p.there = true
 	p.info = info

@@ -175,7 +175,7 @@ func TestCheckFixed(t *testing.T) {
 		"/home/bob":           true,
 		"/home/bob/":          true,
 		"/tmp/root/new":       true,
-		"/tmp/mounted":        true,
+		"/tmp/mounted":        false,
 		"/home/bob/f":         false,
 		"/home/bob/new":       false,
 		"/home/bob/new/data":  false,
@@ -197,6 +197,76 @@ func TestCheckFixed(t *testing.T) {
 
 	if given, taken := draft.View().CheckFixed("/srv/data"), draft.View().CheckFixed("/home/bob/f"); given == nil || taken != nil {
 		t.Errorf("a dry run gets %v for a directory that is given to a user, and %v for one that is taken back", given, taken)
+	}
+}
+
+func TestCheckFixed_withMountsInAStickyDirectory(t *testing.T) {
+	parts.Need(t, "root")
+
+	s := newSandbox(t)
+	s.arrange("/tmp", sticky)
+	s.arrange("/tmp/m/below", ofRoot)
+	s.arrange("/tmp/root/m", ofRoot)
+	s.link("/tmp/m", "root/data/link", 0)
+	create(t, s.root()+"/proc/1/mounts",
+		"a /tmp/m tmpfs rw 0 0\na /tmp/root/m tmpfs rw 0 0\n#a /tmp/my\\040fuse fuse rw,user_id=1001,group_id=1001 0 0\n", 0o444)
+
+	view := &openTree(t, s.root()).View
+
+	for name, want := range map[string]struct{ always, whileMounted bool }{
+		"/tmp/m":       {false, true},
+		"/tmp//m/.":    {false, true},
+		"/tmp/m/below": {false, true},
+		"/tmp/m/new":   {false, true},
+		"/data/link":   {false, true},
+		"/tmp/my fuse": {false, false},
+		"/tmp/root/m":  {true, true},
+	} {
+		always := view.CheckFixed(name)
+		whileMounted := (&UndoRecord{Paths: []string{name}}).CheckPaths(view)
+
+		if (always == nil) != want.always || (whileMounted == nil) != want.whileMounted {
+			t.Errorf("%s: got %v, and while it is mounted %v", name, always, whileMounted)
+		}
+	}
+}
+
+// A writer of a directory above the tree can move a private file from there into the tree.
+func TestChattr_opensUpNoFileThatWasMovedIntoATree(t *testing.T) {
+	parts.Need(t, "root")
+
+	public := Attr{Mode: new(fs.FileMode(0o644))}
+	forBob := Attr{UID: id(bob)}
+
+	for _, tt := range []struct {
+		name       string
+		above, top layout
+		owner      int
+		mode       fs.FileMode
+		attr       Attr
+		isRefused  bool
+	}{
+		{"chmod below a group's directory", webRoot, webRoot, 0, 0o600, public, true},
+		{"chown below a group's directory", webRoot, webRoot, 0, 0o600, forBob, true},
+		{"chown below a user's directory", ofBob, ofBob, 0, 0o600, forBob, true},
+		{"a third user's file", ofBob, ofBob, alice, 0o600, public, true},
+		{"a public file", webRoot, webRoot, 0, 0o644, forBob, false},
+		{"the user's own file", ofBob, layout{uid: bob, gid: developers, mode: 0o775}, bob, 0o600, public, false},
+		{"a whole web root", ofRoot, webRoot, 0, 0o600, public, false},
+		{"a whole home", ofRoot, ofBob, 0, 0o600, forBob, false},
+		{"below a sticky directory", sticky, ofBob, 0, 0o600, forBob, false},
+	} {
+		s := newSandbox(t)
+		s.arrange("/srv", tt.above)
+		s.arrange("/srv/top", tt.top)
+		s.file("root/srv/top/f", tt.owner)
+		must(t, os.Chmod(s.root()+"/srv/top/f", tt.mode))
+
+		tt.attr.WholeTree = "/srv/top"
+
+		if changed, err := openTree(t, s.root()).Chattr("/srv/top/f", tt.attr); isRefusal(err) != tt.isRefused || changed == tt.isRefused {
+			t.Errorf("%s: got %t, %v", tt.name, changed, err)
+		}
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-const fstabPath = "/etc/fstab"
+const fstabPath = host.FstabPath
 
 // An entry holds the first four fields of a line of fstab(5), unescaped.
 type entry struct {
@@ -154,6 +154,7 @@ func (t *fstab) write(ctx context.Context, tree *host.Tree) (changed bool, err e
 // An observation compares a mount or swap area with its declaration.
 type observation struct {
 	fstab    *fstab // with the declaration applied in memory
+	isListed bool   // whether fstab already has an entry for the mount point or swap area
 	declared drift.State
 	observed drift.State
 }
@@ -163,7 +164,9 @@ type observation struct {
 func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entry) observation {
 	declared := drift.Field{Path: drift.Path{"fstab"}}
 	observed := declared
-	if i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) }); i >= 0 {
+
+	i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) })
+	if i >= 0 {
 		observed.Value = fmt.Sprintf("the entry in line %d", i+1)
 	}
 
@@ -180,7 +183,7 @@ func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entr
 		observed.Note = err.Error()
 	}
 
-	return observation{fstab: t, declared: drift.State{declared}, observed: drift.State{observed}}
+	return observation{fstab: t, isListed: i >= 0, declared: drift.State{declared}, observed: drift.State{observed}}
 }
 
 // addLive adds the field "live".

@@ -203,7 +203,7 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 	o.addLive(booted, state, live)
 
 	if o.needsPaths(m.absent) {
-		o.refuse(m.checkPaths(req.Files))
+		o.refuse(m.checkPaths(req.Files, o.isListed))
 	}
 
 	if live.Value == mounted {
@@ -224,7 +224,7 @@ func (m mount) matcher(files *host.View) func(entry) bool {
 		}
 
 		// A user's symlink must not make the entry of another mount pass for this one.
-		if real := resolved(files, name); real != name && files.CheckFixed(name) == nil {
+		if real := resolved(files, name); real != name && files.CheckFixedWhileMounted(name) == nil {
 			return real
 		}
 
@@ -384,10 +384,8 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 				return changed, err
 			}
 		}
-	}
 
-	// In a directory such as /tmp, another user may have created the mount point first.
-	if !m.absent {
+		// In a directory such as /tmp, another user may have created the mount point first.
 		if err := c.Files.CheckFixed(m.path); err != nil {
 			return changed, err
 		}

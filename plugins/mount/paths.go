@@ -1,9 +1,7 @@
 package mount
 
 import (
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -14,30 +12,23 @@ import (
 
 // paths returns the host paths that mounting or unmounting resolves, the mount point first.
 func (m mount) paths() []string {
-	paths := []string{m.path}
 	if m.absent {
-		return paths
+		return []string{m.path}
 	}
 
-	if path.IsAbs(m.source) || m.has("bind", "rbind", "loop") {
-		paths = append(paths, m.source)
-	}
-
-	// These are the layers of an overlay.
-	for option := range strings.SplitSeq(m.options, ",") {
-		switch name, value, _ := strings.Cut(option, "="); name {
-		case "lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir":
-			paths = append(paths, strings.FieldsFunc(value, func(r rune) bool { return r == ':' || r == '"' })...)
-		}
-	}
-
-	return paths
+	return host.FstabPaths(m.entry.String())
 }
 
-// checkPaths returns an error if an untrusted user could redirect one of the paths of the mount.
-func (m mount) checkPaths(files *host.View) error {
+// checkPaths returns an error if an untrusted user could redirect one of the paths of the mount. isListed says
+// whether fstab has the mount point already.
+func (m mount) checkPaths(files *host.View, isListed bool) error {
 	for i, name := range m.paths() {
-		err := files.CheckFixed(name)
+		check := files.CheckFixed
+		if i == 0 && (m.absent || isListed) {
+			check = files.CheckFixedWhileMounted // the next boot gets no new mount point
+		}
+
+		err := check(name)
 
 		// Ensure creates a missing mount point, and then checks it again.
 		isCreated := i == 0 && !m.absent && host.IsMissing(err)

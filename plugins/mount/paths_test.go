@@ -104,3 +104,32 @@ func TestEnsure_recordsThePathsOfItsUndo(t *testing.T) {
 		}
 	}
 }
+
+// A mount hides who owns the directory below it, and in /tmp that owner can replace the directory later.
+func TestEnsure_withAMountInAStickyDirectory(t *testing.T) {
+	const listed = "/dev/a /shop/data ext4 defaults 0 0\n"
+
+	isMounted := []string{"live", listing("ext4", "rw")}
+	isListed := append([]string{fstabPath, listed}, isMounted...)
+
+	for _, tt := range []struct {
+		name      string
+		params    params
+		files     []string
+		isRefused bool
+	}{
+		{"bind source", params{"path": "/data", "source": "/shop/data", "fstype": "none", "options": "bind"}, nil, true},
+		{"new entry", data("path", "/shop/data"), isMounted, true},
+		{"in sync", data("path", "/shop/data"), isListed, false},
+		{"remount", params{"path": "/shop/data", "source": "/dev/a", "fstype": "ext4", "options": "ro"}, isListed, false},
+		{"removal", params{"path": "/shop/data", "ensure": "absent"}, isListed, false},
+		{"removal without an entry", params{"path": "/shop/data", "ensure": "absent"}, isMounted, false},
+	} {
+		root := withSharedDirectory(t, fs.ModeSticky|0o777, append(tt.files, "proc/1/mounts", listed)...)
+
+		_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake(t, root), tt.params))
+		if (err != nil) != tt.isRefused || strings.Contains(fmt.Sprint(err), "hides who owns") != tt.isRefused {
+			t.Errorf("%s: got %v", tt.name, err)
+		}
+	}
+}

@@ -96,6 +96,11 @@ func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 		d.isSwapped = true
 	}
 
+	if err := d.checkFstab(); err != nil {
+		d.decline(Keep, err.Error())
+		d.Overwrites = false
+	}
+
 	return d.Decision, nil
 }
 
@@ -112,6 +117,27 @@ func (d *decider) checkOrigin() error {
 	default:
 		return d.files.CheckRestore(d.Record.File)
 	}
+}
+
+// checkFstab returns an error if the decision would bring back an entry of fstab whose paths a user can redirect.
+// Refusing the mount command is not enough, because the next boot mounts the entry without Keel.
+func (d *decider) checkFstab() error {
+	if !d.Acts() || d.File.WantText == nil {
+		return nil
+	}
+
+	var name string
+	if d.Edit != nil {
+		name = d.Edit.Path
+	} else {
+		name = d.Record.Path()
+	}
+
+	if d.files.Resolve(name, host.Follow) != d.files.Resolve(host.FstabPath, host.Follow) {
+		return nil
+	}
+
+	return d.files.View().CheckFstab(string(d.File.NowText), string(d.File.WantText))
 }
 
 // Compare returns the condition of the path of Record, which is in the state now.

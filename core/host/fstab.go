@@ -1,0 +1,94 @@
+package host
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// FstabPath is the table from which the system mounts file systems and activates swap at boot.
+const FstabPath = "/etc/fstab"
+
+// FstabPaths returns the host paths that mount or swapon resolves for a line of fstab, the mount point first.
+func FstabPaths(line string) (paths []string) {
+	if isComment(line) {
+		return nil
+	}
+
+	fields := fstabFields(line)
+	source, target := fields[0], fields[1]
+	options := strings.Split(fields[3], ",")
+
+	if target != "" && fields[2] != "swap" {
+		paths = append(paths, target)
+	}
+
+	needsFile := func(option string) bool { return option == "bind" || option == "rbind" || option == "loop" }
+	if path.IsAbs(source) || slices.ContainsFunc(options, needsFile) {
+		paths = append(paths, source)
+	}
+
+	// These are the layers of an overlay.
+	for _, option := range options {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir":
+			paths = append(paths, strings.FieldsFunc(value, func(r rune) bool { return r == ':' || r == '"' })...)
+		}
+	}
+
+	return paths
+}
+
+func isComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "#") }
+
+var fstabEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+// fstabFields returns the source, the mount point, the type and the options in a line of fstab or of /proc/mounts.
+func fstabFields(line string) (fields [4]string) {
+	copy(fields[:], strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n", r) }))
+
+	for i, field := range fields {
+		fields[i] = fstabEscapes.Replace(field)
+	}
+
+	return fields
+}
+
+// CheckFstab returns an error if replacing the text now with next adds an entry to fstab whose paths an untrusted user
+// could redirect. Entries may stay or be removed regardless of their paths. The error quotes no options, which can
+// hold passwords.
+func (v *View) CheckFstab(now, next string) error {
+	entries := map[[4]string]bool{}
+	mountPoints := map[string]bool{}
+
+	for line := range strings.Lines(now) {
+		if isComment(line) {
+			continue
+		}
+
+		fields := fstabFields(line)
+		entries[fields] = true
+		mountPoints[fields[1]] = true
+	}
+
+	for line := range strings.Lines(next) {
+		fields := fstabFields(line)
+		if entries[fields] {
+			continue
+		}
+
+		for _, name := range FstabPaths(line) {
+			check := v.CheckFixed
+			if name == fields[1] && mountPoints[name] {
+				check = v.CheckFixedWhileMounted
+			}
+
+			if err := check(name); err != nil {
+				return fmt.Errorf("an unsafe entry would return to %s: %w", FstabPath, err)
+			}
+		}
+	}
+
+	return nil
+}
