@@ -37,3 +37,18 @@ chgrp adm /var/log && chmod 775 /var/log`)
 	h.expect("undo", 0)
 	h.must("runuser -u mallory -- ls /srv/shop/uploads")
 }
+
+// The next boot would follow the user's symlink, although Keel itself mounts nothing.
+func TestPaths_noRevertRestoresARedirectedFstabEntry(t *testing.T) {
+	h := bootHost(t)
+	h.must(`useradd mallory
+mkdir -p /srv/shop/m /etc/vault && chown mallory /srv/shop
+echo 'tmpfs /srv/shop/m tmpfs mode=1777 0 0' >>/etc/fstab`)
+
+	h.expect("apply -f "+h.declare("x", "{prune: true, resources: [{type: mount, params: {path: /srv/shop/m, ensure: absent}}]}"), 0)
+	h.must("runuser -u mallory -- sh -ec 'rmdir /srv/shop/m; ln -s /etc/vault /srv/shop/m'")
+
+	h.expect("undo --force", 16, "cannot safely use /srv/shop/m")
+	h.expect("node prune x", 0, "cannot safely use /srv/shop/m")
+	h.must("! grep '^tmpfs /srv/shop/m' /etc/fstab")
+}
