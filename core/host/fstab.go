@@ -17,7 +17,8 @@ func FstabPaths(line string) (paths []string) {
 	}
 
 	fields := fstabFields(line)
-	source, target := fields[0], fields[1]
+	source := fields[0]
+	target := fields[1]
 	options := strings.Split(fields[3], ",")
 
 	if target != "" && fields[2] != "swap" {

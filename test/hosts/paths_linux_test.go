@@ -10,7 +10,9 @@ mkdir -p /srv/shop/data /srv/shop/uploads /etc/vault && chown -R mallory /srv/sh
 mkdir -m 700 /srv/shop/private && touch /srv/shop/private/key
 chgrp adm /var/log && chmod 775 /var/log`)
 
-	apply := func(name, resource string) string { return "apply -f " + h.declare(name, "{resources: ["+resource+"]}") }
+	apply := func(name, resource string) string {
+		return "apply -f " + h.declare(name, "{resources: ["+resource+"]}")
+	}
 	tmpfs := func(path string) string {
 		return "{type: mount, params: {path: " + path + ", source: tmpfs, fstype: tmpfs, hideContent: 'true'}}"
 	}
