@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
@@ -48,6 +49,34 @@ func (b boundary) check(key, file string) error {
 		Key:  key,
 		Text: fmt.Sprintf("%s %s: if the application may read it, pass --allow-file %[1]s", resolved, problem),
 	}
+}
+
+// checkNamed is check for files that the operator has named, which may lie anywhere. It checks only those behind a
+// symlink that a jail could have planted: in a subdirectory of the project, or in a directory that a jail has mounted.
+func (b boundary) checkNamed(key string, files []string) error {
+	for _, file := range files {
+		if !filepath.IsAbs(file) {
+			dir, err := os.Getwd()
+			if err != nil {
+				return err
+			}
+
+			file = realPath(dir) + "/" + file
+		}
+
+		link := escapingLink(file, b[0])
+		if link == "" {
+			continue
+		}
+
+		if rootfs.Within(link, realPath(b[0])) || permission.WritableAbove(link, nil) != "" {
+			if err := b.check(key, file); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }
 
 // isPlainlyOutside reports whether a path leaves a project as it is written, and not through a symlink.

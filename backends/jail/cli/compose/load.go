@@ -166,8 +166,12 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 		dir, err := o.GetWorkingDir()
 		start = append(boundary{dir}, r.AllowFiles...)
 
-		if err != nil || len(r.EnvFiles) > 0 {
+		if err != nil {
 			return err
+		}
+
+		if len(r.EnvFiles) > 0 {
+			return start.checkNamed("--env-file", r.EnvFiles)
 		}
 
 		r.files = append(r.files, dir+"/.env")

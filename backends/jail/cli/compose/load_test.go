@@ -295,3 +295,22 @@ func TestLoad_explainsCommonMistakes(t *testing.T) {
 		}
 	}
 }
+
+func TestLoad_followsNoPlantedSymlinkToANamedEnvFile(t *testing.T) {
+	top := t.TempDir()
+	project := top + "/shop"
+
+	must(t, os.MkdirAll(project+"/conf", 0o755))
+	must(t, os.WriteFile(top+"/private.env", []byte("IMAGE=app"), 0o600))
+	must(t, os.WriteFile(project+"/compose.yaml", []byte("services: {a: {image: $IMAGE}}"), 0o600))
+	must(t, os.Symlink(top+"/private.env", project+"/conf/app.env"))
+	must(t, os.Symlink(top+"/private.env", project+"/prod.env"))
+	t.Chdir(project)
+
+	for file, wantErr := range map[string]bool{"conf/app.env": true, "prod.env": false, "../private.env": false} {
+		_, _, err := Load(t.Context(), Source{EnvFiles: []string{file}, TrustsPaths: true})
+		if (err != nil) != wantErr || (wantErr && !strings.Contains(err.Error(), "may have planted")) {
+			t.Errorf("%s: got %v", file, err)
+		}
+	}
+}
