@@ -222,6 +222,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	allowed.Private = realPaths(dir, filepath.Dir(s.Socket), linux.RunDir, a.drv.Datasets.Path(s.Pool+"/keel"))
 	allowed.Writable = &permission.WritableDirs{Files: state}
 
+	permission.MarkStateDir(dir)
+
 	a.ingresses = ingress.OpenStandalone(state)
 
 	membership, err := a.join(ctx, s.clusterSettings, dir, node)

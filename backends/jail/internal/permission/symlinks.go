@@ -127,6 +127,9 @@ func WritableAbove(file string, jails []*apijail.Jail) (highest string) {
 	return highest
 }
 
+// MarkStateDir lets [WritableAbove] find the agent's state directory, which holds the roots and volumes of all jails.
+func MarkStateDir(dir string) { markWritable(dir) }
+
 // isSystemDir reports whether a jail that can write to a directory is the host's root anyway.
 func isSystemDir(dir string) bool { return slices.Contains([]string{"/", "/etc", "/usr"}, dir) }
 
