@@ -26,14 +26,26 @@ func FstabPaths(line string) (paths []string) {
 	}
 
 	needsFile := func(option string) bool { return option == "bind" || option == "rbind" || option == "loop" }
-	if path.IsAbs(source) || slices.ContainsFunc(options, needsFile) {
-		paths = append(paths, source)
+
+	// A FUSE source may begin with the name of its program, as in bindfs#/srv/files.
+	if _, rest, hasProgram := strings.Cut(source, "#"); hasProgram && !path.IsAbs(source) {
+		source = rest
 	}
 
-	// These are the layers of an overlay.
+	// At boot, mount resolves a relative source from the root directory. A server or a tag is no path, nor is a dataset.
+	isRelativeFile := strings.Contains(source, "/") && !strings.ContainsAny(source, ":=") && fields[2] != "zfs"
+
+	switch {
+	case path.IsAbs(source), slices.ContainsFunc(options, needsFile):
+		paths = append(paths, source)
+	case isRelativeFile:
+		paths = append(paths, "/"+source)
+	}
+
+	// These are the layers of an overlay, and the further devices of XFS and ext4.
 	for _, option := range options {
 		switch name, value, _ := strings.Cut(option, "="); name {
-		case "lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir":
+		case "lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir", "logdev", "rtdev", "journal_path":
 			paths = append(paths, strings.FieldsFunc(value, func(r rune) bool { return r == ':' || r == '"' })...)
 		}
 	}

@@ -17,6 +17,11 @@ func TestFstabPaths(t *testing.T) {
 		"/swapfile none swap sw":                 "/swapfile",
 		"UUID=1 swap swap sw":                    "",
 		"a /b overlay lowerdir=/c:/d,workdir=/e": "/b|/c|/d|/e",
+		"home/u/image /b ext4 rw":                "/b|/home/u/image",
+		"bindfs#/srv/a /b fuse rw":               "/b|/srv/a",
+		"/dev/sda /b xfs logdev=/srv/log":        "/b|/dev/sda|/srv/log",
+		"tank/data /b zfs rw":                    "/b",
+		"server:/export /b nfs rw":               "/b",
 	} {
 		if got := strings.Join(FstabPaths(line), "|"); got != want {
 			t.Errorf("%q: got %q, want %q", line, got, want)
