@@ -189,7 +189,7 @@ func getSecrets(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 }
 
 func removeSecret(ctx context.Context, env plugin.Env, name string) error {
-	_, err := clientOf(env).withoutNode().call(ctx, jailapi.DeleteSecret, name, nil)
+	_, err := clientOf(env).call(ctx, jailapi.DeleteSecret, name, nil)
 
 	return err
 }
