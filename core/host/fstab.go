@@ -55,14 +55,14 @@ func FstabPaths(line string) (paths []string) {
 
 func isComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "#") }
 
-var fstabEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 // fstabFields returns the source, the mount point, the type and the options in a line of fstab or of /proc/mounts.
 func fstabFields(line string) (fields [4]string) {
 	copy(fields[:], strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n", r) }))
 
+	escapes := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
 	for i, field := range fields {
-		fields[i] = fstabEscapes.Replace(field)
+		fields[i] = escapes.Replace(field)
 	}
 
 	return fields

@@ -16,7 +16,7 @@ func (m mount) paths() []string {
 		return []string{m.path}
 	}
 
-	return host.FstabPaths(m.entry.String())
+	return host.FstabPaths(m.String())
 }
 
 // checkPaths returns an error if an untrusted user could redirect one of the paths of the mount. isListed says
