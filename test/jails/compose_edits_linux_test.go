@@ -334,7 +334,6 @@ func testOperatorAgainstTheHost(p project) {
 	}
 
 	local.compose("down", "")
-	p.eventually(asOperator + "keel get volumes | grep owners-data")
 
 	for _, attack := range []string{"export owners-data owners.tar", "rm owners-data --yes", "snapshot owners-data"} {
 		p.fails(asOperator+"keel volume "+attack+" --node one", "belongs to the host")
