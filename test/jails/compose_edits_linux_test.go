@@ -325,7 +325,7 @@ func testVerbsInACluster(p project, images siteRegistry) {
 // testOperatorAgainstTheHost lets a cluster's operator attack a privileged application of root, until root hands it over.
 func testOperatorAgainstTheHost(p project) {
 	local := p.newProject("owners", "")
-	local.edit("db: {SITE, privileged: true, volumes: [data:/data]}")
+	local.edit("db: {SITE, privileged: true, volumes: [data:/data], tmpfs: [/cache]}")
 	local.compose("up --wait", "")
 	local.shows("db", "volume=1")
 
@@ -339,7 +339,7 @@ func testOperatorAgainstTheHost(p project) {
 		p.fails(asOperator+"keel volume "+attack+" --node one", "belongs to the host")
 	}
 
-	p.edit("db: {SITE, volumes: [data:/data]}")
+	p.edit("db: {SITE, volumes: [data:/data], tmpfs: [/cache]}")
 	p.refuses("up -d", "keel volume set-owner cluster owners-data")
 
 	local.compose("up --wait", "")
