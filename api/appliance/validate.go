@@ -10,28 +10,28 @@ import (
 // Validate returns all problems of the spec, each with its position in the document. It accesses neither a host nor the
 // secret files. The messages never contain a URL or a secret.
 func (s *Spec) Validate() document.Problems {
-	c := &validator{spec: s}
-	c.mapping(s.fields, nil, s.root)
-	c.conflicts()
+	val := &validator{spec: s}
+	val.mapping(s.fields, nil, s.root)
+	val.conflicts()
 
-	return c.problems
+	return val.problems
 }
 
 // ValidateFiles calls check for each secret file that the spec references, and returns the errors as problems. The spec
 // must be valid. If WireGuard is declared without private_key, the default key file in /etc/wireguard is checked too.
 func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) document.Problems {
-	c := &validator{spec: s, file: check}
-	c.mapping(s.fields, nil, s.root)
+	val := &validator{spec: s, file: check}
+	val.mapping(s.fields, nil, s.root)
 
 	at := document.Path{"network", "overlay", "wireguard"}
-	if c.has(at...) && !c.has(at.Key("private_key")...) {
-		file := "/etc/wireguard/" + c.device() + ".key"
+	if val.has(at...) && !val.has(at.Key("private_key")...) {
+		file := "/etc/wireguard/" + val.device() + ".key"
 		if err := check(at.Key("private_key"), file); err != nil {
-			c.conflict(at.Key("private_key"), "%s", err)
+			val.conflict(at.Key("private_key"), "%s", err)
 		}
 	}
 
-	return c.problems
+	return val.problems
 }
 
 type validator struct {
@@ -40,8 +40,8 @@ type validator struct {
 	problems document.Problems
 }
 
-func (c *validator) fail(path document.Path, v *document.Value, format string, args ...any) {
-	c.problems = append(c.problems, document.Problem{
+func (val *validator) fail(path document.Path, v *document.Value, format string, args ...any) {
+	val.problems = append(val.problems, document.Problem{
 		Code:   document.Invalid,
 		Path:   path,
 		Line:   v.Line,
@@ -51,58 +51,58 @@ func (c *validator) fail(path document.Path, v *document.Value, format string, a
 }
 
 // value validates v, the value at path, against the schema node n. v must not be null.
-func (c *validator) value(n *node, path document.Path, v *document.Value) {
+func (val *validator) value(n *node, path document.Path, v *document.Value) {
 	k := n.kind
 	isEmptyMapping := v.Kind == document.Mapping && len(v.Entries) == 0
 
 	switch {
 	case k.item != nil || k.records:
-		c.list(n, path, v)
+		val.list(n, path, v)
 	case k.check == nil && isEmptyMapping && k.required == "":
 		return // an empty optional section is the same as an omitted one
 	case k.check == nil:
-		c.mapping(n, path, v)
-	case c.file != nil:
+		val.mapping(n, path, v)
+	case val.file != nil:
 		if file := v.Get("file"); k.secretRef && file != nil {
-			if err := c.file(path, file.Text); err != nil {
-				c.fail(path.Key("file"), file, "%s", err)
+			if err := val.file(path, file.Text); err != nil {
+				val.fail(path.Key("file"), file, "%s", err)
 			}
 		}
 	default:
 		if msg := k.check(v); msg != "" {
-			c.fail(path, v, "%s", msg)
+			val.fail(path, v, "%s", msg)
 		}
 	}
 }
 
-func (c *validator) list(n *node, path document.Path, v *document.Value) {
+func (val *validator) list(n *node, path document.Path, v *document.Value) {
 	if v.Kind != document.List {
-		c.fail(path, v, "must be a list")
+		val.fail(path, v, "must be a list")
 		return
 	}
 
 	if n.kind.nonEmpty && len(v.Items) == 0 {
-		c.fail(path, v, "is empty")
+		val.fail(path, v, "is empty")
 	}
 
 	for i, item := range v.Items {
 		if n.kind.records {
-			c.mapping(n.get("*"), path.Item(i), item)
+			val.mapping(n.get("*"), path.Item(i), item)
 		} else if msg := n.kind.item.check(item); msg != "" {
-			c.fail(path, item, "%s", msg)
+			val.fail(path, item, "%s", msg)
 		}
 	}
 }
 
-func (c *validator) mapping(n *node, path document.Path, v *document.Value) {
+func (val *validator) mapping(n *node, path document.Path, v *document.Value) {
 	if v.Kind != document.Mapping {
-		c.fail(path, v, "must be a mapping")
+		val.fail(path, v, "must be a mapping")
 		return
 	}
 
 	for _, name := range n.names {
 		if sub := n.children[name]; sub.kind.required != "" && null(v.Get(name)) {
-			c.fail(path.Key(name), v, "%s", sub.kind.required)
+			val.fail(path.Key(name), v, "%s", sub.kind.required)
 		}
 	}
 
@@ -111,11 +111,11 @@ func (c *validator) mapping(n *node, path document.Path, v *document.Value) {
 		at := path.Key(e.Key.Text)
 		switch {
 		case sub == nil:
-			c.fail(at, e.Key, "%s", unknown(n, e.Key.Text))
+			val.fail(at, e.Key, "%s", unknown(n, e.Key.Text))
 		case sub.kind.name != nil && sub.kind.name.check(e.Key) != "":
-			c.fail(at, e.Key, "%s", sub.kind.name.check(e.Key))
+			val.fail(at, e.Key, "%s", sub.kind.name.check(e.Key))
 		case !null(e.Value):
-			c.value(sub, at, e.Value)
+			val.value(sub, at, e.Value)
 		}
 	}
 }

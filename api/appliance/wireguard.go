@@ -41,30 +41,30 @@ func (all *networks) add(s string, path document.Path) {
 
 // wireguard validates the WireGuard overlay network. The overlay's routes must not cover the networks and gateways of
 // the interfaces, or the endpoints of the peers, because traffic to those would then be sent into the tunnel.
-func (c *validator) wireguard() {
+func (val *validator) wireguard() {
 	at := document.Path{"network", "overlay", "wireguard"}
-	if !c.has(at...) {
-		if c.has("appliance", "vip") {
-			c.conflict(document.Path{"appliance", "vip"}, "network.overlay.wireguard is required")
+	if !val.has(at...) {
+		if val.has("appliance", "vip") {
+			val.conflict(document.Path{"appliance", "vip"}, "network.overlay.wireguard is required")
 		}
 		return
 	}
 
-	needsIPv6 := c.has("appliance", "vip") || !c.has(at.Key("ipv4_address")...)
-	if needsIPv6 && !c.has(at.Key("address")...) {
-		c.conflict(at.Key("address"), "is missing")
+	needsIPv6 := val.has("appliance", "vip") || !val.has(at.Key("ipv4_address")...)
+	if needsIPv6 && !val.has(at.Key("address")...) {
+		val.conflict(at.Key("address"), "is missing")
 	}
 
-	if slices.Contains(c.spec.Keys("network", "interfaces"), c.device()) {
-		c.conflict(at.Key("interface"), "%s is an interface in network.interfaces", c.device())
+	if slices.Contains(val.spec.Keys("network", "interfaces"), val.device()) {
+		val.conflict(at.Key("interface"), "%s is an interface in network.interfaces", val.device())
 	}
 
 	var peers []*document.Value
-	if list := c.spec.Get(at.Key("peers")...); list != nil {
+	if list := val.spec.Get(at.Key("peers")...); list != nil {
 		peers = list.Items
 	}
 
-	outside := c.uplinks()
+	outside := val.uplinks()
 	for i, peer := range peers {
 		if host, _, ok := splitEndpoint(textOf(peer.Get("endpoint"))); ok {
 			outside.add(host, at.Key("peers").Item(i).Key("endpoint"))
@@ -72,15 +72,15 @@ func (c *validator) wireguard() {
 	}
 
 	for _, key := range []string{"address", "ipv4_address"} {
-		c.checkOverlayPrefix(at.Key(key), c.spec.Get(at.Key(key)...), outside)
+		val.checkOverlayPrefix(at.Key(key), val.spec.Get(at.Key(key)...), outside)
 	}
 
-	c.vip(at, peers)
-	c.checkPeers(at.Key("peers"), peers, outside)
+	val.vip(at, peers)
+	val.checkPeers(at.Key("peers"), peers, outside)
 }
 
 // checkPeers validates the allowed_ips of each peer, and checks that no two peers share a public key or a route.
-func (c *validator) checkPeers(at document.Path, peers []*document.Value, outside networks) {
+func (val *validator) checkPeers(at document.Path, peers []*document.Value, outside networks) {
 	peerOfKey := map[string]int{}
 	peerOfRoute := map[string]int{}
 
@@ -89,7 +89,7 @@ func (c *validator) checkPeers(at document.Path, peers []*document.Value, outsid
 
 		key := peer.Get("public_key")
 		if other, taken := peerOfKey[textOf(key)]; taken && !null(key) {
-			c.fail(path.Key("public_key"), key, "is also the key of peers[%d]", other)
+			val.fail(path.Key("public_key"), key, "is also the key of peers[%d]", other)
 		}
 
 		peerOfKey[textOf(key)] = i
@@ -106,24 +106,24 @@ func (c *validator) checkPeers(at document.Path, peers []*document.Value, outsid
 
 			route := canonical(item.Text)
 			if other, taken := peerOfRoute[route]; taken && other != i {
-				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, other)
+				val.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, other)
 			}
 
 			peerOfRoute[route] = i
 
-			c.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
+			val.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
 		}
 	}
 }
 
 // device returns the name of the WireGuard interface.
-func (c *validator) device() string {
-	return cmp.Or(c.spec.Text("network", "overlay", "wireguard", "interface"), "wg0")
+func (val *validator) device() string {
+	return cmp.Or(val.spec.Text("network", "overlay", "wireguard", "interface"), "wg0")
 }
 
 // checkOverlayPrefix checks that a network of the overlay is in a private range, and overlaps none of the networks in
 // outside.
-func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, outside networks) {
+func (val *validator) checkOverlayPrefix(path document.Path, v *document.Value, outside networks) {
 	p, err := netip.ParsePrefix(textOf(v))
 	if err != nil {
 		return
@@ -135,24 +135,24 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 	})
 
 	if !isPrivate {
-		c.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
+		val.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
 	}
 
 	for _, other := range outside {
 		if p.Overlaps(other.Prefix) {
-			c.fail(path, v, "%v overlaps with %s: packets to it would take the overlay", p, other.path)
+			val.fail(path, v, "%v overlaps with %s: packets to it would take the overlay", p, other.path)
 			return
 		}
 	}
 }
 
 // uplinks returns the networks and gateways of the interfaces.
-func (c *validator) uplinks() (all networks) {
-	for _, name := range c.spec.Keys("network", "interfaces") {
+func (val *validator) uplinks() (all networks) {
+	for _, name := range val.spec.Keys("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			for _, key := range []string{"address", "gateway"} {
 				path := document.Path{"network", "interfaces", name, family, key}
-				all.add(c.spec.Text(path...), path)
+				all.add(val.spec.Text(path...), path)
 			}
 		}
 	}
@@ -163,14 +163,14 @@ func (c *validator) uplinks() (all networks) {
 // vip validates appliance.vip, the address that the two nodes of a pair share. The address must consist of the first 96
 // bits of the node's overlay network, followed by ffff and any last group: in fd00:1::/64, fd00:1::ffff:1 is valid. It
 // must not be the node's own address, or lie in the allowed_ips of a peer.
-func (c *validator) vip(at document.Path, peers []*document.Value) {
+func (val *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
-	vip, err := netip.ParseAddr(c.spec.Text(path...))
+	vip, err := netip.ParseAddr(val.spec.Text(path...))
 	if err != nil {
 		return
 	}
 
-	own, err := netip.ParsePrefix(c.spec.Text(at.Key("address")...))
+	own, err := netip.ParsePrefix(val.spec.Text(at.Key("address")...))
 	if err != nil {
 		return
 	}
@@ -183,9 +183,9 @@ func (c *validator) vip(at document.Path, peers []*document.Value) {
 	switch {
 	case !inOwnNetwork || !inVIPRange:
 		example := [16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))
-		c.conflict(path, "must be an address such as %v", netip.AddrFrom16(example))
+		val.conflict(path, "must be an address such as %v", netip.AddrFrom16(example))
 	case vip == own.Addr():
-		c.conflict(path, "is the address of this node")
+		val.conflict(path, "is the address of this node")
 	}
 
 	for i, peer := range peers {
@@ -196,7 +196,7 @@ func (c *validator) vip(at document.Path, peers []*document.Value) {
 
 		for _, item := range allowed.Items {
 			if p, err := netip.ParsePrefix(item.Text); err == nil && p.Contains(vip) {
-				c.conflict(path, "is in allowed_ips of peers[%d]", i)
+				val.conflict(path, "is in allowed_ips of peers[%d]", i)
 			}
 		}
 	}

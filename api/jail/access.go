@@ -84,30 +84,30 @@ func (n Network) IsInternal() bool {
 
 func namesSchema() Schema { return Schema{"type": "array", "items": matching(domainPattern)} }
 
-func (c networkValidator) access(at document.Path, s *Spec) {
+func (v networkValidator) access(at document.Path, s *Spec) {
 	const badName = "must consist of letters, digits, hyphens, underscores and dots"
 
 	n := s.Network
 	network := at.Key("network")
 
 	for i, name := range n.Networks {
-		c.require(matches(domainPattern, name), network.Key("networks").Item(i), name, badName)
+		v.require(matches(domainPattern, name), network.Key("networks").Item(i), name, badName)
 	}
 
 	for i, name := range n.AllowFrom {
-		c.require(matches(domainPattern, name), network.Key("allowFrom").Item(i), name, badName)
+		v.require(matches(domainPattern, name), network.Key("allowFrom").Item(i), name, badName)
 	}
 
 	for i, name := range n.InternalNetworks {
-		c.require(slices.Contains(n.Networks, name), network.Key("internalNetworks").Item(i), name,
+		v.require(slices.Contains(n.Networks, name), network.Key("internalNetworks").Item(i), name,
 			"must also be listed in networks")
 	}
 
-	c.require(!n.IsInternal() || len(s.Ports) == 0, at.Key("ports"), "",
+	v.require(!n.IsInternal() || len(s.Ports) == 0, at.Key("ports"), "",
 		"cannot be published from internal networks: add a network that is not internal")
 }
 
 // accessSize checks the Access of a whole document.
-func (c networkValidator) accessSize(at document.Path, access Access) {
-	c.require(!access.IsOversized(), at, "", "names more than 8 KiB of networks and applications")
+func (v networkValidator) accessSize(at document.Path, access Access) {
+	v.require(!access.IsOversized(), at, "", "names more than 8 KiB of networks and applications")
 }

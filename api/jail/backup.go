@@ -200,29 +200,29 @@ func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
 	return refs
 }
 
-func (c volumeValidator) backup(at document.Path, v Volume) {
+func (vv volumeValidator) backup(at document.Path, v Volume) {
 	if !v.Backup.IsSet() {
 		return
 	}
 
-	c.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless that has managed: true")
-	c.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
+	vv.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless that has managed: true")
+	vv.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
 
 	_, err := v.Backup.Interval()
-	c.check(BadPeriod, at.Key("every"), v.Backup.Every, err)
+	vv.check(BadPeriod, at.Key("every"), v.Backup.Every, err)
 
 	_, err = v.Backup.VerifyInterval()
-	c.check(BadPeriod, at.Key("verifyEvery"), v.Backup.VerifyEvery, err)
+	vv.check(BadPeriod, at.Key("verifyEvery"), v.Backup.VerifyEvery, err)
 
 	if dump := v.Backup.Dump; dump != nil {
-		c.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
-		c.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
-		c.require(!v.ReadOnly, at.Key("dump"), "", "could not be restored into a readOnly volume")
+		vv.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
+		vv.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
+		vv.require(!v.ReadOnly, at.Key("dump"), "", "could not be restored into a readOnly volume")
 	}
 
 	for key, count := range v.Backup.Keep.Rules {
 		inRange := count > 0 && count <= maxKeptBackups
-		c.require(inRange, at.Key("keep").Key(key), strconv.Itoa(count),
+		vv.require(inRange, at.Key("keep").Key(key), strconv.Itoa(count),
 			fmt.Sprintf("must be from 0 to %d", maxKeptBackups))
 	}
 }

@@ -48,19 +48,19 @@ func (Dependency) fields() []field {
 	}
 }
 
-func (c specValidator) dependencies(list document.Path, all []Dependency) {
+func (sv specValidator) dependencies(list document.Path, all []Dependency) {
 	for i, dependency := range all {
 		at := list.Item(i)
-		c.check(BadName, at.Key("name"), dependency.Name, CheckName(dependency.Name))
+		sv.check(BadName, at.Key("name"), dependency.Name, CheckName(dependency.Name))
 
 		repeated := slices.ContainsFunc(all[:i], func(other Dependency) bool {
 			return other.Name == dependency.Name
 		})
 
-		c.require(!repeated, at.Key("name"), dependency.Name, "is declared twice")
+		sv.require(!repeated, at.Key("name"), dependency.Name, "is declared twice")
 
 		known := slices.Contains(conditions(), dependency.Awaits())
-		c.require(known, at.Key("condition"), string(dependency.Condition), "must be Started, Ready or Completed")
+		sv.require(known, at.Key("condition"), string(dependency.Condition), "must be Started, Ready or Completed")
 	}
 }
 

@@ -281,98 +281,98 @@ func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) 
 
 // Validate returns all problems of an ingress from any source.
 func (i *Ingress) Validate() document.Problems {
-	c := ingressValidator{&validator{}}
-	c.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
+	v := ingressValidator{&validator{}}
+	v.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
 	at := document.Path{"spec"}.Key
 	s := &i.Spec
 	hosts := i.Spec.Hosts()
 
 	if len(hosts) > maxHosts || len(s.Paths) > maxPaths {
-		c.fail(
+		v.fail(
 			document.Invalid,
 			document.Path{"spec"},
 			"",
 			fmt.Sprintf("has more than %d hosts or %d paths", maxHosts, maxPaths),
 		)
 
-		return c.problems
+		return v.problems
 	}
 
-	c.check(BadHost, at("host"), s.Host, checkHost(s.Host))
+	v.check(BadHost, at("host"), s.Host, checkHost(s.Host))
 
 	for n, alias := range s.Aliases {
-		c.check(BadHost, at("aliases").Item(n), alias, checkHost(alias))
-		c.require(slices.Index(hosts, hosts[n+1]) > n, at("aliases").Item(n), alias, "is declared twice")
+		v.check(BadHost, at("aliases").Item(n), alias, checkHost(alias))
+		v.require(slices.Index(hosts, hosts[n+1]) > n, at("aliases").Item(n), alias, "is declared twice")
 	}
 
-	c.backend(at("backend"), s.Backend)
+	v.backend(at("backend"), s.Backend)
 
 	for n, r := range s.Paths {
-		c.route(at("paths").Item(n), r, s.Paths[:n])
+		v.route(at("paths").Item(n), r, s.Paths[:n])
 	}
 
 	if s.Node != "" {
-		c.check(BadName, at("node"), s.Node, CheckName(s.Node))
+		v.check(BadName, at("node"), s.Node, CheckName(s.Node))
 	}
 
 	if s.NodeSelector != nil {
-		c.require(len(s.NodeSelector) > 0 && s.Node == "", at("nodeSelector"), "", "must have a label, and excludes node")
+		v.require(len(s.NodeSelector) > 0 && s.Node == "", at("nodeSelector"), "", "must have a label, and excludes node")
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
-		c.check(document.Invalid, at("nodeSelector").Key(key), s.NodeSelector[key], CheckLabel(key, s.NodeSelector[key]))
+		v.check(document.Invalid, at("nodeSelector").Key(key), s.NodeSelector[key], CheckLabel(key, s.NodeSelector[key]))
 	}
 
 	if s.MaxBodySize != "" {
 		_, err := s.MaxBodySize.Bytes()
-		c.check(document.Invalid, at("maxBodySize"), string(s.MaxBodySize), err)
+		v.check(document.Invalid, at("maxBodySize"), string(s.MaxBodySize), err)
 	}
 
-	c.seconds(at("readTimeoutSeconds"), s.ReadTimeoutSeconds)
-	c.seconds(at("writeTimeoutSeconds"), s.WriteTimeoutSeconds)
+	v.seconds(at("readTimeoutSeconds"), s.ReadTimeoutSeconds)
+	v.seconds(at("writeTimeoutSeconds"), s.WriteTimeoutSeconds)
 
-	c.tls(at("tls"), s.TLS, hosts)
-	return c.problems
+	v.tls(at("tls"), s.TLS, hosts)
+	return v.problems
 }
 
 // ingressValidator checks the routes and the certificate of an Ingress.
 type ingressValidator struct{ *validator }
 
-func (c ingressValidator) route(at document.Path, r Route, earlier []Route) {
+func (v ingressValidator) route(at document.Path, r Route, earlier []Route) {
 	const clean = "must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-"
 
 	valid := len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix
-	c.require(valid, at.Key("prefix"), r.Prefix, fmt.Sprintf(clean, maxPrefix))
+	v.require(valid, at.Key("prefix"), r.Prefix, fmt.Sprintf(clean, maxPrefix))
 
 	repeated := slices.ContainsFunc(earlier, func(other Route) bool { return other.Prefix == r.Prefix })
-	c.require(!repeated, at.Key("prefix"), r.Prefix, "is declared twice")
+	v.require(!repeated, at.Key("prefix"), r.Prefix, "is declared twice")
 
-	c.backend(at.Key("backend"), r.Backend)
+	v.backend(at.Key("backend"), r.Backend)
 }
 
-func (c ingressValidator) backend(at document.Path, b Backend) {
-	c.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
-	c.port(at.Key("port"), b.Port)
+func (v ingressValidator) backend(at document.Path, b Backend) {
+	v.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
+	v.port(at.Key("port"), b.Port)
 }
 
-func (c ingressValidator) tls(at document.Path, t TLS, hosts []string) {
+func (v ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 	switch {
 	case t.Email != "" && t.Certificate == "" && t.Key == "":
-		c.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
+		v.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
-		c.certificate(at, t, hosts)
-		c.require(t.KeyVersion == 0, at.Key("keyVersion"), "", "only applies with email: replace certificate and key instead")
+		v.certificate(at, t, hosts)
+		v.require(t.KeyVersion == 0, at.Key("keyVersion"), "", "only applies with email: replace certificate and key instead")
 	default:
-		c.fail(document.Invalid, at, "", "must have either email, or certificate and key")
+		v.fail(document.Invalid, at, "", "must have either email, or certificate and key")
 	}
 }
 
 // certificate validates a supplied certificate, which must be for all hosts.
-func (c ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
+func (v ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
 	leaf, err := t.Leaf()
 	if err != nil {
 		cause := strings.TrimPrefix(err.Error(), "tls: ")
-		c.fail(document.Invalid, at, "", "must have a certificate and its key in PEM: "+cause)
+		v.fail(document.Invalid, at, "", "must have a certificate and its key in PEM: "+cause)
 
 		return
 	}
@@ -380,7 +380,7 @@ func (c ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
 	for _, host := range hosts {
 		if !Covers(leaf, host) {
 			reason := fmt.Sprintf("is not valid for %q, only for %q", host, leaf.DNSNames)
-			c.fail(document.Invalid, at.Key("certificate"), "", reason)
+			v.fail(document.Invalid, at.Key("certificate"), "", reason)
 
 			return
 		}

@@ -74,16 +74,16 @@ func (s *Spec) IsStateful() bool {
 	return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return !v.ReadOnly })
 }
 
-func (c volumeValidator) extraMounts(list document.Path, s *Spec) {
+func (vv volumeValidator) extraMounts(list document.Path, s *Spec) {
 	taken := VolumePaths(s.Volumes)
 
 	for i, extra := range s.ExtraMounts {
 		at := list.Item(i)
 		isDeclared := slices.ContainsFunc(s.Volumes, func(v Volume) bool { return v.Name == extra.Name })
 
-		c.require(isDeclared, at.Key("name"), extra.Name, "is not one of the volumes")
-		c.check(BadMountPath, at.Key("mountPath"), extra.MountPath, CheckMountPath(extra.MountPath))
-		c.require(!slices.Contains(taken, extra.MountPath), at.Key("mountPath"), extra.MountPath, "has another mount")
+		vv.require(isDeclared, at.Key("name"), extra.Name, "is not one of the volumes")
+		vv.check(BadMountPath, at.Key("mountPath"), extra.MountPath, CheckMountPath(extra.MountPath))
+		vv.require(!slices.Contains(taken, extra.MountPath), at.Key("mountPath"), extra.MountPath, "has another mount")
 
 		taken = append(taken, extra.MountPath)
 	}

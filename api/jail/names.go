@@ -49,46 +49,46 @@ func hostnamesSchema() Schema {
 type networkValidator struct{ *validator }
 
 // names validates the names of a jail, and those that it gives to other addresses.
-func (c networkValidator) names(at document.Path, s *Spec) {
+func (v networkValidator) names(at document.Path, s *Spec) {
 	if s.Hostname != "" {
-		c.hostname(at.Key("hostname"), s.Hostname)
-		c.require(len(s.Hostname) <= maxHostname, at.Key("hostname"), s.Hostname, "is longer than 64 characters")
+		v.hostname(at.Key("hostname"), s.Hostname)
+		v.require(len(s.Hostname) <= maxHostname, at.Key("hostname"), s.Hostname, "is longer than 64 characters")
 	}
 
 	for i, alias := range s.HostAliases {
-		c.hostAlias(at.Key("hostAliases").Item(i), alias)
+		v.hostAlias(at.Key("hostAliases").Item(i), alias)
 	}
 
-	c.aliases(at.Key("network"), s.Network)
+	v.aliases(at.Key("network"), s.Network)
 }
 
-func (c networkValidator) hostAlias(at document.Path, alias HostAlias) {
+func (v networkValidator) hostAlias(at document.Path, alias HostAlias) {
 	address, err := netip.ParseAddr(alias.IP)
 	isAddress := err == nil && address.Zone() == ""
 
-	c.require(isAddress || alias.IP == HostGateway, at.Key("ip"), alias.IP, "must be an IP address or "+HostGateway)
-	c.require(len(alias.Hostnames) > 0, at.Key("hostnames"), "", "must list at least one name")
+	v.require(isAddress || alias.IP == HostGateway, at.Key("ip"), alias.IP, "must be an IP address or "+HostGateway)
+	v.require(len(alias.Hostnames) > 0, at.Key("hostnames"), "", "must list at least one name")
 
 	for i, name := range alias.Hostnames {
-		c.hostname(at.Key("hostnames").Item(i), name)
+		v.hostname(at.Key("hostnames").Item(i), name)
 	}
 }
 
-func (c networkValidator) aliases(at document.Path, n Network) {
+func (v networkValidator) aliases(at document.Path, n Network) {
 	if n.Domain != "" {
-		c.check(BadName, at.Key("domain"), n.Domain, CheckName(n.Domain))
+		v.check(BadName, at.Key("domain"), n.Domain, CheckName(n.Domain))
 	}
 
-	c.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "", "needs a domain, in which they are valid")
-	c.require(len(n.Aliases) <= maxAliases, at.Key("aliases"), "", "has more than 32 names")
+	v.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "", "needs a domain, in which they are valid")
+	v.require(len(n.Aliases) <= maxAliases, at.Key("aliases"), "", "has more than 32 names")
 
 	for i, alias := range n.Aliases {
-		c.hostname(at.Key("aliases").Item(i), alias)
-		c.require(!slices.Contains(n.Aliases[:i], alias), at.Key("aliases").Item(i), alias, "is declared twice")
+		v.hostname(at.Key("aliases").Item(i), alias)
+		v.require(!slices.Contains(n.Aliases[:i], alias), at.Key("aliases").Item(i), alias, "is declared twice")
 	}
 }
 
-func (c networkValidator) hostname(at document.Path, name string) {
+func (v networkValidator) hostname(at document.Path, name string) {
 	valid := len(name) <= maxDNSName && matches(hostnamePattern, name)
-	c.require(valid, at, name, "must be a host name of letters, digits, hyphens, underscores and dots")
+	v.require(valid, at, name, "must be a host name of letters, digits, hyphens, underscores and dots")
 }

@@ -39,38 +39,38 @@ func (Requests) fields() []field {
 }
 
 // placement validates what only the scheduler of a cluster reads.
-func (c specValidator) placement(at document.Path, s *Spec) {
+func (sv specValidator) placement(at document.Path, s *Spec) {
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
 		value := s.NodeSelector[key]
-		c.check(document.Invalid, at.Key("nodeSelector").Key(key), value, CheckLabel(key, value))
+		sv.check(document.Invalid, at.Key("nodeSelector").Key(key), value, CheckLabel(key, value))
 	}
 
-	c.requests(at.Key("resources").Key("requests"), s.Resources)
+	sv.requests(at.Key("resources").Key("requests"), s.Resources)
 
 	for i, volume := range s.Volumes {
 		if volume.Group != "" {
-			c.check(BadName, at.Key("volumes").Item(i).Key("group"), volume.Group, CheckName(volume.Group))
+			sv.check(BadName, at.Key("volumes").Item(i).Key("group"), volume.Group, CheckName(volume.Group))
 		}
 	}
 }
 
-func (c specValidator) requests(at document.Path, r Resources) {
+func (sv specValidator) requests(at document.Path, r Resources) {
 	const aboveLimit = "must not be more than the limit"
 
 	if request := r.Requests.CPU; request != "" {
 		requested, err := request.Percent()
-		c.check(BadCPU, at.Key("cpu"), string(request), err)
+		sv.check(BadCPU, at.Key("cpu"), string(request), err)
 
 		limit, err := r.CPU.Percent()
-		c.require(err != nil || requested <= limit, at.Key("cpu"), string(request), aboveLimit)
+		sv.require(err != nil || requested <= limit, at.Key("cpu"), string(request), aboveLimit)
 	}
 
 	if request := r.Requests.Memory; request != "" {
 		requested, err := request.Bytes()
-		c.check(BadMemory, at.Key("memory"), string(request), err)
+		sv.check(BadMemory, at.Key("memory"), string(request), err)
 
 		limit, err := r.Memory.Bytes()
-		c.require(err != nil || requested <= limit, at.Key("memory"), string(request), aboveLimit)
+		sv.require(err != nil || requested <= limit, at.Key("memory"), string(request), aboveLimit)
 	}
 }
 

@@ -86,36 +86,36 @@ const maxServicePorts = 100
 // reservedPorts are those of a virtual IP through which an Ingress bypasses the relay.
 func reservedPorts() []int { return []int{7626, 7627} }
 
-func (c serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {
+func (sv serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {
 	if s.Port != 0 {
-		c.port(at.Key("port"), s.Port)
-		c.require(len(s.Ports) == 0, at.Key("port"), "", "does not apply together with ports: move it there")
+		sv.port(at.Key("port"), s.Port)
+		sv.require(len(s.Ports) == 0, at.Key("port"), "", "does not apply together with ports: move it there")
 	}
 
 	if len(s.Ports) > maxServicePorts {
-		c.fail(BadPort, at.Key("ports"), "", fmt.Sprintf(
+		sv.fail(BadPort, at.Key("ports"), "", fmt.Sprintf(
 			"has more than %d ports: without any, all ports of the replicas can be reached", maxServicePorts))
 
 		return
 	}
 
 	for i, port := range s.Ports {
-		c.servicePort(at.Key("ports").Item(i), port, s.Ports[:i])
+		sv.servicePort(at.Key("ports").Item(i), port, s.Ports[:i])
 	}
 }
 
-func (c serviceValidator) servicePort(at document.Path, p ServicePort, earlier []ServicePort) {
+func (sv serviceValidator) servicePort(at document.Path, p ServicePort, earlier []ServicePort) {
 	number := strconv.Itoa(p.Port)
 
-	c.port(at.Key("port"), p.Port)
-	c.require(!slices.Contains(reservedPorts(), p.Port), at.Key("port"), number, "is reserved for Ingresses")
+	sv.port(at.Key("port"), p.Port)
+	sv.require(!slices.Contains(reservedPorts(), p.Port), at.Key("port"), number, "is reserved for Ingresses")
 
 	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.IsUDP()
-	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
+	sv.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
 
 	repeated := slices.ContainsFunc(earlier, func(other ServicePort) bool {
 		return other.String() == p.String()
 	})
 
-	c.require(!repeated, at.Key("port"), number, "is declared twice")
+	sv.require(!repeated, at.Key("port"), number, "is declared twice")
 }

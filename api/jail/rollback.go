@@ -52,19 +52,19 @@ func (r AutoRollback) Timeout() time.Duration {
 	return time.Duration(cmp.Or(r.TimeoutSeconds, DefaultProgressDeadlineSeconds)) * time.Second
 }
 
-func (c specValidator) autoRollback(at document.Path, s *Spec) {
+func (sv specValidator) autoRollback(at document.Path, s *Spec) {
 	rollback := s.AutoRollback
 	if rollback == nil {
 		return
 	}
 
-	c.require(s.RecreateOnChange, at, "", "needs recreateOnChange, because the previous version gets a new root")
-	c.require(s.UpdateTrial == nil, at, "", "cannot be combined with updateTrial: remove one")
+	sv.require(s.RecreateOnChange, at, "", "needs recreateOnChange, because the previous version gets a new root")
+	sv.require(s.UpdateTrial == nil, at, "", "cannot be combined with updateTrial: remove one")
 
-	c.seconds(at.Key("monitorSeconds"), rollback.MonitorSeconds)
-	c.seconds(at.Key("timeoutSeconds"), rollback.TimeoutSeconds)
+	sv.seconds(at.Key("monitorSeconds"), rollback.MonitorSeconds)
+	sv.seconds(at.Key("timeoutSeconds"), rollback.TimeoutSeconds)
 
 	if rollback.HTTPGet != nil {
-		c.probe(at, &Probe{HTTPGet: rollback.HTTPGet})
+		sv.probe(at, &Probe{HTTPGet: rollback.HTTPGet})
 	}
 }

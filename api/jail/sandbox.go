@@ -268,99 +268,99 @@ func (Lifecycle) fields() []field {
 type sandboxValidator struct{ *validator }
 
 // sandbox validates what a jail may do, and its stop signal.
-func (c sandboxValidator) sandbox(at document.Path, s *Spec) {
+func (v sandboxValidator) sandbox(at document.Path, s *Spec) {
 	security := at.Key("securityContext")
-	c.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)
-	c.sysctls(security.Key("sysctls"), s.SecurityContext.Sysctls)
+	v.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)
+	v.sysctls(security.Key("sysctls"), s.SecurityContext.Sysctls)
 
 	for i, group := range s.SecurityContext.SupplementalGroups {
-		c.require(matches(groupPattern, group), security.Key("supplementalGroups").Item(i), group, "must be the name or ID of a group")
+		v.require(matches(groupPattern, group), security.Key("supplementalGroups").Item(i), group, "must be the name or ID of a group")
 	}
 
 	if s.HostNetwork {
 		const conflict = "cannot be used in the host's network: remove it"
 
-		c.require(len(s.Ports) == 0, at.Key("ports"), "", conflict)
-		c.require(len(s.SecurityContext.Sysctls) == 0, security.Key("sysctls"), "", conflict)
-		c.require(s.UpdateTrial == nil, at.Key("updateTrial"), "", conflict)
+		v.require(len(s.Ports) == 0, at.Key("ports"), "", conflict)
+		v.require(len(s.SecurityContext.Sysctls) == 0, security.Key("sysctls"), "", conflict)
+		v.require(s.UpdateTrial == nil, at.Key("updateTrial"), "", conflict)
 	}
 
 	for i, device := range s.Devices {
-		c.device(at.Key("devices").Item(i), device, s.Devices[:i])
+		v.device(at.Key("devices").Item(i), device, s.Devices[:i])
 	}
 
 	for i, tmpfs := range s.Tmpfs {
-		c.tmpfs(at.Key("tmpfs").Item(i), tmpfs, s.Tmpfs[:i], s)
+		v.tmpfs(at.Key("tmpfs").Item(i), tmpfs, s.Tmpfs[:i], s)
 	}
 
 	if signal := s.Lifecycle.StopSignal; signal != "" {
-		c.require(matches(stopSignalPattern, signal), at.Key("lifecycle").Key("stopSignal"), signal,
+		v.require(matches(stopSignalPattern, signal), at.Key("lifecycle").Key("stopSignal"), signal,
 			"must be SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGKILL, SIGUSR1, SIGUSR2, SIGTERM or SIGWINCH")
 	}
 }
 
-func (c sandboxValidator) capabilities(at document.Path, declared Capabilities) {
+func (v sandboxValidator) capabilities(at document.Path, declared Capabilities) {
 	const unknown = "must be a capability in upper case and without CAP_, such as NET_ADMIN"
 
 	for i, name := range declared.Add {
-		c.require(slices.Contains(KnownCapabilities(), name), at.Key("add").Item(i), name, unknown)
-		c.require(!slices.Contains(declared.Drop, name), at.Key("add").Item(i), name, "is also dropped")
+		v.require(slices.Contains(KnownCapabilities(), name), at.Key("add").Item(i), name, unknown)
+		v.require(!slices.Contains(declared.Drop, name), at.Key("add").Item(i), name, "is also dropped")
 	}
 
 	for i, name := range declared.Drop {
 		known := name == allCapabilities || slices.Contains(KnownCapabilities(), name)
-		c.require(known, at.Key("drop").Item(i), name, unknown)
+		v.require(known, at.Key("drop").Item(i), name, unknown)
 	}
 }
 
-func (c sandboxValidator) sysctls(list document.Path, declared []Sysctl) {
+func (v sandboxValidator) sysctls(list document.Path, declared []Sysctl) {
 	for i, sysctl := range declared {
 		at := list.Item(i)
 
-		c.require(matches(sysctlPattern, sysctl.Name), at.Key("name"), sysctl.Name,
+		v.require(matches(sysctlPattern, sysctl.Name), at.Key("name"), sysctl.Name,
 			"must be a network setting, such as net.ipv4.ip_forward: others would change the host")
 
 		repeated := slices.ContainsFunc(declared[:i], func(other Sysctl) bool {
 			return other.Name == sysctl.Name
 		})
 
-		c.require(!repeated, at.Key("name"), sysctl.Name, "is declared twice")
+		v.require(!repeated, at.Key("name"), sysctl.Name, "is declared twice")
 
-		c.require(matches(`[ -~]{1,1000}`, sysctl.Value), at.Key("value"), sysctl.Value, "must be one line of text")
+		v.require(matches(`[ -~]{1,1000}`, sysctl.Value), at.Key("value"), sysctl.Value, "must be one line of text")
 	}
 }
 
-func (c sandboxValidator) device(at document.Path, d Device, earlier []Device) {
+func (v sandboxValidator) device(at document.Path, d Device, earlier []Device) {
 	const notADevice = "must be a clean path below /dev, such as /dev/net/tun"
 
-	c.require(isDevicePath(d.HostPath), at.Key("hostPath"), d.HostPath, notADevice)
-	c.require(d.MountPath == "" || isDevicePath(d.MountPath), at.Key("mountPath"), d.MountPath, notADevice)
+	v.require(isDevicePath(d.HostPath), at.Key("hostPath"), d.HostPath, notADevice)
+	v.require(d.MountPath == "" || isDevicePath(d.MountPath), at.Key("mountPath"), d.MountPath, notADevice)
 
 	repeated := slices.ContainsFunc(earlier, func(other Device) bool { return other.Path() == d.Path() })
-	c.require(!repeated, at, d.Path(), "is declared twice")
+	v.require(!repeated, at, d.Path(), "is declared twice")
 }
 
 func isDevicePath(p string) bool {
 	return strings.HasPrefix(p, "/dev/") && path.Clean(p) == p && !strings.ContainsRune(p, 0)
 }
 
-func (c sandboxValidator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
+func (v sandboxValidator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *Spec) {
 	if t.Size != "" {
 		_, err := t.Size.Bytes()
-		c.check(BadMemory, at.Key("size"), string(t.Size), err)
+		v.check(BadMemory, at.Key("size"), string(t.Size), err)
 	}
 
 	_, err := t.Perm()
-	c.check(document.Invalid, at.Key("mode"), t.Mode, err)
+	v.check(document.Invalid, at.Key("mode"), t.Mode, err)
 
 	if err := CheckMountPath(t.MountPath); err != nil && t.MountPath != SharedMemory {
-		c.check(BadMountPath, at.Key("mountPath"), t.MountPath, err)
+		v.check(BadMountPath, at.Key("mountPath"), t.MountPath, err)
 		return
 	}
 
 	checkNotHidden := func(what, other string) {
 		if within(other, t.MountPath) {
-			c.fail(BadMountPath, at.Key("mountPath"), t.MountPath, fmt.Sprintf("would hide the %s at %s", what, other))
+			v.fail(BadMountPath, at.Key("mountPath"), t.MountPath, fmt.Sprintf("would hide the %s at %s", what, other))
 		}
 	}
 
@@ -373,5 +373,5 @@ func (c sandboxValidator) tmpfs(at document.Path, t Tmpfs, earlier []Tmpfs, s *S
 	}
 
 	inFile := slices.ContainsFunc(s.Files, func(f File) bool { return within(t.MountPath, f.Path) })
-	c.require(!inFile, at.Key("mountPath"), t.MountPath, "overlaps a file")
+	v.require(!inFile, at.Key("mountPath"), t.MountPath, "overlaps a file")
 }

@@ -64,24 +64,24 @@ func ReadSecret(v *document.Value) (*Secret, error) {
 func (s *Secret) Validate() document.Problems {
 	const badKey = "has an invalid key: use 1 to 253 letters, digits, hyphens, underscores and dots"
 
-	c := &validator{}
-	c.head(s.APIVersion, s.Kind, SecretKind, s.Metadata)
+	v := &validator{}
+	v.head(s.APIVersion, s.Kind, SecretKind, s.Metadata)
 
 	for key := range s.StringData {
-		c.require(matches(secretKeyPattern, key), document.Path{"stringData"}, "", badKey)
+		v.require(matches(secretKeyPattern, key), document.Path{"stringData"}, "", badKey)
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(s.Data)) {
 		if !matches(secretKeyPattern, key) {
-			c.fail(document.Invalid, document.Path{"data"}, "", badKey)
+			v.fail(document.Invalid, document.Path{"data"}, "", badKey)
 			continue
 		}
 
 		_, err := base64.StdEncoding.DecodeString(s.Data[key])
-		c.require(err == nil, document.Path{"data", key}, "", "must be base64: put plain text into stringData")
+		v.require(err == nil, document.Path{"data", key}, "", "must be base64: put plain text into stringData")
 
 		_, repeated := s.StringData[key]
-		c.require(!repeated, document.Path{"data", key}, "", "is in stringData too")
+		v.require(!repeated, document.Path{"data", key}, "", "is in stringData too")
 	}
 
 	size := 0
@@ -89,10 +89,10 @@ func (s *Secret) Validate() document.Problems {
 		size += len(key) + len(value)
 	}
 
-	c.require(size <= maxSecret, document.Path{"stringData"}, "",
+	v.require(size <= maxSecret, document.Path{"stringData"}, "",
 		fmt.Sprintf("has more than %d KiB together with data: split the Secret", maxSecret>>10))
 
-	return c.problems
+	return v.problems
 }
 
 // SecretData has the values of one Secret, by key.
@@ -176,22 +176,22 @@ func (SecretRef) fields() []field {
 const LoginKey = ".dockerconfigjson"
 
 // valueSource checks the source, which may be nil, of a variable or a file whose own value is in a key.
-func (c specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
+func (sv specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
 	if source == nil {
 		return
 	}
 
-	c.require(value == "", at.Key(key), "", "does not apply together with valueFrom: remove one of them")
+	sv.require(value == "", at.Key(key), "", "does not apply together with valueFrom: remove one of them")
 
 	ref := source.SecretKeyRef
 	at = at.Key("valueFrom").Key("secretKeyRef")
-	c.check(BadName, at.Key("name"), ref.Name, CheckName(ref.Name))
-	c.require(matches(secretKeyPattern, ref.Key), at.Key("key"), "",
+	sv.check(BadName, at.Key("name"), ref.Name, CheckName(ref.Name))
+	sv.require(matches(secretKeyPattern, ref.Key), at.Key("key"), "",
 		"must have 1 to 253 letters, digits, hyphens, underscores and dots")
 }
 
 // valuesAreGiven checks that each item of a written list has either a key or valueFrom.
-func (c specValidator) valuesAreGiven(at document.Path, list *document.Value, key string) {
+func (sv specValidator) valuesAreGiven(at document.Path, list *document.Value, key string) {
 	if list == nil {
 		return
 	}
@@ -200,7 +200,7 @@ func (c specValidator) valuesAreGiven(at document.Path, list *document.Value, ke
 
 	for i, item := range list.Items {
 		if !given(item.Get(key)) && !given(item.Get("valueFrom")) {
-			c.fail(document.Missing, at.Item(i).Key(key), "", "is missing")
+			sv.fail(document.Missing, at.Item(i).Key(key), "", "is missing")
 		}
 	}
 }

@@ -173,14 +173,14 @@ const (
 
 // Validate returns all problems of a service from any source.
 func (s *Service) Validate() document.Problems {
-	c := serviceValidator{&validator{}}
-	c.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
+	sv := serviceValidator{&validator{}}
+	sv.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
 	name := s.Metadata.Name
 	at := document.Path{"spec"}
 
 	fits := len(name) <= maxName-replicaName
 	if !fits && len(name) <= maxName {
-		c.fail(
+		sv.fail(
 			BadName,
 			document.Path{"metadata", "name"},
 			name,
@@ -189,10 +189,10 @@ func (s *Service) Validate() document.Problems {
 		)
 	}
 
-	networkValidator(c).accessSize(at.Key("template").Key("network"), s.Access())
+	networkValidator(sv).accessSize(at.Key("template").Key("network"), s.Access())
 
 	if s.Spec.Replicas < 0 || s.Spec.Replicas > maxReplicas {
-		c.fail(
+		sv.fail(
 			BadReplicas,
 			at.Key("replicas"),
 			fmt.Sprint(s.Spec.Replicas),
@@ -200,11 +200,11 @@ func (s *Service) Validate() document.Problems {
 		)
 	}
 
-	c.servicePorts(at, &s.Spec)
+	sv.servicePorts(at, &s.Spec)
 
 	strategy := s.Spec.UpdateStrategy
 
-	c.require(
+	sv.require(
 		strategy == "" || strategy == RollingUpdate,
 		at.Key("updateStrategy"),
 		strategy,
@@ -212,55 +212,55 @@ func (s *Service) Validate() document.Problems {
 	)
 
 	if s.Spec.MinReadySeconds != nil {
-		c.seconds(at.Key("minReadySeconds"), *s.Spec.MinReadySeconds)
+		sv.seconds(at.Key("minReadySeconds"), *s.Spec.MinReadySeconds)
 	}
 
-	c.seconds(at.Key("progressDeadlineSeconds"), s.Spec.ProgressDeadlineSeconds)
+	sv.seconds(at.Key("progressDeadlineSeconds"), s.Spec.ProgressDeadlineSeconds)
 
 	knownOrder := slices.Contains([]string{"", StartFirst, StopFirst}, s.Spec.UpdateOrder)
-	c.require(knownOrder, at.Key("updateOrder"), s.Spec.UpdateOrder, "must be StartFirst or StopFirst")
+	sv.require(knownOrder, at.Key("updateOrder"), s.Spec.UpdateOrder, "must be StartFirst or StopFirst")
 
 	knownPath := slices.Contains([]string{"", Relay, Kernel}, s.Spec.DataPath)
-	c.require(knownPath, at.Key("dataPath"), s.Spec.DataPath, "must be Relay or Kernel")
+	sv.require(knownPath, at.Key("dataPath"), s.Spec.DataPath, "must be Relay or Kernel")
 
 	t := &s.Spec.Template
 	at = at.Key("template")
-	c.template(at, t)
-	c.sharedTrial(at, &s.Spec)
-	specValidator(c).workload(at, t)
+	sv.template(at, t)
+	sv.sharedTrial(at, &s.Spec)
+	specValidator(sv).workload(at, t)
 
 	for i, v := range t.Volumes {
 		full := len(name) + replicaName + len("-") + len(v.Name)
 		if fits && !v.Shared && len(v.Name) <= maxName && full > maxName {
-			c.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
+			sv.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
 				fmt.Sprintf("is too long: the volume of a replica, %s-9999-%s, would have more than %d characters",
 					name, v.Name, maxName))
 		}
 	}
 
-	return c.problems
+	return sv.problems
 }
 
 // serviceValidator checks what a Service adds to its template.
 type serviceValidator struct{ *validator }
 
 // template rejects the fields that only a single jail may have.
-func (c serviceValidator) template(at document.Path, t *Template) {
+func (sv serviceValidator) template(at document.Path, t *Template) {
 	for path, f := range setFields(*t) {
 		if problem := f.NotInTemplate; problem != nil {
-			c.fail(problem.Code, slices.Concat(at, path), "", problem.Reason)
+			sv.fail(problem.Code, slices.Concat(at, path), "", problem.Reason)
 		}
 	}
 }
 
-func (c *validator) seconds(at document.Path, seconds int) {
+func (v *validator) seconds(at document.Path, seconds int) {
 	inRange := seconds >= 0 && seconds <= maxSeconds
-	c.require(inRange, at, fmt.Sprint(seconds), fmt.Sprintf("must be from 0 to %d", maxSeconds))
+	v.require(inRange, at, fmt.Sprint(seconds), fmt.Sprintf("must be from 0 to %d", maxSeconds))
 }
 
-func (c *validator) port(at document.Path, port int) {
+func (v *validator) port(at document.Path, port int) {
 	if port < 1 || port > 65535 {
-		c.fail(BadPort, at, fmt.Sprint(port), "must be from 1 to 65535")
+		v.fail(BadPort, at, fmt.Sprint(port), "must be from 1 to 65535")
 	}
 }
 

@@ -359,55 +359,55 @@ func (s *Spec) SingleHostField() string {
 type specValidator struct{ *validator }
 
 // workload checks everything in a spec but its address.
-func (c specValidator) workload(at document.Path, s *Spec) {
-	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
+func (sv specValidator) workload(at document.Path, s *Spec) {
+	sv.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
 
 	if len(s.Command) > 0 || IsBaseImage(s.Image) {
-		c.command(at.Key("command"), s.Command)
+		sv.command(at.Key("command"), s.Command)
 	}
 
-	c.arguments(at.Key("args"), s.Args)
-	c.process(at, s)
-	sandboxValidator(c).sandbox(at, s)
+	sv.arguments(at.Key("args"), s.Args)
+	sv.process(at, s)
+	sandboxValidator(sv).sandbox(at, s)
 
-	network := networkValidator(c)
+	network := networkValidator(sv)
 	network.connectivity(at, s)
 	network.names(at, s)
 	network.access(at, s)
-	c.dependencies(at.Key("dependsOn"), s.DependsOn)
+	sv.dependencies(at.Key("dependsOn"), s.DependsOn)
 
-	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
-	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
-	c.require(s.LivenessProbe == nil || !s.LivenessProbe.WithImageHealthcheck,
+	sv.probe(at.Key("readinessProbe"), s.ReadinessProbe)
+	sv.probe(at.Key("livenessProbe"), s.LivenessProbe)
+	sv.require(s.LivenessProbe == nil || !s.LivenessProbe.WithImageHealthcheck,
 		at.Key("livenessProbe").Key("withImageHealthcheck"), "", "is only for a readiness probe")
-	c.require(!s.LivenessProbe.FollowsDocker(), at.Key("livenessProbe").Key("schedule"), "",
+	sv.require(!s.LivenessProbe.FollowsDocker(), at.Key("livenessProbe").Key("schedule"), "",
 		"only applies to a readinessProbe")
 
 	network.network(at.Key("network"), s.Network)
-	c.resources(at.Key("resources"), s.Resources)
-	c.placement(at, s)
+	sv.resources(at.Key("resources"), s.Resources)
+	sv.placement(at, s)
 
 	for i, secret := range s.ImagePullSecrets {
-		c.check(BadName, at.Key("imagePullSecrets").Item(i).Key("name"), secret.Name, CheckName(secret.Name))
+		sv.check(BadName, at.Key("imagePullSecrets").Item(i).Key("name"), secret.Name, CheckName(secret.Name))
 	}
 
 	switch s.Restart() {
 	case Always, OnFailure, Never:
 	default:
-		c.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
+		sv.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
 	}
 
 	_, err := s.StopGracePeriod.Duration()
-	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
+	sv.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 
 	if s.ProjectDir != "" {
-		c.check(BadMountPath, at.Key("projectDir"), s.ProjectDir, checkHostPath(s.ProjectDir))
+		sv.check(BadMountPath, at.Key("projectDir"), s.ProjectDir, checkHostPath(s.ProjectDir))
 	}
 
-	volumeValidator(c).volumes(at.Key("volumes"), s.Volumes)
-	volumeValidator(c).extraMounts(at.Key("extraMounts"), s)
-	c.updateTrial(at, s)
-	c.autoRollback(at.Key("autoRollback"), s)
+	volumeValidator(sv).volumes(at.Key("volumes"), s.Volumes)
+	volumeValidator(sv).extraMounts(at.Key("extraMounts"), s)
+	sv.updateTrial(at, s)
+	sv.autoRollback(at.Key("autoRollback"), s)
 }
 
 // DefaultBridge is the bridge of a jail that does not name one.
@@ -501,12 +501,12 @@ func (Network) fields() []field {
 	}
 }
 
-func (c networkValidator) network(at document.Path, n Network) {
+func (v networkValidator) network(at document.Path, n Network) {
 	if n.VNET != nil && !*n.VNET {
-		c.fail(BadNetwork, at.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
+		v.fail(BadNetwork, at.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
 	}
 
-	c.check(BadNetwork, at.Key("bridge"), n.Bridge, checkBridge(cmp.Or(n.Bridge, DefaultBridge)))
+	v.check(BadNetwork, at.Key("bridge"), n.Bridge, checkBridge(cmp.Or(n.Bridge, DefaultBridge)))
 }
 
 // Resources are the limits of the whole jail.
@@ -572,32 +572,32 @@ func (Resources) fields() []field {
 	}
 }
 
-func (c specValidator) resources(at document.Path, r Resources) {
+func (sv specValidator) resources(at document.Path, r Resources) {
 	if r.CPU != "" {
 		_, err := r.CPU.Percent()
-		c.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
+		sv.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
 	}
 
 	if r.Memory != "" {
 		_, err := r.Memory.Bytes()
-		c.check(BadMemory, at.Key("memory"), string(r.Memory), err)
+		sv.check(BadMemory, at.Key("memory"), string(r.Memory), err)
 	}
 
-	c.require(r.Memory != "" || !r.HardMemoryLimit, at.Key("hardMemoryLimit"), "", "needs memory")
+	sv.require(r.Memory != "" || !r.HardMemoryLimit, at.Key("hardMemoryLimit"), "", "needs memory")
 
 	_, err := cmp.Or(r.EphemeralStorage, DefaultEphemeralStorage).Bytes()
-	c.check(BadMemory, at.Key("ephemeral-storage"), string(r.EphemeralStorage), err)
+	sv.check(BadMemory, at.Key("ephemeral-storage"), string(r.EphemeralStorage), err)
 
 	pids := cmp.Or(r.PIDs, DefaultPIDs)
 	inRange := pids >= minPIDs && pids <= maxPIDs
-	c.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
+	sv.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
 }
 
 // newWorkload checks the rules that only apply to a document as it is read. They are not part of
 // Validate, so that a record stays readable when a rule is added.
-func (c specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
-	c.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
-	c.valuesAreGiven(at.Key("files"), written.Get("files"), "content")
+func (sv specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
+	sv.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
+	sv.valuesAreGiven(at.Key("files"), written.Get("files"), "content")
 
 	// A variable that a script forgot to set must not remove a limit.
 	isEmpty := func(key string) bool {
@@ -608,22 +608,22 @@ func (c specValidator) newWorkload(at document.Path, s *Spec, written *document.
 	const empty = "is empty: for no limit, leave it out"
 
 	if isEmpty("cpu") {
-		c.fail(BadCPU, at.Key("resources").Key("cpu"), "", empty)
+		sv.fail(BadCPU, at.Key("resources").Key("cpu"), "", empty)
 	}
 
 	if isEmpty("memory") {
-		c.fail(BadMemory, at.Key("resources").Key("memory"), "", empty)
+		sv.fail(BadMemory, at.Key("resources").Key("memory"), "", empty)
 	}
 
 	bytes, _ := s.Resources.Memory.Bytes()
 	if s.Resources.Memory != "" && bytes < minMemory {
-		c.fail(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory),
+		sv.fail(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory),
 			"must be at least 8M; a number without a unit means bytes")
 	}
 
 	// See prison_priv_check in FreeBSD's sys/kern/kern_jail.c.
 	if s.Parameters["allow.raw_sockets"] == "false" {
-		c.fail(document.Invalid, at.Key("parameters").Key("allow.raw_sockets"), "false",
+		sv.fail(document.Invalid, at.Key("parameters").Key("allow.raw_sockets"), "false",
 			"has no effect, because root may always open raw sockets in a jail with its own network stack: "+
 				"remove it, and set user to an account other than root")
 	}

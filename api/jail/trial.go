@@ -54,7 +54,7 @@ func (t UpdateTrial) MinReady() time.Duration {
 }
 
 // updateTrial checks the trial of a spec, which is at the given path.
-func (c specValidator) updateTrial(spec document.Path, s *Spec) {
+func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 	trial := s.UpdateTrial
 	if trial == nil {
 		return
@@ -64,7 +64,7 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 
 	checkSeconds := func(key string, value int) {
 		inRange := value >= 0 && value <= maxTrialSeconds
-		c.require(inRange, at.Key(key), strconv.Itoa(value), fmt.Sprintf("must be from 0 to %d", maxTrialSeconds))
+		sv.require(inRange, at.Key(key), strconv.Itoa(value), fmt.Sprintf("must be from 0 to %d", maxTrialSeconds))
 	}
 
 	checkSeconds("timeoutSeconds", trial.TimeoutSeconds)
@@ -72,24 +72,24 @@ func (c specValidator) updateTrial(spec document.Path, s *Spec) {
 
 	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
 
-	c.require(hasVolume, at, "", "needs a volume that is no hostPath, or a managed one, because it restores only those")
-	c.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
+	sv.require(hasVolume, at, "", "needs a volume that is no hostPath, or a managed one, because it restores only those")
+	sv.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
 
 	if !s.ReadinessProbe.HasAction() {
-		c.require(false, at, "", "needs a readinessProbe, which decides whether the new version works")
+		sv.require(false, at, "", "needs a readinessProbe, which decides whether the new version works")
 		return
 	}
 
 	earliest := trial.MinReady() + time.Duration(s.ReadinessProbe.InitialDelaySeconds)*time.Second
-	c.require(trial.Timeout() > earliest, at.Key("timeoutSeconds"), "",
+	sv.require(trial.Timeout() > earliest, at.Key("timeoutSeconds"), "",
 		"must be longer than minReadySeconds and the probe's initialDelaySeconds together")
 }
 
 // sharedTrial rejects replicas that would roll back each other's writes. An agent does so for other jails.
-func (c serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
+func (sv serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
 	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)
 
-	c.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",
+	sv.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",
 		"cannot restore a shared volume, which other replicas write to meanwhile")
 }

@@ -15,39 +15,39 @@ import (
 // own type for its rules, such as specValidator.
 type validator struct{ problems document.Problems }
 
-func (c *validator) fail(code document.Code, path document.Path, value, reason string) {
-	c.problems = append(c.problems, document.Problem{Code: code, Path: path, Value: value, Reason: reason})
+func (v *validator) fail(code document.Code, path document.Path, value, reason string) {
+	v.problems = append(v.problems, document.Problem{Code: code, Path: path, Value: value, Reason: reason})
 }
 
 // check records err as a problem, unless it is nil.
-func (c *validator) check(code document.Code, path document.Path, value string, err error) {
+func (v *validator) check(code document.Code, path document.Path, value string, err error) {
 	if err != nil {
-		c.fail(code, path, value, err.Error())
+		v.fail(code, path, value, err.Error())
 	}
 }
 
 // head validates the fields that all kinds share.
-func (c *validator) head(apiVersion, kind, want string, m Metadata) {
+func (v *validator) head(apiVersion, kind, want string, m Metadata) {
 	if apiVersion != APIVersion {
-		c.fail(WrongKind, document.Path{"apiVersion"}, apiVersion, "must be "+APIVersion)
+		v.fail(WrongKind, document.Path{"apiVersion"}, apiVersion, "must be "+APIVersion)
 	}
 	if kind != want {
-		c.fail(WrongKind, document.Path{"kind"}, kind, "must be "+want)
+		v.fail(WrongKind, document.Path{"kind"}, kind, "must be "+want)
 	}
 
-	c.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
+	v.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
 }
 
 // Validate returns all problems of a jail from any source.
 func (j *Jail) Validate() document.Problems {
-	c := &validator{}
-	c.head(j.APIVersion, j.Kind, Kind, j.Metadata)
+	v := &validator{}
+	v.head(j.APIVersion, j.Kind, Kind, j.Metadata)
 
 	n := j.Spec.Network
 	if n.Address != "" {
-		c.check(BadAddress, document.Path{"spec", "network", "address"}, n.Address, CheckAddress(n.Address))
+		v.check(BadAddress, document.Path{"spec", "network", "address"}, n.Address, CheckAddress(n.Address))
 	} else if n.Bridge != "" && n.Bridge != DefaultBridge {
-		c.fail(
+		v.fail(
 			BadAddress,
 			document.Path{"spec", "network", "address"},
 			"",
@@ -55,10 +55,10 @@ func (j *Jail) Validate() document.Problems {
 		)
 	}
 
-	specValidator{c}.workload(document.Path{"spec"}, &j.Spec)
-	networkValidator{c}.accessSize(document.Path{"spec", "network"}, j.Access())
+	specValidator{v}.workload(document.Path{"spec"}, &j.Spec)
+	networkValidator{v}.accessSize(document.Path{"spec", "network"}, j.Access())
 
-	return c.problems
+	return v.problems
 }
 
 // The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
@@ -126,30 +126,30 @@ func CheckImage(image string) error {
 // declare one that no record can hold.
 const maxCommand = 64 << 10
 
-func (c specValidator) command(at document.Path, argv []string) {
+func (sv specValidator) command(at document.Path, argv []string) {
 	if len(argv) == 0 {
-		c.fail(BadCommand, at, "", "is empty: give the program and its arguments")
+		sv.fail(BadCommand, at, "", "is empty: give the program and its arguments")
 		return
 	}
 
 	if argv[0] == "" {
-		c.fail(BadCommand, at.Item(0), "", "must name a program")
+		sv.fail(BadCommand, at.Item(0), "", "must name a program")
 	}
 
-	c.arguments(at, argv)
+	sv.arguments(at, argv)
 }
 
-func (c specValidator) arguments(at document.Path, argv []string) {
+func (sv specValidator) arguments(at document.Path, argv []string) {
 	size := 0
 	for i, arg := range argv {
 		size += len(arg) + 1
 		if strings.ContainsRune(arg, 0) {
-			c.fail(BadCommand, at.Item(i), arg, "must not contain a NUL character")
+			sv.fail(BadCommand, at.Item(i), arg, "must not contain a NUL character")
 		}
 	}
 
 	if size > maxCommand {
-		c.fail(
+		sv.fail(
 			BadCommand,
 			at,
 			"",

@@ -148,29 +148,29 @@ func (v Volume) String() string {
 // volumeValidator checks the volumes of a jail, and their backups.
 type volumeValidator struct{ *validator }
 
-func (c volumeValidator) volumes(volumes document.Path, list []Volume) {
+func (vv volumeValidator) volumes(volumes document.Path, list []Volume) {
 	for i, v := range list {
 		at := volumes.Item(i).Key
-		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
+		vv.check(BadName, at("name"), v.Name, CheckName(v.Name))
 
 		for k, earlier := range list[:i] {
 			if earlier.Name == v.Name {
-				c.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
+				vv.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
 				break
 			}
 		}
 
-		c.volumeSource(volumes.Item(i), v, list[:i])
-		c.backup(at("backup"), v)
+		vv.volumeSource(volumes.Item(i), v, list[:i])
+		vv.backup(at("backup"), v)
 
 		if err := CheckMountPath(v.MountPath); err != nil {
-			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
+			vv.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
 			continue
 		}
 
 		for k, earlier := range list[:i] {
 			if within(earlier.MountPath, v.MountPath) {
-				c.fail(BadMountPath, at("mountPath"), v.MountPath,
+				vv.fail(BadMountPath, at("mountPath"), v.MountPath,
 					fmt.Sprintf("would hide %v, mounted at %s before it", volumes.Item(k), earlier.MountPath))
 				break
 			}
@@ -179,28 +179,28 @@ func (c volumeValidator) volumes(volumes document.Path, list []Volume) {
 }
 
 // volumeSource checks that a volume has at most one of a size and a directory of the host.
-func (c volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volume) {
-	c.require(v.HostPath != "" || !v.Create, at.Key("create"), "", "needs a hostPath")
-	c.require(v.HostPath != "" || !v.Managed, at.Key("managed"), "", "needs a hostPath")
+func (vv volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volume) {
+	vv.require(v.HostPath != "" || !v.Create, at.Key("create"), "", "needs a hostPath")
+	vv.require(v.HostPath != "" || !v.Managed, at.Key("managed"), "", "needs a hostPath")
 
 	if v.Via != "" {
-		c.check(document.Invalid, at.Key("via"), v.Via, checkHostPath(v.Via))
+		vv.check(document.Invalid, at.Key("via"), v.Via, checkHostPath(v.Via))
 	}
 
 	switch {
 	case v.HostPath != "":
-		c.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")
-		c.check(document.Invalid, at.Key("hostPath"), v.HostPath, checkHostPath(v.HostPath))
+		vv.require(v.Size == "", at.Key("size"), "", "does not apply to a hostPath: remove it")
+		vv.check(document.Invalid, at.Key("hostPath"), v.HostPath, checkHostPath(v.HostPath))
 
 		repeated := slices.ContainsFunc(earlier, func(other Volume) bool {
 			return other.HostPath == v.HostPath
 		})
 
-		c.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice: use extraMounts")
+		vv.require(!repeated, at.Key("hostPath"), v.HostPath, "is mounted twice: use extraMounts")
 
 	case v.Size != "":
 		_, err := v.Size.Bytes()
-		c.check(BadMemory, at.Key("size"), string(v.Size), err)
+		vv.check(BadMemory, at.Key("size"), string(v.Size), err)
 	}
 }
 

@@ -570,9 +570,9 @@ func matches(pattern, text string) bool {
 }
 
 // require records a problem unless ok.
-func (c *validator) require(ok bool, at document.Path, value, reason string) {
+func (v *validator) require(ok bool, at document.Path, value, reason string) {
 	if !ok {
-		c.fail(document.Invalid, at, value, reason)
+		v.fail(document.Invalid, at, value, reason)
 	}
 }
 
@@ -583,90 +583,90 @@ const (
 )
 
 // process validates what the command runs with.
-func (c specValidator) process(at document.Path, s *Spec) {
-	c.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
+func (sv specValidator) process(at document.Path, s *Spec) {
+	sv.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
 
 	if dir := s.WorkingDir; dir != "" {
 		valid := path.IsAbs(dir) && !strings.ContainsRune(dir, 0)
-		c.require(valid, at.Key("workingDir"), dir, "must be an absolute path inside the jail")
+		sv.require(valid, at.Key("workingDir"), dir, "must be an absolute path inside the jail")
 	}
 
 	size := 0
 	for i, variable := range s.Env {
 		size += len(variable.Name) + len(variable.Value)
-		c.envVar(at.Key("env").Item(i), variable, s.Env[:i])
+		sv.envVar(at.Key("env").Item(i), variable, s.Env[:i])
 	}
 
 	for i, file := range s.Files {
 		size += len(file.Path) + len(file.Content)
-		c.file(at.Key("files").Item(i), file, s.Files[:i], s.Volumes)
+		sv.file(at.Key("files").Item(i), file, s.Files[:i], s.Volumes)
 	}
 
 	tooLarge := fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10)
-	c.require(size <= maxInline, at, "", tooLarge)
+	sv.require(size <= maxInline, at, "", tooLarge)
 
-	c.parameters(at.Key("parameters"), s.Parameters)
+	sv.parameters(at.Key("parameters"), s.Parameters)
 }
 
 // envVar quotes nothing, because even the name may be NAME=secret.
-func (c specValidator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
-	c.require(matches(envPattern, e.Name), at.Key("name"), "", "must be a variable name, such as PGDATA")
+func (sv specValidator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
+	sv.require(matches(envPattern, e.Name), at.Key("name"), "", "must be a variable name, such as PGDATA")
 
 	repeated := slices.ContainsFunc(earlier, func(other EnvVar) bool { return other.Name == e.Name })
-	c.require(!repeated, at.Key("name"), "", "is declared twice")
+	sv.require(!repeated, at.Key("name"), "", "is declared twice")
 
-	c.require(!strings.ContainsRune(e.Value, 0), at.Key("value"), "", "must not contain a NUL character")
-	c.require(!e.Sensitive || e.Value != Withheld, at.Key("value"), "", stillRedacted)
-	c.valueSource(at, e.ValueFrom, "value", e.Value)
+	sv.require(!strings.ContainsRune(e.Value, 0), at.Key("value"), "", "must not contain a NUL character")
+	sv.require(!e.Sensitive || e.Value != Withheld, at.Key("value"), "", stillRedacted)
+	sv.valueSource(at, e.ValueFrom, "value", e.Value)
 }
 
-func (c specValidator) file(at document.Path, f File, earlier []File, volumes []Volume) {
+func (sv specValidator) file(at document.Path, f File, earlier []File, volumes []Volume) {
 	_, err := f.Perm()
-	c.check(document.Invalid, at.Key("mode"), f.Mode, err)
-	c.check(BadMountPath, at.Key("path"), f.Path, CheckMountPath(f.Path))
+	sv.check(document.Invalid, at.Key("mode"), f.Mode, err)
+	sv.check(BadMountPath, at.Key("path"), f.Path, CheckMountPath(f.Path))
 
 	overlaps := func(other string) bool { return within(other, f.Path) || within(f.Path, other) }
 
 	overlapsFile := slices.ContainsFunc(earlier, func(other File) bool { return overlaps(other.Path) })
-	c.require(!overlapsFile, at.Key("path"), f.Path, "overlaps an earlier file")
+	sv.require(!overlapsFile, at.Key("path"), f.Path, "overlaps an earlier file")
 
 	hidesVolume := slices.ContainsFunc(volumes, func(v Volume) bool { return within(v.MountPath, f.Path) })
-	c.require(!hidesVolume, at.Key("path"), f.Path, "would hide a volume: choose another path")
+	sv.require(!hidesVolume, at.Key("path"), f.Path, "would hide a volume: choose another path")
 
-	c.require(f.Owner == "" || matches(userPattern, f.Owner), at.Key("owner"), f.Owner, badUser)
-	c.require(!f.Sensitive || f.Content != Withheld, at.Key("content"), "", stillRedacted)
-	c.valueSource(at, f.ValueFrom, "content", f.Content)
+	sv.require(f.Owner == "" || matches(userPattern, f.Owner), at.Key("owner"), f.Owner, badUser)
+	sv.require(!f.Sensitive || f.Content != Withheld, at.Key("content"), "", stillRedacted)
+	sv.valueSource(at, f.ValueFrom, "content", f.Content)
 }
 
-func (c specValidator) parameters(at document.Path, declared map[string]string) {
+func (sv specValidator) parameters(at document.Path, declared map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(declared)) {
 		allowed, known := parameters()[key]
 		if !known {
 			names := slices.Sorted(maps.Keys(parameters()))
-			c.fail(document.Invalid, at.Key(key), "", "is not allowed: use "+strings.Join(names, ", "))
+			sv.fail(document.Invalid, at.Key(key), "", "is not allowed: use "+strings.Join(names, ", "))
 
 			continue
 		}
 
 		value := declared[key]
-		c.require(matches(allowed.pattern, value), at.Key(key), value, "must match "+allowed.pattern)
+		sv.require(matches(allowed.pattern, value), at.Key(key), value, "must match "+allowed.pattern)
 	}
 }
 
 // connectivity validates published ports and DNS settings.
-func (c networkValidator) connectivity(at document.Path, s *Spec) {
+func (v networkValidator) connectivity(at document.Path, s *Spec) {
 	for i, port := range s.Ports {
-		c.publishedPort(at.Key("ports").Item(i), port, s.Ports[:i])
+		v.publishedPort(at.Key("ports").Item(i), port, s.Ports[:i])
 	}
 
 	if s.DNSConfig != nil {
-		c.dnsConfig(at.Key("dnsConfig"), s.DNSConfig)
+		v.dnsConfig(at.Key("dnsConfig"), s.DNSConfig)
 	}
 }
 
-func (c networkValidator) publishedPort(at document.Path, p Port, earlier []Port) {
-	c.port(at.Key("containerPort"), p.ContainerPort)
-	c.port(at.Key("hostPort"), p.HostPort)
+func (v networkValidator) publishedPort(at document.Path, p Port, earlier []Port) {
+	v.port(at.Key("containerPort"), p.ContainerPort)
+	v.port(at.Key("hostPort"), p.HostPort)
 
 	address := p.Address()
 	isSpecial := address.IsLoopback() || address.IsUnspecified()
@@ -674,26 +674,26 @@ func (c networkValidator) publishedPort(at document.Path, p Port, earlier []Port
 	isPlain := !address.Is4In6() && address.Zone() == ""
 
 	validIP := isPlain && (p.IsPortable() || isSpecial || isIPv6)
-	c.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IP address of the host")
+	v.require(validIP, at.Key("hostIP"), p.HostIP, "must be an IP address of the host")
 
 	validProtocol := p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP"
-	c.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
+	v.require(validProtocol, at.Key("protocol"), p.Protocol, "must be TCP or UDP")
 
 	repeated := slices.ContainsFunc(earlier, p.Conflicts)
-	c.require(!repeated, at.Key("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
+	v.require(!repeated, at.Key("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
 }
 
-func (c networkValidator) dnsConfig(at document.Path, dns *DNSConfig) {
+func (v networkValidator) dnsConfig(at document.Path, dns *DNSConfig) {
 	count := len(dns.Nameservers)
-	c.require(count >= 1 && count <= 3, at.Key("nameservers"), "", "must list one to three addresses")
+	v.require(count >= 1 && count <= 3, at.Key("nameservers"), "", "must list one to three addresses")
 
 	for i, server := range dns.Nameservers {
 		addr, _ := netip.ParseAddr(server)
-		c.require(addr.Is4(), at.Key("nameservers").Item(i), server, "must be an IPv4 address")
+		v.require(addr.Is4(), at.Key("nameservers").Item(i), server, "must be an IPv4 address")
 	}
 
 	for i, domain := range dns.Searches {
-		c.require(matches(domainPattern, domain), at.Key("searches").Item(i), domain, "must be a domain name")
+		v.require(matches(domainPattern, domain), at.Key("searches").Item(i), domain, "must be a domain name")
 	}
 }
 
@@ -704,7 +704,7 @@ func isUnicast(text string) bool {
 
 const maxProbeValue = 86400
 
-func (c specValidator) probe(at document.Path, p *Probe) {
+func (sv specValidator) probe(at document.Path, p *Probe) {
 	if p == nil {
 		return
 	}
@@ -712,48 +712,48 @@ func (c specValidator) probe(at document.Path, p *Probe) {
 	actions := 0
 	if p.TCPSocket != nil {
 		actions++
-		c.port(at.Key("tcpSocket").Key("port"), p.TCPSocket.Port)
+		sv.port(at.Key("tcpSocket").Key("port"), p.TCPSocket.Port)
 	}
 
 	if get := p.HTTPGet; get != nil {
 		actions++
-		c.port(at.Key("httpGet").Key("port"), get.Port)
+		sv.port(at.Key("httpGet").Key("port"), get.Port)
 
 		validPath := matches(`(/\S*)?`, get.Path)
-		c.require(validPath, at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
-		c.require(matches(hostHeaderPattern, get.Host), at.Key("httpGet").Key("host"), get.Host, "must be a host name")
+		sv.require(validPath, at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
+		sv.require(matches(hostHeaderPattern, get.Host), at.Key("httpGet").Key("host"), get.Host, "must be a host name")
 
 		status := cmp.Or(get.MaxStatus, DefaultMaxStatus)
-		c.require(status >= 200 && status <= 599, at.Key("httpGet").Key("maxStatus"), strconv.Itoa(status), "must be from 200 to 599")
+		sv.require(status >= 200 && status <= 599, at.Key("httpGet").Key("maxStatus"), strconv.Itoa(status), "must be from 200 to 599")
 	}
 
 	if p.Exec != nil {
 		actions++
 
 		argv := p.Exec.Command
-		c.require(len(argv) > 0 && argv[0] != "", at.Key("exec").Key("command"), "", "must name a program")
-		c.arguments(at.Key("exec").Key("command"), argv)
+		sv.require(len(argv) > 0 && argv[0] != "", at.Key("exec").Key("command"), "", "must name a program")
+		sv.arguments(at.Key("exec").Key("command"), argv)
 	}
 
 	adjustsImage := actions == 0 && p.FollowsDocker()
-	c.require(actions == 1 || adjustsImage, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+	sv.require(actions == 1 || adjustsImage, at, "", "must have exactly one of tcpSocket, httpGet and exec")
 
 	usesNetwork := p.TCPSocket != nil || p.HTTPGet != nil
-	c.require(usesNetwork || !p.WithImageHealthcheck, at.Key("withImageHealthcheck"), "", "needs tcpSocket or httpGet")
+	sv.require(usesNetwork || !p.WithImageHealthcheck, at.Key("withImageHealthcheck"), "", "needs tcpSocket or httpGet")
 
 	usesSchedule := p.Schedule != "" || p.StartPeriodSeconds != 0 || p.StartIntervalSeconds != 0
-	c.require(p.FollowsDocker() || !usesSchedule, at.Key("schedule"), p.Schedule,
+	sv.require(p.FollowsDocker() || !usesSchedule, at.Key("schedule"), p.Schedule,
 		"must be Docker, or be left out together with startPeriodSeconds and startIntervalSeconds")
 
-	c.probeValue(at.Key("startPeriodSeconds"), p.StartPeriodSeconds)
-	c.probeValue(at.Key("startIntervalSeconds"), p.StartIntervalSeconds)
+	sv.probeValue(at.Key("startPeriodSeconds"), p.StartPeriodSeconds)
+	sv.probeValue(at.Key("startIntervalSeconds"), p.StartIntervalSeconds)
 
-	c.probeValue(at.Key("initialDelaySeconds"), p.InitialDelaySeconds)
-	c.probeValue(at.Key("periodSeconds"), p.PeriodSeconds)
-	c.probeValue(at.Key("timeoutSeconds"), p.TimeoutSeconds)
-	c.probeValue(at.Key("failureThreshold"), p.FailureThreshold)
+	sv.probeValue(at.Key("initialDelaySeconds"), p.InitialDelaySeconds)
+	sv.probeValue(at.Key("periodSeconds"), p.PeriodSeconds)
+	sv.probeValue(at.Key("timeoutSeconds"), p.TimeoutSeconds)
+	sv.probeValue(at.Key("failureThreshold"), p.FailureThreshold)
 }
 
-func (c specValidator) probeValue(at document.Path, n int) {
-	c.require(n >= 0 && n <= maxProbeValue, at, strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
+func (sv specValidator) probeValue(at document.Path, n int) {
+	sv.require(n >= 0 && n <= maxProbeValue, at, strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
 }

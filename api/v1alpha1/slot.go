@@ -54,17 +54,17 @@ type SlotRevision struct {
 }
 
 // Revisions returns all revisions of the slot, in order.
-func (g SlotSpec) Revisions() []SlotRevision {
-	return append([]SlotRevision{{NodeConfig: g.NodeConfig, Revision: g.Revision}}, g.With...)
+func (s SlotSpec) Revisions() []SlotRevision {
+	return append([]SlotRevision{{NodeConfig: s.NodeConfig, Revision: s.Revision}}, s.With...)
 }
 
 // RevisionOf returns the revision of the named NodeConfig that the slot covers, or "".
-func (g SlotSpec) RevisionOf(name string) string {
-	if g.NodeConfig == name {
-		return g.Revision
+func (s SlotSpec) RevisionOf(name string) string {
+	if s.NodeConfig == name {
+		return s.Revision
 	}
 
-	for _, other := range g.With {
+	for _, other := range s.With {
 		if other.NodeConfig == name {
 			return other.Revision
 		}
@@ -74,16 +74,16 @@ func (g SlotSpec) RevisionOf(name string) string {
 }
 
 // Covers reports whether the slot concerns a NodeConfig.
-func (g SlotSpec) Covers(name string) bool { return g.NodeConfig == name || g.RevisionOf(name) != "" }
+func (s SlotSpec) Covers(name string) bool { return s.NodeConfig == name || s.RevisionOf(name) != "" }
 
 // For returns the part of the slot that concerns one NodeConfig.
-func (g SlotSpec) For(name string) SlotSpec {
-	g.Revision = g.RevisionOf(name)
-	g.NodeConfig = name
-	g.With = nil
+func (s SlotSpec) For(name string) SlotSpec {
+	s.Revision = s.RevisionOf(name)
+	s.NodeConfig = name
+	s.With = nil
 
-	return g
+	return s
 }
 
 // Equal reports whether two slots are the same in all fields.
-func (g SlotSpec) Equal(other SlotSpec) bool { return reflect.DeepEqual(g, other) }
+func (s SlotSpec) Equal(other SlotSpec) bool { return reflect.DeepEqual(s, other) }

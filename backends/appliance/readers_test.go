@@ -21,32 +21,32 @@ type failingFS struct {
 	err  error
 }
 
-func (p failingFS) Read(name string, max int64) ([]byte, error) {
-	if name == p.name {
-		return nil, fmt.Errorf("read %s: %w", name, p.err)
+func (f failingFS) Read(name string, max int64) ([]byte, error) {
+	if name == f.name {
+		return nil, fmt.Errorf("read %s: %w", name, f.err)
 	}
-	return p.FS.Read(name, max)
+	return f.FS.Read(name, max)
 }
 
-func (p failingFS) List(name string) ([]string, error) {
-	if name == p.name {
-		return nil, fmt.Errorf("list %s: %w", name, p.err)
+func (f failingFS) List(name string) ([]string, error) {
+	if name == f.name {
+		return nil, fmt.Errorf("list %s: %w", name, f.err)
 	}
-	return p.FS.List(name)
+	return f.FS.List(name)
 }
 
-func (p failingFS) Stat(name string) (host.Info, error) {
-	if name == p.name {
-		return host.Info{}, fmt.Errorf("stat %s: %w", name, p.err)
+func (f failingFS) Stat(name string) (host.Info, error) {
+	if name == f.name {
+		return host.Info{}, fmt.Errorf("stat %s: %w", name, f.err)
 	}
-	return p.FS.Stat(name)
+	return f.FS.Stat(name)
 }
 
-func (p failingFS) Lstat(name string) (host.Info, error) {
-	if _, err := p.Stat(name); name == p.name {
+func (f failingFS) Lstat(name string) (host.Info, error) {
+	if _, err := f.Stat(name); name == f.name {
 		return host.Info{}, err
 	}
-	return p.FS.Lstat(name)
+	return f.FS.Lstat(name)
 }
 
 // unknowns returns the Unknowns of all readers by path.

@@ -161,10 +161,10 @@ type recordingRunner struct {
 	result []command.Cmd
 }
 
-func (q *recordingRunner) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	q.Lock()
-	defer q.Unlock()
-	q.result = append(q.result, c)
+func (r *recordingRunner) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	r.Lock()
+	defer r.Unlock()
+	r.result = append(r.result, c)
 	return []byte("blog.example.org\n"), nil
 }
 

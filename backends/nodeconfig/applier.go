@@ -60,7 +60,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		env.Note = func(string, string) {}
 	}
 
-	h := &Applier{
+	a := &Applier{
 		env:      env,
 		Tree:     tree,
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
@@ -68,38 +68,38 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		forecast: forecast.New(&tree.View),
 	}
 
-	h.Verifier.Sensitive = h.Claims.SensitiveUnit
-	return h, nil
+	a.Verifier.Sensitive = a.Claims.SensitiveUnit
+	return a, nil
 }
 
 // BeginPass drops what the last pass has observed, or has planned if it was a dry run.
-func (h *Applier) BeginPass() {
-	h.Handlers.Forget()
-	h.forecast.Reset()
+func (a *Applier) BeginPass() {
+	a.Handlers.Forget()
+	a.forecast.Reset()
 }
 
-// Recording returns a copy of h whose targets tell a recorder about their changes.
-func (h *Applier) Recording(recorder host.Recorder) *Applier {
-	with := *h
-	with.Handlers = h.Handlers.WithUndo(recorder)
+// Recording returns a copy of a whose targets tell a recorder about their changes.
+func (a *Applier) Recording(recorder host.Recorder) *Applier {
+	with := *a
+	with.Handlers = a.Handlers.WithUndo(recorder)
 	with.Restarted = 0
 
 	return &with
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
-// conflict according to h.Claims, every run fails.
-func (h *Applier) Target(id string, c *Config) drift.Planner {
-	describe := func() *history.Document { return h.document(c) }
+// conflict according to a.Claims, every run fails.
+func (a *Applier) Target(id string, c *Config) drift.Planner {
+	describe := func() *history.Document { return a.document(c) }
 	if c.Rollout == nil {
-		return transaction.WithPlainDocument(h.target(id, c), describe)
+		return transaction.WithPlainDocument(a.target(id, c), describe)
 	}
 
-	return transaction.WithDocument(h.target(id, c), describe)
+	return transaction.WithDocument(a.target(id, c), describe)
 }
 
-func (h *Applier) target(id string, c *Config) drift.Planner {
-	err := h.Claims.Conflict(id)
+func (a *Applier) target(id string, c *Config) drift.Planner {
+	err := a.Claims.Conflict(id)
 	if c.Err != nil && id != c.Source {
 		err = errors.Join(c.SourceErr(), err)
 	} else {
@@ -111,7 +111,7 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 	}
 
 	if reason := c.Idle(); reason != "" {
-		return h.idleTarget(id, c, reason)
+		return a.idleTarget(id, c, reason)
 	}
 
 	spec, err := c.Unpack()
@@ -119,15 +119,15 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 
-	books := h.inventorySync(id, c, spec)
+	books := a.inventorySync(id, c, spec)
 
-	s, files, err := h.sequence(id, c, spec, books)
+	s, files, err := a.sequence(id, c, spec, books)
 	if err != nil {
 		return drift.Refused(id, err)
 	}
 
 	guarded := func(change drift.Planner) drift.Planner {
-		change = h.Claims.Guard(change, id, c.Claimant())
+		change = a.Claims.Guard(change, id, c.Claimant())
 		if c.IsReadOnly() {
 			return readOnly{change, c.readOnly}
 		}
@@ -146,12 +146,12 @@ func (h *Applier) target(id string, c *Config) drift.Planner {
 	}
 
 	units, files, prunes := books.withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, files)
-	if settings(h.env).NoRestart {
+	if settings(a.env).NoRestart {
 		units = restart.Units{}
 		files = nil
 	}
 
-	pending := h.pending(id, FileName(c.Name), c.sensitive)
+	pending := a.pending(id, FileName(c.Name), c.sensitive)
 	pending.Final = prunes // a unit may go with its file or its package
 	pending.DeclaresReload = declaresReload(spec)
 	pending.Stops = books.stoppedUnits()
@@ -177,8 +177,8 @@ func declaresReload(spec v1alpha1.NodeConfigSpec) bool {
 }
 
 // idleTarget returns the target of a NodeConfig that is suspended, or does not select the host.
-func (h *Applier) idleTarget(id string, c *Config, reason string) drift.Planner {
-	books := h.inventorySync(id, c, v1alpha1.NodeConfigSpec{})
+func (a *Applier) idleTarget(id string, c *Config, reason string) drift.Planner {
+	books := a.inventorySync(id, c, v1alpha1.NodeConfigSpec{})
 	if c.Suspend {
 		return books.keeping(idle{id, reason})
 	}
@@ -188,7 +188,7 @@ func (h *Applier) idleTarget(id string, c *Config, reason string) drift.Planner 
 
 // sequence returns the resources of a rendered spec, planned up to a restart in the list, and the files
 // that they write.
-func (h *Applier) sequence(
+func (a *Applier) sequence(
 	id string,
 	c *Config,
 	spec v1alpha1.NodeConfigSpec,
@@ -197,23 +197,23 @@ func (h *Applier) sequence(
 	hidden := redactor{values: c.Hidden}
 	s := &sequence{
 		id:          id,
-		forecast:    h.forecast,
+		forecast:    a.forecast,
 		prunesFirst: books.prunesEarly(),
-		triggers:    newTriggers(h.Tree, c.Name),
-		note:        func(note string) { h.env.Note(id, hidden.text(note)) },
+		triggers:    newTriggers(a.Tree, c.Name),
+		note:        func(note string) { a.env.Note(id, hidden.text(note)) },
 	}
 
 	afterRestart := false
 
 	for at, r := range spec.AllResources() {
-		resourceHandler, err := h.env.Handlers.Lookup(r.Type)
+		resourceHandler, err := a.env.Handlers.Lookup(r.Type)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
 
 		described := handler.Describe(resourceHandler, r.Params)
 
-		res := h.resource(s, c, resourceHandler, r, described, books.tracker(r))
+		res := a.resource(s, c, resourceHandler, r, described, books.tracker(r))
 		s.resources = append(s.resources, res)
 
 		var written []string
@@ -225,7 +225,7 @@ func (h *Applier) sequence(
 		if !afterRestart {
 			s.end++
 			files = append(files, written...)
-		} else if slices.ContainsFunc(written, h.isUnitFile) {
+		} else if slices.ContainsFunc(written, a.isUnitFile) {
 			return nil, nil, report.Invalid(fmt.Errorf("%s: systemd would not read this file again: move it above the restart", at))
 		}
 	}
@@ -233,10 +233,10 @@ func (h *Applier) sequence(
 	return s, files, nil
 }
 
-func (h *Applier) isUnitFile(name string) bool { return restart.IsUnitFile(&h.Tree.View, name) }
+func (a *Applier) isUnitFile(name string) bool { return restart.IsUnitFile(&a.Tree.View, name) }
 
 // resource returns an entry of a sequence.
-func (h *Applier) resource(
+func (a *Applier) resource(
 	s *sequence,
 	c *Config,
 	resourceHandler handler.Handler,
@@ -266,12 +266,12 @@ func (h *Applier) resource(
 		Sensitive:      c.secretResources[r.Name],
 		WithholdOutput: c.sensitive,
 		CompareLabels:  !c.isKataConfig(),
-		Verifier:       h.verifier(c.sensitive),
-		Unclaimed:      h.unclaimed,
-		Listed:         func(files []string) (file, by string) { return h.Claims.Listed(s.id, files) },
+		Verifier:       a.verifier(c.sensitive),
+		Unclaimed:      a.unclaimed,
+		Listed:         func(files []string) (file, by string) { return a.Claims.Listed(s.id, files) },
 		Note:           s.note,
 		Tracker:        tracker,
-		Settled:        func() error { return h.Claims.Settled(h.env.Now()) },
+		Settled:        func() error { return a.Claims.Settled(a.env.Now()) },
 	}
 
 	res := &resource{
@@ -282,16 +282,16 @@ func (h *Applier) resource(
 		redact:  c.redact,
 	}
 
-	if h.env.ReadOnly {
-		res.step = func(ctx context.Context) forecast.Step { return h.forecastStep(ctx, spec, described.Objects) }
-		spec.DryRun = func(ctx context.Context) error { return c.redact(h.forecast.Try(ctx, res.step(ctx))) }
+	if a.env.ReadOnly {
+		res.step = func(ctx context.Context) forecast.Step { return a.forecastStep(ctx, spec, described.Objects) }
+		spec.DryRun = func(ctx context.Context) error { return c.redact(a.forecast.Try(ctx, res.step(ctx))) }
 	}
 
 	res.target = func(triggered bool) drift.Planner {
 		spec := spec
 		spec.Triggered = triggered
 
-		t := h.Handlers.Target(spec)
+		t := a.Handlers.Target(spec)
 		if c.sensitive {
 			return sensitive{t, redactor{values: c.Hidden}}
 		}
@@ -308,17 +308,17 @@ type idle struct {
 	reason string
 }
 
-func (s idle) ID() string { return s.id }
+func (i idle) ID() string { return i.id }
 
-func (s idle) Observe(context.Context) (declared, observed drift.State, err error) {
-	if s.reason == "" {
+func (i idle) Observe(context.Context) (declared, observed drift.State, err error) {
+	if i.reason == "" {
 		return nil, nil, nil
 	}
 
-	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: s.reason}}}, nil, nil
+	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: i.reason}}}, nil, nil
 }
 
-func (s idle) Plan(context.Context, drift.Report) ([]drift.Step, error) {
+func (i idle) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 	return nil, nil
 }
 
@@ -341,8 +341,8 @@ func FileName(name string) string {
 }
 
 // Journal returns the restart journal in a file of JournalDir.
-func (h *Applier) Journal(file string) restart.Journal {
-	return restart.NewFile(h.Tree, path.Join(JournalDir, file))
+func (a *Applier) Journal(file string) restart.Journal {
+	return restart.NewFile(a.Tree, path.Join(JournalDir, file))
 }
 
 // OrphanPrefix starts the ID of an OrphanTarget. It cannot collide with a NodeConfig
@@ -351,37 +351,37 @@ const OrphanPrefix = "restart/"
 
 // OrphanTarget returns a target that completes the restarts of a deleted or unreadable
 // NodeConfig. name is the journal's file name without Suffix.
-func (h *Applier) OrphanTarget(name string) drift.Planner {
+func (a *Applier) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
-	return h.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
+	return a.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
-func (h *Applier) pending(id, file string, sensitive bool) restart.Pending {
+func (a *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	pending := restart.Pending{
-		Verifier:   h.verifier(sensitive),
+		Verifier:   a.verifier(sensitive),
 		Name:       strings.TrimSuffix(file, Suffix),
-		Journal:    h.Journal(file),
-		Run:        h.env.Run,
-		Query:      h.Handlers.Query(),
-		View:       &h.Tree.View,
-		Root:       h.env.Root,
-		Forget:     h.Handlers.ForgetQueries,
-		OnVerified: func(units int) { h.Restarted += units },
-		Note:       func(note string) { h.env.Note(id, note) },
+		Journal:    a.Journal(file),
+		Run:        a.env.Run,
+		Query:      a.Handlers.Query(),
+		View:       &a.Tree.View,
+		Root:       a.env.Root,
+		Forget:     a.Handlers.ForgetQueries,
+		OnVerified: func(units int) { a.Restarted += units },
+		Note:       func(note string) { a.env.Note(id, note) },
 	}
 
-	if h.env.ReadOnly {
-		pending.Forecast = h.forecast
+	if a.env.ReadOnly {
+		pending.Forecast = a.forecast
 	}
 
 	return pending
 }
 
 // verifier returns the Verifier for a target. A sensitive one shows no unit's log.
-func (h *Applier) verifier(sensitive bool) systemd.Verifier {
-	v := h.Verifier
+func (a *Applier) verifier(sensitive bool) systemd.Verifier {
+	v := a.Verifier
 	if sensitive {
 		v.Sensitive = func(string) bool { return true }
 	}
@@ -393,13 +393,13 @@ func (h *Applier) verifier(sensitive bool) systemd.Verifier {
 const AgentState = "/var/lib/keel/node-agent"
 
 // unclaimed returns the files that a purge may remove.
-func (h *Applier) unclaimed(files []string) (free []string, unknown error) {
-	free, unknown = h.unclaimedByDocuments(files)
+func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
+	free, unknown = a.unclaimedByDocuments(files)
 	if len(free) == 0 || unknown != nil {
 		return free, unknown
 	}
 
-	all, err := h.owners()
+	all, err := a.owners()
 	if err != nil {
 		return free, err
 	}
@@ -409,14 +409,14 @@ func (h *Applier) unclaimed(files []string) (free []string, unknown error) {
 
 // unclaimedByDocuments wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
 // agent has claimed, so that its error lists only removable files.
-func (h *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
-	if !h.cli {
-		return h.Claims.Unclaimed(files)
+func (a *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
+	if !a.cli {
+		return a.Claims.Unclaimed(files)
 	}
 
-	h.Claims.Complete(h.checkSoleManager(), time.Time{})
-	free, unknown = h.Claims.Unclaimed(files)
-	agent := claims.NewRegistry(&h.Tree.View)
+	a.Claims.Complete(a.checkSoleManager(), time.Time{})
+	free, unknown = a.Claims.Unclaimed(files)
+	agent := claims.NewRegistry(&a.Tree.View)
 
 	if unknown != nil && agent.Load() == nil {
 		free, _ = agent.Unclaimed(free) // already failing
@@ -427,11 +427,11 @@ func (h *Applier) unclaimedByDocuments(files []string) (free []string, unknown e
 
 // checkSoleManager returns an error if the host may have NodeConfigs besides the CLI's
 // documents.
-func (h *Applier) checkSoleManager() error {
-	_, err := h.Tree.Lstat(claims.File)
+func (a *Applier) checkSoleManager() error {
+	_, err := a.Tree.Lstat(claims.File)
 	switch {
-	case h.env.ReadErr != nil:
-		return h.env.ReadErr
+	case a.env.ReadErr != nil:
+		return a.env.ReadErr
 	case err == nil:
 		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here",
 			claims.File)

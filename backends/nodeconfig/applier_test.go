@@ -20,10 +20,10 @@ func TestHost_withholdsTheLogsOfSensitiveUnits(t *testing.T) {
 func TestHost_redactsNotes(t *testing.T) {
 	var notes []string
 
-	w := newRecipeHost(t)
-	w.Env.Note = func(_, note string) { notes = append(notes, note) }
-	h := w.open(t)
-	c := w.resolve(nodeConfig("one", withSecret+"resources: ["+secretFile+"]"), "hunter2")
+	r := newRecipeHost(t)
+	r.Env.Note = func(_, note string) { notes = append(notes, note) }
+	h := r.open(t)
+	c := r.resolve(nodeConfig("one", withSecret+"resources: ["+secretFile+"]"), "hunter2")
 
 	s, _, err := h.sequence("one", c, c.Spec, h.inventorySync("one", c, c.Spec))
 	if err != nil {

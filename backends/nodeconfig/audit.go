@@ -31,12 +31,12 @@ type readOnly struct {
 	reason string
 }
 
-func (t readOnly) Texts(ctx context.Context) drift.Texts {
-	return drift.TextsOf(ctx, t.Planner)
+func (o readOnly) Texts(ctx context.Context) drift.Texts {
+	return drift.TextsOf(ctx, o.Planner)
 }
 
-func (t readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	e := &DriftError{Reason: t.reason}
+func (o readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
+	e := &DriftError{Reason: o.reason}
 	for _, f := range r {
 		if f.Verdict == drift.Drift {
 			e.Fields = append(e.Fields, f.Path.String())

@@ -16,13 +16,13 @@ import (
 )
 
 func TestConfig_partialClaims(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	for params, want := range map[string]bool{
 		"pth: /etc/a, value: x": true, "path: etc/a, value: x": true, "path: /etc/a": false,
 		"path: /etc/a, value: x": false, "path: '/etc/{{ .Node.Name }}', value: x": true, "path: /etc/a, value: '{{ .Node.Name }}'": false,
 	} {
 		doc := nodetest.Document("a", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {type: setting, params: {"+params+"}}\n")
-		if got := read(w.Env, []plugin.Doc{doc}).configs[0].partial; got != want {
+		if got := read(f.Env, []plugin.Doc{doc}).configs[0].partial; got != want {
 			t.Errorf("%s: vague %v, want %v", params, got, want)
 		}
 	}
@@ -30,10 +30,10 @@ func TestConfig_partialClaims(t *testing.T) {
 
 // A path that is longer than any valid one costs no time or memory.
 func TestClaims_overlongPaths(t *testing.T) {
-	w := newFixture(t)
-	w.Env.Handlers.Register("file", filehandler.New())
+	f := newFixture(t)
+	f.Env.Handlers.Register("file", filehandler.New())
 	long := managedFile("long", "path: "+strings.Repeat("/a", 100_000)+", content: a")
-	if set := read(w.Env, []plugin.Doc{long}); len(set.configs[0].claims) > 0 || set.configs[0].Err == nil {
+	if set := read(f.Env, []plugin.Doc{long}); len(set.configs[0].claims) > 0 || set.configs[0].Err == nil {
 		t.Errorf("%d claims, error %.100v: want none, and an error", len(set.configs[0].claims), set.configs[0].Err)
 	}
 }
@@ -42,16 +42,16 @@ func TestClaims_overlongPaths(t *testing.T) {
 // through a symlink.
 func TestKind_directoryThatARunMakes(t *testing.T) {
 	for _, names := range [][2]string{{"a", "b"}, {"b", "a"}} { // a is the older one, in either order
-		w := newFixture(t)
-		w.Env.Handlers.Register("file", filehandler.New())
-		if err := os.Symlink("/opt/app", filepath.Join(w.Env.Root, "srv-link")); err != nil {
+		f := newFixture(t)
+		f.Env.Handlers.Register("file", filehandler.New())
+		if err := os.Symlink("/opt/app", filepath.Join(f.Env.Root, "srv-link")); err != nil {
 			t.Fatal(err)
 		}
 		docs := []plugin.Doc{managedFile("a", "path: /opt/app/f, content: older"), managedFile("b", "path: /srv-link/f, content: younger")}
 		if names[0] == "b" {
 			slices.Reverse(docs)
 		}
-		ts, err := targets(t.Context(), w.Env, docs)
+		ts, err := targets(t.Context(), f.Env, docs)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func TestKind_directoryThatARunMakes(t *testing.T) {
 		for _, target := range ts {
 			text[target.ID()] = ErrorText(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
 		}
-		content, err := os.ReadFile(filepath.Join(w.Env.Root, "opt/app/f"))
+		content, err := os.ReadFile(filepath.Join(f.Env.Root, "opt/app/f"))
 		if string(content) != "older" || err != nil || text["a"] != "" {
 			t.Errorf("%v: content %q, %v, want that of the older; errors %q", names, content, err, text)
 		}
@@ -71,14 +71,14 @@ func TestKind_directoryThatARunMakes(t *testing.T) {
 
 // A run makes a symlink through which an unchanged file belongs to an older NodeConfig.
 func TestKind_symlinkThatARunMakes(t *testing.T) {
-	w := newFixture(t)
-	w.Env.Handlers.Register("file", filehandler.New())
-	w.Env.Handlers.Register("link", filehandler.Link{})
-	dir := filepath.Join(w.Env.Root, "srv")
+	f := newFixture(t)
+	f.Env.Handlers.Register("file", filehandler.New())
+	f.Env.Handlers.Register("link", filehandler.Link{})
+	dir := filepath.Join(f.Env.Root, "srv")
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, "f"), []byte("older"), 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	ts, err := targets(t.Context(), w.Env, []plugin.Doc{
+	ts, err := targets(t.Context(), f.Env, []plugin.Doc{
 		nodetest.Document("a.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\n"+
 			"metadata: {name: a}\nspec: {type: link, params: {path: /by, target: /srv}}\n"),
 		managedFile("b", "path: /by/f, content: older"), managedFile("c", "path: /srv/f, content: younger"),
@@ -126,18 +126,18 @@ func TestKind_oneFile(t *testing.T) {
 		{"a link and its file", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, link: replace, content: b")}, "", "", "a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newFixture(t)
-			w.Env.Handlers.Register("file", filehandler.New())
-			if err := os.Mkdir(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
+			f := newFixture(t)
+			f.Env.Handlers.Register("file", filehandler.New())
+			if err := os.Mkdir(filepath.Join(f.Env.Root, "etc"), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.Symlink("x", filepath.Join(w.Env.Root, "etc/l")); err != nil {
+			if err := os.Symlink("x", filepath.Join(f.Env.Root, "etc/l")); err != nil {
 				t.Fatal(err)
 			}
-			if got := ErrorText(validate(t.Context(), w.Env, tt.docs)[1]); got != tt.validate {
+			if got := ErrorText(validate(t.Context(), f.Env, tt.docs)[1]); got != tt.validate {
 				t.Errorf("validate: %q, want %q", got, tt.validate)
 			}
-			ts, err := targets(t.Context(), w.Env, tt.docs)
+			ts, err := targets(t.Context(), f.Env, tt.docs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -148,7 +148,7 @@ func TestKind_oneFile(t *testing.T) {
 			if got != tt.apply {
 				t.Errorf("apply: %q, want %q", got, tt.apply)
 			}
-			content, err := os.ReadFile(filepath.Join(w.Env.Root, "etc/x"))
+			content, err := os.ReadFile(filepath.Join(f.Env.Root, "etc/x"))
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				t.Fatal(err)
 			}

@@ -21,7 +21,7 @@ func nodeConfig(name, spec string) string {
 }
 
 // applyAll applies documents together, and returns their errors.
-func (w recipeHost) applyAll(t *testing.T, texts ...string) (errs []error) {
+func (r recipeHost) applyAll(t *testing.T, texts ...string) (errs []error) {
 	t.Helper()
 
 	var docs []plugin.Doc
@@ -29,7 +29,7 @@ func (w recipeHost) applyAll(t *testing.T, texts ...string) (errs []error) {
 		docs = append(docs, nodetest.Document(fmt.Sprint(i), text))
 	}
 
-	list, err := targets(t.Context(), w.Env, docs)
+	list, err := targets(t.Context(), r.Env, docs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,71 +47,71 @@ const (
 )
 
 func TestRestart_standsInTheList(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
 	// The command needs the restart, and must cause no other.
-	restarted := "grep -rqs 'restart a.service' " + w.Systemd.Dir
+	restarted := "grep -rqs 'restart a.service' " + r.Systemd.Dir
 	doc := recipe(writeConfig, restartHere,
 		`{name: use, type: command, params: {onChange: config, command: "`+restarted+`; echo once >>used"}}`,
 		`{type: file, params: {path: /later, content: x}}`)
 
-	w.apply(t, doc, "")
-	w.expect(t, "/used", "once\n")
+	r.apply(t, doc, "")
+	r.expect(t, "/used", "once\n")
 
-	if err := os.Remove(w.Env.Root + "/later"); err != nil {
+	if err := os.Remove(r.Env.Root + "/later"); err != nil {
 		t.Fatal(err)
 	}
 
-	if result := w.ensure(t, doc); result.Err != nil || !result.Changed {
+	if result := r.ensure(t, doc); result.Err != nil || !result.Changed {
 		t.Errorf("got %+v", result)
 	}
 
-	w.Restarts(t)
+	r.Restarts(t)
 }
 
 func TestRestart_isFollowedByAnAssertionThatHeldBefore(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
-	err := w.ensure(t, recipe(writeConfig, restartHere, `{type: assert, params: {command: "test ! -e etc/app"}}`)).Err
+	err := r.ensure(t, recipe(writeConfig, restartHere, `{type: assert, params: {command: "test ! -e etc/app"}}`)).Err
 	if !strings.Contains(fmt.Sprint(err), "the status is 1 instead of 0") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestRestart_isBlockedByAFailure(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
-	w.apply(t, recipe(writeConfig, `{type: assert, params: {command: "false"}}`, restartHere,
+	r.apply(t, recipe(writeConfig, `{type: assert, params: {command: "false"}}`, restartHere,
 		`{type: file, params: {path: /later, content: x}}`), "the status is 1")
-	w.expect(t, "/later", "")
+	r.expect(t, "/later", "")
 }
 
 func TestRestart_rejects(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
-	w.apply(t, recipe(restartHere, restartHere), "only once")
-	w.apply(t, nodeConfig("one", "resources: ["+restartHere+"]"), "nothing to restart")
-	w.apply(t, recipe(restartHere, `{type: file, params: {path: /etc/systemd/system/b.service, content: x}}`), "move it above")
+	r.apply(t, recipe(restartHere, restartHere), "only once")
+	r.apply(t, nodeConfig("one", "resources: ["+restartHere+"]"), "nothing to restart")
+	r.apply(t, recipe(restartHere, `{type: file, params: {path: /etc/systemd/system/b.service, content: x}}`), "move it above")
 }
 
 func TestAssert_causesNoRestart(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	doc := recipe(`{type: assert, params: {command: test -e fixed}}`)
 
-	w.apply(t, doc, "the status is 1")
-	contract.Files("fixed", "")(t, w.Env.Root)
+	r.apply(t, doc, "the status is 1")
+	contract.Files("fixed", "")(t, r.Env.Root)
 
-	if result := w.ensure(t, doc); result.Err != nil || result.Changed {
+	if result := r.ensure(t, doc); result.Err != nil || result.Changed {
 		t.Errorf("got %+v", result)
 	}
 }
 
 func TestTrigger_survivesARename(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
-	w.apply(t, recipe(writeConfig, `{name: old, type: command, params: {onChange: config, command: "false"}}`), "exit status 1")
-	w.apply(t, recipe(writeConfig, `{name: new, type: command, params: {onChange: config, command: echo once >>ran}}`), "")
-	w.expect(t, "/ran", "once\n")
+	r.apply(t, recipe(writeConfig, `{name: old, type: command, params: {onChange: config, command: "false"}}`), "exit status 1")
+	r.apply(t, recipe(writeConfig, `{name: new, type: command, params: {onChange: config, command: echo once >>ran}}`), "")
+	r.expect(t, "/ran", "once\n")
 }
 
 func TestSecrets_noOutputOfAnyCommand(t *testing.T) {
@@ -125,9 +125,9 @@ func TestSecrets_noOutputOfAnyCommand(t *testing.T) {
 		doc := nodeConfig("one", `secrets: [{namespace: n1, name: s, as: s}], resources: [
   {type: file, params: {path: /key, content: "{{ .Secrets.s.key }}"}}, `+leak+`]`)
 
-		w := newRecipeHost(t)
-		err := w.applyAll(t, secret, doc)[0]
-		w.expect(t, "/key", "hunter2")
+		r := newRecipeHost(t)
+		err := r.applyAll(t, secret, doc)[0]
+		r.expect(t, "/key", "hunter2")
 
 		if err == nil || strings.Contains(err.Error(), "unter2") {
 			t.Errorf("%s: got %v", leak, err)
@@ -138,22 +138,22 @@ func TestSecrets_noOutputOfAnyCommand(t *testing.T) {
 func TestShellQuote_runsNothing(t *testing.T) {
 	const data = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, namespace: n1}\ndata: {v: \"it's $(touch ran)\"}\n"
 
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	doc := nodeConfig("one", `configMaps: [{namespace: n1, name: c, as: c}], type: command,
   params: {creates: /out, command: "printf %s {{ shellQuote .ConfigMaps.c.v }} >out"}`)
 
-	if err := w.applyAll(t, data, doc)[0]; err != nil {
+	if err := r.applyAll(t, data, doc)[0]; err != nil {
 		t.Fatal(err)
 	}
 
-	w.expect(t, "/out", "it's $(touch ran)")
+	r.expect(t, "/out", "it's $(touch ran)")
 }
 
 func TestItems(t *testing.T) {
-	w := newRecipeHost(t)
-	contract.Files("has/a", "", "has/c", "", "etc/app.toml", "version = 3\n", "usr/lib/systemd/system/b.timer", "")(t, w.Env.Root)
+	r := newRecipeHost(t)
+	contract.Files("has/a", "", "has/c", "", "etc/app.toml", "version = 3\n", "usr/lib/systemd/system/b.timer", "")(t, r.Env.Root)
 
-	w.apply(t, recipe(
+	r.apply(t, recipe(
 		`{name: each, type: file, items: [a, b, c], when: '{{ hasFile (print "/has/" .Item) }}',
   params: {path: "/{{ .Item }}", content: "{{ .Item }}"}}`,
 		`{name: after, type: command, params: {onChange: each, command: cat a c >>both}}`,
@@ -161,16 +161,16 @@ func TestItems(t *testing.T) {
   {{ hasSetting "/etc/app.toml" "version = 3" }} {{ hasSetting "/etc/none.toml" "version = 3" }}'}}`,
 	), "")
 
-	w.expect(t, "/both", "ac")
-	w.expect(t, "/b", "")
-	w.expect(t, "/has-all", "true false true false")
+	r.expect(t, "/both", "ac")
+	r.expect(t, "/b", "")
+	r.expect(t, "/has-all", "true false true false")
 
-	w.apply(t, recipe(`{type: file, items: [a, b], params: {path: /same, content: x}}`), "both manage /same")
-	w.apply(t, recipe(`{type: file, params: {path: /x, content: "{{ .Item }}"}}`), "there is no .Item")
+	r.apply(t, recipe(`{type: file, items: [a, b], params: {path: /same, content: x}}`), "both manage /same")
+	r.apply(t, recipe(`{type: file, params: {path: /x, content: "{{ .Item }}"}}`), "there is no .Item")
 }
 
 func TestArchives_doNotOverwriteEachOther(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	served := t.TempDir()
 
 	server := httptest.NewServer(http.FileServer(http.Dir(served)))
@@ -188,21 +188,21 @@ func TestArchives_doNotOverwriteEachOther(t *testing.T) {
 			server.URL, name, sha256.Sum256(archive)))
 	}
 
-	errs := w.applyAll(t, unpack("a"), unpack("b"))
+	errs := r.applyAll(t, unpack("a"), unpack("b"))
 	if errs[0] != nil || !strings.Contains(fmt.Sprint(errs[1]), "/opt/tool belongs to an archive of the NodeConfig a") {
 		t.Errorf("got %v", errs)
 	}
 
-	w.expect(t, "/opt/tool", "a\n")
+	r.expect(t, "/opt/tool", "a\n")
 }
 
 // While two NodeConfigs wait for an update slot to change or drop what they share, neither may be in conflict.
 func TestRetaining_keepsSharing(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
 	config := func(name, path, content string) *Config {
 		spec := fmt.Sprintf("rollout: {}, type: file, params: {path: %s, content: %s}", path, content)
-		return New(name, nodetest.Read(nodeConfig(name, spec)), w.Env.Handlers)
+		return New(name, nodetest.Read(nodeConfig(name, spec)), r.Env.Handlers)
 	}
 
 	enforced, err := config("b", "/shared", "old").Revision()
@@ -214,13 +214,13 @@ func TestRetaining_keepsSharing(t *testing.T) {
 		{config("a", "/shared", "new"), config("b", "/shared", "new")},
 		{config("a", "/shared", "old"), config("b", "/other", "old")},
 	} {
-		h, err := OpenApplier(w.Env)
+		h, err := OpenApplier(r.Env)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		h.Claims.Set("a", pair[0].Claimant())
-		h.Claims.Set("b", pair[1].Retaining(enforced, w.Env.Handlers).Claimant())
+		h.Claims.Set("b", pair[1].Retaining(enforced, r.Env.Handlers).Claimant())
 
 		if err := h.Claims.Conflict("b"); err != nil {
 			t.Error(err)

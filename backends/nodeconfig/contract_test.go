@@ -20,9 +20,9 @@ import (
 // TestTargets_contract runs the contract of the engine with every sort of target that
 // documents give.
 func TestTargets_contract(t *testing.T) {
-	w := newFixture(t)
-	w.Edit(t, "old")
-	journal := filepath.Join(w.Env.Root, JournalDir, "open.json")
+	f := newFixture(t)
+	f.Edit(t, "old")
+	journal := filepath.Join(f.Env.Root, JournalDir, "open.json")
 	if err := os.MkdirAll(filepath.Dir(journal), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestTargets_contract(t *testing.T) {
 	}
 	contract.Target(t, contract.Targets{
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			env := w.Env
+			env := f.Env
 			env.Run = run
 			ts, err := targets(t.Context(), env, []plugin.Doc{
 				nodetest.Document("one.yaml", settingDoc+services),
@@ -47,13 +47,13 @@ func TestTargets_contract(t *testing.T) {
 			}
 			return append(ts, m.OrphanTarget("open"))
 		},
-		Run:  w.Systemd,
-		Root: w.Env.Root,
+		Run:  f.Systemd,
+		Root: f.Env.Root,
 	})
 }
 
 func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
 		nodetest.Document("b.yaml", "kind: NodeConfig\n"),
@@ -62,7 +62,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 		nodetest.Document("e1.yaml", nodetest.Doc("e", "one")),
 		nodetest.Document("e2.yaml", nodetest.Doc("e", "two")),
 	}
-	ts, err := targets(t.Context(), w.Env, docs)
+	ts, err := targets(t.Context(), f.Env, docs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 			t.Errorf("%s: target %q, error %q, want %q, %q", docs[i].Source, res.Target, ErrorText(res.Err), want[i].id, want[i].err)
 		}
 	}
-	if entries, err := os.ReadDir(filepath.Join(w.Env.Root, "etc")); err != nil || len(entries) != 1 {
+	if entries, err := os.ReadDir(filepath.Join(f.Env.Root, "etc")); err != nil || len(entries) != 1 {
 		t.Errorf("the machine holds %v, %v; want a alone", entries, err)
 	}
 }
@@ -88,7 +88,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 // TestValidate_refusesTypos: a misspelt parameter must not leave the intended one at
 // its default.
 func TestValidate_refusesTypos(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	typo := strings.Replace(nodetest.Doc("a", "one"), "value:", "vlaue:", 1)
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", typo),
@@ -96,12 +96,12 @@ func TestValidate_refusesTypos(t *testing.T) {
 		nodetest.Document("c.yaml", strings.Replace(nodetest.Doc("c", "one"), "value:", "color: x, value:", 1)),
 	}
 	// An agent has no flag that accepts it.
-	if c := New("a.yaml", nodetest.Read(typo), w.Env.Handlers); ErrorText(c.Err) != "line 5, column 53: spec.params.vlaue: unknown parameter; write value" {
+	if c := New("a.yaml", nodetest.Read(typo), f.Env.Handlers); ErrorText(c.Err) != "line 5, column 53: spec.params.vlaue: unknown parameter; write value" {
 		t.Errorf("an agent reports %q", ErrorText(c.Err))
 	}
 	for _, allowed := range []bool{false, true} {
-		w.Env.Settings = &Settings{AllowUnknownParams: allowed}
-		errs := validate(t.Context(), w.Env, docs)
+		f.Env.Settings = &Settings{AllowUnknownParams: allowed}
+		errs := validate(t.Context(), f.Env, docs)
 		const want = "spec.params.vlaue: unknown parameter; write value, or accept it with --allow-unknown-params"
 		if got := ErrorText(errs[0]); strings.Contains(got, want) == allowed {
 			t.Errorf("allowed %t: %q", allowed, got)
@@ -136,8 +136,8 @@ func TestCheckTypos_state(t *testing.T) {
 
 // TestValidate_repeatedKey checks the exit code in docs/reference/cli/exit-codes.md.
 func TestValidate_repeatedKey(t *testing.T) {
-	w := newFixture(t)
-	errs := validate(t.Context(), w.Env, []plugin.Doc{nodetest.Document("a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "value: x, value:", 1))})
+	f := newFixture(t)
+	errs := validate(t.Context(), f.Env, []plugin.Doc{nodetest.Document("a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "value: x, value:", 1))})
 	var exit *report.ExitError
 	if !errors.As(errs[0], &exit) || exit.Code != report.ExitUnreadable {
 		t.Errorf("error %v", errs[0])
@@ -145,8 +145,8 @@ func TestValidate_repeatedKey(t *testing.T) {
 }
 
 func TestValidate_checksEachDocument(t *testing.T) {
-	w := newFixture(t)
-	errs := validate(t.Context(), w.Env, []plugin.Doc{
+	f := newFixture(t)
+	errs := validate(t.Context(), f.Env, []plugin.Doc{
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
 		nodetest.Document("b.yaml", strings.Replace(nodetest.Doc("b", "one"), "setting", "seting", 1)),
 		nodetest.Document("c.yaml", strings.Replace(nodetest.Doc("c", "one"), "path: /", "path: ", 1)),
@@ -164,7 +164,7 @@ func TestValidate_checksEachDocument(t *testing.T) {
 			t.Errorf("document %d: %q, want %q", i, got, want)
 		}
 	}
-	if entries, err := os.ReadDir(w.Env.Root); err != nil || len(entries) != 0 {
+	if entries, err := os.ReadDir(f.Env.Root); err != nil || len(entries) != 0 {
 		t.Errorf("the machine holds %v, %v", entries, err)
 	}
 }

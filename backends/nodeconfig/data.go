@@ -69,13 +69,13 @@ func Index(data []*DataDocument) Dataset {
 }
 
 // markDuplicates invalidates every object that is defined more than once.
-func (s Dataset) markDuplicates() {
-	for key, docs := range s {
+func (ds Dataset) markDuplicates() {
+	for key, docs := range ds {
 		if key == "" || len(docs) < 2 {
 			continue
 		}
 
-		_, err := s.Find(key)
+		_, err := ds.Find(key)
 		for _, d := range docs {
 			d.Err = errors.Join(d.Err, err)
 		}
@@ -84,8 +84,8 @@ func (s Dataset) markDuplicates() {
 
 // Find returns a ConfigMap or Secret, or nil if no document has it. An error means that
 // it exists but is invalid.
-func (s Dataset) Find(key string) (*v1alpha1.Data, error) {
-	found := s[key]
+func (ds Dataset) Find(key string) (*v1alpha1.Data, error) {
+	found := ds[key]
 	switch {
 	case len(found) == 0:
 		return nil, nil
@@ -100,13 +100,13 @@ func (s Dataset) Find(key string) (*v1alpha1.Data, error) {
 
 // FindIn is like Find, but a missing object is an error if readErr is set or a document
 // has no name, because the object may be defined there.
-func (s Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
-	data, err := s.Find(key)
+func (ds Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
+	data, err := ds.Find(key)
 	if data != nil || err != nil {
 		return data, err
 	}
 
-	if nameless := s[""]; readErr == nil && len(nameless) > 0 {
+	if nameless := ds[""]; readErr == nil && len(nameless) > 0 {
 		readErr = nameless[0].SourceErr()
 	}
 

@@ -21,25 +21,25 @@ import (
 )
 
 func TestTarget_inTheOrderListed(t *testing.T) {
-	w := newFixture(t)
-	if res := w.ensure(t, settingDoc+"  services: [b.service, a.service]\n"); res.Err != nil {
+	f := newFixture(t)
+	if res := f.ensure(t, settingDoc+"  services: [b.service, a.service]\n"); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart b.service", "restart a.service")
+	f.Restarts(t, "daemon-reload", "restart b.service", "restart a.service")
 }
 
 // A stopped unit is not started, but a failed one is restarted.
 func TestTarget_stoppedUnitIsNotStarted(t *testing.T) {
-	w := newFixture(t)
-	w.Systemd.Change(t, func(u *contract.SystemdState) {
+	f := newFixture(t)
+	f.Systemd.Change(t, func(u *contract.SystemdState) {
 		u.Units["a.service"].Active = "inactive"
 		u.Units["b.service"].Active = "failed"
 	})
-	if res := w.ensure(t, settingDoc+services); res.Err != nil {
+	if res := f.ensure(t, settingDoc+services); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart b.service")
-	if res := w.ensure(t, settingDoc+services); res.Err != nil || res.Changed {
+	f.Restarts(t, "daemon-reload", "restart b.service")
+	if res := f.ensure(t, settingDoc+services); res.Err != nil || res.Changed {
 		t.Errorf("second run: changed %t, error %v", res.Changed, res.Err)
 	}
 }
@@ -56,15 +56,15 @@ func (forgetful) Ensure(context.Context, handler.Call) (bool, error) { return tr
 
 // TestTarget_changeThatDoesNotLast restarts nothing and leaves no record.
 func TestTarget_changeThatDoesNotLast(t *testing.T) {
-	w := newFixture(t)
-	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("setting", forgetful{w.Handler})
+	f := newFixture(t)
+	f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	f.Env.Handlers.Register("setting", forgetful{f.Handler})
 	for range 2 {
-		if res := w.ensure(t, settingDoc+services); res.Err == nil {
+		if res := f.ensure(t, settingDoc+services); res.Err == nil {
 			t.Error("no error")
 		}
-		w.Restarts(t)
-		if _, open := w.record(t); open {
+		f.Restarts(t)
+		if _, open := f.record(t); open {
 			t.Error("a record is left")
 		}
 	}
@@ -74,10 +74,10 @@ func TestTarget_changeThatDoesNotLast(t *testing.T) {
 // content, none afterwards, and an error that names the file system.
 func TestTarget_modeOnFUSE(t *testing.T) {
 	parts.Need(t, "root", "bindfs")
-	w := newFixture(t)
-	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("file", file.New())
-	boot := filepath.Join(w.Env.Root, "boot")
+	f := newFixture(t)
+	f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	f.Env.Handlers.Register("file", file.New())
+	boot := filepath.Join(f.Env.Root, "boot")
 	if err := os.Mkdir(boot, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -91,12 +91,12 @@ func TestTarget_modeOnFUSE(t *testing.T) {
 	})
 	doc := strings.NewReplacer("type: setting", "type: file", "path: /etc/one, value: new", `path: /boot/one, content: new, mode: "0600"`).Replace(settingDoc)
 	for _, restarts := range [][]string{{"daemon-reload", "restart a.service", "restart b.service"}, nil, nil} {
-		res := w.ensure(t, doc+services)
+		res := f.ensure(t, doc+services)
 		if res.Err == nil || !strings.Contains(res.Err.Error(), "declared 0600, observed 0700 (fuse may not store another") {
 			t.Errorf("error %v, want one that names the file system", res.Err)
 		}
-		w.Restarts(t, restarts...)
-		if _, open := w.record(t); open {
+		f.Restarts(t, restarts...)
+		if _, open := f.record(t); open {
 			t.Error("a restart is pending")
 		}
 	}
@@ -112,7 +112,7 @@ func (bare) Run(context.Context, command.Cmd) ([]byte, error) { return nil, fs.E
 func TestTarget_noSystemctl(t *testing.T) {
 	for name, settle := range map[string]func(*fixture) string{
 		"without units":    func(*fixture) string { return settingDoc },
-		"without restarts": func(w *fixture) string { w.Env.Settings = &Settings{NoRestart: true}; return settingDoc + services },
+		"without restarts": func(f *fixture) string { f.Env.Settings = &Settings{NoRestart: true}; return settingDoc + services },
 	} {
 		w := newFixture(t)
 		w.Env.Run = bare{}
@@ -136,13 +136,13 @@ func TestTarget_noSystemctl(t *testing.T) {
 // TestTarget_oneRestartForAPass: NodeConfigs of one pass that list the same unit share
 // one restart, verified for each. A failed change of one does not stop the others.
 func TestTarget_oneRestartForAPass(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	var docs []plugin.Doc
 	for i := range 8 {
 		name := fmt.Sprintf("n%d", i)
 		docs = append(docs, nodetest.Document(name+".yaml", withService(nodetest.Doc(name, "new"))))
 	}
-	ts, err := targets(t.Context(), w.Env, docs)
+	ts, err := targets(t.Context(), f.Env, docs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,14 +150,14 @@ func TestTarget_oneRestartForAPass(t *testing.T) {
 	for _, target := range ts {
 		runs = append(runs, drift.Begin(t.Context(), target.(drift.Planner), drift.Options{}))
 	}
-	w.Restarts(t)
+	f.Restarts(t)
 	for _, v := range runs {
 		if r := v.Finish(t.Context()); r.Err != nil || !r.Changed {
 			t.Errorf("%s: changed %t, error %v", r.Target, r.Changed, r.Err)
 		}
 	}
 	restarts := 0
-	for _, c := range w.Systemd.Log(t) {
+	for _, c := range f.Systemd.Log(t) {
 		if strings.HasPrefix(c, "restart ") {
 			restarts++
 		}

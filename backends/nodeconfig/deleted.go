@@ -34,11 +34,11 @@ func (c *Config) leave(list *inventory.List) {
 	c.inputs += " leaving"
 }
 
-func (h *Applier) inventory() *inventory.Store { return inventory.Open(h.Tree, h.Handlers) }
+func (a *Applier) inventory() *inventory.Store { return inventory.Open(a.Tree, a.Handlers) }
 
 // inventoryOf returns the list of a NodeConfig, or nil if it has never been applied to the host.
-func (h *Applier) inventoryOf(name string) (*inventory.List, error) {
-	list, err := h.inventory().Load(FileName(name))
+func (a *Applier) inventoryOf(name string) (*inventory.List, error) {
+	list, err := a.inventory().Load(FileName(name))
 	if err != nil || list.Name == "" {
 		return nil, err
 	}
@@ -46,21 +46,21 @@ func (h *Applier) inventoryOf(name string) (*inventory.List, error) {
 	return list, nil
 }
 
-// Inventories returns the inventory of each NodeConfig that came from h.Source.
-func (h *Applier) Inventories() ([]*inventory.List, error) {
-	lists, err := h.inventory().Lists()
+// Inventories returns the inventory of each NodeConfig that came from a.Source.
+func (a *Applier) Inventories() ([]*inventory.List, error) {
+	lists, err := a.inventory().Lists()
 
-	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != h.Source }), err
+	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != a.Source }), err
 }
 
 // RecordPruneOptOut records that a NodeConfig must not be pruned when it is deleted, if c no longer asks for pruning.
 // That cannot wait for a successful run: there may be none before the deletion.
-func (h *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
+func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	if c.prunesOnDeletion() {
 		return nil
 	}
 
-	list, err := h.inventoryOf(c.Name)
+	list, err := a.inventoryOf(c.Name)
 	if list == nil || !list.Owner.Prune {
 		return err
 	}
@@ -68,7 +68,7 @@ func (h *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	list.Owner.Prune = false
 	list.Owner.Rollout = nil
 
-	return h.inventory().Save(ctx, FileName(c.Name), list)
+	return a.inventory().Save(ctx, FileName(c.Name), list)
 }
 
 // Tombstone returns the Config that prunes a deleted NodeConfig. With needsSlot it has a rollout, even if
@@ -100,20 +100,20 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 
 // Release records that a deleted NodeConfig no longer needs its objects, and returns the objects that are now
 // orphaned.
-func (h *Applier) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
-	labels = h.OrphanedByDeletion(ctx, list.Name)
+func (a *Applier) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
+	labels = a.OrphanedByDeletion(ctx, list.Name)
 
-	if err := h.storedInventorySync(list.Name).update(ctx); err != nil || len(labels) > 0 {
+	if err := a.storedInventorySync(list.Name).update(ctx); err != nil || len(labels) > 0 {
 		return labels, err
 	}
 
-	return nil, h.RemoveInventory(ctx, list.Name)
+	return nil, a.RemoveInventory(ctx, list.Name)
 }
 
 // PartlyPruned returns the names of the deleted NodeConfigs of which pruning has kept something. They belong to
 // no source any more; see RemoveInventory.
-func (h *Applier) PartlyPruned() (names []string, _ error) {
-	lists, err := h.inventory().Lists()
+func (a *Applier) PartlyPruned() (names []string, _ error) {
+	lists, err := a.inventory().Lists()
 
 	for _, list := range lists {
 		if list.Owner.Source == "" && !slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" }) {
@@ -125,8 +125,8 @@ func (h *Applier) PartlyPruned() (names []string, _ error) {
 }
 
 // OrphanedByDeletion returns the objects that a deleted NodeConfig still has on the host.
-func (h *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels []string) {
-	for _, e := range h.storedInventorySync(name).orphaned(ctx) {
+func (a *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels []string) {
+	for _, e := range a.storedInventorySync(name).orphaned(ctx) {
 		labels = append(labels, e.Label)
 	}
 
@@ -134,38 +134,38 @@ func (h *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels [
 }
 
 // storedInventorySync returns the inventorySync of a NodeConfig without its document.
-func (h *Applier) storedInventorySync(name string) *inventorySync {
-	return h.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
+func (a *Applier) storedInventorySync(name string) *inventorySync {
+	return a.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
 }
 
 // RemoveInventory removes the list of a NodeConfig, except for what pruning has kept.
-func (h *Applier) RemoveInventory(ctx context.Context, name string) error {
-	list, err := h.inventoryOf(name)
+func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
+	list, err := a.inventoryOf(name)
 	if list == nil {
 		return err
 	}
 
 	kept := slices.DeleteFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" })
 	if len(kept) == 0 {
-		return h.inventory().Remove(ctx, FileName(name))
+		return a.inventory().Remove(ctx, FileName(name))
 	}
 
-	return h.inventory().Save(ctx, FileName(name), &inventory.List{Name: name, Entries: kept})
+	return a.inventory().Save(ctx, FileName(name), &inventory.List{Name: name, Entries: kept})
 }
 
 // Units returns the units that a run of a rendered NodeConfig may restart or reload.
-func (h *Applier) Units(c *Config) restart.Units {
+func (a *Applier) Units(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	units, _, _ := h.inventorySync(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
+	units, _, _ := a.inventorySync(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
 
 	return units
 }
 
 // RequiredUnits returns the units that must still be active after the run, if they were before it.
 // Pruning may stop or remove the others.
-func (h *Applier) RequiredUnits(c *Config) restart.Units {
+func (a *Applier) RequiredUnits(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	l := h.inventorySync(c.Name, c, spec)
+	l := a.inventorySync(c.Name, c, spec)
 
 	isPruned := func(unit string) bool {
 		claim := handler.Claim{Kind: handler.KindUnit, Name: systemd.FullName(unit)}

@@ -11,10 +11,10 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-func (w recipeHost) open(t *testing.T) *Applier {
+func (r recipeHost) open(t *testing.T) *Applier {
 	t.Helper()
 
-	h, err := OpenApplier(w.Env)
+	h, err := OpenApplier(r.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

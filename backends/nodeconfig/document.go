@@ -10,7 +10,7 @@ import (
 )
 
 // document describes a rendered NodeConfig to a transaction.
-func (h *Applier) document(c *Config) *history.Document {
+func (a *Applier) document(c *Config) *history.Document {
 	spec, err := c.Unpack()
 	if err != nil || c.Err != nil || c.Idle() != "" { // it changes nothing
 		return &history.Document{Source: c.Source}
@@ -23,17 +23,17 @@ func (h *Applier) document(c *Config) *history.Document {
 		Journals:     Journals(c.Name),
 	}
 
-	if !settings(h.env).NoRestart {
-		d.Units = h.Units(c)
+	if !settings(a.env).NoRestart {
+		d.Units = a.Units(c)
 	}
 
-	d.Sensitive = c.sensitive || h.storedInventorySync(c.Name).wasSensitive()
-	d.QuietUnits = slices.ContainsFunc(d.Units.All(), h.Claims.SensitiveUnit)
+	d.Sensitive = c.sensitive || a.storedInventorySync(c.Name).wasSensitive()
+	d.QuietUnits = slices.ContainsFunc(d.Units.All(), a.Claims.SensitiveUnit)
 
 	if r := c.Rollout; r != nil {
 		d.HealthChecks = &history.HealthChecks{
 			Checks:           r.HealthChecks,
-			Required:         h.RequiredUnits(c).All(),
+			Required:         a.RequiredUnits(c).All(),
 			MinReady:         r.MinReady(),
 			UnhealthyTimeout: r.UnhealthyTimeout(),
 			Deadline:         r.ProgressDeadline(),
@@ -46,8 +46,8 @@ func (h *Applier) document(c *Config) *history.Document {
 }
 
 // wasSensitive reports whether an earlier version of the NodeConfig, whose files may be replaced now, had Secrets.
-func (l *inventorySync) wasSensitive() bool {
-	return l != nil && slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
+func (s *inventorySync) wasSensitive() bool {
+	return s != nil && slices.ContainsFunc(s.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 
 // IsEnforced reports whether the last agent that ran on a host managed the named NodeConfig. It returns true if that

@@ -60,6 +60,6 @@ func (s single) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ct
 
 func (s single) Forget() { drift.Forget(s.Planner) }
 
-func (h *Applier) forecastStep(ctx context.Context, spec handler.Spec, objects []handler.Object) forecast.Step {
-	return forecast.Step{Handler: spec.Handler, Objects: objects, Call: h.Handlers.WithUndo(nil).Call(ctx, spec)}
+func (a *Applier) forecastStep(ctx context.Context, spec handler.Spec, objects []handler.Object) forecast.Step {
+	return forecast.Step{Handler: spec.Handler, Objects: objects, Call: a.Handlers.WithUndo(nil).Call(ctx, spec)}
 }

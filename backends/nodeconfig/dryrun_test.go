@@ -240,11 +240,11 @@ func TestDryRun_judgesWhatComesWithPruning(t *testing.T) {
 }
 
 // dryRun tries a new version of the NodeConfig "one".
-func (w recipeHost) dryRun(t *testing.T, doc string) drift.Result {
-	h, _ := w.stored(t, "one")
+func (r recipeHost) dryRun(t *testing.T, doc string) drift.Result {
+	h, _ := r.stored(t, "one")
 	h.env.ReadOnly = true
 
-	return drift.Ensure(t.Context(), h.Target("one", w.resolve(doc, "")), drift.Options{DryRun: true})
+	return drift.Ensure(t.Context(), h.Target("one", r.resolve(doc, "")), drift.Options{DryRun: true})
 }
 
 func TestPrune_makesRoomForOneLineInThePlaceOfTwo(t *testing.T) {

@@ -38,13 +38,13 @@ func (v valueRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 }
 
 func TestTarget_freshUnderTheLock(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	value := "old"
-	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("setting", queryingHandler{w.Handler})
-	run := valueRunner{w.Systemd, &value}
+	f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	f.Env.Handlers.Register("setting", queryingHandler{f.Handler})
+	run := valueRunner{f.Systemd, &value}
 	fresh := func(t testing.TB, run command.Runner) drift.Planner {
-		env := w.Env
+		env := f.Env
 		env.Run = run
 		ts, err := targets(t.Context(), env, []plugin.Doc{nodetest.Document("one.yaml", settingDoc+services)})
 		if err != nil {
@@ -55,7 +55,7 @@ func TestTarget_freshUnderTheLock(t *testing.T) {
 	contract.Target(t, contract.Targets{
 		New:  func(t testing.TB, run command.Runner) []drift.Target { return []drift.Target{fresh(t, run)} },
 		Run:  run,
-		Root: w.Env.Root,
+		Root: f.Env.Root,
 		Drifted: func(t testing.TB) (drift.Planner, func()) {
 			return fresh(t, run), func() { value = "new" }
 		},

@@ -44,78 +44,78 @@ type inventorySync struct {
 
 // inventorySync returns the inventorySync for a rendered spec. It is nil for a KataConfig, whose agent removes its one
 // file by itself.
-func (h *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSpec) *inventorySync {
+func (a *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSpec) *inventorySync {
 	if c.isKataConfig() {
 		return nil
 	}
 
 	hidden := redactor{values: c.Hidden}
-	l := &inventorySync{
-		host:   h,
+	s := &inventorySync{
+		host:   a,
 		config: c,
-		store:  h.inventory(),
-		note:   func(note string) { h.env.Note(id, hidden.text(note)) },
+		store:  a.inventory(),
+		note:   func(note string) { a.env.Note(id, hidden.text(note)) },
 		prune:  spec.Prune,
 	}
 
 	for _, r := range spec.AllResources() {
 		if skipped(r) {
-			l.skipped = append(l.skipped, r)
+			s.skipped = append(s.skipped, r)
 		} else {
-			l.active = append(l.active, r)
+			s.active = append(s.active, r)
 		}
 	}
 
 	if len(spec.Services)+len(spec.Reload) > 0 {
-		l.units = restart.Units{Restart: spec.Services, Reload: spec.Reload}
+		s.units = restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	}
 
-	l.load()
+	s.load()
 
-	return l
+	return s
 }
 
-func (l *inventorySync) load() {
-	file := FileName(l.config.Name)
-	if l.host.listed != nil && !l.host.listed[file] {
-		l.list = new(inventory.List)
+func (s *inventorySync) load() {
+	file := FileName(s.config.Name)
+	if s.host.listed != nil && !s.host.listed[file] {
+		s.list = new(inventory.List)
 		return
 	}
 
-	l.list, l.loadErr = l.store.Load(file)
+	s.list, s.loadErr = s.store.Load(file)
 
-	if len(l.list.Entries) > 0 {
-		identifyArchives(l.declared(), l.list)
+	if len(s.list.Entries) > 0 {
+		identifyArchives(s.declared(), s.list)
 	}
 }
 
 // declared returns the objects of the spec. A comparison needs them only if the inventory has entries.
-func (l *inventorySync) declared() []object {
-	l.describe.Do(func() {
-		for _, r := range l.active {
-			for _, o := range l.objects(r) {
-				o.Units = l.units
-				l.described = append(l.described, o)
+func (s *inventorySync) declared() []object {
+	s.describe.Do(func() {
+		for _, r := range s.active {
+			for _, o := range s.objects(r) {
+				o.Units = s.units
+				s.described = append(s.described, o)
 			}
 		}
 	})
 
-	return l.described
+	return s.described
 }
 
 // objects returns what a resource manages.
-func (l *inventorySync) objects(r v1alpha1.Resource) []object {
-	return l.config.objects(describeResource(r, l.host.env.Handlers))
+func (s *inventorySync) objects(r v1alpha1.Resource) []object {
+	return s.config.objects(describeResource(r, s.host.env.Handlers))
 }
 
-func (l *inventorySync) declares(id string) bool {
-	return slices.ContainsFunc(l.declared(), func(o object) bool { return o.ID == id })
+func (s *inventorySync) declares(id string) bool {
+	return slices.ContainsFunc(s.declared(), func(o object) bool { return o.ID == id })
 }
 
 // left returns the entries that the spec no longer declares.
-func (l *inventorySync) left() (entries []inventory.Entry) {
-	for _, e := range l.list.Entries {
-		if !l.declares(e.ID) {
+func (s *inventorySync) left() (entries []inventory.Entry) {
+	for _, e := range s.list.Entries {
+		if !s.declares(e.ID) {
 			entries = append(entries, e)
 		}
 	}
@@ -124,53 +124,53 @@ func (l *inventorySync) left() (entries []inventory.Entry) {
 }
 
 // unreadable returns why the inventory is unknown, if that matters. Without root, it matters only for pruning.
-func (l *inventorySync) unreadable() error {
-	if l.loadErr == nil || (errors.Is(l.loadErr, fs.ErrPermission) && !l.prune) {
+func (s *inventorySync) unreadable() error {
+	if s.loadErr == nil || (errors.Is(s.loadErr, fs.ErrPermission) && !s.prune) {
 		return nil
 	}
 
-	return fmt.Errorf("read the inventory: %w", l.loadErr)
+	return fmt.Errorf("read the inventory: %w", s.loadErr)
 }
 
 // open loads the history of an entry.
-func (l *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
-	spec, err := l.spec(e)
+func (s *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
+	spec, err := s.spec(e)
 	if err != nil {
 		return nil, err
 	}
 
-	return l.store.Object(e.ID, spec.Handler, l.host.Handlers.Request(spec))
+	return s.store.Object(e.ID, spec.Handler, s.host.Handlers.Request(spec))
 }
 
 // spec returns what the handler of an entry gets, apart from its parameters.
-func (l *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
-	h, err := l.host.env.Handlers.Lookup(e.Handler)
+func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
+	h, err := s.host.env.Handlers.Lookup(e.Handler)
 
 	return handler.Spec{
-		ID:             l.config.Name,
+		ID:             s.config.Name,
 		Subject:        e.Label,
 		Handler:        h,
 		WithholdOutput: e.Sensitive,
-		Verifier:       l.host.verifier(e.Sensitive),
-		Note:           l.note,
+		Verifier:       s.host.verifier(e.Sensitive),
+		Note:           s.note,
 	}, err
 }
 
 // next returns the list with the declared objects. applied is set after a successful run.
-func (l *inventorySync) next(applied bool) *inventory.List {
-	next := &inventory.List{Name: l.config.Name, Owner: l.owner()}
+func (s *inventorySync) next(applied bool) *inventory.List {
+	next := &inventory.List{Name: s.config.Name, Owner: s.owner()}
 
-	for _, e := range l.left() {
+	for _, e := range s.left() {
 		e.Left = true
 		e.Digest = ""
 		next.Entries = append(next.Entries, e)
 	}
 
-	for _, o := range l.declared() {
+	for _, o := range s.declared() {
 		e := o.Entry
 		if !applied {
-			e.Digest = l.known(e.ID).Digest
-			e.Secret = l.known(e.ID).Secret
+			e.Digest = s.known(e.ID).Digest
+			e.Secret = s.known(e.ID).Secret
 		}
 
 		if next.Find(e.ID) == nil {
@@ -182,78 +182,78 @@ func (l *inventorySync) next(applied bool) *inventory.List {
 }
 
 // known returns the stored entry for a declared object. It is zero if the object is new.
-func (l *inventorySync) known(id string) inventory.Entry {
-	if e := l.list.Find(id); e != nil && !e.Left {
+func (s *inventorySync) known(id string) inventory.Entry {
+	if e := s.list.Find(id); e != nil && !e.Left {
 		return *e
 	}
 
 	return inventory.Entry{}
 }
 
-func (l *inventorySync) owner() inventory.Owner {
+func (s *inventorySync) owner() inventory.Owner {
 	switch {
-	case l.host.Source != "":
-	case l.list.Owner.Source != "": // the CLI does not take it from an agent
-		return l.list.Owner
+	case s.host.Source != "":
+	case s.list.Owner.Source != "": // the CLI does not take it from an agent
+		return s.list.Owner
 	default:
-		return inventory.Owner{Rollout: l.config.Rollout, AllowLockout: l.config.AllowLockout}
+		return inventory.Owner{Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
 	}
 
-	owner := inventory.Owner{Source: l.host.Source, UID: l.config.UID, Prune: l.config.prunesOnDeletion()}
+	owner := inventory.Owner{Source: s.host.Source, UID: s.config.UID, Prune: s.config.prunesOnDeletion()}
 	if owner.Prune {
-		owner.Rollout = l.config.Rollout
-		owner.AllowLockout = l.config.AllowLockout
+		owner.Rollout = s.config.Rollout
+		owner.AllowLockout = s.config.AllowLockout
 	}
 
 	return owner
 }
 
 // save stores a list, unless nothing has changed.
-func (l *inventorySync) save(ctx context.Context, next *inventory.List) error {
-	if err := l.loadErr; err != nil || l.isStored(next) {
+func (s *inventorySync) save(ctx context.Context, next *inventory.List) error {
+	if err := s.loadErr; err != nil || s.isStored(next) {
 		return err
 	}
 
 	for _, e := range next.Entries {
-		if isNew := !e.Left && l.known(e.ID).ID == ""; isNew {
-			if err := l.dropStaleHistory(ctx, e); err != nil {
+		if isNew := !e.Left && s.known(e.ID).ID == ""; isNew {
+			if err := s.dropStaleHistory(ctx, e); err != nil {
 				return err
 			}
 		}
 	}
 
-	save := l.store.Save
-	if l.isStored(l.withStoredDigests(*next)) {
-		save = l.store.SaveDigests
+	save := s.store.Save
+	if s.isStored(s.withStoredDigests(*next)) {
+		save = s.store.SaveDigests
 	}
 
-	if err := save(ctx, FileName(l.config.Name), next); err != nil {
+	if err := save(ctx, FileName(s.config.Name), next); err != nil {
 		return err
 	}
 
-	l.list = next
+	s.list = next
 
 	return nil
 }
 
-func (l *inventorySync) withStoredDigests(list inventory.List) *inventory.List {
+func (s *inventorySync) withStoredDigests(list inventory.List) *inventory.List {
 	list.Entries = slices.Clone(list.Entries)
 	for i, e := range list.Entries {
-		list.Entries[i].Digest = l.known(e.ID).Digest
+		list.Entries[i].Digest = s.known(e.ID).Digest
 	}
 
 	return &list
 }
 
-func (l *inventorySync) isStored(next *inventory.List) bool {
-	neverStored := l.list.Name == "" && len(next.Entries) == 0
-	return neverStored || equality.Semantic.DeepEqual(next, l.list)
+func (s *inventorySync) isStored(next *inventory.List) bool {
+	neverStored := s.list.Name == "" && len(next.Entries) == 0
+	return neverStored || equality.Semantic.DeepEqual(next, s.list)
 }
 
 // dropStaleHistory forgets an object that has passed into other hands since a NodeConfig declared it.
 // What it is now is then what was there before.
-func (l *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
-	o, err := l.open(e)
+func (s *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
+	o, err := s.open(e)
 	if err != nil || !o.Changed() {
 		return err
 	}
@@ -263,7 +263,7 @@ func (l *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry)
 		return err
 	}
 
-	holder, err := l.listedBy(e.ID)
+	holder, err := s.listedBy(e.ID)
 	if err != nil || holder != "" {
 		return err
 	}
@@ -272,9 +272,9 @@ func (l *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry)
 }
 
 // listedBy returns another NodeConfig that declared an object in its last run, or "".
-func (l *inventorySync) listedBy(id string) (string, error) {
-	lists, err := l.store.Lists()
-	if name := l.listedIn(lists, id); name != "" {
+func (s *inventorySync) listedBy(id string) (string, error) {
+	lists, err := s.store.Lists()
+	if name := s.listedIn(lists, id); name != "" {
 		return name, nil
 	}
 
@@ -282,9 +282,9 @@ func (l *inventorySync) listedBy(id string) (string, error) {
 }
 
 // listedIn is listedBy for lists that were read already.
-func (l *inventorySync) listedIn(lists []*inventory.List, id string) string {
+func (s *inventorySync) listedIn(lists []*inventory.List, id string) string {
 	for _, list := range lists {
-		if e := list.Find(id); e != nil && !e.Left && list.Name != l.config.Name {
+		if e := list.Find(id); e != nil && !e.Left && list.Name != s.config.Name {
 			return list.Name
 		}
 	}
@@ -294,17 +294,17 @@ func (l *inventorySync) listedIn(lists []*inventory.List, id string) string {
 
 // tolerate turns a failure of the inventory into a warning, unless the NodeConfig relies on it. A full
 // disk must not prevent the change that frees it.
-func (l *inventorySync) tolerate(err error) error {
+func (s *inventorySync) tolerate(err error) error {
 	if err == nil {
 		return nil
 	}
 
 	err = fmt.Errorf("update the inventory: %w", err)
-	if l.prune {
+	if s.prune {
 		return err
 	}
 
-	l.note(err.Error() + "; this change cannot be pruned")
+	s.note(err.Error() + "; this change cannot be pruned")
 
 	return nil
 }

@@ -125,8 +125,8 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 
 // id returns the ID for a NodeConfig: its name, or its document if the name is missing
 // or not unique.
-func (s documents) id(i int) string {
-	c := s.configs[i]
+func (d documents) id(i int) string {
+	c := d.configs[i]
 	if c.Name == "" || c.duplicate {
 		return c.Source
 	}
@@ -135,12 +135,12 @@ func (s documents) id(i int) string {
 }
 
 // claim adds the claims of the NodeConfigs.
-func (s documents) claim(registry *claims.Registry) {
-	entries := make([]claims.Entry, 0, len(s.configs))
+func (d documents) claim(registry *claims.Registry) {
+	entries := make([]claims.Entry, 0, len(d.configs))
 
-	for i, c := range s.configs {
+	for i, c := range d.configs {
 		if c != nil {
-			entries = append(entries, claims.Entry{ID: s.id(i), Claimant: c.Claimant()})
+			entries = append(entries, claims.Entry{ID: d.id(i), Claimant: c.Claimant()})
 		}
 	}
 
@@ -148,15 +148,15 @@ func (s documents) claim(registry *claims.Registry) {
 }
 
 // dependOnHost reports whether resolve has anything to do.
-func (s documents) dependOnHost() bool {
-	return slices.ContainsFunc(s.configs, func(c *Config) bool { return c != nil && c.depends })
+func (d documents) dependOnHost() bool {
+	return slices.ContainsFunc(d.configs, func(c *Config) bool { return c != nil && c.depends })
 }
 
 // resolve replaces the NodeConfigs with their content for this node.
-func (s documents) resolve(in Inputs, env plugin.Env) {
-	for i, c := range s.configs {
+func (d documents) resolve(in Inputs, env plugin.Env) {
+	for i, c := range d.configs {
 		if c != nil {
-			s.configs[i] = c.Resolve(in, env.Handlers)
+			d.configs[i] = c.Resolve(in, env.Handlers)
 		}
 	}
 }

@@ -29,25 +29,25 @@ func Orphaned(r drift.Report) (labels []string) {
 }
 
 // orphaned returns the entries that are no longer declared, and still have to be reported or pruned.
-func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
-	entries := l.left()
+func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
+	entries := s.left()
 	if len(entries) == 0 {
 		return nil
 	}
 
-	lists := sync.OnceValue(l.successorLists)
+	lists := sync.OnceValue(s.successorLists)
 
 	entries = slices.DeleteFunc(entries, func(e inventory.Entry) bool {
 		if e.Kept != "" {
-			return !l.isStillKept(ctx, e)
+			return !s.isStillKept(ctx, e)
 		}
 
-		return e.Pruned || l.wasNeverChanged(e) || (!l.prunes(e) && l.isGone(ctx, e, lists()))
+		return e.Pruned || s.wasNeverChanged(e) || (!s.prunes(e) && s.isGone(ctx, e, lists()))
 	})
 
 	// A command that follows other resources is worth mentioning only with them.
 	leader := func(e inventory.Entry) bool { return len(e.Watches) == 0 || e.Kept != "" }
-	if !l.prune && !slices.ContainsFunc(entries, leader) {
+	if !s.prune && !slices.ContainsFunc(entries, leader) {
 		return nil
 	}
 
@@ -56,81 +56,81 @@ func (l *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 
 // wasNeverChanged reports whether an object already was as declared. Keel has left nothing there to report or to prune.
 // That stays true if the NodeConfig to which the object has moved changes it later in this pass.
-func (l *inventorySync) wasNeverChanged(e inventory.Entry) bool {
-	if o, err := l.open(e); err == nil && !o.Changed() {
-		l.neverChanged.Store(e.ID, true)
+func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
+	if o, err := s.open(e); err == nil && !o.Changed() {
+		s.neverChanged.Store(e.ID, true)
 	}
 
-	_, found := l.neverChanged.Load(e.ID)
+	_, found := s.neverChanged.Load(e.ID)
 
 	return found
 }
 
 // successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs
 // them, so reading all lists would make it quadratic.
-func (l *inventorySync) successorLists() []*inventory.List {
+func (s *inventorySync) successorLists() []*inventory.List {
 	var ids []handler.Claim
-	for _, e := range l.left() {
+	for _, e := range s.left() {
 		ids = append(ids, e.Claim)
 	}
 
 	skipped := map[string]bool{}
-	for _, name := range l.host.Claims.Uninvolved(ids) {
+	for _, name := range s.host.Claims.Uninvolved(ids) {
 		skipped[FileName(name)] = true
 	}
 
-	readable, _ := l.store.ListsExcept(skipped) // what only an unreadable one declares is still reported
+	readable, _ := s.store.ListsExcept(skipped) // what only an unreadable one declares is still reported
 
 	return readable
 }
 
 // isStillKept reports whether what pruning has kept is still on the host, and nobody is known to declare it.
-func (l *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool {
-	if l.isMissing(ctx, e) {
+func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool {
+	if s.isMissing(ctx, e) {
 		return false
 	}
 
 	if !e.Shared {
-		return l.host.Claims.Holder(e.Claim) == ""
+		return s.host.Claims.Holder(e.Claim) == ""
 	}
 
-	successor, err := l.successorOf(e)
+	successor, err := s.successorOf(e)
 
 	return err != nil || successor.notGiven
 }
 
 // isMissing reports whether the object of an entry certainly does not exist.
-func (l *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
+func (s *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 	if file := e.Claim.Location(); file != "" {
-		_, err := l.host.Tree.Lstat(file)
+		_, err := s.host.Tree.Lstat(file)
 		return host.IsMissing(err)
 	}
 
-	spec, _ := l.spec(e) // an unknown handler finds nothing
+	spec, _ := s.spec(e) // an unknown handler finds nothing
 
 	finder, ok := spec.Handler.(handler.Finder)
 	if !ok {
 		return false
 	}
 
-	exists, err := finder.Exists(ctx, l.host.Handlers.Request(spec), e.Claim)
+	exists, err := finder.Exists(ctx, s.host.Handlers.Request(spec), e.Claim)
 
 	return err == nil && !exists
 }
 
 // isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
-func (l *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
-	if l.listedIn(lists, e.ID) != "" || l.isMissing(ctx, e) {
+func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
+	if s.listedIn(lists, e.ID) != "" || s.isMissing(ctx, e) {
 		return true
 	}
 
 	if e.IsScript() {
-		if successor, _ := l.successorOf(e); successor.id != "" {
+		if successor, _ := s.successorOf(e); successor.id != "" {
 			return true
 		}
 	}
 
-	o, err := l.open(e)
+	o, err := s.open(e)
 	if err != nil {
 		return false
 	}
@@ -155,12 +155,12 @@ type keptObjects struct {
 	fields drift.State
 }
 
-func (r keptObjects) Observe(context.Context) (declared, observed drift.State, err error) {
-	return r.fields, nil, nil
+func (o keptObjects) Observe(context.Context) (declared, observed drift.State, err error) {
+	return o.fields, nil, nil
 }
 
 // keptObjects returns those targets. They have no documents, so every diff of the host shows them.
-func (h *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
+func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
 	isGiven := make(map[string]bool, len(given))
 
 	for _, c := range given {
@@ -169,7 +169,7 @@ func (h *Applier) keptObjects(ctx context.Context, given []*Config) (targets []d
 		}
 	}
 
-	lists, _ := h.inventory().ListsExcept(isGiven) // only root can read them
+	lists, _ := a.inventory().ListsExcept(isGiven) // only root can read them
 
 	for _, list := range lists {
 		if slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" }) {
@@ -177,7 +177,7 @@ func (h *Applier) keptObjects(ctx context.Context, given []*Config) (targets []d
 		}
 
 		target := keptObjects{idle: idle{id: list.Name}}
-		for _, e := range h.storedInventorySync(list.Name).orphaned(ctx) {
+		for _, e := range a.storedInventorySync(list.Name).orphaned(ctx) {
 			target.fields = append(target.fields, keptField(list.Name, e))
 		}
 

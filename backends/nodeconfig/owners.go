@@ -20,11 +20,11 @@ type owners struct {
 	lists    []*inventory.List
 }
 
-// owners adds the NodeConfigs that were applied separately to a copy of h.Claims.
-func (h *Applier) owners() (owners, error) {
-	all := owners{Registry: h.Claims.Clone()}
+// owners adds the NodeConfigs that were applied separately to a copy of a.Claims.
+func (a *Applier) owners() (owners, error) {
+	all := owners{Registry: a.Claims.Clone()}
 
-	stored, err := h.inventory().Lists()
+	stored, err := a.inventory().Lists()
 	if err != nil {
 		return all, fmt.Errorf("read the inventory: %w", err)
 	}
@@ -32,7 +32,7 @@ func (h *Applier) owners() (owners, error) {
 	all.lists = stored
 
 	for _, list := range stored {
-		isDeleted := !h.cli && list.Owner.Source == h.Source
+		isDeleted := !a.cli && list.Owner.Source == a.Source
 		declares := slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return !e.Left })
 
 		if declares && !isDeleted && !all.Has(list.Name) {
@@ -75,17 +75,17 @@ type decider struct {
 	owners owners
 }
 
-func (l *inventorySync) decider() (decider, error) {
-	all, err := l.host.owners()
+func (s *inventorySync) decider() (decider, error) {
+	all, err := s.host.owners()
 
-	all.Set(l.config.Name, claimantOf(l.next(false)))
-	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == l.config.Name })
+	all.Set(s.config.Name, claimantOf(s.next(false)))
+	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == s.config.Name })
 
-	if l.host.cli {
-		all.Complete(l.host.env.ReadErr, l.host.env.Now())
+	if s.host.cli {
+		all.Complete(s.host.env.ReadErr, s.host.env.Now())
 	}
 
-	return decider{inv: l, owners: all}, err
+	return decider{inv: s, owners: all}, err
 }
 
 // A successor is a NodeConfig that declares what another no longer does. The zero value is nobody.
@@ -96,7 +96,7 @@ type successor struct {
 	notGiven bool // see owners
 }
 
-func (h successor) sharesHistory() bool { return h.name != "" && h.id == "" }
+func (s successor) sharesHistory() bool { return s.name != "" && s.id == "" }
 
 func (d decider) successorOf(e inventory.Entry) (found successor) {
 	found.name, found.id = d.owners.Runner(e.Traits...)
@@ -113,8 +113,8 @@ func (d decider) successorOf(e inventory.Entry) (found successor) {
 	return found
 }
 
-func (l *inventorySync) successorOf(e inventory.Entry) (successor, error) {
-	d, err := l.decider()
+func (s *inventorySync) successorOf(e inventory.Entry) (successor, error) {
+	d, err := s.decider()
 	if err != nil {
 		return successor{}, err
 	}

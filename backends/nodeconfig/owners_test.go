@@ -22,19 +22,19 @@ import (
 
 const newDisk = `{name: disk, type: command, params: {unless: test -e disk, command: echo rows >disk, undo: echo lost >disk}}`
 
-func (w recipeHost) expectOrphaned(t *testing.T, doc string, want ...string) {
+func (r recipeHost) expectOrphaned(t *testing.T, doc string, want ...string) {
 	t.Helper()
 
-	if got := Orphaned(w.diff(t, doc)); !slices.Equal(got, want) {
+	if got := Orphaned(r.diff(t, doc)); !slices.Equal(got, want) {
 		t.Errorf("orphaned: %q, want %q", got, want)
 	}
 }
 
 // stored returns the host as keel node prune opens it, and the list of a NodeConfig.
-func (w recipeHost) stored(t *testing.T, name string) (*Applier, *inventory.List) {
+func (r recipeHost) stored(t *testing.T, name string) (*Applier, *inventory.List) {
 	t.Helper()
 
-	h := w.open(t)
+	h := r.open(t)
 	h.cli = true
 
 	list, err := h.namedInventory(name)

@@ -21,21 +21,21 @@ import (
 
 // prunes reports whether an entry that is left is to be pruned. A when that asks about the host may be
 // false because of the resource itself, and the two would alternate.
-func (l *inventorySync) prunes(e inventory.Entry) bool {
-	mayDeclare := func(r v1alpha1.Resource) bool { return l.mayDeclare(r, e) }
+func (s *inventorySync) prunes(e inventory.Entry) bool {
+	mayDeclare := func(r v1alpha1.Resource) bool { return s.mayDeclare(r, e) }
 	isOpen := e.Kept == "" || e.Pruned
 
-	return l.prune && isOpen && !slices.ContainsFunc(l.skipped, mayDeclare)
+	return s.prune && isOpen && !slices.ContainsFunc(s.skipped, mayDeclare)
 }
 
 // mayDeclare reports whether a resource whose when is false could be that of an entry. Its templates are
 // not rendered, and a default name is only a position.
-func (l *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
+func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
 		return true
 	}
 
-	h, err := l.host.env.Handlers.Lookup(r.Type)
+	h, err := s.host.env.Handlers.Lookup(r.Type)
 	if err != nil || r.Type != e.Handler {
 		return false
 	}
@@ -48,19 +48,19 @@ func (l *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool 
 		return hasDefaultName(e.Resource, e.Handler)
 	}
 
-	return slices.ContainsFunc(l.objects(r), func(o object) bool {
+	return slices.ContainsFunc(s.objects(r), func(o object) bool {
 		return o.is(e) || slices.ContainsFunc(o.Traits, func(trait string) bool { return slices.Contains(e.Traits, trait) })
 	})
 }
 
 // withPruned returns the units and the files of a spec, together with those of what it prunes.
-func (l *inventorySync) withPruned(units restart.Units, files []string) (_ restart.Units, _ []string, prunes bool) {
-	if l == nil {
+func (s *inventorySync) withPruned(units restart.Units, files []string) (_ restart.Units, _ []string, prunes bool) {
+	if s == nil {
 		return units, files, false
 	}
 
-	for _, e := range l.left() {
-		if !l.prunes(e) {
+	for _, e := range s.left() {
+		if !s.prunes(e) {
 			continue
 		}
 
@@ -73,19 +73,19 @@ func (l *inventorySync) withPruned(units restart.Units, files []string) (_ resta
 }
 
 // prunesEarly reports whether a part of a file may be pruned before the declared resources. See mustPrecede.
-func (l *inventorySync) prunesEarly() bool {
-	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned && l.prunes(e) }
-	return l != nil && slices.ContainsFunc(l.left(), isEarly)
+func (s *inventorySync) prunesEarly() bool {
+	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned && s.prunes(e) }
+	return s != nil && slices.ContainsFunc(s.left(), isEarly)
 }
 
 // stoppedUnits returns the units that were declared active, and that pruning may therefore stop.
-func (l *inventorySync) stoppedUnits() (units []string) {
-	if l == nil {
+func (s *inventorySync) stoppedUnits() (units []string) {
+	if s == nil {
 		return nil
 	}
 
-	for _, e := range l.left() {
-		if e.Claim.Kind == handler.KindUnit && e.PruneEarly && l.prunes(e) {
+	for _, e := range s.left() {
+		if e.Claim.Kind == handler.KindUnit && e.PruneEarly && s.prunes(e) {
 			units = append(units, e.Claim.Name)
 		}
 	}
@@ -101,13 +101,13 @@ type pruner struct {
 	resources *sequence
 }
 
-// pruning returns the target with a pruner around it, unless l is nil.
-func (l *inventorySync) pruning(target drift.Planner, resources *sequence) drift.Planner {
-	if l == nil {
+// pruning returns the target with a pruner around it, unless s is nil.
+func (s *inventorySync) pruning(target drift.Planner, resources *sequence) drift.Planner {
+	if s == nil {
 		return target
 	}
 
-	return pruner{target, l, resources}
+	return pruner{target, s, resources}
 }
 
 func (p pruner) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, p.Planner) }

@@ -111,14 +111,14 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 }
 
 // locked calls f under the host lock, with the list that a NodeConfig has then.
-func (h *Applier) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
+func (a *Applier) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
 	unlock, err := change.Lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	list, err := h.inventoryOf(name)
+	list, err := a.inventoryOf(name)
 	if list == nil {
 		return err
 	}
@@ -127,13 +127,13 @@ func (h *Applier) locked(ctx context.Context, change *transaction.Transaction, n
 }
 
 // namedInventory is inventoryOf with an error that lists the names on the host.
-func (h *Applier) namedInventory(name string) (*inventory.List, error) {
-	list, err := h.inventoryOf(name)
+func (a *Applier) namedInventory(name string) (*inventory.List, error) {
+	list, err := a.inventoryOf(name)
 	if err != nil || list != nil {
 		return list, err
 	}
 
-	lists, _ := h.inventory().Lists()
+	lists, _ := a.inventory().Lists()
 
 	names := []string{}
 	for _, list := range lists {
@@ -143,40 +143,40 @@ func (h *Applier) namedInventory(name string) (*inventory.List, error) {
 	return nil, fmt.Errorf("NodeConfig %s has nothing on this host; these have: [%s]", name, strings.Join(names, ", "))
 }
 
-func (h *Applier) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
+func (a *Applier) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
 	dryRun := change.DryRun
-	res := change.Ensure(ctx, h.Target(list.Name, Tombstone(list, false)))
+	res := change.Ensure(ctx, a.Target(list.Name, Tombstone(list, false)))
 
 	if items := report.ItemsOf(res, dryRun, nil); items != nil {
-		_, _ = fmt.Fprintf(h.env.Out, "pruning %s\n%s", list.Name, report.PainterFor(h.env.Out).Items(items...))
+		_, _ = fmt.Fprintf(a.env.Out, "pruning %s\n%s", list.Name, report.PainterFor(a.env.Out).Items(items...))
 	}
 
 	if res.Err != nil || dryRun {
 		return res.Err
 	}
 
-	return h.locked(ctx, change, list.Name, func(list *inventory.List) error {
+	return a.locked(ctx, change, list.Name, func(list *inventory.List) error {
 		if isAppliedAgain := slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return !e.Left }); isAppliedAgain {
 			return nil
 		}
 
-		return h.RemoveInventory(ctx, list.Name)
+		return a.RemoveInventory(ctx, list.Name)
 	})
 }
 
 // KeepOrphaned does for an agent what keel node prune --keep does.
-func (h *Applier) KeepOrphaned(ctx context.Context, name string) error {
-	list, err := h.inventoryOf(name)
+func (a *Applier) KeepOrphaned(ctx context.Context, name string) error {
+	list, err := a.inventoryOf(name)
 	if list == nil {
 		return err
 	}
 
-	return h.keepOrphaned(ctx, list, false)
+	return a.keepOrphaned(ctx, list, false)
 }
 
 // keepOrphaned drops the entries that a NodeConfig no longer declared in its last run.
-func (h *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun bool) error {
-	l := h.storedInventorySync(list.Name)
+func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun bool) error {
+	l := a.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
 	for _, e := range list.Entries {
@@ -200,7 +200,7 @@ func (h *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 	}
 
 	if len(next.Entries) == 0 && next.Owner.Source == "" {
-		return h.inventory().Remove(ctx, FileName(list.Name))
+		return a.inventory().Remove(ctx, FileName(list.Name))
 	}
 
 	return l.save(ctx, next)

@@ -376,7 +376,7 @@ func TestInventory_keepsNoCopyOfASecretThatWasInPlace(t *testing.T) {
 }
 
 // ensureOnly applies one of the documents, which all have their claims.
-func (w recipeHost) ensureOnly(t *testing.T, index int, docs ...string) error {
+func (r recipeHost) ensureOnly(t *testing.T, index int, docs ...string) error {
 	t.Helper()
 
 	var all []plugin.Doc
@@ -384,7 +384,7 @@ func (w recipeHost) ensureOnly(t *testing.T, index int, docs ...string) error {
 		all = append(all, nodetest.Document(fmt.Sprint("doc", i), doc))
 	}
 
-	list, err := targets(t.Context(), w.Env, all)
+	list, err := targets(t.Context(), r.Env, all)
 	if err != nil {
 		t.Fatal(err)
 	}

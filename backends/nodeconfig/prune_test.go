@@ -82,13 +82,13 @@ func unpruned(name string, resources ...string) string {
 }
 
 // converge applies documents together, and returns the notes.
-func (w recipeHost) converge(t *testing.T, docs ...string) string {
+func (r recipeHost) converge(t *testing.T, docs ...string) string {
 	t.Helper()
 
 	var notes []string
-	w.Env.Note = func(_, note string) { notes = append(notes, note) }
+	r.Env.Note = func(_, note string) { notes = append(notes, note) }
 
-	if err := errors.Join(w.applyAll(t, docs...)...); err != nil {
+	if err := errors.Join(r.applyAll(t, docs...)...); err != nil {
 		t.Fatalf("%v\n%s", err, strings.Join(docs, "---\n"))
 	}
 
@@ -96,10 +96,10 @@ func (w recipeHost) converge(t *testing.T, docs ...string) string {
 }
 
 // diff returns the report on a document.
-func (w recipeHost) diff(t *testing.T, doc string) drift.Report {
+func (r recipeHost) diff(t *testing.T, doc string) drift.Report {
 	t.Helper()
 
-	list, err := targets(t.Context(), w.Env, []plugin.Doc{nodetest.Document("doc", doc)})
+	list, err := targets(t.Context(), r.Env, []plugin.Doc{nodetest.Document("doc", doc)})
 	if err != nil {
 		t.Fatal(err)
 	}

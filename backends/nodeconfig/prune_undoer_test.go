@@ -60,11 +60,11 @@ func (f firewall) expect(t *testing.T, want ...string) {
 }
 
 func newFirewallHost(t *testing.T) (recipeHost, firewall) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	f := firewall{open: map[string]bool{}}
-	w.Env.Handlers.Register(f.Name(), f)
+	r.Env.Handlers.Register(f.Name(), f)
 
-	return w, f
+	return r, f
 }
 
 const (

@@ -21,9 +21,9 @@ var unitDoc = strings.Replace(settingDoc, "/etc/one", "/etc/systemd/system/a.ser
 
 // booted returns a newWorld on which systemd runs.
 func booted(t *testing.T) *fixture {
-	w := newFixture(t)
-	run(t, w.Env.Root)
-	return w
+	f := newFixture(t)
+	run(t, f.Env.Root)
+	return f
 }
 
 func run(t testing.TB, root string) {
@@ -76,18 +76,18 @@ func TestTarget_reloadInAChroot(t *testing.T) {
 
 // On a root without a running systemd, the reload is skipped with a note.
 func TestTarget_unitFileOfAnImage(t *testing.T) {
-	w := newFixture(t)
-	w.Env.Run = bare{}
+	f := newFixture(t)
+	f.Env.Run = bare{}
 	var notes []string
-	w.Env.Note = func(target, note string) { notes = append(notes, target+": "+note) }
-	if res := w.ensure(t, unitDoc); res.Err != nil || !res.Changed {
+	f.Env.Note = func(target, note string) { notes = append(notes, target+": "+note) }
+	if res := f.ensure(t, unitDoc); res.Err != nil || !res.Changed {
 		t.Errorf("changed %t, error %v", res.Changed, res.Err)
 	}
 	want := []string{"one: skipped daemon-reload because systemd is not running on this root"}
 	if diff := cmp.Diff(want, notes); diff != "" {
 		t.Errorf("notes (-want +got):\n%s", diff)
 	}
-	if _, open := w.record(t); open {
+	if _, open := f.record(t); open {
 		t.Error("a record is left")
 	}
 }

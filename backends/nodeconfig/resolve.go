@@ -58,15 +58,15 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 }
 
 // exclude completes a Config that does not select the host, which may be nil.
-func (c *Config) exclude(h *Applier) error {
+func (c *Config) exclude(a *Applier) error {
 	c.claims = nil
 	c.partial = false
 
-	if !c.prune || h == nil {
+	if !c.prune || a == nil {
 		return nil
 	}
 
-	list, err := h.inventoryOf(c.Name)
+	list, err := a.inventoryOf(c.Name)
 	if list != nil {
 		c.leave(list)
 	}
@@ -205,19 +205,19 @@ type renderer struct {
 	errs   []error
 }
 
-func (f *renderer) fail(err error) {
+func (rd *renderer) fail(err error) {
 	if err != nil {
-		f.errs = append(f.errs, err)
+		rd.errs = append(rd.errs, err)
 	}
 }
 
 // condition evaluates When, and reports whether the resource applies to this node.
-func (f *renderer) condition(run *template.Run) bool {
-	if f.When == "" {
+func (rd *renderer) condition(run *template.Run) bool {
+	if rd.When == "" {
 		return true
 	}
 
-	value, secret, err := run.Value(f.When)
+	value, secret, err := run.Value(rd.When)
 	value = strings.TrimSpace(value)
 	switch {
 	case err != nil:
@@ -227,28 +227,28 @@ func (f *renderer) condition(run *template.Run) bool {
 	case value != "true" && value != "false":
 		err = fmt.Errorf("must yield true or false, not %s", document.Quote(value))
 	default:
-		f.When = value
+		rd.When = value
 		return value == "true"
 	}
 
-	f.fail(fmt.Errorf("%s.when: %w", f.at, err))
+	rd.fail(fmt.Errorf("%s.when: %w", rd.at, err))
 	return false
 }
 
-func (f *renderer) render(run *template.Run) {
-	params := maps.Clone(f.raw)
-	for _, key := range slices.Sorted(maps.Keys(f.raw)) {
-		value, secret, err := run.Value(f.raw[key])
-		f.secret[key] = secret
+func (rd *renderer) render(run *template.Run) {
+	params := maps.Clone(rd.raw)
+	for _, key := range slices.Sorted(maps.Keys(rd.raw)) {
+		value, secret, err := run.Value(rd.raw[key])
+		rd.secret[key] = secret
 		if err != nil {
-			f.fail(fmt.Errorf("%s.params.%s: %w", f.at, key, err))
+			rd.fail(fmt.Errorf("%s.params.%s: %w", rd.at, key, err))
 			continue
 		}
 
 		params[key] = value
 	}
 
-	f.Params = params
+	rd.Params = params
 }
 
 func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
@@ -277,12 +277,12 @@ func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
 }
 
 // public returns the resource with templates in place of the values derived from Secrets.
-func (f *renderer) public() v1alpha1.Resource {
-	r := f.Resource
+func (rd *renderer) public() v1alpha1.Resource {
+	r := rd.Resource
 	r.Params = maps.Clone(r.Params)
-	for key, secret := range f.secret {
+	for key, secret := range rd.secret {
 		if secret {
-			r.Params[key] = f.raw[key]
+			r.Params[key] = rd.raw[key]
 		}
 	}
 
@@ -290,10 +290,10 @@ func (f *renderer) public() v1alpha1.Resource {
 }
 
 // hidden returns the parameters that are derived from Secrets.
-func (f *renderer) hidden() (list []string) {
-	for key, secret := range f.secret {
+func (rd *renderer) hidden() (list []string) {
+	for key, secret := range rd.secret {
 		if secret {
-			list = append(list, f.Params[key])
+			list = append(list, rd.Params[key])
 		}
 	}
 
@@ -319,50 +319,50 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 
 // validate checks the rendered parameters. Secret data is
 // allowed only in text parameters, which handlers never print.
-func (f *renderer) validate(h handler.Handler) {
-	shown := f.public().Params
+func (rd *renderer) validate(h handler.Handler) {
+	shown := rd.public().Params
 
 	if d, described := h.(handler.Describer); described {
-		f.checkExposure(d, shown)
+		rd.checkExposure(d, shown)
 	}
 
-	if len(f.errs) > 0 {
+	if len(rd.errs) > 0 {
 		return
 	}
 
 	var problems document.Problems
-	checkParams(&problems, f.at, h.Validate(shown))
+	checkParams(&problems, rd.at, h.Validate(shown))
 
 	if problems != nil {
-		f.fail(problems.Err())
-	} else if h.Validate(f.Params) != nil {
+		rd.fail(problems.Err())
+	} else if h.Validate(rd.Params) != nil {
 		var hidden []string
-		for key, secret := range f.secret {
+		for key, secret := range rd.secret {
 			if secret {
 				hidden = append(hidden, key)
 			}
 		}
 
 		slices.Sort(hidden)
-		f.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s",
-			f.at, strings.Join(hidden, ", ")))
+		rd.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s",
+			rd.at, strings.Join(hidden, ", ")))
 	}
 }
 
 // checkExposure rejects Secrets in the parameters that plans and messages show. shown has the
 // parameters with the templates in the place of secret values.
-func (f *renderer) checkExposure(d handler.Describer, shown map[string]string) {
+func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	for _, p := range d.Params() {
-		if f.secret[p.Name] && p.Kind != "text" {
-			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
-				f.at, p.Name))
+		if rd.secret[p.Name] && p.Kind != "text" {
+			rd.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
+				rd.at, p.Name))
 		}
 	}
 
-	if !slices.Equal(d.Describe(shown).Claims(), d.Describe(f.Params).Claims()) {
-		f.fail(fmt.Errorf(
+	if !slices.Equal(d.Describe(shown).Claims(), d.Describe(rd.Params).Claims()) {
+		rd.fail(fmt.Errorf(
 			"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
-			f.at))
+			rd.at))
 	}
 }
 

@@ -23,13 +23,13 @@ func secretDocument(value string) *DataDocument {
 }
 
 // resolve renders a document with the Secret a/s, whose key has the given value.
-func (w recipeHost) resolve(doc, value string) *Config {
+func (r recipeHost) resolve(doc, value string) *Config {
 	in := Inputs{Find: Index([]*DataDocument{secretDocument(value)}).Find}
-	return New("one.yaml", nodetest.Read(doc), w.Env.Handlers).Resolve(in, w.Env.Handlers)
+	return New("one.yaml", nodetest.Read(doc), r.Env.Handlers).Resolve(in, r.Env.Handlers)
 }
 
 func TestResolve_keepsSecretsOutOfWhatIsShown(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
 	for spec, want := range map[string]string{
 		`type: file, params: {path: /a, content: "%s"}`:                "<nil>",
@@ -39,7 +39,7 @@ func TestResolve_keepsSecretsOutOfWhatIsShown(t *testing.T) {
 		`type: file, params: {path: "/%s", content: a}`:                "the name of the managed resource",
 		`type: file, params: {path: /a, contentBase64: "!%s"}`:         "it is not shown",
 	} {
-		c := w.resolve(nodeConfig("one", withSecret+fmt.Sprintf(spec, "{{ .Secrets.s.key }}")), "hunter2")
+		c := r.resolve(nodeConfig("one", withSecret+fmt.Sprintf(spec, "{{ .Secrets.s.key }}")), "hunter2")
 		if got := fmt.Sprint(c.Err, c.claims); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 			t.Errorf("%s: got %s, want %q", spec, got, want)
 		}
@@ -48,10 +48,10 @@ func TestResolve_keepsSecretsOutOfWhatIsShown(t *testing.T) {
 
 // A digest is published, and would let anybody test guesses.
 func TestResolve_digestsNoSecretValue(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	doc := nodeConfig("one", withSecret+"resources: ["+secretFile+"]")
 
-	a, b := w.resolve(doc, "hunter2"), w.resolve(doc, "hunter3")
+	a, b := r.resolve(doc, "hunter2"), r.resolve(doc, "hunter3")
 	if a.Digest != b.Digest || a.inputs != b.inputs || a.Secrets == b.Secrets {
 		t.Errorf("got the digests %s and %s; the change is noticed: %t", a.Digest, b.Digest, a.Secrets != b.Secrets)
 	}
@@ -64,14 +64,14 @@ func TestResolve_secrecySurvivesInARevision(t *testing.T) {
 		rest    = ", services: [a.service], reload: [b.service], rollout: {}"
 	)
 
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 
 	for doc, secret := range map[string]bool{
 		nodeConfig("one", literal+rest):                                  false,
 		nodeConfig(marked, literal+rest):                                 true,
 		nodeConfig("one", withSecret+"resources: ["+secretFile+"]"+rest): true,
 	} {
-		current := w.resolve(doc, "hunter2")
+		current := r.resolve(doc, "hunter2")
 		revision := revisionOf(t, current)
 
 		restored, err := new(Config).At(revision)
@@ -115,9 +115,9 @@ func revisionOf(t *testing.T, c *Config) *Revision {
 }
 
 func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	revision := func(spec string) *Revision {
-		return revisionOf(t, w.resolve(nodeConfig("one", withSecret+"rollout: {}, "+spec), "hunter2"))
+		return revisionOf(t, r.resolve(nodeConfig("one", withSecret+"rollout: {}, "+spec), "hunter2"))
 	}
 
 	if hidden := revision("resources: [" + publicFile + "]").Content.Hidden; hidden != nil {
@@ -127,9 +127,9 @@ func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
 
 // The Secret may have come without a rollout, so that only the inventory knows of it.
 func TestHost_RemovesSecret(t *testing.T) {
-	w := newRecipeHost(t)
-	h := w.open(t)
-	config := func(spec string) *Config { return w.resolve(nodeConfig("one", withSecret+spec), "hunter2") }
+	r := newRecipeHost(t)
+	h := r.open(t)
+	config := func(spec string) *Config { return r.resolve(nodeConfig("one", withSecret+spec), "hunter2") }
 
 	before := config("resources: [" + secretFile + ", " + publicFile + "]")
 	if res := drift.Ensure(t.Context(), h.Target("one", before), drift.Options{}); res.Err != nil {

@@ -13,19 +13,19 @@ import (
 
 // withPendingRestarts returns a host with the records a, b, broken and newer.
 func withPendingRestarts(t *testing.T) recipeHost {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	record := restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": ""}}
 
 	for _, name := range []string{"a", "b"} {
-		if err := w.open(t).Journal(FileName(name)).Save(t.Context(), record); err != nil {
+		if err := r.open(t).Journal(FileName(name)).Save(t.Context(), record); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	contract.Files(JournalDir+"/broken.json", "{")(t, w.Env.Root)
-	statetest.PutNewer(t, w.Env.Root+JournalDir+"/newer.json")
+	contract.Files(JournalDir+"/broken.json", "{")(t, r.Env.Root)
+	statetest.PutNewer(t, r.Env.Root+JournalDir+"/newer.json")
 
-	return w
+	return r
 }
 
 func TestDropRestarts_dropsAllThatAreNamedOrNone(t *testing.T) {

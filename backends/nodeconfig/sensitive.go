@@ -187,10 +187,10 @@ func (r redactor) err(err error) error {
 }
 
 // RemovesSecret reports whether a run of a rendered NodeConfig would remove a file that holds Secret data.
-func (h *Applier) RemovesSecret(c *Config) bool {
+func (a *Applier) RemovesSecret(c *Config) bool {
 	spec, _ := c.Unpack() // a run reports the error
 
-	l := h.inventorySync(c.Name, c, spec)
+	l := a.inventorySync(c.Name, c, spec)
 	if l == nil {
 		return false
 	}

@@ -54,10 +54,10 @@ func TestHiding_errors(t *testing.T) {
 }
 
 func TestPrune_withholdsTheOutputForASecretThatIsGone(t *testing.T) {
-	l := &inventorySync{host: newRecipeHost(t).open(t), config: new(Config)}
+	s := &inventorySync{host: newRecipeHost(t).open(t), config: new(Config)}
 
 	for _, sensitive := range []bool{false, true} {
-		spec, err := l.spec(inventory.Entry{Handler: "file", Sensitive: sensitive})
+		spec, err := s.spec(inventory.Entry{Handler: "file", Sensitive: sensitive})
 
 		if err != nil || spec.WithholdOutput != sensitive {
 			t.Errorf("sensitive: %t; got %+v, %v", sensitive, spec, err)

@@ -32,20 +32,20 @@ import (
 type recipeHost struct{ *fixture }
 
 func openRecipeHost(t testing.TB, dir string) recipeHost {
-	w := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
-	w.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(w.Handler), Log: nodetest.Log(t), Now: time.Now}
+	f := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
+	f.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(f.Handler), Log: nodetest.Log(t), Now: time.Now}
 	unowned := func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }
 	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New(), file.Keys{}, file.NewBlock(), file.Link{}, file.Permissions{}, shell.Assert{}, service.Restart{}} {
-		w.Env.Handlers.Register(h.Name(), h)
+		f.Env.Handlers.Register(h.Name(), h)
 	}
-	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+	f.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if c.Argv[0] != "sh" {
-			return w.Systemd.Run(ctx, c)
+			return f.Systemd.Run(ctx, c)
 		}
 		c.Argv, c.Unit = append([]string{"sh", "-ec", `cd "$0"; exec "$@"`, dir}, c.Argv...), ""
 		return command.Exec{}.Run(ctx, c)
 	})
-	return recipeHost{w}
+	return recipeHost{f}
 }
 
 func setUpRecipeHost(t testing.TB, dir string) {
@@ -64,24 +64,24 @@ func recipe(resources ...string) string {
 }
 
 // apply expects success and one restart, or wantErr and none.
-func (w recipeHost) apply(t *testing.T, doc, wantErr string) {
+func (r recipeHost) apply(t *testing.T, doc, wantErr string) {
 	t.Helper()
-	if err := w.ensure(t, doc).Err; (err == nil) != (wantErr == "") || !strings.Contains(fmt.Sprint(err), wantErr) {
+	if err := r.ensure(t, doc).Err; (err == nil) != (wantErr == "") || !strings.Contains(fmt.Sprint(err), wantErr) {
 		t.Fatalf("got %v, want %q", err, wantErr)
 	}
 	if wantErr == "" {
-		w.Restarts(t, "daemon-reload", "restart a.service")
-		if res := w.ensure(t, doc); res.Err != nil || res.Changed {
+		r.Restarts(t, "daemon-reload", "restart a.service")
+		if res := r.ensure(t, doc); res.Err != nil || res.Changed {
 			t.Errorf("second pass: changed %t, error %v", res.Changed, res.Err)
 		}
 	}
-	w.Restarts(t)
+	r.Restarts(t)
 }
 
 // expect checks the content of a file; "" stands for a missing one.
-func (w recipeHost) expect(t testing.TB, name, want string) {
+func (r recipeHost) expect(t testing.TB, name, want string) {
 	t.Helper()
-	if got, _ := os.ReadFile(w.Env.Root + name); string(got) != want {
+	if got, _ := os.ReadFile(r.Env.Root + name); string(got) != want {
 		t.Errorf("%s has %q, want %q", name, got, want)
 	}
 }
@@ -105,9 +105,9 @@ func TestResources_invalidChangesNothing(t *testing.T) {
 		`{name: a, type: command, params: {command: x, onChange: a}}`: "not the name of an earlier",
 		`{type: command, params: {command: x, onChange: cert}}`:       "name: is required",
 	} {
-		w := newRecipeHost(t)
-		w.apply(t, recipe(cert, resource), wantErr)
-		w.expect(t, "/cert", "")
+		r := newRecipeHost(t)
+		r.apply(t, recipe(cert, resource), wantErr)
+		r.expect(t, "/cert", "")
 	}
 }
 
@@ -138,24 +138,24 @@ func TestResources_onePass(t *testing.T) {
 }
 
 func TestResources_failureBlocksTheRest(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	doc := recipe(cert, `{name: key, type: line, params: {path: /key, line: k}}`, bundle)
 	for range 2 {
-		w.apply(t, doc, "/key does not exist")
-		w.expect(t, "/bundle", "")
+		r.apply(t, doc, "/key does not exist")
+		r.expect(t, "/bundle", "")
 	}
-	contract.Files("key", "k")(t, w.Env.Root)
-	w.apply(t, doc, "")
-	w.expect(t, "/bundle", "new")
+	contract.Files("key", "k")(t, r.Env.Root)
+	r.apply(t, doc, "")
+	r.expect(t, "/bundle", "new")
 }
 
 func TestResources_failedTriggerIsRetried(t *testing.T) {
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	for range 2 {
-		w.apply(t, recipe(cert, strings.Replace(bundle, "cat cert", "exit 7", 1)), "apply bundle: ")
+		r.apply(t, recipe(cert, strings.Replace(bundle, "cat cert", "exit 7", 1)), "apply bundle: ")
 	}
-	w.apply(t, recipe(cert, bundle), "")
-	w.expect(t, "/bundle", "new")
+	r.apply(t, recipe(cert, bundle), "")
+	r.expect(t, "/bundle", "new")
 }
 
 func TestResources_undoneIsAnError(t *testing.T) {
@@ -163,24 +163,24 @@ func TestResources_undoneIsAnError(t *testing.T) {
 }
 
 func TestResources_rebootBlocksNothing(t *testing.T) {
-	w := newRecipeHost(t)
-	*w.Handler.Fail = &handler.RebootRequiredError{Reason: "in use"}
-	if err := w.ensure(t, recipe(`{type: setting, params: {path: /a}}`, cert)).Err; !errors.As(err, new(*handler.RebootRequiredError)) {
+	r := newRecipeHost(t)
+	*r.Handler.Fail = &handler.RebootRequiredError{Reason: "in use"}
+	if err := r.ensure(t, recipe(`{type: setting, params: {path: /a}}`, cert)).Err; !errors.As(err, new(*handler.RebootRequiredError)) {
 		t.Errorf("got %v, want a required reboot", err)
 	}
-	w.expect(t, "/cert", "new")
-	w.Restarts(t, "daemon-reload", "restart a.service")
+	r.expect(t, "/cert", "new")
+	r.Restarts(t, "daemon-reload", "restart a.service")
 }
 
 func TestResources_secrets(t *testing.T) {
 	const key = `{type: file, params: {path: /key, content: "{{ .Secrets.s.key }}"}}`
-	w := newRecipeHost(t)
+	r := newRecipeHost(t)
 	for resource, wantErr := range map[string]string{
 		`{type: command, params: {command: cat key; false, creates: /a}}`:              "withheld",
 		`{type: command, params: {command: "echo {{ .Secrets.s.key }}", creates: /a}}`: "must not come from a Secret",
 		`{type: setting, when: "{{ .Secrets.s.key }}", params: {path: /a}}`:            "must not depend on a Secret",
 	} {
-		ts, err := targets(t.Context(), w.Env, []plugin.Doc{
+		ts, err := targets(t.Context(), r.Env, []plugin.Doc{
 			nodetest.Document("a", recipe(cert, key, resource)+"  secrets: [{namespace: a, name: s, as: s}]"),
 			nodetest.Document("b", "{apiVersion: v1, kind: Secret, metadata: {namespace: a, name: s}, stringData: {key: hunter2}}"),
 		})
@@ -193,7 +193,7 @@ func TestResources_secrets(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]fs.FileMode{"/cert": 0o644, "/key": 0o600} {
-		if info, err := os.Stat(w.Env.Root + name); err != nil || info.Mode() != want {
+		if info, err := os.Stat(r.Env.Root + name); err != nil || info.Mode() != want {
 			t.Errorf("%s: %v, %v, want mode %v", name, info, err, want)
 		}
 	}
@@ -243,14 +243,14 @@ func TestResources_purgeSparesUnpackedFiles(t *testing.T) {
 		return fmt.Sprintf(`{type: download, params: {url: %q, sha256: %x, path: /opt/x, unpack: "true"}}`, server.URL, sha256.Sum256(content))
 	}
 	const purge = `{type: directory, params: {path: /opt/x/bin, purge: "true"}}`
-	w := newRecipeHost(t)
-	contract.Files("opt/x/bin/stale", "stale")(t, w.Env.Root)
-	w.apply(t, recipe(unpack(archive), purge), "")
-	w.expect(t, "/opt/x/bin/stale", "")
+	r := newRecipeHost(t)
+	contract.Files("opt/x/bin/stale", "stale")(t, r.Env.Root)
+	r.apply(t, recipe(unpack(archive), purge), "")
+	r.expect(t, "/opt/x/bin/stale", "")
 
 	// The files of the next version are unknown until it is downloaded.
-	w.apply(t, recipe(purge, unpack(nil)), "checksum mismatch")
-	w.expect(t, "/opt/x/bin/tool", "tool\n")
+	r.apply(t, recipe(purge, unpack(nil)), "checksum mismatch")
+	r.expect(t, "/opt/x/bin/tool", "tool\n")
 }
 
 func TestResources_refusalStartsWithTheCause(t *testing.T) {
@@ -261,16 +261,16 @@ func TestResources_refusalStartsWithTheCause(t *testing.T) {
 }
 
 func TestResources_corruptTriggersChangeNothing(t *testing.T) {
-	w := newRecipeHost(t)
-	contract.Files(triggerDir+"/one.json", "[")(t, w.Env.Root)
-	w.apply(t, recipe(cert, bundle), "read pending commands")
-	w.expect(t, "/cert", "")
+	r := newRecipeHost(t)
+	contract.Files(triggerDir+"/one.json", "[")(t, r.Env.Root)
+	r.apply(t, recipe(cert, bundle), "read pending commands")
+	r.expect(t, "/cert", "")
 }
 
 func TestResources_failureStopsTheRestWithoutServices(t *testing.T) {
-	w := newRecipeHost(t)
-	w.apply(t, strings.Replace(recipe(`{type: command, params: {command: exit 1, creates: /a}}`, cert), "a.service", "", 1), "exit status 1")
-	w.expect(t, "/cert", "")
+	r := newRecipeHost(t)
+	r.apply(t, strings.Replace(recipe(`{type: command, params: {command: exit 1, creates: /a}}`, cert), "a.service", "", 1), "exit status 1")
+	r.expect(t, "/cert", "")
 }
 
 func TestAudit_changesNothing(t *testing.T) {

@@ -32,24 +32,24 @@ spec:
 const services = "  services: [a.service, b.service]\n"
 
 // target returns the target of a document as the command line does.
-func (w *fixture) target(t testing.TB, doc string) drift.Planner {
+func (f *fixture) target(t testing.TB, doc string) drift.Planner {
 	t.Helper()
-	ts, err := targets(t.Context(), w.Env, []plugin.Doc{nodetest.Document("one.yaml", doc)})
+	ts, err := targets(t.Context(), f.Env, []plugin.Doc{nodetest.Document("one.yaml", doc)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return ts[0].(drift.Planner)
 }
 
-func (w *fixture) ensure(t testing.TB, doc string) drift.Result {
+func (f *fixture) ensure(t testing.TB, doc string) drift.Result {
 	t.Helper()
-	return drift.Ensure(t.Context(), w.target(t, doc), drift.Options{})
+	return drift.Ensure(t.Context(), f.target(t, doc), drift.Options{})
 }
 
 // journal opens the journal of the NodeConfig.
-func (w *fixture) journal(t testing.TB) *restart.File {
+func (f *fixture) journal(t testing.TB) *restart.File {
 	t.Helper()
-	m, err := OpenApplier(w.Env)
+	m, err := OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,9 +57,9 @@ func (w *fixture) journal(t testing.TB) *restart.File {
 	return restart.NewFile(m.Tree, JournalDir+"/one.json")
 }
 
-func (w *fixture) record(t testing.TB) (rec restart.Record, open bool) {
+func (f *fixture) record(t testing.TB) (rec restart.Record, open bool) {
 	t.Helper()
-	rec, open, err := w.journal(t).Load(t.Context())
+	rec, open, err := f.journal(t).Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,12 +74,12 @@ func texts(res drift.Result) (list []string) {
 }
 
 func TestTarget_changesAndRestartsOnce(t *testing.T) {
-	w := newFixture(t)
-	res := w.ensure(t, settingDoc+services)
+	f := newFixture(t)
+	res := f.ensure(t, settingDoc+services)
 	if res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
 	if diff := cmp.Diff([]string{
 		"record that a.service, b.service may need a restart",
 		"ensure /etc/one (value)",
@@ -88,68 +88,68 @@ func TestTarget_changesAndRestartsOnce(t *testing.T) {
 	}, texts(res)); diff != "" {
 		t.Errorf("steps (-want +got):\n%s", diff)
 	}
-	if _, open := w.record(t); open {
+	if _, open := f.record(t); open {
 		t.Error("the journal is still open")
 	}
-	if res = w.ensure(t, settingDoc+services); res.Err != nil || res.Changed {
+	if res = f.ensure(t, settingDoc+services); res.Err != nil || res.Changed {
 		t.Errorf("second run: changed %v, error %v", res.Changed, res.Err)
 	}
-	w.Restarts(t)
+	f.Restarts(t)
 }
 
 func TestTarget_withoutServicesKeepsNoJournal(t *testing.T) {
-	w := newFixture(t)
-	res := w.ensure(t, settingDoc)
+	f := newFixture(t)
+	res := f.ensure(t, settingDoc)
 	if res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
 	}
 	if diff := cmp.Diff([]string{"ensure /etc/one (value)"}, texts(res)); diff != "" {
 		t.Errorf("steps (-want +got):\n%s", diff)
 	}
-	if _, err := os.Stat(filepath.Join(w.Env.Root, JournalDir)); !os.IsNotExist(err) {
+	if _, err := os.Stat(filepath.Join(f.Env.Root, JournalDir)); !os.IsNotExist(err) {
 		t.Errorf("a directory for journals was made: %v", err)
 	}
-	w.Restarts(t)
+	f.Restarts(t)
 }
 
 // After a failed Ensure the restart stays pending. It follows the next successful
 // Ensure, even if that one changes nothing.
 func TestTarget_failedEnsureLeavesTheRestartPending(t *testing.T) {
-	w := newFixture(t)
-	*w.Handler.Fail = errors.New("disk on fire")
-	res := w.ensure(t, settingDoc+services)
+	f := newFixture(t)
+	*f.Handler.Fail = errors.New("disk on fire")
+	res := f.ensure(t, settingDoc+services)
 	if res.Err == nil || !strings.Contains(res.Err.Error(), "disk on fire") {
 		t.Fatalf("error %v", res.Err)
 	}
-	w.Restarts(t)
-	if rec, open := w.record(t); !open || rec.Phase != restart.Ensuring {
+	f.Restarts(t)
+	if rec, open := f.record(t); !open || rec.Phase != restart.Ensuring {
 		t.Fatalf("journal %+v, open %v", rec, open)
 	}
-	*w.Handler.Fail = nil
-	res = w.ensure(t, settingDoc+services)
+	*f.Handler.Fail = nil
+	res = f.ensure(t, settingDoc+services)
 	if res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
-	if _, open := w.record(t); open {
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	if _, open := f.record(t); open {
 		t.Error("the journal is still open")
 	}
 }
 
 func TestTarget_failedRestartIsRetriedAlone(t *testing.T) {
-	w := newFixture(t)
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
-	res := w.ensure(t, settingDoc+services)
+	f := newFixture(t)
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
+	res := f.ensure(t, settingDoc+services)
 	if res.Err == nil || !strings.Contains(res.Err.Error(), "b.service") || strings.Contains(res.Err.Error(), "restart a.service:") {
 		t.Fatalf("error %v", res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
-	calls := w.Handler.Calls.Load()
-	if res = w.ensure(t, settingDoc+services); res.Err != nil || !res.Changed {
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	calls := f.Handler.Calls.Load()
+	if res = f.ensure(t, settingDoc+services); res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
 	}
-	w.Restarts(t, "restart b.service")
-	if w.Handler.Calls.Load() != calls {
+	f.Restarts(t, "restart b.service")
+	if f.Handler.Calls.Load() != calls {
 		t.Error("the handler was run for a restart that is pending")
 	}
 }
@@ -157,28 +157,28 @@ func TestTarget_failedRestartIsRetriedAlone(t *testing.T) {
 // A new change while a restart is pending requires all restarts again, also of units
 // that were already restarted.
 func TestTarget_changeWhileARestartIsPending(t *testing.T) {
-	w := newFixture(t)
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
-	w.ensure(t, settingDoc+services)
-	w.Systemd.Log(t)
-	w.Edit(t, "by hand")
-	if res := w.ensure(t, settingDoc+services); res.Err != nil {
+	f := newFixture(t)
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
+	f.ensure(t, settingDoc+services)
+	f.Systemd.Log(t)
+	f.Edit(t, "by hand")
+	if res := f.ensure(t, settingDoc+services); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
 }
 
 // A unit that the NodeConfig no longer lists is not restarted.
 func TestTarget_editedWhileARestartIsPending(t *testing.T) {
-	w := newFixture(t)
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
-	w.ensure(t, settingDoc+"  services: [b.service]\n")
-	w.Systemd.Log(t)
+	f := newFixture(t)
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
+	f.ensure(t, settingDoc+"  services: [b.service]\n")
+	f.Systemd.Log(t)
 	edited := strings.Replace(settingDoc, "value: new", "value: newer", 1) + "  services: [a.service]\n"
-	if res := w.ensure(t, edited); res.Err != nil {
+	if res := f.ensure(t, edited); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service")
+	f.Restarts(t, "daemon-reload", "restart a.service")
 }
 
 // Units that the NodeConfig lists only after the change run with the configuration from
@@ -191,28 +191,28 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 		{"what was left is removed", "a.service, typo.service", "a.service", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newFixture(t)
-			w.Systemd.Change(t, func(u *contract.SystemdState) {
+			f := newFixture(t)
+			f.Systemd.Change(t, func(u *contract.SystemdState) {
 				if strings.Contains(tt.before, "b") {
 					u.Units["b.service"].Fails = 1
 				}
 			})
-			if res := w.ensure(t, settingDoc+"  services: ["+tt.before+"]\n"); res.Err == nil {
+			if res := f.ensure(t, settingDoc+"  services: ["+tt.before+"]\n"); res.Err == nil {
 				t.Fatal("no restart is pending")
 			}
-			w.Systemd.Log(t)
+			f.Systemd.Log(t)
 			doc := settingDoc + "  services: [" + tt.after + "]\n"
-			dry := drift.Ensure(t.Context(), w.target(t, doc), drift.Options{DryRun: true})
+			dry := drift.Ensure(t.Context(), f.target(t, doc), drift.Options{DryRun: true})
 			if tt.want != "" && (len(dry.Steps) != 1 || !strings.Contains(dry.Steps[0].Step.Text, "b.service")) {
 				t.Errorf("the dry run plans %+v", dry.Steps)
 			}
-			if res := w.ensure(t, doc); res.Err != nil {
+			if res := f.ensure(t, doc); res.Err != nil {
 				t.Error(res.Err)
 			}
-			if got := strings.Join(w.Systemd.Log(t), ", "); got != tt.want {
+			if got := strings.Join(f.Systemd.Log(t), ", "); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
-			if _, open := w.record(t); open {
+			if _, open := f.record(t); open {
 				t.Error("the journal is open")
 			}
 		})
@@ -222,61 +222,61 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 // A handler that cannot observe runs every time. Only a change leads to restarts, and verified
 // restarts are not repeated.
 func TestTarget_writeOnlyHandler(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	doc := strings.Replace(settingDoc, "type: setting", "type: write-only", 1) + services
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
-	if res := w.ensure(t, doc); res.Err == nil {
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
+	if res := f.ensure(t, doc); res.Err == nil {
 		t.Fatal("no error although b.service failed")
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
-	if n := w.Handler.Calls.Load(); n != 1 {
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	if n := f.Handler.Calls.Load(); n != 1 {
 		t.Errorf("the handler ran %d times, want once", n)
 	}
-	if res := w.ensure(t, doc); res.Err != nil {
+	if res := f.ensure(t, doc); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "restart b.service")
-	if res := w.ensure(t, doc); res.Err != nil || res.Changed {
+	f.Restarts(t, "restart b.service")
+	if res := f.ensure(t, doc); res.Err != nil || res.Changed {
 		t.Errorf("third run: changed %v, error %v", res.Changed, res.Err)
 	}
-	w.Restarts(t)
-	if _, open := w.record(t); open {
+	f.Restarts(t)
+	if _, open := f.record(t); open {
 		t.Error("the journal is open")
 	}
 }
 
 // A change that is not attempted leaves no record.
 func TestTarget_refusedStepLeavesNoMark(t *testing.T) {
-	w := newFixture(t)
-	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc/one"), 0o755); err != nil { // a directory in place of the file
+	f := newFixture(t)
+	if err := os.MkdirAll(filepath.Join(f.Env.Root, "etc/one"), 0o755); err != nil { // a directory in place of the file
 		t.Fatal(err)
 	}
-	if res := w.ensure(t, settingDoc+services); res.Err == nil {
+	if res := f.ensure(t, settingDoc+services); res.Err == nil {
 		t.Fatal("no error")
 	}
-	if w.Handler.Calls.Load() != 0 {
+	if f.Handler.Calls.Load() != 0 {
 		t.Error("the handler was run")
 	}
-	if _, open := w.record(t); open {
+	if _, open := f.record(t); open {
 		t.Error("a mark is left")
 	}
 }
 
 func TestTarget_brokenJournalRefuses(t *testing.T) {
 	for _, content := range []string{"", "{", `{"formatVersion":1,"phase":"done"}`, `{"formatVersion":1,"phase":"ensuring","units":{"-a":""}}`} {
-		w := newFixture(t)
-		file := filepath.Join(w.Env.Root, JournalDir, "one.json")
+		f := newFixture(t)
+		file := filepath.Join(f.Env.Root, JournalDir, "one.json")
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		res := w.ensure(t, settingDoc+services)
+		res := f.ensure(t, settingDoc+services)
 		if res.Err == nil || !strings.Contains(res.Err.Error(), JournalDir+"/one.json is corrupt") || !strings.Contains(res.Err.Error(), "keel node restarts drop") {
 			t.Errorf("journal %q: error %v", content, res.Err)
 		}
-		if w.Handler.Calls.Load() != 0 || len(w.Systemd.Log(t)) != 0 {
+		if f.Handler.Calls.Load() != 0 || len(f.Systemd.Log(t)) != 0 {
 			t.Errorf("journal %q: something was done", content)
 		}
 		if got, err := os.ReadFile(file); err != nil || string(got) != content {
@@ -288,34 +288,34 @@ func TestTarget_brokenJournalRefuses(t *testing.T) {
 // In a chroot systemctl ignores commands: the change is made, the restart stays
 // pending, and the error names the exec mode that works.
 func TestTarget_systemctlInAChroot(t *testing.T) {
-	w := newFixture(t)
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = true })
+	f := newFixture(t)
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = true })
 	for range 2 {
-		res := w.ensure(t, settingDoc+services)
+		res := f.ensure(t, settingDoc+services)
 		if res.Err == nil || !strings.Contains(res.Err.Error(), "nsenter") {
 			t.Errorf("error %v, want one that names nsenter", res.Err)
 		}
-		if got, err := os.ReadFile(filepath.Join(w.Env.Root, "etc/one")); err != nil || string(got) != "new" {
+		if got, err := os.ReadFile(filepath.Join(f.Env.Root, "etc/one")); err != nil || string(got) != "new" {
 			t.Errorf("content %q, %v", got, err)
 		}
-		if rec, open := w.record(t); !open || len(rec.Units) != 2 {
+		if rec, open := f.record(t); !open || len(rec.Units) != 2 {
 			t.Errorf("journal %+v, open %v", rec, open)
 		}
 	}
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = false })
-	if res := w.ensure(t, settingDoc+services); res.Err != nil {
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = false })
+	if res := f.ensure(t, settingDoc+services); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
 }
 
 func TestTarget_dryRunDoesNothing(t *testing.T) {
-	w := newFixture(t)
-	res := drift.Ensure(t.Context(), w.target(t, settingDoc+services), drift.Options{DryRun: true})
+	f := newFixture(t)
+	res := drift.Ensure(t.Context(), f.target(t, settingDoc+services), drift.Options{DryRun: true})
 	if res.Err != nil || len(res.Steps) != 4 {
 		t.Errorf("%d steps, error %v", len(res.Steps), res.Err)
 	}
-	if entries, err := os.ReadDir(w.Env.Root); err != nil || len(entries) != 0 {
+	if entries, err := os.ReadDir(f.Env.Root); err != nil || len(entries) != 0 {
 		t.Errorf("the root holds %v, %v", entries, err)
 	}
 }

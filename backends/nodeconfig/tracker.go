@@ -18,13 +18,13 @@ type tracker struct {
 	resource v1alpha1.Resource
 }
 
-// tracker returns nil if l is nil.
-func (l *inventorySync) tracker(r v1alpha1.Resource) handler.Tracker {
-	if l == nil {
+// tracker returns nil if s is nil.
+func (s *inventorySync) tracker(r v1alpha1.Resource) handler.Tracker {
+	if s == nil {
 		return nil
 	}
 
-	return tracker{l, r}
+	return tracker{s, r}
 }
 
 // Track implements handler.Tracker.
@@ -75,8 +75,8 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 	return nil
 }
 
-func (l *inventorySync) change(ctx context.Context, req handler.Request, o object, repair bool) (*inventory.Change, error) {
-	history, err := l.store.Object(o.ID, o.handler, req)
+func (s *inventorySync) change(ctx context.Context, req handler.Request, o object, repair bool) (*inventory.Change, error) {
+	history, err := s.store.Object(o.ID, o.handler, req)
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +84,8 @@ func (l *inventorySync) change(ctx context.Context, req handler.Request, o objec
 	return history.Change(ctx, inventory.Options{
 		Declared:  o.described,
 		Repair:    repair,
-		KeepAll:   l.prune,
-		WasSecret: l.known(o.ID).Secret,
+		KeepAll:   s.prune,
+		WasSecret: s.known(o.ID).Secret,
 	})
 }
 
@@ -137,13 +137,13 @@ type bookkeeper struct {
 	inv *inventorySync
 }
 
-// keeping returns the target with bookkeeping, unless l is nil.
-func (l *inventorySync) keeping(target drift.Planner) drift.Planner {
-	if l == nil {
+// keeping returns the target with bookkeeping, unless s is nil.
+func (s *inventorySync) keeping(target drift.Planner) drift.Planner {
+	if s == nil {
 		return target
 	}
 
-	return bookkeeper{target, l}
+	return bookkeeper{target, s}
 }
 
 func (b bookkeeper) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, b.Planner) }
@@ -188,19 +188,19 @@ func (b bookkeeper) noteOrphaned(list *inventory.List) {
 }
 
 // afterRun returns the list after a successful run.
-func (l *inventorySync) afterRun(ctx context.Context) *inventory.List {
-	if l.config.Suspend || l.config.Audit {
-		next := *l.list
-		next.Owner = l.owner()
+func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
+	if s.config.Suspend || s.config.Audit {
+		next := *s.list
+		next.Owner = s.owner()
 
 		return &next
 	}
 
-	next := l.next(true)
-	declared := next.Entries[len(l.left()):]
+	next := s.next(true)
+	declared := next.Entries[len(s.left()):]
 
 	next.Entries = nil
-	for _, e := range l.orphaned(ctx) {
+	for _, e := range s.orphaned(ctx) {
 		e.Left = true
 		e.Digest = ""
 		e.Pruned = false
@@ -213,41 +213,41 @@ func (l *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	return next
 }
 
-func (l *inventorySync) update(ctx context.Context) error {
-	next := l.afterRun(ctx)
+func (s *inventorySync) update(ctx context.Context) error {
+	next := s.afterRun(ctx)
 
-	for _, e := range l.left() {
+	for _, e := range s.left() {
 		if e.Pruned || next.Find(e.ID) == nil {
-			if err := l.forget(ctx, e); err != nil {
+			if err := s.forget(ctx, e); err != nil {
 				return err
 			}
 		}
 	}
 
 	// A crash may have kept a change from being sealed.
-	for _, o := range l.declared() {
-		known := l.known(o.ID)
+	for _, o := range s.declared() {
+		known := s.known(o.ID)
 
 		hasNewParams := (known.ID != "" || o.IsScript()) && known.Digest != o.Digest
 		if hasNewParams && next.Find(o.ID).Digest == o.Digest {
-			if err := l.seal(ctx, o); err != nil {
+			if err := s.seal(ctx, o); err != nil {
 				return err
 			}
 		}
 	}
 
-	return l.save(ctx, next)
+	return s.save(ctx, next)
 }
 
-func (l *inventorySync) seal(ctx context.Context, o object) error {
-	spec, err := l.spec(o.Entry)
+func (s *inventorySync) seal(ctx context.Context, o object) error {
+	spec, err := s.spec(o.Entry)
 	if err != nil {
 		return err
 	}
 
-	spec.Sensitive = l.config.secretResources[o.Resource]
+	spec.Sensitive = s.config.secretResources[o.Resource]
 
-	change, err := l.change(ctx, l.host.Handlers.Request(spec), o, true)
+	change, err := s.change(ctx, s.host.Handlers.Request(spec), o, true)
 	if err != nil {
 		return err
 	}
@@ -256,13 +256,13 @@ func (l *inventorySync) seal(ctx context.Context, o object) error {
 }
 
 // forget removes the history of an entry, or leaves it to the NodeConfig that needs it.
-func (l *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
-	successor, err := l.successorOf(e)
+func (s *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
+	successor, err := s.successorOf(e)
 	if err != nil || successor.sharesHistory() {
 		return err
 	}
 
-	o, err := l.open(e)
+	o, err := s.open(e)
 	if err == nil && successor.id != "" {
 		err = o.CopyHistoryTo(ctx, successor.id)
 	}

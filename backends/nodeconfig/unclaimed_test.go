@@ -25,10 +25,10 @@ func TestKind_purge(t *testing.T) {
 		{"no agent", "/var/lib/keel/restart/notes", "", ""},
 		{"an agent", claims.File, `{"formatVersion":1,"nodeConfigs":[{"name":"b","claims":[{"kind":"path","name":"/etc/jobs/agent"}]}]}`, "purge /etc/jobs of old: some NodeConfigs of this host are unknown, so a file may belong to one of them: an agent manages this host: "},
 	} {
-		w := newFixture(t)
-		w.Env.Handlers.Register("file", filehandler.New())
-		w.Env.Handlers.Register("directory", filehandler.NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
-		dir, file := filepath.Join(w.Env.Root, "etc/jobs"), filepath.Join(w.Env.Root, tt.file)
+		f := newFixture(t)
+		f.Env.Handlers.Register("file", filehandler.New())
+		f.Env.Handlers.Register("directory", filehandler.NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
+		dir, file := filepath.Join(f.Env.Root, "etc/jobs"), filepath.Join(f.Env.Root, tt.file)
 		err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(filepath.Join(dir, "old"), nil, 0o600))
 		if tt.text != "" {
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, "agent"), nil, 0o600))
@@ -37,7 +37,7 @@ func TestKind_purge(t *testing.T) {
 			t.Fatal(err)
 		}
 		purge := nodetest.Document("p.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: p}\nspec: {type: directory, params: {path: /etc/jobs, purge: 'true'}}\n")
-		ts, err := targets(t.Context(), w.Env, []plugin.Doc{managedFile("a", "path: /etc/jobs/mine, content: x"), purge})
+		ts, err := targets(t.Context(), f.Env, []plugin.Doc{managedFile("a", "path: /etc/jobs/mine, content: x"), purge})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,8 +55,8 @@ func TestKind_purge(t *testing.T) {
 
 // An unreadable claims file is an error, not proof that there is no agent.
 func TestHost_checkSoleManager(t *testing.T) {
-	w := newFixture(t)
-	m, err := OpenApplier(w.Env)
+	f := newFixture(t)
+	m, err := OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestHost_checkSoleManager(t *testing.T) {
 	if err := m.checkSoleManager(); err != nil {
 		t.Errorf("on a new machine: %v", err)
 	}
-	lib := filepath.Join(w.Env.Root, "var/lib")
+	lib := filepath.Join(f.Env.Root, "var/lib")
 	if err := errors.Join(os.MkdirAll(lib, 0o755), os.Symlink("keel", filepath.Join(lib, "keel"))); err != nil {
 		t.Fatal(err)
 	}

@@ -134,28 +134,28 @@ func TestApply_output(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
+			f := newFixture(t)
 			if tt.have != nil {
-				b.have = tt.have
+				f.have = tt.have
 			}
-			args := []string{"apply", "--root", b.dir, "-f", b.write("notes.yaml", tt.docs)}
+			args := []string{"apply", "--root", f.dir, "-f", f.write("notes.yaml", tt.docs)}
 			for _, arg := range tt.args {
-				args = append(args, strings.ReplaceAll(arg, "DIR", b.dir))
+				args = append(args, strings.ReplaceAll(arg, "DIR", f.dir))
 			}
-			code, out, errs := b.run(args...)
+			code, out, errs := f.run(args...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
-			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard output (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard error (-want +got):\n%s", diff)
 			}
 			if tt.after == nil {
 				tt.after = map[string]string{}
 			}
-			if diff := cmp.Diff(tt.after, b.have); diff != "" {
+			if diff := cmp.Diff(tt.after, f.have); diff != "" {
 				t.Errorf("machine afterwards (-want +got):\n%s", diff)
 			}
 		})
@@ -163,14 +163,14 @@ func TestApply_output(t *testing.T) {
 }
 
 func TestApply_json(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: \"<é>\"\n---\nkind: Note\nname: b\nwant: x\nfail: disk full\n")
-	code, out, _ := b.run("apply", "--root", b.dir, "-o", "json", "-f", file)
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: \"<é>\"\n---\nkind: Note\nname: b\nwant: x\nfail: disk full\n")
+	code, out, _ := f.run("apply", "--root", f.dir, "-o", "json", "-f", file)
 	if code != 16 {
 		t.Errorf("exit %d, want 16", code)
 	}
 	want := `{
-  "root": "` + b.dir + `",
+  "root": "` + f.dir + `",
   "dry_run": false,
   "results": [
     {
@@ -224,17 +224,17 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 	}
 	for _, root := range []string{"/", "//", "/../", "/usr/..", link, link + "/."} {
 		t.Run(root, func(t *testing.T) {
-			b := newFixture(t)
-			b.uid = 1000
-			file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
-			code, out, errs := b.run("apply", "-f", file, "--root", root)
+			f := newFixture(t)
+			f.uid = 1000
+			file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+			code, out, errs := f.run("apply", "-f", file, "--root", root)
 			if code != 15 || out != "" || !strings.Contains(errs, "requires root") {
 				t.Errorf("exit %d, want 15; out %q, err %q", code, out, errs)
 			}
-			if len(b.have) > 0 {
-				t.Errorf("it was changed: %v", b.have)
+			if len(f.have) > 0 {
+				t.Errorf("it was changed: %v", f.have)
 			}
-			if code, out, errs := b.run("apply", "-f", file, "--root", root, "--dry-run"); code != 0 || !strings.HasPrefix(out, "would change a\n") {
+			if code, out, errs := f.run("apply", "-f", file, "--root", root, "--dry-run"); code != 0 || !strings.HasPrefix(out, "would change a\n") {
 				t.Errorf("dry run: exit %d, out %q, err %q", code, out, errs)
 			}
 		})
@@ -243,42 +243,42 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 
 // Only a change of this host needs uid 0 and the lock.
 func TestApply_toAnAgentWithoutUID0(t *testing.T) {
-	b := newFixture(t)
-	b.uid = 1000
-	file := b.write("orders.yaml", "kind: Order\nname: a\n")
-	if code, out, errs := b.run("apply", "-f", file); code != 0 || out != "changed   order/a\n" {
+	f := newFixture(t)
+	f.uid = 1000
+	file := f.write("orders.yaml", "kind: Order\nname: a\n")
+	if code, out, errs := f.run("apply", "-f", file); code != 0 || out != "changed   order/a\n" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
 	}
-	file = b.write("both.yaml", "kind: Order\nname: b\n---\nkind: Note\nname: c\nwant: one\n")
-	if code, out, errs := b.run("apply", "-f", file); code != 15 || out != "" || len(b.have) != 1 {
-		t.Errorf("exit %d, out %q, err %q, changed %v", code, out, errs, b.have)
+	file = f.write("both.yaml", "kind: Order\nname: b\n---\nkind: Note\nname: c\nwant: one\n")
+	if code, out, errs := f.run("apply", "-f", file); code != 15 || out != "" || len(f.have) != 1 {
+		t.Errorf("exit %d, out %q, err %q, changed %v", code, out, errs, f.have)
 	}
 }
 
 func TestApply_withoutUID0AnotherRootIsTried(t *testing.T) {
-	b := newFixture(t)
-	b.uid = 1000
-	code, out, errs := b.run("apply", "-f", b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n"), "--root", b.dir)
+	f := newFixture(t)
+	f.uid = 1000
+	code, out, errs := f.run("apply", "-f", f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n"), "--root", f.dir)
 	if code != 0 || out != "changed   a\n" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
 	}
 }
 
 func TestApply_wrongRoot(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	tests := []struct {
 		name, root string
 		want       int
 		wantErr    string
 	}{
-		{"missing", b.dir + "/none", 2, "Error: root " + b.dir + "/none: no such file or directory: specify the host's root directory with --root; / is the local host\n"},
+		{"missing", f.dir + "/none", 2, "Error: root " + f.dir + "/none: no such file or directory: specify the host's root directory with --root; / is the local host\n"},
 		{"a file", file, 2, "Error: root " + file + ": is not a directory\n"},
 		{"empty", "", 1, "Usage: keel apply -f FILE|DIR|- [flags]\nError: --root is empty: specify the host's root directory, or /\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			code, out, errs := b.run("apply", "-f", file, "--root", tt.root)
+			code, out, errs := f.run("apply", "-f", file, "--root", tt.root)
 			if code != tt.want || out != "" || errs != tt.wantErr {
 				t.Errorf("exit %d, want %d; out %q, err %q, want %q", code, tt.want, out, errs, tt.wantErr)
 			}
@@ -287,9 +287,9 @@ func TestApply_wrongRoot(t *testing.T) {
 }
 
 func TestApply_lockTimeout(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
-	tree, err := host.OpenTree(b.dir)
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+	tree, err := host.OpenTree(f.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -297,23 +297,23 @@ func TestApply_lockTimeout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "--lock-timeout", "60ms")
+	code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "--lock-timeout", "60ms")
 	want := fmt.Sprintf("error     a: the lock of root %s is held by process %d (another run), waited 60ms for it: "+
-		"retry when it is released, or wait longer with --lock-timeout\n", b.dir, os.Getpid())
+		"retry when it is released, or wait longer with --lock-timeout\n", f.dir, os.Getpid())
 	if code != 16 || out != want {
 		t.Errorf("exit %d, want 16; out %q", code, out)
 	}
-	if len(b.have) > 0 {
-		t.Errorf("it was changed: %v", b.have)
+	if len(f.have) > 0 {
+		t.Errorf("it was changed: %v", f.have)
 	}
-	if code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "--lock-timeout", "0"); code != 16 || out != strings.Replace(want, "60ms", "0s", 1) {
+	if code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "--lock-timeout", "0"); code != 16 || out != strings.Replace(want, "60ms", "0s", 1) {
 		t.Errorf("without time to wait: exit %d, want 16; out %q", code, out)
 	}
-	if code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "--dry-run"); code != 0 {
+	if code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "--dry-run"); code != 0 {
 		t.Errorf("a dry run needs no lock: exit %d, out %q", code, out)
 	}
 	unlock()
-	if code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "--lock-timeout", "0"); code != 0 || out != "changed   a\n" {
+	if code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "--lock-timeout", "0"); code != 0 || out != "changed   a\n" {
 		t.Errorf("exit %d, out %q", code, out)
 	}
 	if err := tree.Close(); err != nil {
@@ -322,9 +322,9 @@ func TestApply_lockTimeout(t *testing.T) {
 }
 
 func TestApply_notesAreWarnings(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
-	tree, err := host.OpenTree(b.dir)
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+	tree, err := host.OpenTree(f.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -333,7 +333,7 @@ func TestApply_notesAreWarnings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, _, errs := b.run("apply", "-f", file, "--root", b.dir, "--lock-timeout", "2500ms")
+	code, _, errs := f.run("apply", "-f", file, "--root", f.dir, "--lock-timeout", "2500ms")
 	if want := "Warning: a: waiting for the lock of this machine, held by "; code != 16 || !strings.HasPrefix(errs, want) {
 		t.Errorf("exit %d, err %q, want %q", code, errs, want)
 	}
@@ -346,11 +346,11 @@ func TestApply_notesAreWarnings(t *testing.T) {
 // A backend stores no part of a set, and prunes nothing, while a document is missing.
 func TestApply_tellsTheBackendOfMissingDocuments(t *testing.T) {
 	for other, complete := range map[string]bool{"kind: Order\nname: b": true, "kind: Order\ninvalid: bad": false, "{": false} {
-		b := newFixture(t)
-		b.run("apply", "--root", b.dir, "-f", b.write("a.yaml", "kind: Order\nname: a"), "-f", b.write("b.yaml", other))
+		f := newFixture(t)
+		f.run("apply", "--root", f.dir, "-f", f.write("a.yaml", "kind: Order\nname: a"), "-f", f.write("b.yaml", other))
 
-		if (b.env.ReadErr == nil) != complete {
-			t.Errorf("%q: got %v", other, b.env.ReadErr)
+		if (f.env.ReadErr == nil) != complete {
+			t.Errorf("%q: got %v", other, f.env.ReadErr)
 		}
 	}
 }
@@ -362,15 +362,15 @@ func TestApply_changesNothingWithoutItsSafeguards(t *testing.T) {
 		"--confirm-within=soon": false,
 		"--confirm-within=1m":   false, // this root has no timers
 	} {
-		b := newFixture(t)
+		f := newFixture(t)
 
-		code, out, errs := b.run("apply", flag, "--root", b.dir, "-f", b.write("a.yaml", "kind: Note\nname: a\nwant: one"))
-		if (code == 0) != changes || (b.have["a"] == "one") != changes {
+		code, out, errs := f.run("apply", flag, "--root", f.dir, "-f", f.write("a.yaml", "kind: Note\nname: a\nwant: one"))
+		if (code == 0) != changes || (f.have["a"] == "one") != changes {
 			t.Errorf("%s: exit %d: %s%s", flag, code, out, errs)
 		}
 
-		if changes && (b.env.Recorder == nil || b.env.AllowLockout != (flag == "--allow-lockout")) {
-			t.Errorf("%s: the backend got %+v", flag, b.env)
+		if changes && (f.env.Recorder == nil || f.env.AllowLockout != (flag == "--allow-lockout")) {
+			t.Errorf("%s: the backend got %+v", flag, f.env)
 		}
 	}
 }

@@ -44,10 +44,10 @@ func TestBackendCommands_run(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			code, out, errs := b.run(append(tt.args, "--log-level=warn")...)
+			f := newFixture(t)
+			code, out, errs := f.run(append(tt.args, "--log-level=warn")...)
 			if strings.HasPrefix(tt.name, "half") {
-				code, out, errs = b.run(tt.args...)
+				code, out, errs = f.run(tt.args...)
 			}
 			if code != tt.want || out != "" {
 				t.Errorf("exit %d, want %d; out %q", code, tt.want, out)
@@ -56,13 +56,13 @@ func TestBackendCommands_run(t *testing.T) {
 				t.Errorf("err %q, want %q", errs, tt.wantErr)
 			}
 			if _, ok := tt.wantSettings.(*agentSettings); ok {
-				if _, ok := b.settings.(*agentSettings); !ok {
-					t.Errorf("settings %#v", b.settings)
+				if _, ok := f.settings.(*agentSettings); !ok {
+					t.Errorf("settings %#v", f.settings)
 				}
-			} else if diff := cmp.Diff(tt.wantSettings, b.settings); diff != "" {
+			} else if diff := cmp.Diff(tt.wantSettings, f.settings); diff != "" {
 				t.Errorf("settings (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.wantArgs, b.env.Args); len(tt.wantArgs)+len(b.env.Args) > 0 && diff != "" {
+			if diff := cmp.Diff(tt.wantArgs, f.env.Args); len(tt.wantArgs)+len(f.env.Args) > 0 && diff != "" {
 				t.Errorf("args (-want +got):\n%s", diff)
 			}
 		})
@@ -79,36 +79,36 @@ func TestBackendCommands_helpWithoutTheDefaultBackend(t *testing.T) {
 }
 
 func TestBackendCommands_sheetPaperMustBeOneOfItsValues(t *testing.T) {
-	b := newFixture(t)
-	code, _, errs := b.run("serve", "--backend=sheets", "--paper", "a5")
+	f := newFixture(t)
+	code, _, errs := f.run("serve", "--backend=sheets", "--paper", "a5")
 	if want := "--paper: must be one of a4, letter, not \"a5\""; code != 1 || !strings.Contains(errs, want) {
 		t.Errorf("exit %d, err %q, want %q", code, errs, want)
 	}
 }
 
 func TestBackendCommands_envWithHost(t *testing.T) {
-	b := newFixture(t)
-	b.uid = 7
-	if code, _, errs := b.run("note-agent"); code != 0 {
+	f := newFixture(t)
+	f.uid = 7
+	if code, _, errs := f.run("note-agent"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
-	if b.env.Root != b.dir || b.env.UID != 7 || b.env.LockTimeout != defaultLockTimeout || b.env.Now == nil {
-		t.Errorf("env %+v", b.env)
+	if f.env.Root != f.dir || f.env.UID != 7 || f.env.LockTimeout != defaultLockTimeout || f.env.Now == nil {
+		t.Errorf("env %+v", f.env)
 	}
-	if _, ok := b.env.Run.(noHostRunner); ok {
+	if _, ok := f.env.Run.(noHostRunner); ok {
 		t.Error("it reaches no machine")
 	}
 }
 
 func TestBackendCommands_envWithoutHost(t *testing.T) {
-	b := newFixture(t)
-	if code, _, errs := b.run("note", "apply"); code != 0 {
+	f := newFixture(t)
+	if code, _, errs := f.run("note", "apply"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
-	if b.env.Root != "" {
-		t.Errorf("root %q", b.env.Root)
+	if f.env.Root != "" {
+		t.Errorf("root %q", f.env.Root)
 	}
-	_, err := b.env.Run.Run(t.Context(), command.Cmd{Argv: []string{"true"}, Query: true})
+	_, err := f.env.Run.Run(t.Context(), command.Cmd{Argv: []string{"true"}, Query: true})
 	if err == nil || err.Error() != "run true: this command has no access to a host" {
 		t.Errorf("a command: %v", err)
 	}
@@ -125,8 +125,8 @@ func TestBackendCommands_logFormat(t *testing.T) {
 		{"level", []string{"--log-level", "warn"}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			_, _, errs := b.run(append([]string{"note", "apply", "x"}, tt.args...)...)
+			f := newFixture(t)
+			_, _, errs := f.run(append([]string{"note", "apply", "x"}, tt.args...)...)
 			if !strings.HasSuffix(errs, tt.want) || tt.want == "" && errs != "" {
 				t.Errorf("log %q, want %q", errs, tt.want)
 			}

@@ -87,8 +87,8 @@ type goldenCase struct {
 // newGoldenCase copies a directory of test/fixtures/diff.
 func newGoldenCase(t *testing.T, target string) goldenCase {
 	t.Helper()
-	b := newFixture(t)
-	c := goldenCase{t: t, b: b, target: target, dir: filepath.Join(b.dir, "case")}
+	f := newFixture(t)
+	c := goldenCase{t: t, b: f, target: target, dir: filepath.Join(f.dir, "case")}
 	if err := errors.Join(os.CopyFS(c.dir, os.DirFS(target)), createSpecialFiles(filepath.Base(target), filepath.Join(c.dir, "root"))); err != nil {
 		t.Fatal(err)
 	}

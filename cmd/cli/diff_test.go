@@ -88,20 +88,20 @@ func TestDiff_output(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.have = map[string]string{"b": "two", "d": "else"}
-			args := []string{"diff", "--root", b.dir, "-f", b.write("notes.yaml", tt.docs)}
+			f := newFixture(t)
+			f.have = map[string]string{"b": "two", "d": "else"}
+			args := []string{"diff", "--root", f.dir, "-f", f.write("notes.yaml", tt.docs)}
 			for _, arg := range tt.args {
-				args = append(args, strings.ReplaceAll(arg, "DIR", b.dir))
+				args = append(args, strings.ReplaceAll(arg, "DIR", f.dir))
 			}
-			code, out, errs := b.run(args...)
+			code, out, errs := f.run(args...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
-			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard output (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard error (-want +got):\n%s", diff)
 			}
 		})
@@ -109,11 +109,11 @@ func TestDiff_output(t *testing.T) {
 }
 
 func TestDiff_json(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: \"<\\u00e9\\U0001f600\\u007f>\"\n")
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: \"<\\u00e9\\U0001f600\\u007f>\"\n")
 	want := `{
   "spec": "` + file + `",
-  "root": "` + b.dir + `",
+  "root": "` + f.dir + `",
   "fields": [
     {
       "field": "a.text",
@@ -140,9 +140,9 @@ func TestDiff_json(t *testing.T) {
 `
 	for _, flag := range [][]string{{"-o", "json"}, {"--output=json"}, {"--format", "json"}} {
 		t.Run(flag[0], func(t *testing.T) {
-			code, out, errs := b.run(append(flag, "diff", "--root", b.dir, "-f", file)...)
+			code, out, errs := f.run(append(flag, "diff", "--root", f.dir, "-f", file)...)
 			if code == 1 { // flags of a subcommand come after it
-				code, out, errs = b.run(append([]string{"diff", "--root", b.dir, "-f", file}, flag...)...)
+				code, out, errs = f.run(append([]string{"diff", "--root", f.dir, "-f", file}, flag...)...)
 			}
 			if code != 14 || errs != "" {
 				t.Errorf("exit %d, err %q", code, errs)
@@ -256,28 +256,28 @@ func TestDiff_specification(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
+			f := newFixture(t)
 			for name, value := range tt.env {
-				t.Setenv(name, strings.ReplaceAll(value, "DIR", b.dir))
+				t.Setenv(name, strings.ReplaceAll(value, "DIR", f.dir))
 			}
 			if tt.spec != "none" {
-				b.write("spec.yaml", tt.spec)
+				f.write("spec.yaml", tt.spec)
 			}
-			if err := os.Symlink("nowhere", filepath.Join(b.dir, "link.yaml")); err != nil {
+			if err := os.Symlink("nowhere", filepath.Join(f.dir, "link.yaml")); err != nil {
 				t.Fatal(err)
 			}
-			args := []string{"diff", "--root", b.dir}
+			args := []string{"diff", "--root", f.dir}
 			for _, arg := range tt.args {
-				args = append(args, strings.ReplaceAll(arg, "DIR", b.dir))
+				args = append(args, strings.ReplaceAll(arg, "DIR", f.dir))
 			}
-			code, out, errs := b.run(args...)
+			code, out, errs := f.run(args...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
-			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard output (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard error (-want +got):\n%s", diff)
 			}
 		})
@@ -288,20 +288,20 @@ func TestDiff_specification(t *testing.T) {
 func TestCommands_observeConcurrently(t *testing.T) {
 	for command, want := range map[string]int{"diff": report.ExitDrift, "apply": 0} {
 		t.Run(command, func(t *testing.T) {
-			b := newFixture(t)
+			f := newFixture(t)
 			var docs strings.Builder
 			for i := range minParallelism {
 				fmt.Fprintf(&docs, "kind: Note\nname: n%d\nwant: x\n---\n", i)
 			}
 			var looking atomic.Int32
 			all := make(chan struct{})
-			b.looking = func() { // deadlocks unless all targets are observed concurrently
+			f.looking = func() { // deadlocks unless all targets are observed concurrently
 				if looking.Add(1) == minParallelism {
 					close(all)
 				}
 				<-all
 			}
-			if code, out, errs := b.run(command, "--root", b.dir, "-f", b.write("notes.yaml", docs.String())); code != want {
+			if code, out, errs := f.run(command, "--root", f.dir, "-f", f.write("notes.yaml", docs.String())); code != want {
 				t.Errorf("exit %d, %s%s", code, out, errs)
 			}
 		})

@@ -84,14 +84,14 @@ func TestDocuments_split(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			t.Chdir(b.dir)
-			b.write("f", tt.data)
-			docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{"f"})
+			f := newFixture(t)
+			t.Chdir(f.dir)
+			f.write("f", tt.data)
+			docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{"f"})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(tt.want, listed(docs, b.dir)); diff != "" {
+			if diff := cmp.Diff(tt.want, listed(docs, f.dir)); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
@@ -99,13 +99,13 @@ func TestDocuments_split(t *testing.T) {
 }
 
 func TestDocuments_directory(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	for _, name := range []string{"b.yaml", "a.yml", "c.json", ".hidden.yaml", "d.yaml~", "#e.yaml#", "f.yaml.swp", "g.txt", "README.md", "sub/h.yaml"} {
-		b.write("docs/"+name, `{"kind": "Note"}`)
+		f.write("docs/"+name, `{"kind": "Note"}`)
 	}
-	b.write("docs/broken.yaml", "kind: [\n")
-	b.write("docs/empty.yaml", "")
-	dir := filepath.Join(b.dir, "docs")
+	f.write("docs/broken.yaml", "kind: [\n")
+	f.write("docs/empty.yaml", "")
+	dir := filepath.Join(f.dir, "docs")
 	for _, err := range []error{
 		os.Symlink("nowhere", filepath.Join(dir, "dangling.yaml")),
 		os.Symlink("g.txt", filepath.Join(dir, "link.yaml")),
@@ -117,7 +117,7 @@ func TestDocuments_directory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{dir})
+	docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,32 +133,32 @@ func TestDocuments_directory(t *testing.T) {
 		`DIR/docs/pipe.yaml|2|is a pipe, not a regular file`,
 		`DIR/docs/zero.yaml|2|is neither a regular file nor a pipe`,
 	}
-	if diff := cmp.Diff(want, listed(docs, b.dir)); diff != "" {
+	if diff := cmp.Diff(want, listed(docs, f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
 func TestDocuments_directoryWithoutDocuments(t *testing.T) {
-	b := newFixture(t)
-	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{b.dir})
+	f := newFixture(t)
+	docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{f.dir})
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"DIR|2|no documents (no *.yaml, *.yml or *.json)"}
-	if diff := cmp.Diff(want, listed(docs, b.dir)); diff != "" {
+	if diff := cmp.Diff(want, listed(docs, f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
 func TestDocuments_size(t *testing.T) {
-	b := newFixture(t)
-	fits := b.write("fits.yaml", "kind: Note\n"+strings.Repeat("#", localfile.MaxFile-len("kind: Note\n")))
-	sparse := b.write("sparse.yaml", "kind: Note\n")
+	f := newFixture(t)
+	fits := f.write("fits.yaml", "kind: Note\n"+strings.Repeat("#", localfile.MaxFile-len("kind: Note\n")))
+	sparse := f.write("sparse.yaml", "kind: Note\n")
 	if err := os.Truncate(sparse, 1<<40); err != nil {
 		t.Fatal(err)
 	}
-	b.in = io.MultiReader(strings.NewReader("kind: Note\n"), zeros{})
-	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{fits, sparse, "-"})
+	f.in = io.MultiReader(strings.NewReader("kind: Note\n"), zeros{})
+	docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{fits, sparse, "-"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestDocuments_size(t *testing.T) {
 		t.Errorf("a file of 16 MiB: %v", docs[0].err)
 	}
 	want := []string{"DIR/sparse.yaml|2|larger than 16 MiB", "stdin|2|larger than 16 MiB"}
-	if diff := cmp.Diff(want, listed(docs[1:], b.dir)); diff != "" {
+	if diff := cmp.Diff(want, listed(docs[1:], f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
@@ -179,29 +179,29 @@ func (zeros) Read(p []byte) (int, error) {
 }
 
 func TestDocuments_aPipeThatIsNamedIsRead(t *testing.T) {
-	b := newFixture(t)
-	path := filepath.Join(b.dir, "pipe")
+	f := newFixture(t)
+	path := filepath.Join(f.dir, "pipe")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	written := make(chan error, 1)
 	go func() { written <- os.WriteFile(path, []byte("kind: Note\n"), 0) }()
-	docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
+	docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
 	if err := errors.Join(err, <-written); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]string{"DIR/pipe|Note|1 map[kind:Note]"}, listed(docs, b.dir)); diff != "" {
+	if diff := cmp.Diff([]string{"DIR/pipe|Note|1 map[kind:Note]"}, listed(docs, f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
 // Endless files such as /proc/kmsg are rejected instead of blocking.
 func TestDocuments_specialFilesAreRefused(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	for path, want := range map[string]string{
 		"/proc/kmsg": "kernel file", "/proc/self/stat": "kernel file", "/dev/zero": "neither a regular file nor a pipe", "/dev/tty": "neither a regular file nor a pipe",
 	} {
-		docs, err := b.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
+		docs, err := f.app(io.Discard, io.Discard).documents().read(t.Context(), []string{path})
 		if err != nil || len(docs) != 1 || docs[0].err == nil || !strings.Contains(docs[0].err.Error(), want) || docs[0].code != report.ExitUnreadable {
 			t.Errorf("%s: %+v, %v", path, docs, err)
 		}

@@ -14,19 +14,19 @@ import (
 )
 
 // runReal runs a command line of the real binary.
-func (b *fixture) runReal(args ...string) (code int, stdout, stderr string) {
-	b.t.Helper()
+func (f *fixture) runReal(args ...string) (code int, stdout, stderr string) {
+	f.t.Helper()
 	var out, errs safeBuffer
 	set := all.Set()
-	for _, h := range b.handlers {
+	for _, h := range f.handlers {
 		set.Handlers.Register(h.Name(), h)
 	}
 	a := &app{
-		set: set, args: args, in: b.in, out: output.NewStream(&out), err: &errs,
-		now: b.now, after: b.after, uid: b.uid,
+		set: set, args: args, in: f.in, out: output.NewStream(&out), err: &errs,
+		now: f.now, after: f.after, uid: f.uid,
 	}
-	code = a.run(b.ctx)
-	strip := func(s string) string { return strings.ReplaceAll(s, b.dir, "DIR") }
+	code = a.run(f.ctx)
+	strip := func(s string) string { return strings.ReplaceAll(s, f.dir, "DIR") }
 	return code, strip(out.String()), strip(errs.String())
 }
 
@@ -48,13 +48,13 @@ const keyData = "apiVersion: v1\nkind: Secret\nmetadata: {name: key}\nstringData
 
 // Commands receive the data that documents refer to, and --facts.
 func TestFacts_andDataReachEveryCommand(t *testing.T) {
-	b := newFixture(t)
-	root := b.dir + "/root"
-	b.write("root/etc/hosts", "")
-	b.write("docs/a.yaml", siteData)
-	b.write("docs/b.yaml", templated)
-	b.write("docs/c.yaml", keyData)
-	facts := b.write("facts.yaml", "node: {name: n1, labels: {role: web}}\n")
+	f := newFixture(t)
+	root := f.dir + "/root"
+	f.write("root/etc/hosts", "")
+	f.write("docs/a.yaml", siteData)
+	f.write("docs/b.yaml", templated)
+	f.write("docs/c.yaml", keyData)
+	facts := f.write("facts.yaml", "node: {name: n1, labels: {role: web}}\n")
 	const withheld = "(withheld)"
 	for _, tt := range []struct {
 		args string
@@ -75,7 +75,7 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 		for _, arg := range strings.Fields(tt.args) {
 			switch {
 			case strings.HasPrefix(arg, "docs"):
-				arg = b.dir + "/" + arg
+				arg = f.dir + "/" + arg
 			case arg == "--facts":
 				arg += "=" + facts
 			case arg == "--root":
@@ -83,34 +83,34 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 			}
 			args = append(args, arg)
 		}
-		code, out, stderr := b.runReal(args...)
+		code, out, stderr := f.runReal(args...)
 		if code != tt.code || !strings.HasPrefix(out, tt.out) || strings.Contains(out+stderr, "hunter2") {
 			t.Errorf("%s: exit %d, want %d; output:\n%s\nwant:\n%s\nstderr:\n%s", tt.args, code, tt.code, out, tt.out, stderr)
 		}
 	}
-	if code, out, stderr := b.runReal("node", "facts", "--root="+root, "--facts="+facts, ".Node.Name", "Cluster.Name"); code != 0 ||
+	if code, out, stderr := f.runReal("node", "facts", "--root="+root, "--facts="+facts, ".Node.Name", "Cluster.Name"); code != 0 ||
 		out != ".Node.Name     n1\n.Cluster.Name  unknown: not provided: add it to the --facts file\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
-	if code, out, stderr := b.runReal("node", "facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: unknown fact .Node.Nam (did you mean .Node.Name?)\n" {
+	if code, out, stderr := f.runReal("node", "facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: unknown fact .Node.Nam (did you mean .Node.Name?)\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
-	if code, out, stderr := b.runReal("node", "facts", "--root="+root, "--facts="+facts); code != 0 || !strings.Contains(out, ".Node.Name              n1\n") {
+	if code, out, stderr := f.runReal("node", "facts", "--root="+root, "--facts="+facts); code != 0 || !strings.Contains(out, ".Node.Name              n1\n") {
 		t.Errorf("facts: exit %d:\n%s%s", code, out, stderr)
 	}
 }
 
 func TestFacts_whatIsNotForThisNode(t *testing.T) {
-	b := newFixture(t)
-	root := b.dir + "/root"
-	b.write("root/etc/hosts", "")
-	file := b.write("b.yaml", templated)
-	facts := b.write("facts.yaml", "node: {labels: {role: db}}\n")
-	code, out, stderr := b.runReal("apply", "-f", file, "--root="+root, "--facts="+facts)
+	f := newFixture(t)
+	root := f.dir + "/root"
+	f.write("root/etc/hosts", "")
+	file := f.write("b.yaml", templated)
+	facts := f.write("facts.yaml", "node: {labels: {role: db}}\n")
+	code, out, stderr := f.runReal("apply", "-f", file, "--root="+root, "--facts="+facts)
 	if diff := cmp.Diff("unchanged motd: nodeSelector does not match this node\n", out+stderr); code != 0 || diff != "" {
 		t.Errorf("exit %d, output (-want +got):\n%s", code, diff)
 	}
-	code, out, _ = b.runReal("diff", "-f", file, "--root="+root, "--facts="+facts)
+	code, out, _ = f.runReal("diff", "-f", file, "--root="+root, "--facts="+facts)
 	if want := "same      motd\n  spec: not compared (nodeSelector does not match this node)\n"; code != 0 || !strings.HasPrefix(out, want) {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
@@ -118,7 +118,7 @@ func TestFacts_whatIsNotForThisNode(t *testing.T) {
 
 // A reference to a fact that cannot exist is an error even without --facts.
 func TestValidate_impossibleFacts(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	doc := func(content string) string { return strings.Replace(templated, "{{ .Node.Name }}", content, 1) }
 	for content, want := range map[string]string{
 		"{{ .ImageName }}":          "there is no .ImageName",
@@ -126,8 +126,8 @@ func TestValidate_impossibleFacts(t *testing.T) {
 		"{{ .ConfigMaps.other.x }}": `spec.configMaps has no entry named "other"`,
 		"{{ .Node.ProviderID }}":    "",
 	} {
-		file := b.write("doc.yaml", doc(content))
-		code, _, stderr := b.runReal("validate", "-f", file)
+		file := f.write("doc.yaml", doc(content))
+		code, _, stderr := f.runReal("validate", "-f", file)
 		if wrong := want != ""; wrong != (code == 3) || !strings.Contains(stderr, want) {
 			t.Errorf("%s: exit %d, %s; want %s", content, code, stderr, want)
 		}
@@ -136,19 +136,19 @@ func TestValidate_impossibleFacts(t *testing.T) {
 
 // A dry run reports that a file loses its mode, and how to preserve it.
 func TestApply_dryRunShowsMode(t *testing.T) {
-	b := newFixture(t)
-	if err := os.Chmod(b.write("root/etc/x", "old"), 0o440); err != nil {
+	f := newFixture(t)
+	if err := os.Chmod(f.write("root/etc/x", "old"), 0o440); err != nil {
 		t.Fatal(err)
 	}
-	doc := b.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
+	doc := f.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
 	step := `ensure /etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
-	code, out, errs := b.runReal("apply", "--dry-run", "--root", filepath.Join(b.dir, "root"), "-f", doc)
+	code, out, errs := f.runReal("apply", "--dry-run", "--root", filepath.Join(f.dir, "root"), "-f", doc)
 	if want := "would change x\n  " + step + "\n    content: differs\n    text not shown: not every user may read /etc/x (mode 0440)\n" +
 		"dry run: 1 to change, 0 unchanged, 0 failed\n"; code != 0 || out != want || errs != "" {
 		t.Errorf("exit %d, output %q, want %q; err %q", code, out, want, errs)
 	}
 	var got appliedDocument
-	_, out, _ = b.runReal("apply", "--dry-run", "-o", "json", "--root", filepath.Join(b.dir, "root"), "-f", doc)
+	_, out, _ = f.runReal("apply", "--dry-run", "-o", "json", "--root", filepath.Join(f.dir, "root"), "-f", doc)
 	if err := json.Unmarshal([]byte(out), &got); err != nil || len(got.Results) != 1 || got.Results[0].Steps[0].Text != step {
 		t.Errorf("JSON %s, %v", out, err)
 	}
@@ -157,8 +157,8 @@ func TestApply_dryRunShowsMode(t *testing.T) {
 // An unreadable file may contain any object, so an optional ConfigMap is not treated as
 // missing and no file is treated as unmanaged.
 func TestApply_besideAnUnreadableFile(t *testing.T) {
-	b := newFixture(t)
-	b.write("docs/motd.yaml", `apiVersion: keel.tlspu.io/v1alpha1
+	f := newFixture(t)
+	f.write("docs/motd.yaml", `apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata: {name: motd}
 spec:
@@ -171,41 +171,41 @@ kind: NodeConfig
 metadata: {name: conf}
 spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 `)
-	b.write("root/etc/motd", "root@site\n")
-	b.write("root/etc/app/conf/a", "of the other file\n")
+	f.write("root/etc/motd", "root@site\n")
+	f.write("root/etc/app/conf/a", "of the other file\n")
 	for name, content := range map[string]string{
 		"a syntax error":         siteData + "{",
 		"a ConfigMap no one has": "apiVersion: v1\nkind: ConfigMap\nmetadata: {nam: site}\n",
 	} {
-		b.write("docs/site.yaml", content)
-		code, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
+		f.write("docs/site.yaml", content)
+		code, out, _ := f.runReal("apply", "--root", filepath.Join(f.dir, "root"), "-f", filepath.Join(f.dir, "docs"))
 		if want := "ConfigMap default/site not found, but it may be in an unreadable document: DIR/docs/site.yaml: "; code == 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: exit %d, output %q, want %q", name, code, out, want)
 		}
-		if got, err := os.ReadFile(filepath.Join(b.dir, "root/etc/motd")); string(got) != "root@site\n" {
+		if got, err := os.ReadFile(filepath.Join(f.dir, "root/etc/motd")); string(got) != "root@site\n" {
 			t.Errorf("%s: wrote %q, %v", name, got, err)
 		}
 	}
-	b.write("docs/site.yaml", "{")
-	_, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
+	f.write("docs/site.yaml", "{")
+	_, out, _ := f.runReal("apply", "--root", filepath.Join(f.dir, "root"), "-f", filepath.Join(f.dir, "docs"))
 	if want := "some NodeConfigs of this host are unknown"; !strings.Contains(out, want) {
 		t.Errorf("purge: got %q, want %q", out, want)
 	}
 }
 
 func TestDiff_showsOnlyWhatDiffers_asADryRunDoes(t *testing.T) {
-	b := newFixture(t)
-	b.write("root/etc/a", "same\n")
-	b.write("root/etc/b", "old\n")
-	b.write("root/etc/c", "")
+	f := newFixture(t)
+	f.write("root/etc/a", "same\n")
+	f.write("root/etc/b", "old\n")
+	f.write("root/etc/c", "")
 
 	for _, name := range []string{"", "/etc", "/etc/b", "/etc/c"} {
-		if err := os.Chmod(b.dir+"/root"+name, 0o755); err != nil {
+		if err := os.Chmod(f.dir+"/root"+name, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	doc := b.write("x.yaml", `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: x}, spec: {resources: [
+	doc := f.write("x.yaml", `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: x}, spec: {resources: [
   {type: file, params: {path: /etc/a, content: "same\n"}},
   {type: file, params: {path: /etc/b, content: "new\n", mode: "0755"}},
   {name: private, type: file, params: {path: /etc/c, mode: "0600"}}]}}`)
@@ -224,7 +224,7 @@ func TestDiff_showsOnlyWhatDiffers_asADryRunDoes(t *testing.T) {
 		{"apply", "changed   x\n  ensure /etc/b (content)\n  private: ensure /etc/c (mode)\nrecorded as change 1\n"},
 		{"diff", "diff: 0 to change, 1 unchanged, 0 unknown; no drift\n"},
 	} {
-		if _, out, _ := b.runReal(append(strings.Fields(step[0]), "--root", b.dir+"/root", "-f", doc)...); out != step[1] {
+		if _, out, _ := f.runReal(append(strings.Fields(step[0]), "--root", f.dir+"/root", "-f", doc)...); out != step[1] {
 			t.Errorf("%s prints:\n%s\nwant:\n%s", step[0], out, step[1])
 		}
 	}

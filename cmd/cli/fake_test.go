@@ -43,51 +43,51 @@ type fixture struct {
 	waiting    func()            // called when a command starts to wait
 }
 
-func (b *fixture) now() time.Time { return time.Unix(1, 0).Add(b.elapsed) }
+func (f *fixture) now() time.Time { return time.Unix(1, 0).Add(f.elapsed) }
 
 // after returns at once and adds d to elapsed.
-func (b *fixture) after(d time.Duration) <-chan time.Time {
-	b.elapsed += d
+func (f *fixture) after(d time.Duration) <-chan time.Time {
+	f.elapsed += d
 	over := make(chan time.Time, 1)
-	over <- b.now()
-	if b.waiting != nil {
-		b.waiting()
+	over <- f.now()
+	if f.waiting != nil {
+		f.waiting()
 	}
 	return over
 }
 
 func newFixture(t *testing.T) *fixture {
-	b := &fixture{t: t, in: strings.NewReader(""), dir: t.TempDir(), ctx: t.Context(), have: map[string]string{}}
-	t.Setenv("KEEL_CONFIG", b.write("keel.conf", ""))
-	return b
+	f := &fixture{t: t, in: strings.NewReader(""), dir: t.TempDir(), ctx: t.Context(), have: map[string]string{}}
+	t.Setenv("KEEL_CONFIG", f.write("keel.conf", ""))
+	return f
 }
 
 // write writes a file below the fixture's directory and returns its path.
-func (b *fixture) write(name, content string) string {
-	b.t.Helper()
-	path := filepath.Join(b.dir, name)
+func (f *fixture) write(name, content string) string {
+	f.t.Helper()
+	path := filepath.Join(f.dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-		b.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return path
 }
 
 // run executes a command line.
-func (b *fixture) run(args ...string) (code int, stdout, stderr string) {
-	b.t.Helper()
+func (f *fixture) run(args ...string) (code int, stdout, stderr string) {
+	f.t.Helper()
 	var out, errs safeBuffer
-	code = b.app(&out, &errs, args...).run(b.ctx)
+	code = f.app(&out, &errs, args...).run(f.ctx)
 	return code, out.String(), errs.String()
 }
 
-func (b *fixture) app(out, errs io.Writer, args ...string) *app {
+func (f *fixture) app(out, errs io.Writer, args ...string) *app {
 	return &app{
-		set: b.set(), args: args, in: b.in,
+		set: f.set(), args: args, in: f.in,
 		out: output.NewStream(out), err: errs,
-		now: b.now, after: b.after, uid: b.uid,
+		now: f.now, after: f.after, uid: f.uid,
 	}
 }
 
@@ -109,7 +109,7 @@ func (s *safeBuffer) String() string {
 	return s.buf.String()
 }
 
-func (b *fixture) set() plugin.Set {
+func (f *fixture) set() plugin.Set {
 	// Most tests give --root to every kind. binding_test.go tests the refusals with the real kinds.
 	hostFlags := []string{"root", "exec-mode", "confirm-within"}
 
@@ -117,27 +117,27 @@ func (b *fixture) set() plugin.Set {
 	backends.Register("notes", plugin.Backend{
 		Name: "notes", Summary: "notes in a map",
 		Kinds: []plugin.Kind{
-			{Name: "Note", Validate: b.validate, Targets: b.targets, BindingFlags: hostFlags},
-			{Name: "Instance", Validate: b.validate, Targets: b.instance, BindingFlags: hostFlags},
-			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.submit, Get: b.get, Delete: b.remove, BindingFlags: hostFlags},
-			{Name: "Bill", Plural: "bills", Settings: b.shop, Get: b.get},
+			{Name: "Note", Validate: f.validate, Targets: f.targets, BindingFlags: hostFlags},
+			{Name: "Instance", Validate: f.validate, Targets: f.instance, BindingFlags: hostFlags},
+			{Name: "Order", Plural: "orders", Settings: f.shop, Validate: f.validate, Apply: f.submit, Get: f.get, Delete: f.remove, BindingFlags: hostFlags},
+			{Name: "Bill", Plural: "bills", Settings: f.shop, Get: f.get},
 		},
 		Commands: []plugin.Command{
-			{Name: "note-agent", Summary: "keep notes", Args: "[NOTE...]", Settings: func() any { return &agentSettings{Dir: "/notes", Every: time.Minute, Count: 3, Root: b.dir} }, Run: b.runCommand,
+			{Name: "note-agent", Summary: "keep notes", Args: "[NOTE...]", Settings: func() any { return &agentSettings{Dir: "/notes", Every: time.Minute, Count: 3, Root: f.dir} }, Run: f.runCommand,
 				Complete: func(_ context.Context, _ plugin.Env, settings any) []string {
 					return []string{settings.(*agentSettings).Dir}
 				}},
-			{Name: "note apply", Summary: "apply a note", Args: "[NOTE...]", Run: b.runCommand},
-			{Name: "serve", Summary: "serve notes", Settings: func() any { return &noteServer{Port: 1} }, Run: b.runCommand},
-			{Name: "print", Summary: "print notes", Run: b.runCommand},
+			{Name: "note apply", Summary: "apply a note", Args: "[NOTE...]", Run: f.runCommand},
+			{Name: "serve", Summary: "serve notes", Settings: func() any { return &noteServer{Port: 1} }, Run: f.runCommand},
+			{Name: "print", Summary: "print notes", Run: f.runCommand},
 		},
 	})
 	backends.Register("sheets", plugin.Backend{
 		Name: "sheets", Summary: "sheets of paper",
 		Commands: []plugin.Command{
-			{Name: "serve", Summary: "serve sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
-			{Name: "print", DefaultBackend: "sheets", Summary: "print sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
-			{Name: "sell", DefaultBackend: "stones", Summary: "sell sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
+			{Name: "serve", Summary: "serve sheets", Settings: func() any { return &sheetServer{} }, Run: f.runCommand},
+			{Name: "print", DefaultBackend: "sheets", Summary: "print sheets", Settings: func() any { return &sheetServer{} }, Run: f.runCommand},
+			{Name: "sell", DefaultBackend: "stones", Summary: "sell sheets", Settings: func() any { return &sheetServer{} }, Run: f.runCommand},
 		},
 	})
 	handlers := plugin.NewRegistry[handler.Handler]("handler")
@@ -170,8 +170,8 @@ type sheetServer struct {
 	Paper string `flag:"paper" usage:"format" enum:"a4|letter"`
 }
 
-func (b *fixture) runCommand(_ context.Context, env plugin.Env, settings any) error {
-	b.env, b.settings = env, settings
+func (f *fixture) runCommand(_ context.Context, env plugin.Env, settings any) error {
+	f.env, f.settings = env, settings
 	env.Log.Info("ran", "args", env.Args)
 	switch strings.Join(env.Args, " ") {
 	case "fail":
@@ -219,9 +219,9 @@ func (n note) warn(env plugin.Env, doc plugin.Doc) {
 	}
 }
 
-func (b *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
-	if b.onValidate != nil {
-		b.onValidate()
+func (f *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
+	if f.onValidate != nil {
+		f.onValidate()
 	}
 	errs := make([]error, len(docs))
 	for i, doc := range docs {
@@ -232,19 +232,19 @@ func (b *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc)
 	return errs
 }
 
-func (b *fixture) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	b.env = env
-	if b.onValidate != nil {
-		b.onValidate()
+func (f *fixture) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+	f.env = env
+	if f.onValidate != nil {
+		f.onValidate()
 	}
 	var targets []drift.Target
 	for _, doc := range docs {
 		n, err := parse(doc)
 		n.warn(env, doc)
-		t := &noteTarget{b, n, err}
+		t := &noteTarget{f, n, err}
 		if err != nil {
 			n.Name = doc.Source
-			targets = append(targets, readOnlyTarget{&noteTarget{b, n, err}})
+			targets = append(targets, readOnlyTarget{&noteTarget{f, n, err}})
 			continue
 		}
 		if n.Want == nil {
@@ -283,7 +283,7 @@ func (c *caching) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 // readOnlyTarget is a target without a plan.
 type readOnlyTarget struct{ drift.Target }
 
-func (b *fixture) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+func (f *fixture) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	n, err := parse(docs[0])
 	if err == nil && n.Version != 1 {
 		err = &report.ExitError{Code: 3, Err: errors.New("version: must be 1")}
@@ -292,7 +292,7 @@ func (b *fixture) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) (
 		return nil, err
 	}
 	n.Name = "instance"
-	return []drift.Target{readOnlyTarget{&noteTarget{b, n, nil}}}, nil
+	return []drift.Target{readOnlyTarget{&noteTarget{f, n, nil}}}, nil
 }
 
 // shop has the settings of Orders and Bills, which go to an agent.
@@ -301,50 +301,50 @@ type shop struct {
 	Wait    time.Duration `flag:"order-timeout" for:"apply" usage:"wait for the order"`
 }
 
-func (b *fixture) shop() any { return &shop{Address: "here"} }
+func (f *fixture) shop() any { return &shop{Address: "here"} }
 
-func (b *fixture) submit(_ context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
+func (f *fixture) submit(_ context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
 	for _, doc := range docs {
-		results.Add(b.order(env, doc, results.DryRun))
+		results.Add(f.order(env, doc, results.DryRun))
 	}
 }
 
-func (b *fixture) order(env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	b.env = env
+func (f *fixture) order(env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+	f.env = env
 	n, err := parse(doc)
-	r := drift.Result{Target: "order/" + n.Name, Err: err, Changed: b.have[n.Name] == "" && !dryRun}
+	r := drift.Result{Target: "order/" + n.Name, Err: err, Changed: f.have[n.Name] == "" && !dryRun}
 	switch {
 	case n.Fail != "":
 		r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(n.Fail)}
 	case n.Broken != "":
 		r.Err = &report.ExitError{Code: report.ExitUnreachable, Err: errors.New(n.Broken)}
-	case b.have[n.Name] == "":
+	case f.have[n.Name] == "":
 		r.Steps = []drift.Outcome{{Step: drift.Step{Text: "order " + n.Name}, Changed: !dryRun}}
 	}
 	if r.Err == nil && r.Changed {
-		b.have[n.Name] = "ordered"
+		f.have[n.Name] = "ordered"
 	}
 	return r
 }
 
-func (b *fixture) get(_ context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	b.env = env
-	if name != "" && b.have[name] == "" {
+func (f *fixture) get(_ context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+	f.env = env
+	if name != "" && f.have[name] == "" {
 		return plugin.Listing{}, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no order is called %s", name)}
 	}
 	l := plugin.Listing{Rows: [][]string{{"NAME", "STATE", "NOTE"}}, Wide: []string{"NOTE"}}
-	for _, n := range slices.Sorted(maps.Keys(b.have)) {
+	for _, n := range slices.Sorted(maps.Keys(f.have)) {
 		if name == "" || n == name {
 			objects, _ := l.Object.([]map[string]string)
-			l.Rows, l.Object = append(l.Rows, []string{n, b.have[n], ""}), append(objects, map[string]string{"name": n})
+			l.Rows, l.Object = append(l.Rows, []string{n, f.have[n], ""}), append(objects, map[string]string{"name": n})
 		}
 	}
 	return l, nil
 }
 
-func (b *fixture) remove(ctx context.Context, env plugin.Env, name string) error {
-	_, err := b.get(ctx, env, name)
-	delete(b.have, name)
+func (f *fixture) remove(ctx context.Context, env plugin.Env, name string) error {
+	_, err := f.get(ctx, env, name)
+	delete(f.have, name)
 	return err
 }
 

@@ -17,32 +17,32 @@ import (
 )
 
 func TestApply_interruptFinishesTheStepAndBeginsNoOther(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
-	b.ctx = ctx
-	b.during = interrupt
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Order\nname: c\n")
-	code, out, errs := b.run("apply", "-f", file, "--root", b.dir)
+	f.ctx = ctx
+	f.during = interrupt
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Order\nname: c\n")
+	code, out, errs := f.run("apply", "-f", file, "--root", f.dir)
 	if code != 130 || errs != "Interrupted\n" {
 		t.Errorf("exit %d, want 130; err %q", code, errs)
 	}
 	if want := "changed   a\nnot started b\nnot started " + file + " document 3\n"; out != want {
 		t.Errorf("out %q, want %q", out, want)
 	}
-	if diff := cmp.Diff(map[string]string{"a": "one"}, b.have); diff != "" {
+	if diff := cmp.Diff(map[string]string{"a": "one"}, f.have); diff != "" {
 		t.Error(diff)
 	}
 }
 
 func TestApply_interruptDuringObservation(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
-	b.ctx = ctx
-	b.looking = interrupt
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
-	code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "-o", "json")
-	if code != 130 || !strings.Contains(out, `"result": "not started"`) || !strings.Contains(out, `"not_started": 1`) || len(b.have) > 0 {
-		t.Errorf("exit %d, out %s, changed %v", code, out, b.have)
+	f.ctx = ctx
+	f.looking = interrupt
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+	code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "-o", "json")
+	if code != 130 || !strings.Contains(out, `"result": "not started"`) || !strings.Contains(out, `"not_started": 1`) || len(f.have) > 0 {
+		t.Errorf("exit %d, out %s, changed %v", code, out, f.have)
 	}
 }
 
@@ -71,14 +71,14 @@ func TestApply_lostOutputStopsNothing(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Note\nname: c\nwant: three\n")
+			f := newFixture(t)
+			file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Note\nname: c\nwant: three\n")
 			var errs safeBuffer
-			code := b.app(&failingWriter{1, tt.err}, &errs, "apply", "-f", file, "--root", b.dir).run(t.Context())
+			code := f.app(&failingWriter{1, tt.err}, &errs, "apply", "-f", file, "--root", f.dir).run(t.Context())
 			if code != tt.want || errs.String() != tt.wantErr {
 				t.Errorf("exit %d, want %d; err %q", code, tt.want, errs.String())
 			}
-			if diff := cmp.Diff(map[string]string{"a": "one", "b": "two", "c": "three"}, b.have); diff != "" {
+			if diff := cmp.Diff(map[string]string{"a": "one", "b": "two", "c": "three"}, f.have); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -111,7 +111,7 @@ func TestRunReadOnly_stopsWhenOutputFails(t *testing.T) {
 }
 
 func TestApply_standardInputIsInterrupted(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -121,11 +121,11 @@ func TestApply_standardInputIsInterrupted(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	b.in = r
+	f.in = r
 	ctx, interrupt := context.WithCancel(t.Context())
-	b.ctx = ctx
+	f.ctx = ctx
 	interrupt()
-	if code, _, errs := b.run("apply", "-f", "-", "--root", b.dir); code != 130 {
+	if code, _, errs := f.run("apply", "-f", "-", "--root", f.dir); code != 130 {
 		t.Errorf("exit %d, want 130; err %q", code, errs)
 	}
 }
@@ -134,14 +134,14 @@ func TestApply_standardInputIsInterrupted(t *testing.T) {
 // the grace period for subprocesses.
 func TestRunReadOnly_stopsWhileValidating(t *testing.T) {
 	for _, command := range []string{"validate", "diff"} {
-		b := newFixture(t)
-		docs := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+		f := newFixture(t)
+		docs := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			validated := make(chan struct{})
-			b.ctx, b.onValidate = ctx, func() { cancel(); <-validated }
+			f.ctx, f.onValidate = ctx, func() { cancel(); <-validated }
 			began := time.Now()
-			if code, _, errs := b.run(command, "-f", docs); code != output.ExitInterrupted || time.Since(began) != 0 {
+			if code, _, errs := f.run(command, "-f", docs); code != output.ExitInterrupted || time.Since(began) != 0 {
 				t.Errorf("%s: exit %d after %s; %s", command, code, time.Since(began), errs)
 			}
 			close(validated)

@@ -64,25 +64,25 @@ func TestRun_usage(t *testing.T) {
 }
 
 func TestVersion_output(t *testing.T) {
-	b := newFixture(t)
-	code, out, _ := b.run("version")
+	f := newFixture(t)
+	code, out, _ := f.run("version")
 	if lines := strings.Split(out, "\n"); code != 0 || len(lines) != 4 || !strings.HasPrefix(out, "keel ") {
 		t.Errorf("exit %d, out %q", code, out)
 	}
-	if code, out, _ := b.run("version", "-o", "json"); code != 0 || !strings.Contains(out, "\n  \"commit\": ") {
+	if code, out, _ := f.run("version", "-o", "json"); code != 0 || !strings.Contains(out, "\n  \"commit\": ") {
 		t.Errorf("exit %d, out %q", code, out)
 	}
-	t.Setenv("KEEL_CONFIG", b.write("broken.yaml", "["))
-	if code, _, errs := b.run("version"); code != 0 {
+	t.Setenv("KEEL_CONFIG", f.write("broken.yaml", "["))
+	if code, _, errs := f.run("version"); code != 0 {
 		t.Errorf("it reads settings: exit %d, %s", code, errs)
 	}
 }
 
 func TestValidate_output(t *testing.T) {
-	b := newFixture(t)
-	good := b.write("good.yaml", "kind: Note\nname: a\nodd: \"odd one\"\n---\nkind: Order\nname: b\n")
-	bad := b.write("bad.yaml", "kind: Note\nname: a\ninvalid: bad mode,bad path\n")
-	broken := b.write("broken.yaml", "kind: [\n")
+	f := newFixture(t)
+	good := f.write("good.yaml", "kind: Note\nname: a\nodd: \"odd one\"\n---\nkind: Order\nname: b\n")
+	bad := f.write("bad.yaml", "kind: Note\nname: a\ninvalid: bad mode,bad path\n")
+	broken := f.write("broken.yaml", "kind: [\n")
 	tests := []struct {
 		name             string
 		files            []string
@@ -102,14 +102,14 @@ func TestValidate_output(t *testing.T) {
 			for _, file := range tt.files {
 				args = append(args, "-f", file)
 			}
-			code, out, errs := b.run(args...)
+			code, out, errs := f.run(args...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
-			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantOut, strings.ReplaceAll(out, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard output (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, b.dir, "DIR")); diff != "" {
+			if diff := cmp.Diff(tt.wantErr, strings.ReplaceAll(errs, f.dir, "DIR")); diff != "" {
 				t.Errorf("standard error (-want +got):\n%s", diff)
 			}
 		})
@@ -117,9 +117,9 @@ func TestValidate_output(t *testing.T) {
 }
 
 func TestValidate_json(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\n---\nkind: Note\ninvalid: bad mode,bad path\n")
-	code, out, errs := b.run("validate", "-f", file, "-o", "json")
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\n---\nkind: Note\ninvalid: bad mode,bad path\n")
+	code, out, errs := f.run("validate", "-f", file, "-o", "json")
 	want := `{
   "results": [
     {
@@ -141,7 +141,7 @@ func TestValidate_json(t *testing.T) {
   "exit_code": 3
 }
 `
-	if diff := cmp.Diff(want, strings.ReplaceAll(out, b.dir, "DIR")); diff != "" {
+	if diff := cmp.Diff(want, strings.ReplaceAll(out, f.dir, "DIR")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if code != 3 || !strings.HasSuffix(errs, "document 2: bad path\n") {
@@ -150,8 +150,8 @@ func TestValidate_json(t *testing.T) {
 }
 
 func TestValidate_whatAKindCannotReadIsUnreadable(t *testing.T) {
-	b := newFixture(t)
-	code, _, errs := b.run("validate", "-f", b.write("notes.yaml", "kind: Note\nname: [a]\n"))
+	f := newFixture(t)
+	code, _, errs := f.run("validate", "-f", f.write("notes.yaml", "kind: Note\nname: [a]\n"))
 	if code != 2 || !strings.Contains(errs, "line 2: name: must be a string") {
 		t.Errorf("exit %d, want 2; err %q", code, errs)
 	}
@@ -212,8 +212,8 @@ func TestList_tables(t *testing.T) {
 
 func TestLines_attributes(t *testing.T) {
 	var out strings.Builder
-	b := newFixture(t)
-	log := b.app(&out, &out).log()
+	f := newFixture(t)
+	log := f.app(&out, &out).log()
 	log.Info("not shown")
 	log = log.With("a", 1).WithGroup("g").With("b", "two words")
 	log.Warn("watch\x1b[2J out", "c", slog.GroupValue(slog.Int("d", 4)), "e", errors.New("x=y"), "f", "", "g", "\x1b")
@@ -226,10 +226,10 @@ func TestLines_attributes(t *testing.T) {
 
 // Warnings are in the JSON of every command that has them.
 func TestJSON_listsWarnings(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nodd: \"odd\\u001b\"\n")
-	for _, args := range [][]string{{"validate", "-o", "json", "-f", file}, {"apply", "--dry-run", "-o", "json", "--root", b.dir, "-f", file}, {"diff", "-o", "json", "--root", b.dir, "-f", file}} {
-		code, out, errs := b.run(args...)
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nodd: \"odd\\u001b\"\n")
+	for _, args := range [][]string{{"validate", "-o", "json", "-f", file}, {"apply", "--dry-run", "-o", "json", "--root", f.dir, "-f", file}, {"diff", "-o", "json", "--root", f.dir, "-f", file}} {
+		code, out, errs := f.run(args...)
 		var got struct {
 			Warnings []string `json:"warnings"`
 		}

@@ -108,9 +108,9 @@ func (o object) id() string { return strings.ToLower(o.kind.Name) + "/" + o.name
 // objectKinds are the kinds that get or delete can be used with.
 type objectKinds []plugin.Kind
 
-func (l objectKinds) names() []string {
-	names := make([]string, len(l))
-	for i, k := range l {
+func (o objectKinds) names() []string {
+	names := make([]string, len(o))
+	for i, k := range o {
 		names[i] = k.Plural
 	}
 
@@ -125,23 +125,23 @@ func hasName(name string) func(plugin.Kind) bool {
 }
 
 // parse parses the arguments [KIND] [NAME...], and returns the first name. A single argument
-// that is no kind is the name of an object of the first kind. l must not be empty.
-func (l objectKinds) parse(args []string) (kind plugin.Kind, name string, err error) {
+// that is no kind is the name of an object of the first kind. o must not be empty.
+func (o objectKinds) parse(args []string) (kind plugin.Kind, name string, err error) {
 	if len(args) == 0 {
-		return l[0], "", nil
+		return o[0], "", nil
 	}
 
-	at := slices.IndexFunc(l, hasName(args[0]))
+	at := slices.IndexFunc(o, hasName(args[0]))
 	switch {
 	case at >= 0 && len(args) > 1:
-		return l[at], args[1], nil
+		return o[at], args[1], nil
 	case at >= 0:
-		return l[at], "", nil
+		return o[at], "", nil
 	case len(args) == 1:
-		return l[0], args[0], nil
+		return o[0], args[0], nil
 	}
 
-	return kind, "", &usageError{plugin.Unknown("kind", args[0], l.names())}
+	return kind, "", &usageError{plugin.Unknown("kind", args[0], o.names())}
 }
 
 // splitRefs turns "KIND/A KIND/B" into "KIND A B". It leaves other arguments unchanged.
@@ -163,11 +163,11 @@ func splitRefs(args []string) []string {
 }
 
 // declared returns the objects that documents declare.
-func (l objectKinds) declared(docs []document) []object {
+func (o objectKinds) declared(docs []document) []object {
 	objects := make([]object, len(docs))
 
 	for i, d := range docs {
-		found, err := l.declaredBy(d)
+		found, err := o.declaredBy(d)
 		if err != nil {
 			found.err = drift.Result{Target: d.doc.Source, Err: err}
 		}
@@ -181,14 +181,14 @@ func (l objectKinds) declared(docs []document) []object {
 	return objects
 }
 
-func (l objectKinds) declaredBy(d document) (object, error) {
+func (o objectKinds) declaredBy(d document) (object, error) {
 	if d.err != nil {
 		return object{}, exitWith(d.code, d.err)
 	}
 
-	index := slices.IndexFunc(l, d.is)
+	index := slices.IndexFunc(o, d.is)
 	if index < 0 {
-		supported := strings.Join(l.names(), ", ")
+		supported := strings.Join(o.names(), ", ")
 
 		return object{}, fmt.Errorf("kind %s does not support delete; supported kinds: %s", d.kind, supported)
 	}
@@ -198,7 +198,7 @@ func (l objectKinds) declaredBy(d document) (object, error) {
 		return object{}, exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
 	}
 
-	return object{kind: l[index], name: name.Text}, nil
+	return object{kind: o[index], name: name.Text}, nil
 }
 
 // completeObjects provides shell completion for kinds and object names.

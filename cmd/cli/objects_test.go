@@ -35,9 +35,9 @@ func TestGet(t *testing.T) {
 			wantErr: "Usage: keel get [orders|bills] [NAME] [flags]\nError: unknown kind \"notes\": use orders or bills\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.have = map[string]string{"a": "ordered", "b": "ordered"}
-			code, out, errs := b.run(append([]string{"get"}, tt.args...)...)
+			f := newFixture(t)
+			f.have = map[string]string{"a": "ordered", "b": "ordered"}
+			code, out, errs := f.run(append([]string{"get"}, tt.args...)...)
 			if code != tt.want || out != tt.wantOut || errs != tt.wantErr {
 				t.Errorf("exit %d, want %d; out %q; err %q", code, tt.want, out, errs)
 			}
@@ -71,19 +71,19 @@ func TestDelete(t *testing.T) {
 			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: -f and object names are mutually exclusive\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.have = map[string]string{"a": "ordered", "b": "ordered"}
+			f := newFixture(t)
+			f.have = map[string]string{"a": "ordered", "b": "ordered"}
 			args := append([]string{"delete"}, tt.args...)
 			if tt.docs != "" {
-				args = append(args, "-f", b.write("docs.yaml", tt.docs))
+				args = append(args, "-f", f.write("docs.yaml", tt.docs))
 			}
-			code, out, errs := b.run(args...)
-			if out = strings.ReplaceAll(out, b.dir, "DIR"); code != tt.want || out != tt.wantOut || errs != tt.wantErr {
+			code, out, errs := f.run(args...)
+			if out = strings.ReplaceAll(out, f.dir, "DIR"); code != tt.want || out != tt.wantOut || errs != tt.wantErr {
 				t.Errorf("exit %d, want %d; out %q; err %q", code, tt.want, out, errs)
 			}
 			var left []string
 			for _, name := range []string{"a", "b"} {
-				if b.have[name] != "" {
+				if f.have[name] != "" {
 					left = append(left, name)
 				}
 			}
@@ -118,26 +118,26 @@ func TestObjects_ofACluster(t *testing.T) {
 
 // Settings of kinds are flags, variables and keys of those commands that need them.
 func TestKindSettings(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("orders.yaml", "kind: Order\nname: a\n")
+	f := newFixture(t)
+	file := f.write("orders.yaml", "kind: Order\nname: a\n")
 	t.Setenv("KEEL_SHOP", "there")
-	if code, _, errs := b.run("apply", "-f", file, "--order-timeout", "3s"); code != 0 {
+	if code, _, errs := f.run("apply", "-f", file, "--order-timeout", "3s"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
-	if diff := cmp.Diff(&shop{"there", 3 * time.Second}, b.env.Settings); diff != "" {
+	if diff := cmp.Diff(&shop{"there", 3 * time.Second}, f.env.Settings); diff != "" {
 		t.Error(diff)
 	}
-	t.Setenv("KEEL_CONFIG", b.write("keel.yaml", "get: {shop: market}\n"))
+	t.Setenv("KEEL_CONFIG", f.write("keel.yaml", "get: {shop: market}\n"))
 	t.Setenv("KEEL_SHOP", "")
 	for _, kind := range []string{"orders", "bills"} { // they share the setting
-		if code, _, errs := b.run("get", kind); code != 0 {
+		if code, _, errs := f.run("get", kind); code != 0 {
 			t.Fatalf("exit %d: %s", code, errs)
 		}
-		if diff := cmp.Diff(&shop{Address: "market"}, b.env.Settings); diff != "" {
+		if diff := cmp.Diff(&shop{Address: "market"}, f.env.Settings); diff != "" {
 			t.Error(diff)
 		}
 	}
-	if code, _, errs := b.run("get", "--order-timeout", "3s"); code != 1 || !strings.Contains(errs, "unknown flag: --order-timeout") {
+	if code, _, errs := f.run("get", "--order-timeout", "3s"); code != 1 || !strings.Contains(errs, "unknown flag: --order-timeout") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }
@@ -156,9 +156,9 @@ func TestCompletion_ofObjects(t *testing.T) {
 		{[]string{"note-agent", "--dir", "x", ""}, "x\n"},
 		{[]string{"note-agent", "x", ""}, ""},
 	} {
-		b := newFixture(t)
-		b.have = map[string]string{"a": "ordered", "b": "ordered"}
-		_, out, _ := b.run(append([]string{"__complete"}, tt.args...)...)
+		f := newFixture(t)
+		f.have = map[string]string{"a": "ordered", "b": "ordered"}
+		_, out, _ := f.run(append([]string{"__complete"}, tt.args...)...)
 		if got, _, _ := strings.Cut(out, ":4\n"); got != tt.want { // 4: and no files
 			t.Errorf("%v: %q, want %q", tt.args, out, tt.want)
 		}

@@ -27,7 +27,7 @@ func TestApply_waits(t *testing.T) {
 		name    string
 		args    []string
 		have    []string
-		waiting func(b *fixture, cancel func())
+		waiting func(f *fixture, cancel func())
 		code    int
 		out     string
 		errs    string
@@ -76,18 +76,18 @@ func TestApply_waits(t *testing.T) {
 // apply first observes all targets concurrently. If one has drifted, the pass must not use
 // what others cached: somebody may have changed the host since.
 func TestApply_observesAgainAfterDrift(t *testing.T) {
-	b := newFixture(t)
-	b.have["a"] = "one"
+	f := newFixture(t)
+	f.have["a"] = "one"
 	observations := atomic.Int32{}
-	b.looking = func() {
+	f.looking = func() {
 		if observations.Add(1) == 3 { // both were observed
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.have["a"] = "by hand"
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.have["a"] = "by hand"
 		}
 	}
-	docs := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\ncaches: true\n---\nkind: Note\nname: b\nwant: two\n")
-	code, out, errs := b.run("apply", "--root", b.dir, "-f", docs)
+	docs := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\ncaches: true\n---\nkind: Note\nname: b\nwant: two\n")
+	code, out, errs := f.run("apply", "--root", f.dir, "-f", docs)
 	if want := "changed   a\nchanged   b\n"; code != 0 || out != want {
 		t.Errorf("exit %d, output %q, want %q; %s", code, out, want, errs)
 	}
@@ -132,39 +132,39 @@ func (m manager) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 // A complete Wait: a NodeConfig whose handler needs a lock, beside one for a file. The
 // lock becomes free later.
 func TestApply_managerLock(t *testing.T) {
-	b := newFixture(t)
-	b.handlers = []handler.Handler{manager{b.now}}
-	held, err := os.Create(filepath.Join(b.dir, "lock"))
+	f := newFixture(t)
+	f.handlers = []handler.Handler{manager{f.now}}
+	held, err := os.Create(filepath.Join(f.dir, "lock"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := syscall.Flock(int(held.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	b.waiting = func() {
-		if b.elapsed == 3*time.Second {
+	f.waiting = func() {
+		if f.elapsed == 3*time.Second {
 			if err := held.Close(); err != nil {
 				t.Error(err)
 			}
 		}
 	}
-	root := filepath.Join(b.dir, "root")
+	root := filepath.Join(f.dir, "root")
 	if err := os.Mkdir(root, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	docs := b.write("docs.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: nginx}\nspec: {type: manager, params: {package: nginx, root: "+b.dir+"}, services: []}\n---\n"+
+	docs := f.write("docs.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: nginx}\nspec: {type: manager, params: {package: nginx, root: "+f.dir+"}, services: []}\n---\n"+
 		"apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: motd}\nspec: {type: file, params: {path: /etc/motd, content: hello}}\n")
-	code, out, errs := b.runReal("apply", "--root", root, "-f", docs)
+	code, out, errs := f.runReal("apply", "--root", root, "-f", docs)
 	if want := "changed   motd\n  ensure /etc/motd (content)\nchanged   nginx\n  ensure manager (package)\nrecorded as change 1\n"; code != 0 || out != want {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
 	if want := "Waiting: nginx: another program holds the manager's lock; retry after 1s, give up after 1m0s\n"; errs != want {
 		t.Errorf("standard error %q, want %q", errs, want)
 	}
-	if b.elapsed != 3*time.Second {
-		t.Errorf("waited %s", b.elapsed)
+	if f.elapsed != 3*time.Second {
+		t.Errorf("waited %s", f.elapsed)
 	}
-	if code, out, _ := b.runReal("apply", "--root", root, "-f", docs); code != 0 || out != "unchanged nginx\nunchanged motd\n" {
+	if code, out, _ := f.runReal("apply", "--root", root, "-f", docs); code != 0 || out != "unchanged nginx\nunchanged motd\n" {
 		t.Errorf("again: exit %d, %q", code, out)
 	}
 }
@@ -178,15 +178,15 @@ func TestApply_refusesALockoutUnlessAnotherDocumentPreventsIt(t *testing.T) {
 	)
 
 	for docs, refused := range map[string]bool{revoke: true, revoke + grant: false} {
-		b := newFixture(t)
-		b.write("root/etc/passwd", fmt.Sprintf("ops:x:%d:1000::/ops:/bin/sh\n", max(os.Geteuid(), 1)))
-		b.write("root/etc/group", "ops:x:1000:\n")
-		b.write("root/etc/shadow", "ops:*:1:0:99999:7:::\n")
-		b.write("root/etc/sudoers", "ops ALL=(ALL) NOPASSWD: ALL\n")
-		b.write("root/etc/ssh/sshd_config", "UsePAM yes\n")
-		keys := b.write("root/ops/.ssh/authorized_keys", key+"\n")
+		f := newFixture(t)
+		f.write("root/etc/passwd", fmt.Sprintf("ops:x:%d:1000::/ops:/bin/sh\n", max(os.Geteuid(), 1)))
+		f.write("root/etc/group", "ops:x:1000:\n")
+		f.write("root/etc/shadow", "ops:*:1:0:99999:7:::\n")
+		f.write("root/etc/sudoers", "ops ALL=(ALL) NOPASSWD: ALL\n")
+		f.write("root/etc/ssh/sshd_config", "UsePAM yes\n")
+		keys := f.write("root/ops/.ssh/authorized_keys", key+"\n")
 
-		code, out, errs := b.runReal("apply", "--root", b.dir+"/root", "-f", b.write("docs.yaml", docs))
+		code, out, errs := f.runReal("apply", "--root", f.dir+"/root", "-f", f.write("docs.yaml", docs))
 		if left, _ := os.ReadFile(keys); (len(left) > 0) != refused || (code != 0) != refused {
 			t.Errorf("refused: %t; exit %d: %s%s", refused, code, out, errs)
 		}

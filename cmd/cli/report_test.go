@@ -34,12 +34,12 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.uid, b.in = 1000, strings.NewReader("kind: Note\n")
+			f := newFixture(t)
+			f.uid, f.in = 1000, strings.NewReader("kind: Note\n")
 			for name, value := range tt.env {
 				t.Setenv(name, value)
 			}
-			code, out, errs := b.run(tt.args...)
+			code, out, errs := f.run(tt.args...)
 			want := strings.Replace(form, "%", tt.text, 1) + strconv.Itoa(tt.want) + "\n}\n"
 			if diff := cmp.Diff(want, out); code != tt.want || diff != "" || errs == "" {
 				t.Errorf("exit %d, err %q, out (-want +got):\n%s", code, errs, diff)
@@ -49,11 +49,11 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 }
 
 func TestFailure_interrupted(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
-	b.ctx = ctx
+	f.ctx = ctx
 	interrupt()
-	code, out, _ := b.run("validate", "-f", b.write("a.yaml", "kind: Note\n"), "-o", "json")
+	code, out, _ := f.run("validate", "-f", f.write("a.yaml", "kind: Note\n"), "-o", "json")
 	if want := "{\n  \"errors\": [\n    \"interrupted\"\n  ],\n  \"exit_code\": 130\n}\n"; code != 130 || out != want {
 		t.Errorf("exit %d, out %s", code, out)
 	}
@@ -62,13 +62,13 @@ func TestFailure_interrupted(t *testing.T) {
 func TestMessages_escapeFileNames(t *testing.T) {
 	for _, content := range []string{"kind: Note\nname: a\ninvalid: bad mode,bad path\n", "kind: [\n", ""} {
 		for _, command := range []string{"validate", "diff", "apply"} {
-			b := newFixture(t)
-			b.write("docs/a\nError: forged.yaml", content)
-			args := []string{command, "-f", filepath.Join(b.dir, "docs")}
+			f := newFixture(t)
+			f.write("docs/a\nError: forged.yaml", content)
+			args := []string{command, "-f", filepath.Join(f.dir, "docs")}
 			if command != "validate" {
-				args = append(args, "--root", b.dir)
+				args = append(args, "--root", f.dir)
 			}
-			code, out, errs := b.run(args...)
+			code, out, errs := f.run(args...)
 			if code == 0 || strings.Contains("\n"+errs+out, "\nError: forged") {
 				t.Errorf("%s of %q: exit %d, out %q, err %q", command, content, code, out, errs)
 			}

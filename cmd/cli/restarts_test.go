@@ -69,18 +69,18 @@ func TestRestarts(t *testing.T) {
 		{name: "no name", args: "node restarts drop", code: 1, errs: "specify at least one name"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.write("root/etc/hosts", "")
+			f := newFixture(t)
+			f.write("root/etc/hosts", "")
 			for name, text := range tt.records {
-				b.write(restartsDir+name, text)
+				f.write(restartsDir+name, text)
 			}
-			code, out, errs := b.runReal(append(strings.Fields(tt.args), "--root", filepath.Join(b.dir, "root"))...)
+			code, out, errs := f.runReal(append(strings.Fields(tt.args), "--root", filepath.Join(f.dir, "root"))...)
 			same := out == tt.stdout || strings.HasPrefix(tt.stdout, `"`) && strings.Contains(out, tt.stdout)
 			if code != tt.code || !same || !strings.Contains(errs, tt.errs) || tt.errs == "" && errs != "" {
 				t.Errorf("exit %d, want %d; output:\n%s\nwant:\n%s\nerr %q, want %q", code, tt.code, out, tt.stdout, errs, tt.errs)
 			}
 			var left []string
-			files, err := os.ReadDir(filepath.Join(b.dir, restartsDir))
+			files, err := os.ReadDir(filepath.Join(f.dir, restartsDir))
 			if err != nil && !os.IsNotExist(err) {
 				t.Fatal(err)
 			}
@@ -96,9 +96,9 @@ func TestRestarts(t *testing.T) {
 
 // An unreadable directory is an error, not an empty list.
 func TestRestarts_unreadable(t *testing.T) {
-	b := newFixture(t)
-	b.write("root/var/lib/keel/restart", "a file")
-	code, out, errs := b.runReal("node", "restarts", "--root", filepath.Join(b.dir, "root"))
+	f := newFixture(t)
+	f.write("root/var/lib/keel/restart", "a file")
+	code, out, errs := f.runReal("node", "restarts", "--root", filepath.Join(f.dir, "root"))
 	if code != 2 || out != "" || !strings.Contains(errs, "/var/lib/keel/restart") {
 		t.Errorf("exit %d, output %q, err %q", code, out, errs)
 	}

@@ -74,17 +74,17 @@ func TestSettings_precedence(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			t.Setenv("KEEL_CONFIG", b.write("keel.yaml", tt.file))
+			f := newFixture(t)
+			t.Setenv("KEEL_CONFIG", f.write("keel.yaml", tt.file))
 			for name, value := range tt.env {
 				t.Setenv(name, value)
 			}
-			code, _, errs := b.run(append([]string{"note-agent"}, tt.args...)...)
+			code, _, errs := f.run(append([]string{"note-agent"}, tt.args...)...)
 			if code != 0 {
 				t.Fatalf("exit %d: %s", code, errs)
 			}
-			got := *b.settings.(*agentSettings)
-			tt.want.Root = b.dir
+			got := *f.settings.(*agentSettings)
+			tt.want.Root = f.dir
 			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(agentSettings{}, common{})); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
@@ -280,13 +280,13 @@ func TestSettings_invalid(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			file := b.write("keel.yaml", tt.file)
+			f := newFixture(t)
+			file := f.write("keel.yaml", tt.file)
 			t.Setenv("KEEL_CONFIG", file)
 			for name, value := range tt.env {
 				t.Setenv(name, value)
 			}
-			code, _, errs := b.run(append([]string{"note-agent", "--log-level", "error"}, tt.args...)...)
+			code, _, errs := f.run(append([]string{"note-agent", "--log-level", "error"}, tt.args...)...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
@@ -316,25 +316,25 @@ func TestSettings_variablesOfTheirOwn(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
+			f := newFixture(t)
 			for name, value := range tt.env {
 				t.Setenv(name, value)
 			}
-			code, _, errs := b.run(append([]string{"serve", "--log-level=warn"}, tt.args...)...)
+			code, _, errs := f.run(append([]string{"serve", "--log-level=warn"}, tt.args...)...)
 			if errs != tt.wantErr || (code == 0) != (tt.wantErr == "") {
 				t.Fatalf("exit %d, err %q, want %q", code, errs, tt.wantErr)
 			}
-			if got, ok := b.settings.(*noteServer); tt.wantErr == "" && (!ok || *got != tt.want) {
-				t.Errorf("settings %+v, want %+v", b.settings, tt.want)
+			if got, ok := f.settings.(*noteServer); tt.wantErr == "" && (!ok || *got != tt.want) {
+				t.Errorf("settings %+v, want %+v", f.settings, tt.want)
 			}
 		})
 	}
 }
 
 func TestSettings_whichFile(t *testing.T) {
-	b := newFixture(t)
-	one := b.write("one.yaml", "note-agent:\n  dir: /one\n")
-	two := b.write("two.yaml", "note-agent:\n  dir: /two\n")
+	f := newFixture(t)
+	one := f.write("one.yaml", "note-agent:\n  dir: /one\n")
+	two := f.write("two.yaml", "note-agent:\n  dir: /two\n")
 	t.Setenv("KEEL_CONFIG", one)
 	tests := []struct {
 		name    string
@@ -347,13 +347,13 @@ func TestSettings_whichFile(t *testing.T) {
 		{name: "--config wins", args: []string{"--config", two}, wantDir: "/two"},
 		{name: "a file that was named must be there", args: []string{"--config", two + "x"}, want: 2, wantErr: "Error: settings file: " + two + "x: no such file or directory\n"},
 		{name: "/dev/null is none", args: []string{"--config", "/dev/null"}, wantDir: "/notes"},
-		{name: "a directory is no file", args: []string{"--config", b.dir}, want: 2, wantErr: "Error: settings file: " + b.dir + ": is a directory, not a file\n"},
+		{name: "a directory is no file", args: []string{"--config", f.dir}, want: 2, wantErr: "Error: settings file: " + f.dir + ": is a directory, not a file\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b.settings = &agentSettings{}
-			code, _, errs := b.run(append([]string{"note-agent", "--log-level", "error"}, tt.args...)...)
-			if got := b.settings.(*agentSettings).Dir; code != tt.want || errs != tt.wantErr || got != tt.wantDir {
+			f.settings = &agentSettings{}
+			code, _, errs := f.run(append([]string{"note-agent", "--log-level", "error"}, tt.args...)...)
+			if got := f.settings.(*agentSettings).Dir; code != tt.want || errs != tt.wantErr || got != tt.wantDir {
 				t.Errorf("exit %d, want %d; dir %q, want %q; err %q, want %q", code, tt.want, got, tt.wantDir, errs, tt.wantErr)
 			}
 		})
@@ -364,22 +364,22 @@ func TestSettings_theDefaultFileMayBeMissing(t *testing.T) {
 	if _, err := os.Stat(config.DefaultFile); err == nil {
 		parts.Missing(t, "a machine without "+config.DefaultFile, "move that file away")
 	}
-	b := newFixture(t)
+	f := newFixture(t)
 	t.Setenv("KEEL_CONFIG", "")
-	if code, _, errs := b.run("note-agent", "--log-level", "error"); code != 0 || errs != "" {
+	if code, _, errs := f.run("note-agent", "--log-level", "error"); code != 0 || errs != "" {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }
 
 func TestSettings_ownCommandsTakeThemToo(t *testing.T) {
-	b := newFixture(t)
-	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
-	t.Setenv("KEEL_CONFIG", b.write("keel.yaml", "apply:\n  root: "+b.dir+"\n  filename: ["+file+"]\n  dry-run: true\n"))
-	if code, out, errs := b.run("apply"); code != 0 || out != "would change a\n  would write a \"one\"\n" {
+	f := newFixture(t)
+	file := f.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
+	t.Setenv("KEEL_CONFIG", f.write("keel.yaml", "apply:\n  root: "+f.dir+"\n  filename: ["+file+"]\n  dry-run: true\n"))
+	if code, out, errs := f.run("apply"); code != 0 || out != "would change a\n  would write a \"one\"\n" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
 	}
 	t.Setenv("KEEL_APPLY_DRY_RUN", "false")
-	if code, out, errs := b.run("apply"); code != 0 || out != "changed   a\n" {
+	if code, out, errs := f.run("apply"); code != 0 || out != "changed   a\n" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
 	}
 }
@@ -401,8 +401,8 @@ func TestSettings_programmingErrorsPanic(t *testing.T) {
 					t.Error("no panic")
 				}
 			}()
-			b := newFixture(t)
-			root := b.app(os.Stdout, os.Stderr).command()
+			f := newFixture(t)
+			root := f.app(os.Stdout, os.Stderr).command()
 			config.AddFlags(root, config.SettingsOf("x", tt.settings))
 		})
 	}

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 // slowFixture returns a host on which a step, or an observation, prints when it begins. A
 // "slow step" returns after the first signal, and others never do.
 func slowFixture(kind string) *fixture {
-	b := &fixture{have: map[string]string{}}
+	f := &fixture{have: map[string]string{}}
 	never := make(chan os.Signal)
 	begun := func(until <-chan os.Signal) {
 		_, _ = os.Stdout.WriteString("begun\n")
@@ -36,13 +36,13 @@ func slowFixture(kind string) *fixture {
 	case "slow step":
 		arrived := make(chan os.Signal, 1)
 		signal.Notify(arrived, shutdownSignals()...)
-		b.during = func() {
+		f.during = func() {
 			begun(arrived)
 			<-time.After(300 * time.Millisecond) // Main handles the signal during this step, not before it
 			_, _ = os.Stdout.WriteString("finished\n")
 		}
 	case "signalled child":
-		b.onValidate = func() {
+		f.onValidate = func() {
 			for _, name := range []string{"HUP", "INT"} {
 				child := exec.Command("sh", "-c", "kill -s $0 $PPID $$", name)
 				_ = child.Run() // the error is in the state
@@ -50,13 +50,13 @@ func slowFixture(kind string) *fixture {
 			}
 		}
 	case "stuck step":
-		b.during = func() { begun(never) }
+		f.during = func() { begun(never) }
 	case "stuck reading":
-		b.onValidate = func() { begun(never) }
+		f.onValidate = func() { begun(never) }
 	case "stuck look":
-		b.looking = func() { begun(never) }
+		f.looking = func() { begun(never) }
 	}
-	return b
+	return f
 }
 
 // process is the program under test, started with two notes to manage.
@@ -73,40 +73,40 @@ func start(t *testing.T, machine string, args ...string) *process {
 	if args[0] != "validate" {
 		args = append(args, "--root", dir)
 	}
-	c := &process{t: t, cmd: exec.CommandContext(t.Context(), os.Args[0], args...)}
-	c.cmd.Env = append(os.Environ(), "KEEL_TEST_MACHINE="+machine, "KEEL_CONFIG=/dev/null")
-	c.cmd.Stdin = strings.NewReader("kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n")
-	c.cmd.Stderr = &c.err
-	out, err := c.cmd.StdoutPipe()
+	p := &process{t: t, cmd: exec.CommandContext(t.Context(), os.Args[0], args...)}
+	p.cmd.Env = append(os.Environ(), "KEEL_TEST_MACHINE="+machine, "KEEL_CONFIG=/dev/null")
+	p.cmd.Stdin = strings.NewReader("kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n")
+	p.cmd.Stderr = &p.err
+	out, err := p.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.out = bufio.NewReader(out)
-	if err := c.cmd.Start(); err != nil {
+	p.out = bufio.NewReader(out)
+	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if line, err := c.out.ReadString('\n'); err != nil || line != "begun\n" {
-		t.Fatalf("it began with %q, %v; %s", line, err, c.err.String())
+	if line, err := p.out.ReadString('\n'); err != nil || line != "begun\n" {
+		t.Fatalf("it began with %q, %v; %s", line, err, p.err.String())
 	}
-	return c
+	return p
 }
 
-func (c *process) signal(s os.Signal) {
-	c.t.Helper()
-	if err := c.cmd.Process.Signal(s); err != nil {
-		c.t.Fatal(err)
+func (p *process) signal(s os.Signal) {
+	p.t.Helper()
+	if err := p.cmd.Process.Signal(s); err != nil {
+		p.t.Fatal(err)
 	}
 }
 
 // end waits for the process to exit and returns its remaining output.
-func (c *process) end() (out string, state *os.ProcessState) {
-	c.t.Helper()
-	rest, err := io.ReadAll(c.out)
+func (p *process) end() (out string, state *os.ProcessState) {
+	p.t.Helper()
+	rest, err := io.ReadAll(p.out)
 	if err != nil {
-		c.t.Fatal(err)
+		p.t.Fatal(err)
 	}
-	_ = c.cmd.Wait() // the error is in the state
-	return string(rest), c.cmd.ProcessState
+	_ = p.cmd.Wait() // the error is in the state
+	return string(rest), p.cmd.ProcessState
 }
 
 func TestMain_signalLetsTheStepFinish(t *testing.T) {

@@ -188,11 +188,11 @@ func TestSpec_dashIsStandardInput(t *testing.T) {
 		{"spec render", valid, 0, "blog"},
 		{"spec apply --conf /etc/inithooks.conf", valid, 0, "stdin applied to /etc/inithooks.conf"},
 	} {
-		b := newFixture(t)
-		b.write("etc/hostname", "old\n")
-		b.in = strings.NewReader(tt.input)
+		f := newFixture(t)
+		f.write("etc/hostname", "old\n")
+		f.in = strings.NewReader(tt.input)
 
-		code, out, errs := b.runReal(append(strings.Fields(tt.line), "--root", b.dir, "--spec", "-")...)
+		code, out, errs := f.runReal(append(strings.Fields(tt.line), "--root", f.dir, "--spec", "-")...)
 		if code != tt.code || !strings.Contains(out+errs, tt.want) {
 			t.Errorf("keel %s < %q: exit %d, out %q, err %q", tt.line, tt.input, code, out, errs)
 		}
@@ -200,12 +200,12 @@ func TestSpec_dashIsStandardInput(t *testing.T) {
 }
 
 func TestInspect_outputIsAFormat(t *testing.T) {
-	b := newFixture(t)
-	b.write("root/etc/hostname", "blog\n")
-	t.Chdir(b.dir)
+	f := newFixture(t)
+	f.write("root/etc/hostname", "blog\n")
+	t.Chdir(f.dir)
 
 	inspect := func(flags ...string) (code int, out string) {
-		code, out, _ = b.runReal(append([]string{"inspect", "--root", "root"}, flags...)...)
+		code, out, _ = f.runReal(append([]string{"inspect", "--root", "root"}, flags...)...)
 		return code, out
 	}
 
@@ -221,7 +221,7 @@ func TestInspect_outputIsAFormat(t *testing.T) {
 	inspect("-o", "json", "--output-file", "spec")
 
 	for name, want := range map[string]string{"old.yaml": asYAML, "spec": asJSON, "json": "", "yaml": "", "wide": ""} {
-		if got, _ := os.ReadFile(name); strings.ReplaceAll(string(got), b.dir, "DIR") != want {
+		if got, _ := os.ReadFile(name); strings.ReplaceAll(string(got), f.dir, "DIR") != want {
 			t.Errorf("file %s holds %q, want %q", name, got, want)
 		}
 	}

@@ -90,13 +90,13 @@ func (s Source) Load(files Files) (List, error) {
 // ID returns the ID of an account given by name or ID. It looks names up only in the
 // root's files: accounts of the machine that runs Keel may differ. The error text
 // continues a sentence.
-func (a List) ID(who string) (int, error) {
+func (l List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
 		return Number(who)
 	}
 
-	var problem error = &notFoundError{noun: a.source.noun, files: a.files}
-	for entry := range a.Entries() {
+	var problem error = &notFoundError{noun: l.source.noun, files: l.files}
+	for entry := range l.Entries() {
 		if entry[0] != who {
 			continue
 		}
@@ -106,7 +106,7 @@ func (a List) ID(who string) (int, error) {
 			return id, nil
 		}
 
-		problem = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", a.files, err)
+		problem = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", l.files, err)
 	}
 
 	return 0, problem
@@ -125,9 +125,9 @@ func (e *notFoundError) Error() string {
 func (e *notFoundError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // Name returns the name for an ID, or the ID itself if no name resolves to it.
-func (a List) Name(id int) string {
+func (l List) Name(id int) string {
 	seen := map[string]bool{}
-	for entry := range a.Entries() {
+	for entry := range l.Entries() {
 		name := entry[0]
 		if seen[name] || digits.MatchString(name) {
 			continue // the name resolves to another line, or reads as a number
@@ -151,9 +151,9 @@ func (a List) Name(id int) string {
 // Entries yields the fields of each account, at least three: name, password and ID. It
 // skips comments, NIS compat lines ("+", "-@staff") and incomplete lines. If a name is
 // listed twice, the first one counts.
-func (a List) Entries() iter.Seq[[]string] {
+func (l List) Entries() iter.Seq[[]string] {
 	return func(yield func(entry []string) bool) {
-		for line := range strings.Lines(a.text) {
+		for line := range strings.Lines(l.text) {
 			line = strings.TrimLeft(strings.TrimRight(line, "\r\n"), " \t")
 			if line == "" || strings.ContainsRune("#+-", rune(line[0])) {
 				continue
@@ -170,8 +170,8 @@ func (a List) Entries() iter.Seq[[]string] {
 
 // Compat reports whether there are NIS compat lines, which include accounts of another
 // source.
-func (a List) Compat() bool {
-	return strings.HasPrefix(a.text, "+") || strings.Contains(a.text, "\n+")
+func (l List) Compat() bool {
+	return strings.HasPrefix(l.text, "+") || strings.Contains(l.text, "\n+")
 }
 
 // Number parses an ID. Empty text is an error, not 0: that would be root.
@@ -211,16 +211,16 @@ var (
 // Irregular returns the user names that occur in malformed lines. libc versions differ in
 // how they read those lines, so Entries may be wrong about these users. A commented-out
 // group counts: initgroups(3) in glibc 2.36 still grants it.
-func (a List) Irregular() map[string]bool {
+func (l List) Irregular() map[string]bool {
 	names := map[string]bool{}
-	for line := range strings.SplitSeq(a.text, "\n") {
+	for line := range strings.SplitSeq(l.text, "\n") {
 		fields := strings.Split(line, ":")
 		switch {
-		case a.source == Users():
+		case l.source == Users():
 			if !userLine.MatchString(line) || !validIDs(fields[2:4]) {
 				names[strings.TrimSpace(fields[0])] = true
 			}
-		case a.source == Groups() && len(fields) > 3:
+		case l.source == Groups() && len(fields) > 3:
 			if groupLine.MatchString(line) && validIDs(fields[2:3]) {
 				continue
 			}

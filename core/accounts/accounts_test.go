@@ -73,10 +73,10 @@ func TestList_ID(t *testing.T) {
 		{"a number that is too high", "4294967295", 0, "highest"},
 		{"a number far too high", "99999999999999999999", 0, "highest"},
 	}
-	a := List{source: Users(), files: "/etc/passwd", text: etcPasswd}
+	l := List{source: Users(), files: "/etc/passwd", text: etcPasswd}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := a.ID(tt.who)
+			got, err := l.ID(tt.who)
 			if tt.wantErr == "" {
 				if err != nil || got != tt.want {
 					t.Errorf("id(%q) = %d, %v, want %d", tt.who, got, err, tt.want)
@@ -91,7 +91,7 @@ func TestList_ID(t *testing.T) {
 }
 
 func TestList_Name(t *testing.T) {
-	a := List{source: Users(), files: "/etc/passwd", text: etcPasswd}
+	l := List{source: Users(), files: "/etc/passwd", text: etcPasswd}
 	tests := []struct {
 		id   int
 		want string
@@ -104,11 +104,11 @@ func TestList_Name(t *testing.T) {
 		{4242, "4242"},
 	}
 	for _, tt := range tests {
-		if got := a.Name(tt.id); got != tt.want {
+		if got := l.Name(tt.id); got != tt.want {
 			t.Errorf("name(%d) = %q, want %q", tt.id, got, tt.want)
 		}
-		if back, err := a.ID(a.Name(tt.id)); err != nil || back != tt.id {
-			t.Errorf("name(%d) = %q leads to %d, %v", tt.id, a.Name(tt.id), back, err)
+		if back, err := l.ID(l.Name(tt.id)); err != nil || back != tt.id {
+			t.Errorf("name(%d) = %q leads to %d, %v", tt.id, l.Name(tt.id), back, err)
 		}
 	}
 }
@@ -120,14 +120,14 @@ func FuzzList(f *testing.F) {
 		f.Add(line, strings.Split(line, ":")[0])
 	}
 	f.Fuzz(func(t *testing.T, text, who string) {
-		a := List{source: Users(), text: text}
-		id, err := a.ID(who)
+		l := List{source: Users(), text: text}
+		id, err := l.ID(who)
 		if err == nil && id == 0 && !strings.Contains(text+who, "0") {
 			t.Errorf("%q is 0 by %q", who, text)
 		}
 		if err == nil {
-			if back, err := a.ID(a.Name(id)); err != nil || back != id {
-				t.Errorf("%d is called %q, which is %d, %v", id, a.Name(id), back, err)
+			if back, err := l.ID(l.Name(id)); err != nil || back != id {
+				t.Errorf("%d is called %q, which is %d, %v", id, l.Name(id), back, err)
 			}
 		}
 	})

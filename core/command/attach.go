@@ -120,36 +120,36 @@ type stdio struct {
 	child []*os.File // the command's ends
 }
 
-func (l *stdio) pipes(child *exec.Cmd) error {
+func (std *stdio) pipes(child *exec.Cmd) error {
 	childIn, in, err := os.Pipe()
 
-	l.in = in
-	l.child = append(l.child, childIn)
+	std.in = in
+	std.child = append(std.child, childIn)
 	child.Stdin = childIn
 
-	return errors.Join(err, l.outputPipes(child))
+	return errors.Join(err, std.outputPipes(child))
 }
 
-func (l *stdio) outputPipes(child *exec.Cmd) error {
+func (std *stdio) outputPipes(child *exec.Cmd) error {
 	out, childOut, outErr := os.Pipe()
 	stderr, childErr, stderrErr := os.Pipe()
 
-	l.out = out
-	l.err = stderr
-	l.child = append(l.child, childOut, childErr)
+	std.out = out
+	std.err = stderr
+	std.child = append(std.child, childOut, childErr)
 	child.Stdout = childOut
 	child.Stderr = childErr
 
 	return errors.Join(outErr, stderrErr)
 }
 
-func (l *stdio) terminal(child *exec.Cmd, s Streams) error {
+func (std *stdio) terminal(child *exec.Cmd, s Streams) error {
 	user, program, err := openTerminal()
 	if err != nil {
 		return fmt.Errorf("open a terminal: %w", err)
 	}
 
-	*l = stdio{in: user, out: user, child: []*os.File{program}}
+	*std = stdio{in: user, out: user, child: []*os.File{program}}
 	child.Stdin = program
 	child.Stdout = program
 	child.Stderr = program

@@ -31,22 +31,22 @@ func NewCache(r Runner) *Cache {
 
 // Forget drops all results, including those of queries in flight. Call it after a change
 // that bypassed the cache.
-func (p *Cache) Forget() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.entries = map[string]*cacheEntry{}
+func (cache *Cache) Forget() {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cache.entries = map[string]*cacheEntry{}
 }
 
 // Run serves a query from the cache if possible. Any other command clears the cache, even
 // if it fails. The cache key is the arguments, environment and input.
-func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
+func (cache *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	if !c.Query {
-		p.Forget()
-		defer p.Forget()
-		return p.next.Run(ctx, c)
+		cache.Forget()
+		defer cache.Forget()
+		return cache.next.Run(ctx, c)
 	}
 
-	entry := p.entryFor(c)
+	entry := cache.entryFor(c)
 
 	select {
 	case entry.lock <- struct{}{}:
@@ -59,7 +59,7 @@ func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	}
 
 	if !entry.known {
-		out, err := p.next.Run(ctx, c)
+		out, err := cache.next.Run(ctx, c)
 		if err != nil {
 			return out, err
 		}
@@ -72,16 +72,16 @@ func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 }
 
 // entryFor returns the entry of a query, and adds it if it is missing.
-func (p *Cache) entryFor(c Cmd) *cacheEntry {
+func (cache *Cache) entryFor(c Cmd) *cacheEntry {
 	key := fmt.Sprintf("%q %q %q", c.Argv, c.Env, c.Stdin)
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 
-	entry := p.entries[key]
+	entry := cache.entries[key]
 	if entry == nil {
 		entry = &cacheEntry{lock: make(chan struct{}, 1)}
-		p.entries[key] = entry
+		cache.entries[key] = entry
 	}
 
 	return entry

@@ -24,14 +24,14 @@ type counting struct {
 	n  int
 }
 
-func (r *counting) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.n++
+func (co *counting) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	co.n++
 	if c.Argv[0] == "fail" {
-		return nil, &command.ExitError{Cmd: c, Code: r.n}
+		return nil, &command.ExitError{Cmd: c, Code: co.n}
 	}
-	return fmt.Appendf(nil, "%d", r.n), nil
+	return fmt.Appendf(nil, "%d", co.n), nil
 }
 
 func TestCache_remembers(t *testing.T) {

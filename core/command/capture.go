@@ -35,11 +35,11 @@ func capture(child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld b
 }
 
 // copyOutputs copies stdout and stderr. When both are drained, it sends whether one is still held open.
-func (l *stdio) copyOutputs(s Streams) <-chan bool {
+func (std *stdio) copyOutputs(s Streams) <-chan bool {
 	held := make(chan bool, 1)
 
-	if l.err == nil {
-		go func() { held <- copyOutput(s.Out, l.out) }()
+	if std.err == nil {
+		go func() { held <- copyOutput(s.Out, std.out) }()
 		return held
 	}
 
@@ -51,10 +51,10 @@ func (l *stdio) copyOutputs(s Streams) <-chan bool {
 
 	errHeld := make(chan bool)
 
-	go func() { errHeld <- copyAndClose(s.Err, l.err) }()
+	go func() { errHeld <- copyAndClose(s.Err, std.err) }()
 
 	go func() {
-		outHeld := copyAndClose(s.Out, l.out)
+		outHeld := copyAndClose(s.Out, std.out)
 		held <- <-errHeld || outHeld
 	}()
 
@@ -62,8 +62,8 @@ func (l *stdio) copyOutputs(s Streams) <-chan bool {
 }
 
 // stopCopying unblocks the output copiers after the command has exited.
-func (l *stdio) stopCopying() {
-	for _, f := range []*os.File{l.out, l.err} {
+func (std *stdio) stopCopying() {
+	for _, f := range []*os.File{std.out, std.err} {
 		_ = f.SetReadDeadline(time.Unix(1, 0)) // in the past; fails for nil
 	}
 }

@@ -52,7 +52,7 @@ type platform struct {
 	isRoot     bool
 }
 
-func (w platform) at(root, mode string) (Runner, error) {
+func (p platform) at(root, mode string) (Runner, error) {
 	modes := []string{Auto, Direct, Chroot, Nsenter}
 	if !slices.Contains(modes, mode) {
 		return nil, fmt.Errorf("exec mode %q: want one of %s", mode, strings.Join(modes, ", "))
@@ -66,7 +66,7 @@ func (w platform) at(root, mode string) (Runner, error) {
 		return nil, fmt.Errorf("exec mode %s: root %s: %w", mode, root, err)
 	}
 
-	return rootRunner{reach: w, root: path, mode: mode}, nil
+	return rootRunner{reach: p, root: path, mode: mode}, nil
 }
 
 // A rootRunner runs commands in a root.
@@ -76,8 +76,8 @@ type rootRunner struct {
 	mode  string
 }
 
-func (m rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
-	e, err := m.reach.exec(m.root, m.mode)
+func (r rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
+	e, err := r.reach.exec(r.root, r.mode)
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
@@ -86,17 +86,17 @@ func (m rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
 }
 
 // exec returns the Exec for a clean absolute root, or an *EntryError.
-func (w platform) exec(root, mode string) (Exec, error) {
+func (p platform) exec(root, mode string) (Exec, error) {
 	refused := func(format string, args ...any) (Exec, error) {
 		return Exec{}, &EntryError{Into: "root " + root, Reason: fmt.Sprintf(format, args...)}
 	}
 
-	shared, sharedErr := sameFile(root, filepath.Join(w.pid1, "root"))
+	shared, sharedErr := sameFile(root, filepath.Join(p.pid1, "root"))
 	if mode == Auto {
 		switch {
 		case root == "/":
 			mode = Direct
-		case shared && w.namespaces:
+		case shared && p.namespaces:
 			mode = Nsenter
 		default:
 			mode = Chroot
@@ -112,7 +112,7 @@ func (w platform) exec(root, mode string) (Exec, error) {
 		}
 
 		return Exec{}, nil
-	case mode == Nsenter && !w.namespaces:
+	case mode == Nsenter && !p.namespaces:
 		return refused("exec mode nsenter is not supported on this system: use exec mode chroot or direct")
 	case mode == Nsenter && sharedErr != nil:
 		return refused("exec mode nsenter cannot compare %s with the root of PID 1: %v: %s",
@@ -121,10 +121,10 @@ func (w platform) exec(root, mode string) (Exec, error) {
 		return refused(
 			"exec mode nsenter runs commands on the machine of PID 1, and %s is not its root: use exec mode chroot",
 			root)
-	case !w.isRoot:
+	case !p.isRoot:
 		return refused("exec mode %s needs uid 0: run keel as root", mode)
 	case mode == Nsenter:
-		return Exec{process: w.pid1, booted: filepath.Join(w.pid1, "root", systemdDirectory)}, nil
+		return Exec{process: p.pid1, booted: filepath.Join(p.pid1, "root", systemdDirectory)}, nil
 	}
 
 	return Exec{root: root}, nil

@@ -285,13 +285,13 @@ func TestServe_limitsConnections(t *testing.T) {
 // slow is a handler that responds after let, or returns when its connection is closed.
 type slow struct{ entered, let, cut chan struct{} }
 
-func (h slow) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	close(h.entered)
+func (s slow) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	close(s.entered)
 	select {
-	case <-h.let:
+	case <-s.let:
 		_, _ = io.WriteString(w, "late")
 	case <-r.Context().Done():
-		close(h.cut)
+		close(s.cut)
 	}
 }
 

@@ -9,16 +9,16 @@ import (
 // multiError joins errors on one line.
 type multiError []error
 
-func (s multiError) Error() string {
-	texts := make([]string, len(s))
-	for i, err := range s {
+func (e multiError) Error() string {
+	texts := make([]string, len(e))
+	for i, err := range e {
 		texts[i] = err.Error()
 	}
 
 	return strings.Join(texts, "; ")
 }
 
-func (s multiError) Unwrap() []error { return s }
+func (e multiError) Unwrap() []error { return e }
 
 // Problems returns the separate problems in the error of a run, whose own text has them all on one line.
 func Problems(err error) []error {

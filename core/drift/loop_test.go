@@ -20,11 +20,11 @@ type funcTarget struct {
 	observe func() error
 }
 
-func (s funcTarget) ID() string { return s.id }
+func (f funcTarget) ID() string { return f.id }
 
-func (s funcTarget) Observe(context.Context) (declared, observed State, err error) {
-	if s.observe != nil {
-		err = s.observe()
+func (f funcTarget) Observe(context.Context) (declared, observed State, err error) {
+	if f.observe != nil {
+		err = f.observe()
 	}
 	return nil, nil, err
 }

@@ -31,116 +31,116 @@ type Reconciliation struct {
 // Once ctx is done, Begin starts no further step. It still observes the result of the
 // steps that ran, within the deadline of ctx.
 func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
-	v := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}}
-	v.res.Before, v.res.Err = observe(ctx, t)
-	if v.res.Err != nil || v.res.Before.InSync() {
-		return v
+	r := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}}
+	r.res.Before, r.res.Err = observe(ctx, t)
+	if r.res.Err != nil || r.res.Before.InSync() {
+		return r
 	}
 
 	if o.Lock != nil && !o.DryRun {
-		unlock, err := v.lock(ctx)
+		unlock, err := r.lock(ctx)
 		if err != nil {
-			v.res.Err = err
-			return v
+			r.res.Err = err
+			return r
 		}
 		defer unlock()
 
-		v.res.Before, v.res.Err = observe(ctx, t)
-		if v.res.Err != nil || v.res.Before.InSync() {
-			return v
+		r.res.Before, r.res.Err = observe(ctx, t)
+		if r.res.Err != nil || r.res.Before.InSync() {
+			return r
 		}
 	}
 
-	v.supervised(ctx, func() {
+	r.supervised(ctx, func() {
 		for range maxRounds {
-			if more := v.round(ctx); !more {
+			if more := r.round(ctx); !more {
 				break
 			}
 		}
 	})
 
-	return v
+	return r
 }
 
 // HasDeferred reports whether Finish has steps to run.
-func (v *Reconciliation) HasDeferred() bool { return len(v.deferred) > 0 }
+func (r *Reconciliation) HasDeferred() bool { return len(r.deferred) > 0 }
 
 // RunDeferred runs the deferred steps, except those whose field failed in Begin. Further
 // calls do nothing.
-func (v *Reconciliation) RunDeferred(ctx context.Context) {
-	if !v.HasDeferred() {
+func (r *Reconciliation) RunDeferred(ctx context.Context) {
+	if !r.HasDeferred() {
 		return
 	}
 
-	if v.options.DryRun {
-		v.dryRun(ctx, true)
-		v.deferred = nil
+	if r.options.DryRun {
+		r.dryRun(ctx, true)
+		r.deferred = nil
 
 		return
 	}
 
-	v.locked(ctx, func() {
-		outcomes := resume(ctx, v.res.Last(), v.outcomes, v.deferred, v.options.Hook)
+	r.locked(ctx, func() {
+		outcomes := resume(ctx, r.res.Last(), r.outcomes, r.deferred, r.options.Hook)
 		if slices.ContainsFunc(outcomes, needsVerify) {
-			v.unverified = outcomes
+			r.unverified = outcomes
 		} else {
-			v.record(ctx, outcomes)
+			r.record(ctx, outcomes)
 		}
 	})
 
-	v.deferred = nil
+	r.deferred = nil
 }
 
 // Finish runs and verifies the deferred steps, and returns the Result of the whole run. Call
 // it exactly once, even without deferred steps.
-func (v *Reconciliation) Finish(ctx context.Context) Result {
-	v.RunDeferred(ctx)
-	v.verify(ctx)
-	v.keepBooks(ctx)
+func (r *Reconciliation) Finish(ctx context.Context) Result {
+	r.RunDeferred(ctx)
+	r.verify(ctx)
+	r.keepBooks(ctx)
 
-	if v.options.Supervisor != nil {
-		v.res.Err = v.options.Supervisor.Conclude(v.target, v.res.Err)
+	if r.options.Supervisor != nil {
+		r.res.Err = r.options.Supervisor.Conclude(r.target, r.res.Err)
 	}
 
-	return v.res
+	return r.res
 }
 
 // keepBooks updates the records of a Bookkeeper.
-func (v *Reconciliation) keepBooks(ctx context.Context) {
-	keeper, ok := v.target.(Bookkeeper)
-	if !ok || v.res.Err != nil || v.options.DryRun || ctx.Err() != nil {
+func (r *Reconciliation) keepBooks(ctx context.Context) {
+	keeper, ok := r.target.(Bookkeeper)
+	if !ok || r.res.Err != nil || r.options.DryRun || ctx.Err() != nil {
 		return
 	}
 
 	if update := keeper.Bookkeeping(ctx); update != nil {
-		v.locked(ctx, func() {
-			v.res.Err = recoverPanic(func() error { return update(ctx) })
+		r.locked(ctx, func() {
+			r.res.Err = recoverPanic(func() error { return update(ctx) })
 		})
 	}
 }
 
 // verify confirms the effects of the deferred steps.
-func (v *Reconciliation) verify(ctx context.Context) {
-	if v.unverified == nil {
+func (r *Reconciliation) verify(ctx context.Context) {
+	if r.unverified == nil {
 		return
 	}
 
 	ctx, cancel := withoutCancel(ctx) // Verify is part of a step that has started
 	defer cancel()
 
-	v.locked(ctx, func() {
-		for i, o := range v.unverified {
+	r.locked(ctx, func() {
+		for i, o := range r.unverified {
 			if needsVerify(o) {
 				done := wait.Announce(ctx, o.Step.Text+": checking that it stays up")
 				o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
 				done()
 
 				o.Changed = o.Changed && o.Err == nil
-				v.unverified[i] = o
+				r.unverified[i] = o
 			}
 		}
 
-		v.record(ctx, v.unverified)
+		r.record(ctx, r.unverified)
 	})
 }
 
@@ -149,120 +149,120 @@ func needsVerify(o Outcome) bool {
 }
 
 // locked calls f under the lock. A cancelled run starts no step, so it needs no lock.
-func (v *Reconciliation) locked(ctx context.Context, f func()) {
-	if v.options.Lock != nil && ctx.Err() == nil {
-		unlock, err := v.lock(ctx)
+func (r *Reconciliation) locked(ctx context.Context, f func()) {
+	if r.options.Lock != nil && ctx.Err() == nil {
+		unlock, err := r.lock(ctx)
 		if err != nil {
-			v.res.Err = err
+			r.res.Err = err
 			return
 		}
 		defer unlock()
 	}
 
-	v.supervised(ctx, f)
+	r.supervised(ctx, f)
 }
 
 // supervised calls f, and ends the run if the Supervisor objects to what it did.
-func (v *Reconciliation) supervised(ctx context.Context, f func()) {
-	if v.options.Supervisor == nil || v.options.DryRun {
+func (r *Reconciliation) supervised(ctx context.Context, f func()) {
+	if r.options.Supervisor == nil || r.options.DryRun {
 		f()
 		return
 	}
 
-	reverted, err := v.options.Supervisor.Supervise(ctx, v.target, func() error {
+	reverted, err := r.options.Supervisor.Supervise(ctx, r.target, func() error {
 		f()
-		return join(failures(v.outcomes))
+		return join(failures(r.outcomes))
 	})
 	if err == nil {
 		return
 	}
 
-	v.res.Err = err
-	v.deferred = nil
-	v.unverified = nil
+	r.res.Err = err
+	r.deferred = nil
+	r.unverified = nil
 
 	if reverted {
-		Forget(v.target)
-		v.res.MarkUndone()
+		Forget(r.target)
+		r.res.MarkUndone()
 	}
 }
 
 // lock takes the lock and drops cached observations: another process may have changed
 // the machine in the meantime.
-func (v *Reconciliation) lock(ctx context.Context) (unlock func(), err error) {
-	unlock, err = v.options.Lock(ctx)
+func (r *Reconciliation) lock(ctx context.Context) (unlock func(), err error) {
+	unlock, err = r.options.Lock(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	Forget(v.target)
+	Forget(r.target)
 	return unlock, nil
 }
 
 // round plans and runs once. It reports whether another round may help.
-func (v *Reconciliation) round(ctx context.Context) (more bool) {
-	before := v.res.Last()
+func (r *Reconciliation) round(ctx context.Context) (more bool) {
+	before := r.res.Last()
 	var steps []Step
 
 	err := recoverPanic(func() (err error) {
-		steps, err = v.target.Plan(ctx, before)
-		if err != nil || v.options.Supervisor == nil || !Acts(steps) {
+		steps, err = r.target.Plan(ctx, before)
+		if err != nil || r.options.Supervisor == nil || !Acts(steps) {
 			return err
 		}
 
-		return v.options.Supervisor.Admit(ctx, v.target, steps)
+		return r.options.Supervisor.Admit(ctx, r.target, steps)
 	})
 	if err != nil {
-		v.res.Err = err
+		r.res.Err = err
 		return false
 	}
 
-	if v.options.DryRun {
-		v.res.Steps = planned(before, steps)
-		v.deferred = slices.DeleteFunc(filter(steps, true), func(s Step) bool { return s.DryRun == nil })
-		v.dryRun(ctx, false)
+	if r.options.DryRun {
+		r.res.Steps = planned(before, steps)
+		r.deferred = slices.DeleteFunc(filter(steps, true), func(s Step) bool { return s.DryRun == nil })
+		r.dryRun(ctx, false)
 
 		return false
 	}
 
-	v.outcomes = nil
+	r.outcomes = nil
 
 	if deferred := filter(steps, true); len(deferred) > 0 {
-		v.deferred = deferred
+		r.deferred = deferred
 	}
 
 	immediate := filter(steps, false)
-	outcomes := Run(ctx, before, immediate, v.options.Hook)
+	outcomes := Run(ctx, before, immediate, r.options.Hook)
 
-	changed := v.record(ctx, outcomes)
-	if !changed || len(failures(v.outcomes)) > 0 || v.done() {
+	changed := r.record(ctx, outcomes)
+	if !changed || len(failures(r.outcomes)) > 0 || r.done() {
 		return false
 	}
 
-	return !reflect.DeepEqual(before, v.res.Last())
+	return !reflect.DeepEqual(before, r.res.Last())
 }
 
 // dryRun asks the deferred steps, or the others, whether they would fail. It keeps the order of the real run, because
 // another target may provide what a deferred step needs.
-func (v *Reconciliation) dryRun(ctx context.Context, deferred bool) {
-	for i, o := range v.res.Steps {
+func (r *Reconciliation) dryRun(ctx context.Context, deferred bool) {
+	for i, o := range r.res.Steps {
 		if o.Step.Deferred != deferred || o.Step.DryRun == nil || o.Failed() {
 			continue
 		}
 
 		if err := recoverPanic(func() error { return o.Step.DryRun(ctx) }); err != nil {
-			v.res.Steps[i].Refused = err.Error()
+			r.res.Steps[i].Refused = err.Error()
 		}
 	}
 
-	v.res.Err = runError(v.res.Before, v.res.Steps)
+	r.res.Err = runError(r.res.Before, r.res.Steps)
 }
 
 // record adds outcomes to the Result, observes again if a step ran, and reports whether
 // anything changed.
-func (v *Reconciliation) record(ctx context.Context, outcomes []Outcome) (changed bool) {
-	v.res.Steps = append(v.res.Steps, outcomes...)
-	v.outcomes = append(v.outcomes, outcomes...)
+func (r *Reconciliation) record(ctx context.Context, outcomes []Outcome) (changed bool) {
+	r.res.Steps = append(r.res.Steps, outcomes...)
+	r.outcomes = append(r.outcomes, outcomes...)
 
 	acted := false
 	for _, o := range outcomes {
@@ -272,30 +272,30 @@ func (v *Reconciliation) record(ctx context.Context, outcomes []Outcome) (change
 		acted = acted || ran
 	}
 
-	v.res.Changed = v.res.Changed || changed
+	r.res.Changed = r.res.Changed || changed
 
 	if acted {
 		// Observe the result even if the run was cancelled.
 		again, cancel := withoutCancel(ctx)
 		defer cancel()
 
-		after, err := observe(again, v.target)
+		after, err := observe(again, r.target)
 		if err != nil {
-			v.res.Err = join(append(failures(v.outcomes), fmt.Errorf("verify the change: %w", err)))
+			r.res.Err = join(append(failures(r.outcomes), fmt.Errorf("verify the change: %w", err)))
 			return false
 		}
 
-		v.res.After = after
+		r.res.After = after
 	}
 
-	v.res.Err = runError(v.res.Last(), v.outcomes)
+	r.res.Err = runError(r.res.Last(), r.outcomes)
 	return changed
 }
 
 // done reports whether only deferred steps are left to do.
-func (v *Reconciliation) done() bool {
-	left := slices.DeleteFunc(slices.Clone(v.res.Last()), func(f Finding) bool {
-		return slices.ContainsFunc(v.deferred, func(s Step) bool { return touches(s, f.Path) })
+func (r *Reconciliation) done() bool {
+	left := slices.DeleteFunc(slices.Clone(r.res.Last()), func(f Finding) bool {
+		return slices.ContainsFunc(r.deferred, func(s Step) bool { return touches(s, f.Path) })
 	})
 
 	return left.InSync()

@@ -20,23 +20,23 @@ type deferred struct {
 	log     *[]string
 }
 
-func (l *deferred) ID() string { return l.id }
+func (d *deferred) ID() string { return d.id }
 
-func (l *deferred) Observe(context.Context) (declared, observed State, err error) {
+func (d *deferred) Observe(context.Context) (declared, observed State, err error) {
 	return State{{Path: Path{"a"}, Value: true}, {Path: Path{"late"}, Value: false}},
-		State{{Path: Path{"a"}, Value: l.changed}, {Path: Path{"late"}, Value: l.pending}}, nil
+		State{{Path: Path{"a"}, Value: d.changed}, {Path: Path{"late"}, Value: d.pending}}, nil
 }
 
-func (l *deferred) Plan(context.Context, Report) ([]Step, error) {
+func (d *deferred) Plan(context.Context, Report) ([]Step, error) {
 	return []Step{
 		{Field: "f", Text: "change", Writes: []Path{{"a"}}, Do: func(context.Context) (bool, error) {
-			*l.log = append(*l.log, "change "+l.id)
-			l.pending, l.changed = true, l.fails == nil
-			return true, l.fails
+			*d.log = append(*d.log, "change "+d.id)
+			d.pending, d.changed = true, d.fails == nil
+			return true, d.fails
 		}},
 		{Field: "f", Text: "late", Deferred: true, Writes: []Path{{"late"}}, Do: func(context.Context) (bool, error) {
-			*l.log = append(*l.log, "late "+l.id)
-			l.pending = false
+			*d.log = append(*d.log, "late "+d.id)
+			d.pending = false
 			return true, nil
 		}},
 	}, nil

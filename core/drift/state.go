@@ -63,11 +63,11 @@ type Field struct {
 }
 
 // display returns the value for output.
-func (l Field) display() any {
-	if l.Display != nil {
-		return Canon(l.Display)
+func (f Field) display() any {
+	if f.Display != nil {
+		return Canon(f.Display)
 	}
-	return Canon(l.Value)
+	return Canon(f.Value)
 }
 
 // State is the list of a target's fields, either as declared or as observed. The order is that of the spec document

@@ -63,17 +63,17 @@ type Request struct {
 }
 
 // HidesOutput reports whether errors and fields must not show what a command prints.
-func (l Request) HidesOutput() bool { return l.Sensitive || l.WithholdOutput }
+func (r Request) HidesOutput() bool { return r.Sensitive || r.WithholdOutput }
 
 // CheckIdle returns a *command.RunningError while a transient unit from an earlier,
 // killed run is still active. The host's state is unknown until it exits.
-func (l Request) CheckIdle(ctx context.Context, unit string) error {
+func (r Request) CheckIdle(ctx context.Context, unit string) error {
 	unit += ".service"
-	if _, err := l.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {
+	if _, err := r.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {
 		return nil
 	}
 
-	state, err := command.Systemd(l.Query).ActiveState(ctx, unit)
+	state, err := command.Systemd(r.Query).ActiveState(ctx, unit)
 	if err != nil || state == "inactive" || state == "failed" {
 		return err
 	}

@@ -122,12 +122,12 @@ type recorder struct {
 	call func(Call) error
 }
 
-func (a recorder) Observe(_ context.Context, l Request) (declared, observed drift.State, err error) {
-	a.look(l)
+func (rec recorder) Observe(_ context.Context, r Request) (declared, observed drift.State, err error) {
+	rec.look(r)
 	return drift.State{{Path: drift.Path{"on"}, Value: true}}, drift.State{{Path: drift.Path{"on"}, Value: false}}, nil
 }
 
-func (a recorder) Ensure(_ context.Context, c Call) (bool, error) { return false, a.call(c) }
+func (rec recorder) Ensure(_ context.Context, c Call) (bool, error) { return false, rec.call(c) }
 
 // A Request cannot change anything. A Call can, and its notes reach the operator.
 func TestTarget_requestsAndCalls(t *testing.T) {

@@ -200,11 +200,11 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 }
 
 // Request returns the Request with which the handler of s observes the machine.
-func (m *Executor) Request(s Spec) Request { return m.target(s).request() }
+func (e *Executor) Request(s Spec) Request { return e.target(s).request() }
 
 // Call returns the Call with which the handler of s prunes an object. Call ForgetQueries after a change.
-func (m *Executor) Call(ctx context.Context, s Spec) Call {
-	c := m.target(s).call(ctx, nil)
+func (e *Executor) Call(ctx context.Context, s Spec) Call {
+	c := e.target(s).call(ctx, nil)
 	c.prunes = true
 
 	return c

@@ -7,32 +7,32 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// WithUndo returns a copy of m whose handlers tell a recorder, which may be nil, about their changes.
-func (m *Executor) WithUndo(recorder host.Recorder) *Executor {
-	with := *m
+// WithUndo returns a copy of e whose handlers tell a recorder, which may be nil, about their changes.
+func (e *Executor) WithUndo(recorder host.Recorder) *Executor {
+	with := *e
 	with.undo = recorder
 
 	return &with
 }
 
 // Preserve records some of Keel's own files before they change, so that an undo or a rollback restores them too.
-func (m *Executor) Preserve(ctx context.Context, paths ...string) error {
-	if m.undo == nil {
+func (e *Executor) Preserve(ctx context.Context, paths ...string) error {
+	if e.undo == nil {
 		return nil
 	}
 
-	return m.tree.Preserve(ctx, m.undo, host.Replace, paths...)
+	return e.tree.Preserve(ctx, e.undo, host.Replace, paths...)
 }
 
 // PreserveTracking is Preserve for a file that must outlast a rollback which leaves a new package on the host.
-func (m *Executor) PreserveTracking(ctx context.Context, path string) error {
-	if m.undo == nil {
+func (e *Executor) PreserveTracking(ctx context.Context, path string) error {
+	if e.undo == nil {
 		return nil
 	}
 
-	return m.WithUndo(host.RecorderFunc(func(ctx context.Context, c host.Change) error {
+	return e.WithUndo(host.RecorderFunc(func(ctx context.Context, c host.Change) error {
 		c.TracksPackages = true
-		return m.undo.Record(ctx, c)
+		return e.undo.Record(ctx, c)
 	})).Preserve(ctx, path)
 }
 

@@ -46,17 +46,17 @@ func NewExecutor(root string, tree *host.Tree, run command.Runner) *Executor {
 
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
-func (m *Executor) Forget() {
-	m.cache.Forget()
-	m.tree.Forget()
+func (e *Executor) Forget() {
+	e.cache.Forget()
+	e.tree.Forget()
 }
 
 // ForgetQueries drops only cached results of commands. It is enough under the machine's
 // lock: taking the lock drops what the Tree caches if another process had it.
-func (m *Executor) ForgetQueries() { m.cache.Forget() }
+func (e *Executor) ForgetQueries() { e.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
-func (m *Executor) Query() command.Runner { return command.NewReadOnly(m.cache) }
+func (e *Executor) Query() command.Runner { return command.NewReadOnly(e.cache) }
 
 // A Spec is one resource to reconcile, such as a file: its handler, its parameters and the options of the run.
 // Executor.Target turns it into a drift.Target.
@@ -79,9 +79,9 @@ type Spec struct {
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
-func (m *Executor) Target(s Spec) drift.Planner { return m.target(s) }
+func (e *Executor) Target(s Spec) drift.Planner { return e.target(s) }
 
-func (m *Executor) target(s Spec) *target {
+func (e *Executor) target(s Spec) *target {
 	s.Params = maps.Clone(s.Params)
 
 	if s.Unclaimed == nil {
@@ -97,7 +97,7 @@ func (m *Executor) target(s Spec) *target {
 		s.Note = func(string) {}
 	}
 
-	return &target{host: m, spec: s}
+	return &target{host: e, spec: s}
 }
 
 type target struct {

@@ -23,8 +23,8 @@ type Values struct {
 }
 
 // Values returns a reader of the parameters.
-func (l Request) Values() *Values {
-	return &Values{Params: l.Params, Sensitive: l.Sensitive}
+func (r Request) Values() *Values {
+	return &Values{Params: r.Params, Sensitive: r.Sensitive}
 }
 
 // A ParamError describes what is wrong with a parameter.

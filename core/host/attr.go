@@ -123,28 +123,28 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 }
 
 // differs reports whether a file does not have these attributes yet.
-func (m resolvedAttr) differs(f *file) bool {
+func (a resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
-	if m.keepsSpecialBits(f) && m.mode != nil {
-		mode &= fs.ModePerm | *m.mode // like chmod(1), keep special bits that are not mentioned
+	if a.keepsSpecialBits(f) && a.mode != nil {
+		mode &= fs.ModePerm | *a.mode // like chmod(1), keep special bits that are not mentioned
 	}
 
-	return m.ownerDiffers(f) || (m.mode != nil && *m.mode != mode)
+	return a.ownerDiffers(f) || (a.mode != nil && *a.mode != mode)
 }
 
-func (m resolvedAttr) ownerDiffers(f *file) bool {
-	otherUser := m.uid >= 0 && m.uid != f.info.UID
-	otherGroup := m.gid >= 0 && m.gid != f.info.GID
+func (a resolvedAttr) ownerDiffers(f *file) bool {
+	otherUser := a.uid >= 0 && a.uid != f.info.UID
+	otherGroup := a.gid >= 0 && a.gid != f.info.GID
 	return otherUser || otherGroup
 }
 
 // apply sets a file's owner and mode in place. If the owner changes, it also removes
 // set-id bits, which not every system does.
-func (m resolvedAttr) apply(f *file) (changed bool, err error) {
-	mode := m.mode
-	if m.ownerDiffers(f) {
-		if err := unix.Fchown(f.fd, m.uid, m.gid); err != nil {
-			return false, ownerError(m.uid, m.gid, err)
+func (a resolvedAttr) apply(f *file) (changed bool, err error) {
+	mode := a.mode
+	if a.ownerDiffers(f) {
+		if err := unix.Fchown(f.fd, a.uid, a.gid); err != nil {
+			return false, ownerError(a.uid, a.gid, err)
 		}
 
 		changed = true
@@ -159,7 +159,7 @@ func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 		bits := *mode
 		access := f.acl
 
-		if m.keepsSpecialBits(f) {
+		if a.keepsSpecialBits(f) {
 			bits |= f.info.mode & special
 		}
 		if access != nil {
@@ -204,6 +204,6 @@ func sysMode(mode fs.FileMode) uint32 {
 	return bits
 }
 
-func (m resolvedAttr) keepsSpecialBits(f *file) bool {
-	return f.info.IsDir() || (m.keepSpecial && !m.ownerDiffers(f))
+func (a resolvedAttr) keepsSpecialBits(f *file) bool {
+	return f.info.IsDir() || (a.keepSpecial && !a.ownerDiffers(f))
 }

@@ -136,8 +136,8 @@ func writeXattrs(fd int, values map[string][]byte) error {
 func hasCapabilities(int) bool { return false }
 
 // mountPoint reports whether something is mounted on the entry.
-func mountPoint(p *dirEntry) (bool, error) {
-	return p.info.id.dev != p.dir.id.dev, nil
+func mountPoint(e *dirEntry) (bool, error) {
+	return e.info.id.dev != e.dir.id.dev, nil
 }
 
 // mountOf returns 0: every mount has its own device number.

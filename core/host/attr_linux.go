@@ -174,9 +174,9 @@ func hasCapabilities(fd int) bool {
 
 // mountPoint reports whether something is mounted on the entry. Linux before 5.8 does not
 // report this for files, so the rename fails instead.
-func mountPoint(p *dirEntry) (bool, error) {
+func mountPoint(e *dirEntry) (bool, error) {
 	var st unix.Statx_t
-	err := retryEINTR(func() error { return unix.Statx(p.dir.fd, p.name, statxFlags, unix.STATX_TYPE, &st) })
+	err := retryEINTR(func() error { return unix.Statx(e.dir.fd, e.name, statxFlags, unix.STATX_TYPE, &st) })
 	if err != nil && !errors.Is(err, unix.ENOSYS) {
 		return false, err
 	}
@@ -185,7 +185,7 @@ func mountPoint(p *dirEntry) (bool, error) {
 		return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
 	}
 
-	return p.info.IsDir() && p.info.id.dev != p.dir.id.dev, nil
+	return e.info.IsDir() && e.info.id.dev != e.dir.id.dev, nil
 }
 
 // mountOf returns the mount ID as listed in mountinfo, or 0 if it is unavailable.

@@ -37,15 +37,15 @@ func (t *Tree) privateDir() (*dirEntry, error) {
 }
 
 // ownPrivate makes sure that only Keel may enter it.
-func (t *Tree) ownPrivate(p *dirEntry) error {
-	if !t.trusts(p.info.UID) {
-		return fmt.Errorf("belongs to user %d: remove it", p.info.UID)
+func (t *Tree) ownPrivate(e *dirEntry) error {
+	if !t.trusts(e.info.UID) {
+		return fmt.Errorf("belongs to user %d: remove it", e.info.UID)
 	}
-	if p.info.mode.Perm() == 0o700 {
+	if e.info.mode.Perm() == 0o700 {
 		return nil
 	}
 
-	fd, err := p.dir.reopen()
+	fd, err := e.dir.reopen()
 	if err != nil {
 		return err
 	}

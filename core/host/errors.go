@@ -51,7 +51,7 @@ func pathError(verb, path string, err error) error {
 // hintedError is an error with advice.
 type hintedError struct{ error }
 
-func (a *hintedError) Unwrap() error { return a.error }
+func (e *hintedError) Unwrap() error { return e.error }
 
 // mountPointError is the error for a path on which something is mounted. IsBusy knows it.
 type mountPointError string

@@ -28,12 +28,12 @@ type LockedError struct {
 	Who string
 }
 
-func (h *LockedError) Error() string {
-	return fmt.Sprintf("held by %s: %v", h.By, h.Cause)
+func (e *LockedError) Error() string {
+	return fmt.Sprintf("held by %s: %v", e.By, e.Cause)
 }
 
 // Unwrap returns the error of the context.
-func (h *LockedError) Unwrap() error { return h.Cause }
+func (e *LockedError) Unwrap() error { return e.Cause }
 
 // Lock takes the host lock for one run. It tries at least once, waits until ctx is done,
 // and then returns a *LockedError. After 2 s it reports the wait as a note (see

@@ -48,18 +48,18 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 }
 
 // checkLog returns an error if the file that was opened for the entry must not be written in place.
-func (p *dirEntry) checkLog(fd int) error {
-	info, err := fstat(fd, p.name)
+func (e *dirEntry) checkLog(fd int) error {
+	info, err := fstat(fd, e.name)
 	switch {
 	case err != nil:
 		return err
 	case !info.mode.IsRegular():
-		return p.wrongKind(info, "a regular file")
+		return e.wrongKind(info, "a regular file")
 	case info.Links > 1:
 		return fmt.Errorf("has %d hard links, which would all change", info.Links)
 	}
 
-	return p.checkOwner(info)
+	return e.checkOwner(info)
 }
 
 // Tail returns up to max bytes of a growing file from offset, and the offset of what

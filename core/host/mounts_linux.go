@@ -22,7 +22,7 @@ type mountedNames struct {
 func (m *mountedNames) forget() { m.names.Store(nil) }
 
 // stale is staleBindMounts, for the names that were mounted at its first call since forget.
-func (m *mountedNames) stale(ctx context.Context, f directory, name string) string {
+func (m *mountedNames) stale(ctx context.Context, d directory, name string) string {
 	names := m.names.Load()
 	if names == nil {
 		names = new(readMountedNames(ctx))
@@ -33,7 +33,7 @@ func (m *mountedNames) stale(ctx context.Context, f directory, name string) stri
 		return ""
 	}
 
-	return staleBindMounts(ctx, f, name)
+	return staleBindMounts(ctx, d, name)
 }
 
 func readMountedNames(ctx context.Context) map[string]bool {
@@ -54,13 +54,13 @@ func readMountedNames(ctx context.Context) map[string]bool {
 // in a directory. Example: a container with the file as a bind mount still reads the
 // old content. It checks the mounts of all visible processes and returns "" if there is
 // none.
-func staleBindMounts(ctx context.Context, f directory, name string) string {
+func staleBindMounts(ctx context.Context, d directory, name string) string {
 	self, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return ""
 	}
 
-	dev, root := origin(string(self), f.fd)
+	dev, root := origin(string(self), d.fd)
 	if dev == "" {
 		return ""
 	}

@@ -75,20 +75,20 @@ func (w *walk) mark(fd, depth int) (Mark, error) {
 	return m, nil
 }
 
-func (p *dirEntry) markDirectory() (Mark, error) { return p.w.mark(p.dir.fd, len(p.w.names)) }
+func (e *dirEntry) markDirectory() (Mark, error) { return e.w.mark(e.dir.fd, len(e.w.names)) }
 
-func (p *dirEntry) markFile(f *file) (Mark, error) { return p.w.mark(f.fd, len(p.w.names)+1) }
+func (e *dirEntry) markFile(f *file) (Mark, error) { return e.w.mark(f.fd, len(e.w.names)+1) }
 
 // origin returns the Origin for a change to the entry. f is the open file or directory, or nil.
-func (p *dirEntry) origin(f *file, c change) (o *Origin, err error) {
+func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	o = &Origin{Removed: c.removal}
 
-	o.Directory, err = p.markDirectory()
+	o.Directory, err = e.markDirectory()
 	if err != nil || f == nil {
 		return o, err
 	}
 
-	o.File, err = p.markFile(f)
+	o.File, err = e.markFile(f)
 
 	// For a change of content, the record has the checksum anyway.
 	needsChecksum := c.metadataOnly && o.File.Renamers != nil && f.info.mode.IsRegular()
@@ -128,30 +128,30 @@ func (t *Tree) Reverting(o *Origin) *Tree {
 }
 
 // checkDirectory returns an error unless the entry is in the directory where the change was made.
-func (p *dirEntry) checkDirectory(o *Origin) error {
+func (e *dirEntry) checkDirectory(o *Origin) error {
 	if o == nil {
 		return nil
 	}
 
-	now, err := p.markDirectory()
-	if err != nil || p.w.view.standsFor(now, o.Directory) {
+	now, err := e.markDirectory()
+	if err != nil || e.w.view.standsFor(now, o.Directory) {
 		return err
 	}
 
-	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(p.path), ErrSwapped)
+	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(e.path), ErrSwapped)
 }
 
 // checkFile returns an error unless the open file or directory is the one whose earlier state s describes.
 //
 // Only a change of the owner or the mode in place needs this. Replacing or removing a name does no more than the
 // directory's writers could do themselves.
-func (p *dirEntry) checkFile(f *file, s *FileState) error {
+func (e *dirEntry) checkFile(f *file, s *FileState) error {
 	if s.Origin == nil {
 		return nil
 	}
 
-	now, err := p.markFile(f)
-	if err != nil || p.w.view.standsFor(now, s.Origin.File) {
+	now, err := e.markFile(f)
+	if err != nil || e.w.view.standsFor(now, s.Origin.File) {
 		return err
 	}
 
@@ -166,20 +166,20 @@ func (p *dirEntry) checkFile(f *file, s *FileState) error {
 }
 
 // checkReaders returns an error if lines that were removed from a private file would return to a file that others can read.
-func (p *dirEntry) checkReaders(f *file, o *Origin) error {
+func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	if o == nil || o.File.Inode == 0 {
 		return nil
 	}
 
 	earlier := o.File
 
-	now, err := p.markFile(f)
-	if err != nil || p.w.view.standsFor(now, earlier) {
+	now, err := e.markFile(f)
+	if err != nil || e.w.view.standsFor(now, earlier) {
 		return err
 	}
 
 	wasPublic := earlier.Perm&0o004 != 0
-	otherOwner := now.UID != earlier.UID && !p.w.view.trusts(now.UID)
+	otherOwner := now.UID != earlier.UID && !e.w.view.trusts(now.UID)
 	otherGroup := now.GID != earlier.GID && now.Perm&0o040 != 0
 	hasNewReaders := otherOwner || otherGroup || now.Perm&^earlier.Perm&0o044 != 0
 
@@ -192,19 +192,19 @@ func (p *dirEntry) checkReaders(f *file, o *Origin) error {
 
 // CheckRestore returns the error with ErrSwapped that UndoLog.Restore would return for a state, or nil.
 func (d *Draft) CheckRestore(s *FileState) error {
-	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(p *dirEntry, f *file) error {
+	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(e *dirEntry, f *file) error {
 		inPlace := (s.OnlyMetadata() || s.Mode.IsDir()) && f.info.mode.Type() == s.Mode.Type()
 		if !inPlace || s.Origin.isRecreated(f) {
 			return nil
 		}
 
-		return p.checkFile(f, s)
+		return e.checkFile(f, s)
 	})
 }
 
 // CheckEdit returns the error with ErrSwapped that Tree.Reverting(o) would return for an edit of a file, or nil.
 func (d *Draft) CheckEdit(name string, o *Origin) error {
-	return d.checkOrigin(name, Follow, o, func(p *dirEntry, f *file) error { return p.checkReaders(f, o) })
+	return d.checkOrigin(name, Follow, o, func(e *dirEntry, f *file) error { return e.checkReaders(f, o) })
 }
 
 // checkOrigin checks the directory of a path, and then calls checkFile if there is a file or directory. It leaves all
@@ -245,14 +245,14 @@ func (o *Origin) isRecreated(f *file) bool {
 
 // noteSuccessor lets a file or directory that the revert has created stand for the earlier one, so that the older
 // records of that path, and those of the files below it, can be reverted too.
-func (p *dirEntry) noteSuccessor(f *file, o *Origin) error {
+func (e *dirEntry) noteSuccessor(f *file, o *Origin) error {
 	if o == nil {
 		return nil
 	}
 
-	now, err := p.markFile(f)
+	now, err := e.markFile(f)
 	if err == nil {
-		p.w.view.successors.Store(o.File.inode(), now.inode())
+		e.w.view.successors.Store(o.File.inode(), now.inode())
 	}
 
 	return err

@@ -117,12 +117,12 @@ func (l level) isClosedTo(wr writer) bool {
 }
 
 // openContent is open for a caller that gets the content.
-func (p *dirEntry) openContent() (*file, error) {
-	if err := p.w.mayUse(); err != nil && p.there && !p.w.view.inspects {
+func (e *dirEntry) openContent() (*file, error) {
+	if err := e.w.mayUse(); err != nil && e.there && !e.w.view.inspects {
 		return nil, err
 	}
 
-	return p.open()
+	return e.open()
 }
 
 // CheckOwners returns the error with which the ownership rule would refuse to change a path, once the changes in the
@@ -241,7 +241,7 @@ func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Inf
 
 // mayOpenUp keeps a writer from getting the private file or directory of another owner by renaming it to one whose
 // owner, group or mode admits that writer.
-func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
+func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {
 		mode = *wanted.mode
@@ -255,7 +255,7 @@ func (p *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) err
 	outsider := slices.IndexFunc(writers, func(wr writer) bool { return !wr.has(toRead, f.info) })
 
 	// Keel does not know the members of a group, so any untrusted user may be one.
-	mayBeNewOwner := func(wr writer) bool { return wr.is(wanted.uid) || (!wr.isUser() && !p.w.view.trusts(wanted.uid)) }
+	mayBeNewOwner := func(wr writer) bool { return wr.is(wanted.uid) || (!wr.isUser() && !e.w.view.trusts(wanted.uid)) }
 
 	getsOwner := wanted.uid != f.info.UID && slices.ContainsFunc(writers, mayBeNewOwner)
 	getsGroup := wanted.gid != f.info.GID && mode&0o070 != 0

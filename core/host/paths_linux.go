@@ -26,7 +26,7 @@ func (v *View) Paths(name string) ([]string, error) {
 	return paths, nil
 }
 
-func (v *View) paths(p *dirEntry) (paths []string, err error) {
+func (v *View) paths(e *dirEntry) (paths []string, err error) {
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return nil, err
@@ -34,11 +34,11 @@ func (v *View) paths(p *dirEntry) (paths []string, err error) {
 
 	mounts := string(data)
 	top := v.top().fd
-	dir := p.dir.fd
+	dir := e.dir.fd
 	listed, _ := origin(mounts, top)
 
 	if listed == "" && mountOf(top) == mountOf(dir) {
-		return []string{p.path}, nil // in a chroot whose "/" is no mount point
+		return []string{e.path}, nil // in a chroot whose "/" is no mount point
 	}
 	if listed == "" {
 		return nil, errors.New("the mount of / is not in /proc/self/mountinfo")
@@ -59,12 +59,12 @@ func (v *View) paths(p *dirEntry) (paths []string, err error) {
 
 		path = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
 		at, err := v.Place(path + "/")
-		if err == nil && at.Directory.id == p.dir.id && !slices.Contains(paths, path) {
+		if err == nil && at.Directory.id == e.dir.id && !slices.Contains(paths, path) {
 			paths = append(paths, path) // no other mount hides it
 		}
 	}
 
-	if !slices.Contains(paths, p.path) {
+	if !slices.Contains(paths, e.path) {
 		return nil, errors.New("its mount is not in /proc/self/mountinfo")
 	}
 

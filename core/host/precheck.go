@@ -157,20 +157,20 @@ func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 }
 
 // mayChattr returns an error if the attributes of the open file cannot be changed.
-func (p *dirEntry) mayChattr(f *file) error {
+func (e *dirEntry) mayChattr(f *file) error {
 	switch {
 	case f.info.IsDir(): // a mounted one is on a file system of its own
-		if err := p.checkMutable(false); err != nil {
+		if err := e.checkMutable(false); err != nil {
 			return err
 		}
 
 		dir := directory{fd: f.fd, id: f.info.id}
-		return p.w.locked(p.name, dir.checkCreate())
+		return e.w.locked(e.name, dir.checkCreate())
 	case f.info.Links > 1:
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
 
-	return p.mayFix()
+	return e.mayFix()
 }
 
 // CanRemove returns the error that Remove would return before it removes anything, or
@@ -260,23 +260,23 @@ func (v *View) locate(path string, a Attr, mkdir func(w *walk, name string) erro
 }
 
 // changeable returns an error if the entry must not be written or removed.
-func (p *dirEntry) changeable(a Attr) error {
-	if p.name == "." {
+func (e *dirEntry) changeable(a Attr) error {
+	if e.name == "." {
 		return errors.New("path must not end in a slash or a dot")
 	}
-	if a.Last == Refuse && p.there && p.info.mode.Type() == linkType {
+	if a.Last == Refuse && e.there && e.info.mode.Type() == linkType {
 		return errors.New("is a symlink, which is not allowed here")
 	}
 
-	err := p.w.mayUse()
+	err := e.w.mayUse()
 	if a.WholeTree != "" {
-		err = p.w.mayUseTree(a.WholeTree)
+		err = e.w.mayUseTree(a.WholeTree)
 	}
 	if err != nil {
 		return err
 	}
 
-	kind, err := kernelFS(p.dir)
+	kind, err := kernelFS(e.dir)
 	if err != nil {
 		return err
 	}
@@ -284,45 +284,45 @@ func (p *dirEntry) changeable(a Attr) error {
 		return fmt.Errorf("is on %s, a kernel file system", kind)
 	}
 
-	if !p.there {
-		if p.linked && strings.HasPrefix(p.path, "/dev/") {
-			return fmt.Errorf("leads to %s, a device that does not exist", p.path)
+	if !e.there {
+		if e.linked && strings.HasPrefix(e.path, "/dev/") {
+			return fmt.Errorf("leads to %s, a device that does not exist", e.path)
 		}
 		return nil
 	}
 
-	mounted, err := mountPoint(p)
+	mounted, err := mountPoint(e)
 	if err != nil {
 		return err
 	}
-	if mounted && (!a.mounted || !p.info.IsDir()) {
-		return &hintedError{mountPointError(p.path)}
+	if mounted && (!a.mounted || !e.info.IsDir()) {
+		return &hintedError{mountPointError(e.path)}
 	}
 
 	return nil
 }
 
 // mayFix returns the reason why a changeable file cannot be changed in place.
-func (p *dirEntry) mayFix() error {
-	if err := p.dir.writable(); err != nil {
-		return p.w.locked(p.name, err)
+func (e *dirEntry) mayFix() error {
+	if err := e.dir.writable(); err != nil {
+		return e.w.locked(e.name, err)
 	}
-	return p.checkMutable(false)
+	return e.checkMutable(false)
 }
 
 // mayReplace returns an error if the entry cannot be replaced by a new file.
-func (p *dirEntry) mayReplace() error {
-	if err := p.checkMutable(true); err != nil {
+func (e *dirEntry) mayReplace() error {
+	if err := e.checkMutable(true); err != nil {
 		return err
 	}
-	return p.checkCreate()
+	return e.checkCreate()
 }
 
 // checkCreate returns an error if no file can be created in the entry's directory.
-func (p *dirEntry) checkCreate() error { return p.w.locked(p.name, p.dir.checkCreate()) }
+func (e *dirEntry) checkCreate() error { return e.w.locked(e.name, e.dir.checkCreate()) }
 
-func (p *dirEntry) checkMutable(replaced bool) error {
-	if why := immutableFlag(p.dir.fd, p.name, replaced); why != "" {
+func (e *dirEntry) checkMutable(replaced bool) error {
+	if why := immutableFlag(e.dir.fd, e.name, replaced); why != "" {
 		return immutableError("", why)
 	}
 	return nil
@@ -336,8 +336,8 @@ func immutableError(what, why string) error {
 }
 
 // checkCreate returns the reason why nothing can be created or removed in a directory.
-func (f directory) checkCreate() error {
-	kind, err := kernelFS(f)
+func (d directory) checkCreate() error {
+	kind, err := kernelFS(d)
 	if err != nil {
 		return err
 	}
@@ -345,19 +345,19 @@ func (f directory) checkCreate() error {
 		return fmt.Errorf("it is on %s, a kernel file system", kind)
 	}
 
-	if err := f.writable(); err != nil {
+	if err := d.writable(); err != nil {
 		return err
 	}
 
-	if why := immutableFlag(f.fd, ".", false); why != "" {
+	if why := immutableFlag(d.fd, ".", false); why != "" {
 		return immutableError("its directory ", why)
 	}
 
 	return nil
 }
 
-func (f directory) writable() error {
-	locked, err := readOnly(f)
+func (d directory) writable() error {
+	locked, err := readOnly(d)
 	if err == nil && locked {
 		err = unix.EROFS
 	}

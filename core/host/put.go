@@ -215,12 +215,12 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 }
 
 // fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
-func (t *Tree) fixInPlace(f *file, m resolvedAttr, path string) (changed bool, err error) {
+func (t *Tree) fixInPlace(f *file, a resolvedAttr, path string) (changed bool, err error) {
 	// chown clears these, unless the mode is set again.
-	chowns := !f.info.IsDir() && m.ownerDiffers(f) && m.mode == nil
+	chowns := !f.info.IsDir() && a.ownerDiffers(f) && a.mode == nil
 	lost := chowns && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 
-	changed, err = m.apply(f)
+	changed, err = a.apply(f)
 	if lost && err == nil {
 		t.note("%s: changing the owner cleared set-id bits and capabilities", path)
 	}

@@ -38,8 +38,8 @@ func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 		return 0, nil
 	}
 
-	err = v.withParent(path, last, func(f directory) error {
-		n, err = v.sweeper.scan(f, false, false)
+	err = v.withParent(path, last, func(d directory) error {
+		n, err = v.sweeper.scan(d, false, false)
 		return err
 	})
 	if errors.Is(err, fs.ErrPermission) {
@@ -52,8 +52,8 @@ func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 // Sweep removes what Leftovers counts, and notes it. The caller must hold the machine's
 // lock: some file systems do not show which files are in use.
 func (t *Tree) Sweep(path string, last Link) error {
-	err := t.withParent(path, last, func(f directory) error {
-		n, err := t.sweeper.scan(f, true, false)
+	err := t.withParent(path, last, func(d directory) error {
+		n, err := t.sweeper.scan(d, true, false)
 		if n > 0 {
 			t.note("%s: removed %d temporary file(s) beside it that a killed run left", path, n)
 		}
@@ -65,7 +65,7 @@ func (t *Tree) Sweep(path string, last Link) error {
 }
 
 // withParent calls f with the parent directory of path, if it exists and is writable.
-func (v *View) withParent(path string, last Link, f func(f directory) error) error {
+func (v *View) withParent(path string, last Link, f func(d directory) error) error {
 	p, err := v.walk(path, walkOptions{follow: last == Follow})
 	if IsMissing(err) {
 		return nil
@@ -84,8 +84,8 @@ func (v *View) withParent(path string, last Link, f func(f directory) error) err
 
 // sweep removes leftovers in a directory; with deep also directories that are not
 // empty.
-func (s *sweeper) sweep(f directory, deep bool) error {
-	_, err := s.scan(f, true, deep)
+func (s *sweeper) sweep(d directory, deep bool) error {
+	_, err := s.scan(d, true, deep)
 	return err
 }
 
@@ -98,12 +98,12 @@ func (s *sweeper) isClean(dir fileID) bool {
 
 // scan counts the leftovers in a directory and removes them if remove is set. It caches
 // the directory if none is left.
-func (s *sweeper) scan(f directory, remove, deep bool) (n int, err error) {
-	if s.isClean(f.id) {
+func (s *sweeper) scan(d directory, remove, deep bool) (n int, err error) {
+	if s.isClean(d.id) {
 		return 0, nil
 	}
 
-	fd, err := f.reopen()
+	fd, err := d.reopen()
 	if err != nil {
 		return 0, err
 	}
@@ -114,7 +114,7 @@ func (s *sweeper) scan(f directory, remove, deep bool) (n int, err error) {
 	}
 
 	for _, name := range names {
-		if f.leftover(name, remove, deep) {
+		if d.leftover(name, remove, deep) {
 			n++
 		}
 	}
@@ -130,7 +130,7 @@ func (s *sweeper) scan(f directory, remove, deep bool) (n int, err error) {
 		s.swept = map[fileID]bool{}
 	}
 
-	s.swept[f.id] = true
+	s.swept[d.id] = true
 	return n, nil
 }
 
@@ -157,8 +157,8 @@ func tempsIn(fd int) (temps []string, err error) {
 
 // leftover reports whether a temporary name belongs to no running call, and removes it
 // if remove is set. When in doubt the file stays.
-func (f directory) leftover(name string, remove, deep bool) bool {
-	info, err := lstatat(f.fd, name)
+func (d directory) leftover(name string, remove, deep bool) bool {
+	info, err := lstatat(d.fd, name)
 	if err != nil {
 		return false
 	}
@@ -167,7 +167,7 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 	unlink := 0
 	switch info.mode.Type() {
 	case linkType: // exists for two system calls only, and holds no data
-		return !remove || unix.Unlinkat(f.fd, name, 0) == nil
+		return !remove || unix.Unlinkat(d.fd, name, 0) == nil
 	case fs.ModeDir:
 		flags |= unix.O_DIRECTORY
 		unlink = unix.AT_REMOVEDIR
@@ -176,7 +176,7 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 		return false
 	}
 
-	fd, err := openat(f.fd, name, flags, 0)
+	fd, err := openat(d.fd, name, flags, 0)
 	if err != nil {
 		return false
 	}
@@ -189,7 +189,7 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 		empty(fd)
 	}
 	if remove {
-		return unix.Unlinkat(f.fd, name, unlink) == nil
+		return unix.Unlinkat(d.fd, name, unlink) == nil
 	}
 
 	return !info.IsDir() || isEmptyDir(fd)

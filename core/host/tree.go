@@ -173,8 +173,8 @@ func (t *Tree) Rename(from, to string) error {
 }
 
 // reopen opens a walked directory so that it can be listed and synced.
-func (f directory) reopen() (int, error) {
-	fd, err := openat(f.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
+func (d directory) reopen() (int, error) {
+	fd, err := openat(d.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return -1, fmt.Errorf("open its directory: %w", err)
 	}

@@ -240,14 +240,14 @@ type change struct {
 }
 
 // record saves the state of an entry before it is changed.
-func (t *Tree) record(p *dirEntry, c change) error {
+func (t *Tree) record(e *dirEntry, c change) error {
 	if t.undo == nil || t.own {
 		return nil
 	}
 
 	f := c.file
-	if f == nil && p.there && p.info.mode.Type() != linkType {
-		opened, err := p.openEither()
+	if f == nil && e.there && e.info.mode.Type() != linkType {
+		opened, err := e.openEither()
 		if err != nil {
 			return fmt.Errorf("save undo record: %w", err)
 		}
@@ -256,7 +256,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 		f = opened
 	}
 
-	recorded, err := c.describe(p, f)
+	recorded, err := c.describe(e, f)
 	if err != nil {
 		return fmt.Errorf("save undo record: %w", err)
 	}
@@ -266,19 +266,19 @@ func (t *Tree) record(p *dirEntry, c change) error {
 
 // describe returns the record of a change to an entry. f is the open file or directory, and nil for a symlink or a
 // missing entry.
-func (c change) describe(p *dirEntry, f *file) (recorded Change, err error) {
+func (c change) describe(e *dirEntry, f *file) (recorded Change, err error) {
 	// The name may lead to another file by now, so all of the record must come from the open one.
-	info := p.info
+	info := e.info
 	if f != nil {
-		info, err = fstat(f.fd, p.name)
+		info, err = fstat(f.fd, e.name)
 		if err != nil {
 			return recorded, err
 		}
 	}
 
 	state := &FileState{
-		Path:   []byte(p.path),
-		Absent: !p.there,
+		Path:   []byte(e.path),
+		Absent: !e.there,
 		Mode:   info.mode,
 		UID:    info.UID,
 		GID:    info.GID,
@@ -288,11 +288,11 @@ func (c change) describe(p *dirEntry, f *file) (recorded Change, err error) {
 	recorded = Change{UndoRecord: UndoRecord{File: state, Reversal: c.reversal}, Removal: c.removal}
 
 	// A file whose directory does not exist yet has no walk.
-	if p.w != nil && !OwnPath(p.path) {
-		state.Origin, err = p.origin(f, c)
+	if e.w != nil && !OwnPath(e.path) {
+		state.Origin, err = e.origin(f, c)
 	}
 	if err == nil {
-		err = c.predict(p, &recorded)
+		err = c.predict(e, &recorded)
 	}
 
 	switch {
@@ -300,7 +300,7 @@ func (c change) describe(p *dirEntry, f *file) (recorded Change, err error) {
 	case f == nil:
 		var text string
 
-		text, _, err = readLink(p.dir.fd, p.name)
+		text, _, err = readLink(e.dir.fd, e.name)
 		state.Link = []byte(text)
 	default:
 		err = recorded.attach(f, c.metadataOnly)
@@ -341,9 +341,9 @@ func (s *FileState) isPrivileged() bool {
 }
 
 // predict adds the state after the change to its record, where that is certain.
-func (c change) predict(p *dirEntry, recorded *Change) error {
+func (c change) predict(e *dirEntry, recorded *Change) error {
 	switch {
-	case c.removal && !p.info.IsDir():
+	case c.removal && !e.info.IsDir():
 		recorded.After = &Fingerprint{Absent: true}
 	case c.link != "":
 		recorded.After = &Fingerprint{Mode: linkType | fs.ModePerm, Link: []byte(c.link)}
@@ -364,9 +364,9 @@ func (c change) predict(p *dirEntry, recorded *Change) error {
 }
 
 // openEither opens a regular file or a directory.
-func (p *dirEntry) openEither() (*file, error) {
-	if p.there && p.info.IsDir() {
-		return p.openDirectory()
+func (e *dirEntry) openEither() (*file, error) {
+	if e.there && e.info.IsDir() {
+		return e.openDirectory()
 	}
-	return p.open()
+	return e.open()
 }

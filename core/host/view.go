@@ -219,20 +219,20 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 }
 
 // ownGroup replaces the ACL mask in a mode with the permissions of the owning group.
-func (p *dirEntry) ownGroup() error {
-	canHaveACL := p.info.mode.IsRegular() || p.info.mode.Type() == fs.ModeDir
-	if !canHaveACL || p.info.mode&0o070 == 0 {
+func (e *dirEntry) ownGroup() error {
+	canHaveACL := e.info.mode.IsRegular() || e.info.mode.Type() == fs.ModeDir
+	if !canHaveACL || e.info.mode&0o070 == 0 {
 		return nil
 	}
 
-	a, err := aclAt(p.dir.fd, p.name)
+	a, err := aclAt(e.dir.fd, e.name)
 	if err != nil {
 		return fmt.Errorf("read ACL: %w", err)
 	}
 
 	if a != nil {
-		p.info.ACL = true
-		p.info.mode = p.info.mode&^0o070 | a.perm()&0o070
+		e.info.ACL = true
+		e.info.mode = e.info.mode&^0o070 | a.perm()&0o070
 	}
 
 	return nil
@@ -355,44 +355,44 @@ type file struct {
 func (f *file) close() { closeFD(f.fd) } // writers sync before
 
 // open opens the entry for reading. It must be a regular file.
-func (p *dirEntry) open() (*file, error) {
+func (e *dirEntry) open() (*file, error) {
 	switch {
-	case !p.there:
+	case !e.there:
 		return nil, fs.ErrNotExist
-	case !p.info.mode.IsRegular():
-		return nil, p.wrongKind(p.info, "a regular file")
+	case !e.info.mode.IsRegular():
+		return nil, e.wrongKind(e.info, "a regular file")
 	}
 
-	return p.openAs(0)
+	return e.openAs(0)
 }
 
 // openDirectory opens the entry as a directory.
-func (p *dirEntry) openDirectory() (*file, error) {
+func (e *dirEntry) openDirectory() (*file, error) {
 	switch {
-	case !p.there:
+	case !e.there:
 		return nil, fs.ErrNotExist
-	case !p.info.IsDir():
-		return nil, p.wrongKind(p.info, "a directory")
+	case !e.info.IsDir():
+		return nil, e.wrongKind(e.info, "a directory")
 	}
 
-	return p.openAs(unix.O_DIRECTORY)
+	return e.openAs(unix.O_DIRECTORY)
 }
 
 // openAs opens the entry and checks the ownership rule against the open file.
-func (p *dirEntry) openAs(flags int) (*file, error) {
+func (e *dirEntry) openAs(flags int) (*file, error) {
 	// The flags keep a pipe or terminal that now has this name from blocking or
 	// affecting this process.
-	fd, err := openat(p.dir.fd, p.name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+	fd, err := openat(e.dir.fd, e.name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return nil, err
 	}
 
-	info, err := fstat(fd, p.name)
-	if err == nil && info.mode.Type() != p.info.mode.Type() {
-		err = p.wrongKind(info, p.info.Kind())
+	info, err := fstat(fd, e.name)
+	if err == nil && info.mode.Type() != e.info.mode.Type() {
+		err = e.wrongKind(info, e.info.Kind())
 	}
 	if err == nil {
-		err = p.checkOwner(info)
+		err = e.checkOwner(info)
 	}
 
 	if err != nil {
@@ -404,9 +404,9 @@ func (p *dirEntry) openAs(flags int) (*file, error) {
 }
 
 // wrongKind returns the error for an unexpected type of file.
-func (p *dirEntry) wrongKind(info Info, want string) error {
-	if p.linked {
-		return fmt.Errorf("leads to %s, which is %s, not %s", p.path, info.Kind(), want)
+func (e *dirEntry) wrongKind(info Info, want string) error {
+	if e.linked {
+		return fmt.Errorf("leads to %s, which is %s, not %s", e.path, info.Kind(), want)
 	}
 	return fmt.Errorf("is %s, not %s", info.Kind(), want)
 }

@@ -25,12 +25,12 @@ type directory struct {
 	view *View // whose root it is; nil: the directory owns the descriptor
 }
 
-func (f directory) close() {
-	if f.view == nil {
-		closeFD(f.fd)
+func (d directory) close() {
+	if d.view == nil {
+		closeFD(d.fd)
 	}
 
-	runtime.KeepAlive(f.view)
+	runtime.KeepAlive(d.view)
 }
 
 // A dirEntry is a resolved path: a name in an open directory, and the file found there.
@@ -45,13 +45,13 @@ type dirEntry struct {
 	w        *walk
 }
 
-func (p *dirEntry) close() { p.dir.close() }
+func (e *dirEntry) close() { e.dir.close() }
 
 // checkOwner returns an error if the ownership rule forbids a path to end at info. After
 // opening the file, check again with the info of the open file.
-func (p *dirEntry) checkOwner(info Info) error {
-	for _, l := range p.followed {
-		if err := l.check(p.w, p.path, info); err != nil {
+func (e *dirEntry) checkOwner(info Info) error {
+	for _, l := range e.followed {
+		if err := l.check(e.w, e.path, info); err != nil {
 			return err
 		}
 	}
@@ -388,7 +388,7 @@ func (w *walk) locked(name string, err error) error {
 
 // finish ends the walk at the last component, or adds a symlink's text.
 func (w *walk) finish(s step) (*dirEntry, error) {
-	p := &dirEntry{
+	e := &dirEntry{
 		dir:    w.at,
 		name:   s.name,
 		path:   w.join(s.name),
@@ -397,18 +397,18 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 	}
 
 	for i := len(w.todo) - 1; i >= 0; i-- {
-		p.followed = append(p.followed, *w.todo[i].end)
+		e.followed = append(e.followed, *w.todo[i].end)
 	}
 
 	info, err := lstatat(w.at.fd, s.name)
 	if errors.Is(err, unix.ENOENT) {
-		for _, l := range p.followed { // the owner of the directory can replace what is created there
+		for _, l := range e.followed { // the owner of the directory can replace what is created there
 			if err := l.checkHere(w); err != nil {
 				return nil, err
 			}
 		}
 
-		return p, nil
+		return e, nil
 	}
 
 	if err != nil {
@@ -431,11 +431,11 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 
 	w.noteLookup(s.name, &info)
 
-	p.there = true
-	p.info = info
-	if err := p.checkOwner(info); err != nil {
+	e.there = true
+	e.info = info
+	if err := e.checkOwner(info); err != nil {
 		return nil, err
 	}
 
-	return p, nil
+	return e, nil
 }

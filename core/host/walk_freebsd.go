@@ -52,14 +52,14 @@ func readLink(dir int, name string) (string, Info, error) {
 }
 
 // magicLinks reports whether symlinks in a directory are magic links of proc.
-func magicLinks(f directory) (bool, error) {
-	kind, err := fsType(f.fd)
+func magicLinks(d directory) (bool, error) {
+	kind, err := fsType(d.fd)
 	return kind == "procfs" || kind == "linprocfs" || kind == "fdescfs", err
 }
 
 // kernelFS returns the name of the kernel file system that a directory is on, or "".
-func kernelFS(f directory) (string, error) {
-	kind, err := fsType(f.fd)
+func kernelFS(d directory) (string, error) {
+	kind, err := fsType(d.fd)
 	switch kind {
 	case "procfs", "linprocfs", "linsysfs", "fdescfs", "devfs":
 		return kind, err
@@ -69,9 +69,9 @@ func kernelFS(f directory) (string, error) {
 }
 
 // readOnly reports whether an open directory is on a read-only mount.
-func readOnly(f directory) (bool, error) {
+func readOnly(d directory) (bool, error) {
 	var st unix.Statfs_t
-	err := retryEINTR(func() error { return unix.Fstatfs(f.fd, &st) })
+	err := retryEINTR(func() error { return unix.Fstatfs(d.fd, &st) })
 	return st.Flags&unix.MNT_RDONLY != 0, err
 }
 
@@ -92,12 +92,12 @@ func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 
 // chownLink changes the owner of a symlink. The call takes a name, so where others can swap that name for another file,
 // the symlink keeps its owner.
-func (p *dirEntry) chownLink(uid, gid int) error {
-	if p.w.here().writers != nil {
+func (e *dirEntry) chownLink(uid, gid int) error {
+	if e.w.here().writers != nil {
 		return nil
 	}
 
-	return unix.Fchownat(p.dir.fd, p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW)
+	return unix.Fchownat(e.dir.fd, e.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // birthTime returns when an open file was created, in Unix nanoseconds, or 0 if that is unknown.

@@ -50,14 +50,14 @@ const procRoot = 1
 
 // magicLinks reports whether symlinks in a directory are magic links of proc. Those in
 // proc's top directory, such as self and mounts, are plain ones.
-func magicLinks(f directory) (bool, error) {
-	kind, err := fsType(f.fd)
-	return kind == unix.PROC_SUPER_MAGIC && f.id.ino != procRoot, err
+func magicLinks(d directory) (bool, error) {
+	kind, err := fsType(d.fd)
+	return kind == unix.PROC_SUPER_MAGIC && d.id.ino != procRoot, err
 }
 
 // kernelFS returns the name of the kernel file system that a directory is on, or "".
-func kernelFS(f directory) (string, error) {
-	kind, err := fsType(f.fd)
+func kernelFS(d directory) (string, error) {
+	kind, err := fsType(d.fd)
 	if err != nil {
 		return "", err
 	}
@@ -89,9 +89,9 @@ func kernelFS(f directory) (string, error) {
 }
 
 // readOnly reports whether an open directory is on a read-only mount.
-func readOnly(f directory) (bool, error) {
+func readOnly(d directory) (bool, error) {
 	var st unix.Statfs_t
-	err := retryEINTR(func() error { return unix.Fstatfs(f.fd, &st) })
+	err := retryEINTR(func() error { return unix.Fstatfs(d.fd, &st) })
 	return st.Flags&unix.ST_RDONLY != 0, err
 }
 
@@ -113,19 +113,19 @@ func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 }
 
 // chownLink changes the owner of the entry, which must still be a symlink.
-func (p *dirEntry) chownLink(uid, gid int) error {
-	fd, err := openat(p.dir.fd, p.name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+func (e *dirEntry) chownLink(uid, gid int) error {
+	fd, err := openat(e.dir.fd, e.name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer closeFD(fd)
 
-	info, err := fstat(fd, p.name)
+	info, err := fstat(fd, e.name)
 	if err != nil {
 		return err
 	}
 	if info.mode.Type() != linkType {
-		return p.wrongKind(info, "a symlink")
+		return e.wrongKind(info, "a symlink")
 	}
 
 	return unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH)

@@ -266,7 +266,7 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 	return step
 }
 
-func (a Result) heading(p Painter) string {
+func (r Result) heading(p Painter) string {
 	colors := map[string]Color{
 		Unchanged:   Green,
 		Changed:     Yellow,
@@ -275,28 +275,28 @@ func (a Result) heading(p Painter) string {
 		Failed:      Red,
 	}
 
-	about := []string{a.Target, cmp.Or(a.Error, a.Reason)} // a target without a name has an error
+	about := []string{r.Target, cmp.Or(r.Error, r.Reason)} // a target without a name has an error
 	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
-	verdict := p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result))
+	verdict := p.Paint(colors[r.Result], fmt.Sprintf("%-9s", r.Result))
 
 	return fmt.Sprintf("%s %s\n", verdict, document.Printable(strings.Join(about, ": ")))
 }
 
 // lines formats the result as text: one line, one more for each note, and in a dry run for
 // each step.
-func (a Result) lines(p Painter) string {
+func (r Result) lines(p Painter) string {
 	var b strings.Builder
-	b.WriteString(a.heading(p))
+	b.WriteString(r.heading(p))
 
-	for _, s := range a.Steps {
+	for _, s := range r.Steps {
 		switch {
 		case s.Result == WouldChange:
 			fmt.Fprintf(&b, "  would %s\n", document.Printable(s.Text))
-		case a.Result == WouldChange && s.Error != "", s.Result == "noted":
+		case r.Result == WouldChange && s.Error != "", s.Result == "noted":
 			fmt.Fprintf(&b, "  %s: %s: %s\n", s.Result, document.Printable(s.Text), document.Printable(s.Error))
 		}
 	}
 
-	b.WriteString(p.Diff(a.Text))
+	b.WriteString(p.Diff(r.Text))
 	return b.String()
 }

@@ -54,10 +54,10 @@ type DocumentError struct {
 	Err    error
 }
 
-func (f *DocumentError) Error() string { return f.Source + ": " + f.Err.Error() }
+func (e *DocumentError) Error() string { return e.Source + ": " + e.Err.Error() }
 
 // Unwrap returns the error without the name of the document.
-func (f *DocumentError) Unwrap() error { return f.Err }
+func (e *DocumentError) Unwrap() error { return e.Err }
 
 // ShortDigests abbreviates the SHA-256 digests in text to 12 digits, like container tools.
 func ShortDigests(text string) string {

@@ -18,7 +18,7 @@ type troubled struct {
 	problems []Problem
 }
 
-func (f troubled) Overview() Page { return Page{Problems: f.problems} }
+func (src troubled) Overview() Page { return Page{Problems: src.problems} }
 
 func TestPrintStatus(t *testing.T) {
 	waits := Problem{State: Pending, Title: "Waits"}

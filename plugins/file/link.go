@@ -132,16 +132,16 @@ func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 
 // observe returns the field for what is at the path: the symlink's text, nil for nothing, or
 // false for something else.
-func (l symlink) observe(files *host.View) (field drift.Field, err error) {
+func (s symlink) observe(files *host.View) (field drift.Field, err error) {
 	field.Path = drift.Path{"target"}
-	info, err := files.Lstat(l.path)
+	info, err := files.Lstat(s.path)
 	switch {
 	case host.IsMissing(err):
 		return field, nil
 	case err != nil:
 		return field, err
 	case info.Mode().Type() == fs.ModeSymlink:
-		field.Value, err = files.Readlink(l.path)
+		field.Value, err = files.Readlink(s.path)
 	default:
 		field.Value = false // equals no target
 		field.Display = info.Kind()
@@ -151,17 +151,17 @@ func (l symlink) observe(files *host.View) (field drift.Field, err error) {
 }
 
 // refusal returns the reason why the symlink cannot be created.
-func (l symlink) refusal(files *host.View) error {
-	info, err := files.Lstat(l.path)
+func (s symlink) refusal(files *host.View) error {
+	info, err := files.Lstat(s.path)
 	switch {
 	case err != nil, info.Mode().Type() == fs.ModeSymlink:
 		// Nothing is known to be in the way.
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("link %s: it is %s, which is never replaced: remove it by hand, or name another path",
-			l.path, info.Kind())
-	case !l.force:
-		return fmt.Errorf(`link %s: it is a regular file: remove it, or write force: "true" to replace it`, l.path)
+			s.path, info.Kind())
+	case !s.force:
+		return fmt.Errorf(`link %s: it is a regular file: remove it, or write force: "true" to replace it`, s.path)
 	}
 
-	return files.CanPut(l.path, nil, host.Attr{Parents: parentMode})
+	return files.CanPut(s.path, nil, host.Attr{Parents: parentMode})
 }

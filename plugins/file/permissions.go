@@ -116,8 +116,8 @@ func readPermissions(p *params) (permissions, error) {
 func isPattern(text string) bool { return strings.ContainsAny(text, `*?[\`) }
 
 // splitPattern returns the directory that the path names literally, and the names below it.
-func (w permissions) splitPattern() (dir string, names []string) {
-	dir = w.path
+func (p permissions) splitPattern() (dir string, names []string) {
+	dir = p.path
 
 	for dir != "" && (names == nil || isPattern(dir)) {
 		names = append([]string{path.Base(dir)}, names...)
@@ -168,13 +168,13 @@ func summarize(failures []error) error {
 }
 
 // survey finds the matching files that differ. Only the literal directory may be behind a symlink.
-func (w permissions) survey(ctx context.Context, files *host.View) (s survey, err error) {
-	declared, err := w.attr(files, false)
+func (p permissions) survey(ctx context.Context, files *host.View) (s survey, err error) {
+	declared, err := p.attr(files, false)
 	if err != nil {
 		return s, err
 	}
 
-	dir, names := w.splitPattern()
+	dir, names := p.splitPattern()
 
 	dir, err = files.Resolve(dir)
 	if host.IsMissing(err) {
@@ -190,7 +190,7 @@ func (w permissions) survey(ctx context.Context, files *host.View) (s survey, er
 
 	walker := globWalker{files: files, seen: map[string]bool{}}
 	walker.found = func(name string, info host.Info) {
-		if attr, differs := w.attrFor(info, declared); differs {
+		if attr, differs := p.attrFor(info, declared); differs {
 			s.corrections = append(s.corrections, correction{path: name, info: info, attr: attr})
 		}
 	}
@@ -205,8 +205,8 @@ func (w permissions) survey(ctx context.Context, files *host.View) (s survey, er
 }
 
 // attrFor returns the attributes that a file must have, and whether it has others.
-func (w permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr, differs bool) {
-	selected := (info.Mode().IsRegular() && w.kind != "directory") || (info.IsDir() && w.kind != "file")
+func (p permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr, differs bool) {
+	selected := (info.Mode().IsRegular() && p.kind != "directory") || (info.IsDir() && p.kind != "file")
 	if !selected {
 		return attr, false
 	}
@@ -214,8 +214,8 @@ func (w permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr
 	attr = host.Attr{Mode: declared.Mode, UID: declared.UID, GID: declared.GID, Last: host.Refuse, NoLinks: true}
 	attr.WholeTree = declared.WholeTree
 
-	if w.change != nil {
-		attr.Mode = new(w.change.apply(info.Mode()))
+	if p.change != nil {
+		attr.Mode = new(p.change.apply(info.Mode()))
 		attr.KeepSpecial = true
 	}
 

@@ -55,7 +55,7 @@ func readFstab(files *host.View) (*fstab, error) {
 }
 
 func parseFstab(content []byte) (*fstab, error) {
-	t := &fstab{original: content}
+	f := &fstab{original: content}
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace
 
 	notNumber := func(s string) bool {
@@ -66,7 +66,7 @@ func parseFstab(content []byte) (*fstab, error) {
 	for text := range strings.Lines(string(content)) {
 		fields := strings.Fields(text)
 		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
-			t.lines = append(t.lines, line{text: text})
+			f.lines = append(f.lines, line{text: text})
 			continue
 		}
 
@@ -77,10 +77,10 @@ func parseFstab(content []byte) (*fstab, error) {
 		// The fifth and sixth fields, dump and pass, are optional numbers.
 		if len(fields) < 4 || slices.ContainsFunc(fields[4:min(6, len(fields))], notNumber) {
 			return nil, fmt.Errorf("%s: line %d is not a valid entry: correct it; findmnt --verify checks the file",
-				fstabPath, len(t.lines)+1)
+				fstabPath, len(f.lines)+1)
 		}
 
-		t.lines = append(t.lines, line{
+		f.lines = append(f.lines, line{
 			text: text,
 			entry: entry{
 				source:  unescape(fields[0]),
@@ -92,63 +92,63 @@ func parseFstab(content []byte) (*fstab, error) {
 		})
 	}
 
-	return t, nil
+	return f, nil
 }
 
 // set makes want the only entry that matches. An existing one keeps its position, dump and pass.
-func (t *fstab) set(match func(entry) bool, want entry) {
-	i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) })
+func (f *fstab) set(match func(entry) bool, want entry) {
+	i := slices.IndexFunc(f.lines, func(l line) bool { return match(l.entry) })
 	if i < 0 {
-		i = len(t.lines)
-		if i > 0 && !strings.HasSuffix(t.lines[i-1].text, "\n") {
-			t.lines[i-1].text += "\n"
+		i = len(f.lines)
+		if i > 0 && !strings.HasSuffix(f.lines[i-1].text, "\n") {
+			f.lines[i-1].text += "\n"
 		}
 
-		t.lines = append(t.lines, line{tail: "0 0"})
+		f.lines = append(f.lines, line{tail: "0 0"})
 	}
 
-	kept := t.lines[i]
+	kept := f.lines[i]
 	if kept.entry != want {
 		kept.entry = want
 		kept.text = strings.TrimSpace(want.String()+" "+kept.tail) + "\n"
 	}
 
-	t.disable(match)
-	t.lines[i] = kept
+	f.disable(match)
+	f.lines[i] = kept
 }
 
 // disable comments out the entries that match, so that an operator can restore them.
-func (t *fstab) disable(match func(entry) bool) {
-	for i, l := range t.lines {
+func (f *fstab) disable(match func(entry) bool) {
+	for i, l := range f.lines {
 		if match(l.entry) {
-			t.lines[i] = line{text: "# " + l.text}
+			f.lines[i] = line{text: "# " + l.text}
 		}
 	}
 }
 
-func (t *fstab) content() string {
+func (f *fstab) content() string {
 	var b strings.Builder
-	for _, l := range t.lines {
+	for _, l := range f.lines {
 		b.WriteString(l.text)
 	}
 
 	return b.String()
 }
 
-func (t *fstab) edited() bool { return t.content() != string(t.original) }
+func (f *fstab) edited() bool { return f.content() != string(f.original) }
 
-func (t *fstab) attr() host.Attr {
-	if t.original == nil {
+func (f *fstab) attr() host.Attr {
+	if f.original == nil {
 		return host.Attr{Last: host.Follow, Fresh: 0o644, Parents: 0o755, Shared: true}
 	}
-	return host.Attr{Last: host.Follow, Base: t.original}
+	return host.Attr{Last: host.Follow, Base: f.original}
 }
 
-func (t *fstab) write(ctx context.Context, tree *host.Tree) (changed bool, err error) {
-	if !t.edited() {
+func (f *fstab) write(ctx context.Context, tree *host.Tree) (changed bool, err error) {
+	if !f.edited() {
 		return false, nil
 	}
-	return tree.Put(ctx, fstabPath, strings.NewReader(t.content()), t.attr())
+	return tree.Put(ctx, fstabPath, strings.NewReader(f.content()), f.attr())
 }
 
 // An observation compares a mount or swap area with its declaration.
@@ -161,29 +161,29 @@ type observation struct {
 
 // observeFstab starts an observation with the field "fstab". It shows no existing entry,
 // because options can hold passwords.
-func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entry) observation {
+func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entry) observation {
 	declared := drift.Field{Path: drift.Path{"fstab"}}
 	observed := declared
 
-	i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) })
+	i := slices.IndexFunc(f.lines, func(l line) bool { return match(l.entry) })
 	if i >= 0 {
 		observed.Value = fmt.Sprintf("the entry in line %d", i+1)
 	}
 
 	if want == nil {
-		t.disable(match)
+		f.disable(match)
 	} else {
-		t.set(match, *want)
+		f.set(match, *want)
 		declared.Value = want.String()
 	}
 
-	if !t.edited() {
+	if !f.edited() {
 		observed = declared
-	} else if err := files.CanPut(fstabPath, []byte(t.content()), t.attr()); err != nil {
+	} else if err := files.CanPut(fstabPath, []byte(f.content()), f.attr()); err != nil {
 		observed.Note = err.Error()
 	}
 
-	return observation{fstab: t, isListed: i >= 0, declared: drift.State{declared}, observed: drift.State{observed}}
+	return observation{fstab: f, isListed: i >= 0, declared: drift.State{declared}, observed: drift.State{observed}}
 }
 
 // addLive adds the field "live".

@@ -27,12 +27,12 @@ type countingRunner struct {
 	err      error
 }
 
-func (a *countingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	a.commands = append(a.commands, strings.TrimSpace(strings.Join(c.Argv, " ")))
-	if a.fail != "" && strings.HasPrefix(strings.Join(c.Argv, " "), a.fail) {
-		return nil, a.err
+func (r *countingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	r.commands = append(r.commands, strings.TrimSpace(strings.Join(c.Argv, " ")))
+	if r.fail != "" && strings.HasPrefix(strings.Join(c.Argv, " "), r.fail) {
+		return nil, r.err
 	}
-	return a.Runner.Run(ctx, c)
+	return r.Runner.Run(ctx, c)
 }
 
 // killed is a machine on which Keel is killed after some changes.

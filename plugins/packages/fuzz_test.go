@@ -17,11 +17,11 @@ type fixedOutput struct {
 	fails bool
 }
 
-func (s *fixedOutput) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	if s.fails {
-		return []byte(s.text), &command.ExitError{Cmd: c, Code: 1, Stderr: s.text}
+func (o *fixedOutput) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	if o.fails {
+		return []byte(o.text), &command.ExitError{Cmd: c, Code: 1, Stderr: o.text}
 	}
-	return []byte(s.text), nil
+	return []byte(o.text), nil
 }
 
 // No output of a package manager causes a panic.

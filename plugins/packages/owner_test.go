@@ -20,8 +20,8 @@ func (fake) Owned(context.Context, handler.Request, []string) ([]string, error) 
 // responses is a Runner with a response for each program.
 type responses map[string]func(argv []string) (string, error)
 
-func (a responses) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	out, err := a[c.Argv[0]](c.Argv)
+func (r responses) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	out, err := r[c.Argv[0]](c.Argv)
 	return []byte(out), err
 }
 

@@ -69,12 +69,12 @@ func sortMembers(list string) string {
 }
 
 // changed returns the paths that differ.
-func (s hostFiles) changed(other hostFiles) (paths []string) {
-	all := maps.Clone(s)
+func (f hostFiles) changed(other hostFiles) (paths []string) {
+	all := maps.Clone(f)
 	maps.Copy(all, other)
 
 	for _, path := range slices.Sorted(maps.Keys(all)) {
-		if s[path] != other[path] {
+		if f[path] != other[path] {
 			paths = append(paths, path)
 		}
 	}
@@ -90,9 +90,9 @@ var commandEffects = map[string]*regexp.Regexp{
 	"systemctl disable ": regexp.MustCompile(`^/etc/(rc.\.d|systemd/system)/`),
 }
 
-// checkPlan returns an error unless the output of a dry run tells exactly how s became after.
-func (s hostFiles) checkPlan(plan string, after hostFiles) error {
-	predicted, err := s.patch(plan)
+// checkPlan returns an error unless the output of a dry run tells exactly how f became after.
+func (f hostFiles) checkPlan(plan string, after hostFiles) error {
+	predicted, err := f.patch(plan)
 	if err != nil {
 		return err
 	}
@@ -103,12 +103,12 @@ func (s hostFiles) checkPlan(plan string, after hostFiles) error {
 		}
 	}
 
-	for _, path := range s.changed(after) {
+	for _, path := range f.changed(after) {
 		_, explained := predicted[path]
 
 		isLink := strings.Contains(plan, "link "+path+" (-> "+after[path].content+")")
 		isRemoved := after[path] == (file{}) && strings.Contains(plan, "remove "+path+"\n")
-		isParent := s[path] == (file{}) && strings.Contains(plan, " "+path+"/")
+		isParent := f[path] == (file{}) && strings.Contains(plan, " "+path+"/")
 		explained = explained || isLink || isRemoved || isParent
 
 		for command, effects := range commandEffects {
@@ -134,7 +134,7 @@ func sameLines(shown, actual string) bool {
 var hunkHeader = regexp.MustCompile(`^@@ -\d+(?:,\d+)? \+(\d+)(,0)?`)
 
 // patch applies the indented diffs in a plan, and returns the new contents by path.
-func (s hostFiles) patch(plan string) (map[string]string, error) {
+func (f hostFiles) patch(plan string) (map[string]string, error) {
 	contents := map[string]string{}
 	path := ""
 	at := 0
@@ -152,7 +152,7 @@ func (s hostFiles) patch(plan string) (map[string]string, error) {
 		case strings.HasPrefix(line, "--- "):
 			path = strings.Fields(line)[1]
 			if _, patched := contents[path]; !patched {
-				contents[path] = s[path].content
+				contents[path] = f[path].content
 			}
 			continue
 		case path == "":

@@ -13,8 +13,8 @@ import (
 type NoCommands struct{ TB testing.TB }
 
 // Run implements command.Runner.
-func (a NoCommands) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	a.TB.Errorf("a command was run on a root that is not live: %s", c)
+func (n NoCommands) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	n.TB.Errorf("a command was run on a root that is not live: %s", c)
 	return nil, fmt.Errorf("run %s: not here", c)
 }
 
@@ -23,12 +23,12 @@ func (a NoCommands) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 type Outputs map[string]string
 
 // Run implements command.Runner.
-func (a Outputs) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+func (o Outputs) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	line := strings.Join(c.Argv, " ")
 	longest := ""
 	known := false
 
-	for part := range a {
+	for part := range o {
 		if strings.Contains(line, part) && len(part) >= len(longest) {
 			longest = part
 			known = true
@@ -39,7 +39,7 @@ func (a Outputs) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return nil, &command.ExitError{Code: 1}
 	}
 
-	return []byte(a[longest]), nil
+	return []byte(o[longest]), nil
 }
 
 // FaultyRunner injects Fault into commands that contain Command.

@@ -82,49 +82,49 @@ type described interface {
 // Handler runs the contract of handlers.
 func Handler(t *testing.T, c Handlers) {
 	t.Helper()
-	s := &handlers{c}
-	t.Run("is Described under one lower-case name", s.name)
-	t.Run("Params are complete", s.params)
-	t.Run("the page holds the table of Params", s.documented)
-	t.Run("a missing required param is named", s.required)
-	t.Run("a bad param is named and touches nothing", s.bad)
-	t.Run("a case has a replacement", s.replaceable)
+	hs := &handlers{c}
+	t.Run("is Described under one lower-case name", hs.name)
+	t.Run("Params are complete", hs.params)
+	t.Run("the page holds the table of Params", hs.documented)
+	t.Run("a missing required param is named", hs.required)
+	t.Run("a bad param is named and touches nothing", hs.bad)
+	t.Run("a case has a replacement", hs.replaceable)
 
 	for _, g := range c.Good {
 		t.Run(g.Name, func(t *testing.T) {
 			parts.Need(t, g.Needs...)
-			t.Run("Validate accepts it", func(t *testing.T) { s.valid(t, g) })
-			t.Run("Ensure twice is true then false", func(t *testing.T) { s.twice(t, g) })
-			t.Run("Observe after Ensure is the same", func(t *testing.T) { s.same(t, g) })
+			t.Run("Validate accepts it", func(t *testing.T) { hs.valid(t, g) })
+			t.Run("Ensure twice is true then false", func(t *testing.T) { hs.twice(t, g) })
+			t.Run("Observe after Ensure is the same", func(t *testing.T) { hs.same(t, g) })
 
 			t.Run("Claims cover what changes, and nothing outside root does", func(t *testing.T) {
-				s.claims(t, g)
+				hs.claims(t, g)
 			})
 
-			t.Run("a Reverter records how to undo it", func(t *testing.T) { s.undo(t, g) })
-			t.Run("each object stands alone", func(t *testing.T) { s.objects(t, g) })
-			t.Run("removing it prunes it", func(t *testing.T) { s.removed(t, g) })
+			t.Run("a Reverter records how to undo it", func(t *testing.T) { hs.undo(t, g) })
+			t.Run("each object stands alone", func(t *testing.T) { hs.objects(t, g) })
+			t.Run("removing it prunes it", func(t *testing.T) { hs.removed(t, g) })
 
 			if g.Replacement != nil {
-				t.Run("replacing it prunes it", func(t *testing.T) { s.replaced(t, g) })
+				t.Run("replacing it prunes it", func(t *testing.T) { hs.replaced(t, g) })
 			}
 
-			t.Run("before Ensure", func(t *testing.T) { s.target(t, g, false) })
-			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
+			t.Run("before Ensure", func(t *testing.T) { hs.target(t, g, false) })
+			t.Run("after Ensure", func(t *testing.T) { hs.target(t, g, true) })
 
 			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) {
-				s.cancelled(t, g)
+				hs.cancelled(t, g)
 			})
 
 			t.Run("a failing Runner is an error and changed is the truth", func(t *testing.T) {
-				s.failing(t, g)
+				hs.failing(t, g)
 			})
 
 			t.Run("a failing Runner is never taken for a result", func(t *testing.T) {
-				s.failingQueries(t, g)
+				hs.failingQueries(t, g)
 			})
 
-			t.Run("a sensitive call shows no text", func(t *testing.T) { s.secret(t, g) })
+			t.Run("a sensitive call shows no text", func(t *testing.T) { hs.secret(t, g) })
 		})
 	}
 }
@@ -142,11 +142,11 @@ type machine struct {
 }
 
 // prepare returns a new machine for a case.
-func (s *handlers) prepare(t testing.TB, g Good) machine {
+func (hs *handlers) prepare(t testing.TB, g Good) machine {
 	t.Helper()
 	outer := ""
-	if s.Dir != nil {
-		outer = s.Dir(t)
+	if hs.Dir != nil {
+		outer = hs.Dir(t)
 	} else {
 		outer = t.TempDir()
 	}
@@ -161,19 +161,19 @@ func (s *handlers) prepare(t testing.TB, g Good) machine {
 	if g.Setup != nil {
 		g.Setup(t, m.root)
 	}
-	if s.Machine != nil {
-		m.run.next = s.Machine(t, m.root)
+	if hs.Machine != nil {
+		m.run.next = hs.Machine(t, m.root)
 	}
 
-	m.handler = s.make(t)
+	m.handler = hs.make(t)
 	m.sensitive = g.Sensitive
 	return m
 }
 
-func (s *handlers) make(t testing.TB) described {
+func (hs *handlers) make(t testing.TB) described {
 	t.Helper()
 
-	h, ok := s.New().(described)
+	h, ok := hs.New().(described)
 	if !ok {
 		t.Fatal("the handler is not a handler.Describer")
 	}

@@ -24,24 +24,24 @@ var (
 	claimKind   = regexp.MustCompile(`^[a-z]+$`)
 )
 
-func (s *handlers) name(t *testing.T) {
-	h := s.make(t)
+func (hs *handlers) name(t *testing.T) {
+	h := hs.make(t)
 	if !handlerName.MatchString(h.Name()) {
 		t.Errorf("the name %q is not lower-case words", h.Name())
 	}
 
-	if again := s.make(t).Name(); again != h.Name() {
+	if again := hs.make(t).Name(); again != h.Name() {
 		t.Errorf("the name is %q and then %q", h.Name(), again)
 	}
 
-	if len(s.Good) == 0 || len(s.Bad) == 0 {
+	if len(hs.Good) == 0 || len(hs.Bad) == 0 {
 		t.Error("the suite needs good and bad cases")
 	}
 }
 
-func (s *handlers) params(t *testing.T) {
+func (hs *handlers) params(t *testing.T) {
 	known := map[string]bool{}
-	for _, p := range s.make(t).Params() {
+	for _, p := range hs.make(t).Params() {
 		if !paramName.MatchString(p.Name) || known[p.Name] {
 			t.Errorf("param %q is taken or no name", p.Name)
 		}
@@ -63,7 +63,7 @@ func (s *handlers) params(t *testing.T) {
 			t.Errorf("param %s has the default %q, which is none of %s", p.Name, p.Default, values)
 		}
 
-		used := slices.ContainsFunc(s.Good, func(g Good) bool {
+		used := slices.ContainsFunc(hs.Good, func(g Good) bool {
 			_, ok := g.Params[p.Name]
 			return ok
 		})
@@ -72,7 +72,7 @@ func (s *handlers) params(t *testing.T) {
 		}
 	}
 
-	for _, g := range s.Good {
+	for _, g := range hs.Good {
 		for key := range g.Params {
 			if !known[key] {
 				t.Errorf("case %q uses %q, which Params does not describe", g.Name, key)
@@ -80,7 +80,7 @@ func (s *handlers) params(t *testing.T) {
 		}
 	}
 
-	for _, b := range s.Bad {
+	for _, b := range hs.Bad {
 		if !known[b.Key] {
 			t.Errorf("case %q is about %q, which Params does not describe", b.Name, b.Key)
 		}
@@ -114,23 +114,23 @@ func Table(params []handler.Param) string {
 	return b.String()
 }
 
-func (s *handlers) documented(t *testing.T) {
-	page, err := os.ReadFile(s.Doc)
+func (hs *handlers) documented(t *testing.T) {
+	page, err := os.ReadFile(hs.Doc)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	h := s.make(t)
+	h := hs.make(t)
 	if table := Table(h.Params()); !strings.Contains(string(page), table) {
-		t.Errorf("%s does not hold the table of %s, which is printed below, to be pasted", s.Doc, h.Name())
+		t.Errorf("%s does not hold the table of %s, which is printed below, to be pasted", hs.Doc, h.Name())
 		_, _ = fmt.Fprintf(os.Stdout, "\n%s\n", table) // t.Errorf would indent it
 	}
 }
 
-func (s *handlers) required(t *testing.T) {
-	h := s.make(t)
+func (hs *handlers) required(t *testing.T) {
+	h := hs.make(t)
 	for _, p := range h.Params() {
-		for _, g := range s.Good {
+		for _, g := range hs.Good {
 			params := maps.Clone(g.Params)
 			delete(params, p.Name)
 
@@ -142,10 +142,10 @@ func (s *handlers) required(t *testing.T) {
 	}
 }
 
-func (s *handlers) bad(t *testing.T) {
-	for _, b := range s.Bad {
+func (hs *handlers) bad(t *testing.T) {
+	for _, b := range hs.Bad {
 		t.Run(b.Name, func(t *testing.T) {
-			m := s.prepare(t, Good{Params: b.Params})
+			m := hs.prepare(t, Good{Params: b.Params})
 			before := Snapshot(t, m.outer)
 
 			if err := m.handler.Validate(b.Params); err == nil || !names(err, b.Key) {
@@ -178,8 +178,8 @@ func names(err error, key string) bool {
 	return word.MatchString(err.Error())
 }
 
-func (s *handlers) valid(t *testing.T, g Good) {
-	h := s.make(t)
+func (hs *handlers) valid(t *testing.T, g Good) {
+	h := hs.make(t)
 	if err := h.Validate(g.Params); err != nil {
 		t.Errorf("Validate: %v", err)
 	}
@@ -199,8 +199,8 @@ func (s *handlers) valid(t *testing.T, g Good) {
 	}
 }
 
-func (s *handlers) twice(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) twice(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	for i, want := range []bool{!g.Met, false} {
 		changed, err := m.ensure(t.Context(), t)
 		if err != nil || changed != want {
@@ -221,8 +221,8 @@ func (s *handlers) twice(t *testing.T, g Good) {
 	}
 }
 
-func (s *handlers) same(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) same(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	ctx := t.Context()
 	if met := allSame(ctx, t, m); met != g.Met {
 		t.Errorf("before Ensure all is the same: %v, want %v", met, g.Met)
@@ -254,10 +254,10 @@ func allSame(ctx context.Context, t testing.TB, m machine) bool {
 	})
 }
 
-func (s *handlers) claims(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) claims(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	claims := m.handler.Describe(m.params).Claims()
-	if len(claims) == 0 && !s.NoClaims {
+	if len(claims) == 0 && !hs.NoClaims {
 		t.Error("it claims nothing")
 	}
 
@@ -265,7 +265,7 @@ func (s *handlers) claims(t *testing.T, g Good) {
 		t.Errorf("the claims are %q and then %q", claims, again)
 	}
 
-	owned := slices.Clone(s.May)
+	owned := slices.Clone(hs.May)
 	for _, c := range claims {
 		if !claimKind.MatchString(string(c.Kind)) || c.Name == "" {
 			t.Errorf("the claim %q needs a lower-case kind and a name", c)
@@ -327,8 +327,8 @@ func follow(t testing.TB, root, path string) string {
 	return path
 }
 
-func (s *handlers) target(t *testing.T, g Good, ensured bool) {
-	m := s.prepare(t, g)
+func (hs *handlers) target(t *testing.T, g Good, ensured bool) {
+	m := hs.prepare(t, g)
 	if ensured {
 		if _, err := m.ensure(t.Context(), t); err != nil {
 			t.Fatal(err)
@@ -339,14 +339,14 @@ func (s *handlers) target(t *testing.T, g Good, ensured bool) {
 		Root: m.root,
 		Run:  m.run.next,
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			spec := handler.Spec{ID: "sample", Handler: s.make(t), Params: m.params}
+			spec := handler.Spec{ID: "sample", Handler: hs.make(t), Params: m.params}
 			return []drift.Target{Machine(t, m.root, run).Target(spec)}
 		},
 	})
 }
 
-func (s *handlers) cancelled(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) cancelled(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	before := Snapshot(t, m.outer)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -361,7 +361,7 @@ func (s *handlers) cancelled(t *testing.T, g Good) {
 	before.Unchanged(t, m.outer, "a cancelled Ensure")
 
 	for n := 1; ; n++ {
-		m := s.prepare(t, g)
+		m := hs.prepare(t, g)
 		ctx, cancel := context.WithCancel(t.Context())
 		m.run.at = n
 
@@ -387,9 +387,9 @@ func (s *handlers) cancelled(t *testing.T, g Good) {
 var errInjected = errors.New("the command did not run")
 
 // failing makes each command of an Ensure fail, one at a time.
-func (s *handlers) failing(t *testing.T, g Good) {
+func (hs *handlers) failing(t *testing.T, g Good) {
 	for n := 1; ; n++ {
-		m := s.prepare(t, g)
+		m := hs.prepare(t, g)
 		ctx := t.Context()
 		_, was, _ := m.observe(ctx, t)
 		before := Snapshot(t, m.root)
@@ -420,9 +420,9 @@ func (s *handlers) failing(t *testing.T, g Good) {
 
 // failingQueries makes each query of an Observe fail, one at a time. A verdict may become
 // unknown, but must not change otherwise.
-func (s *handlers) failingQueries(t *testing.T, g Good) {
+func (hs *handlers) failingQueries(t *testing.T, g Good) {
 	for n := 1; ; n++ {
-		m := s.prepare(t, g)
+		m := hs.prepare(t, g)
 		ctx := t.Context()
 
 		declared, observed, err := m.observe(ctx, t)
@@ -451,8 +451,8 @@ func (s *handlers) failingQueries(t *testing.T, g Good) {
 	}
 }
 
-func (s *handlers) secret(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) secret(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	m.sensitive = true
 	ctx := t.Context()
 	var outputs []string

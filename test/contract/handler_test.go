@@ -43,25 +43,25 @@ func newTool() *tool {
 	}
 }
 
-func (*tool) Name() string              { return "tool" }
-func (h *tool) Params() []handler.Param { return h.params }
+func (*tool) Name() string               { return "tool" }
+func (tl *tool) Params() []handler.Param { return tl.params }
 
-func (h *tool) Describe(params map[string]string) handler.Resource {
-	return handler.Manages(handler.Object{ID: h.id(params["name"]), Also: h.also})
+func (tl *tool) Describe(params map[string]string) handler.Resource {
+	return handler.Manages(handler.Object{ID: tl.id(params["name"]), Also: tl.also})
 }
 
-func (h *tool) Undo(ctx context.Context, c handler.Call) error {
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{h.undo, c.Params["name"]}})
+func (tl *tool) Undo(ctx context.Context, c handler.Call) error {
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{tl.undo, c.Params["name"]}})
 	return err
 }
 
-func (h *tool) Validate(params map[string]string) error { return h.validate(params) }
-func (h *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
-	return h.ensure(h, ctx, c)
+func (tl *tool) Validate(params map[string]string) error { return tl.validate(params) }
+func (tl *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
+	return tl.ensure(tl, ctx, c)
 }
 
-func (h *tool) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	return h.observe(h, ctx, l)
+func (tl *tool) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	return tl.observe(tl, ctx, l)
 }
 
 func validateTool(params map[string]string) error {
@@ -81,8 +81,8 @@ func has(ctx context.Context, run command.Runner, name string) (bool, error) {
 	return err == nil, err
 }
 
-func (h *tool) look(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	if err := h.validate(l.Params); err != nil {
+func (tl *tool) look(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	if err := tl.validate(l.Params); err != nil {
 		return nil, nil, err
 	}
 	installed, err := has(ctx, l.Query, l.Params["name"])
@@ -97,8 +97,8 @@ func (h *tool) look(ctx context.Context, l handler.Request) (declared, observed 
 		drift.State{newField(installed, "installed"), newField(drift.NewSecret(text), "settings")}, nil
 }
 
-func (h *tool) install(ctx context.Context, c handler.Call) (changed bool, err error) {
-	if err := errors.Join(h.validate(c.Params), ctx.Err()); err != nil {
+func (tl *tool) install(ctx context.Context, c handler.Call) (changed bool, err error) {
+	if err := errors.Join(tl.validate(c.Params), ctx.Err()); err != nil {
 		return false, err
 	}
 	installed, err := has(ctx, c.Run, c.Params["name"])
@@ -135,7 +135,7 @@ func (m toolMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 }
 
 func brokenHandlers() map[string]struct {
-	change func(h *tool)
+	change func(tl *tool)
 	want   string // in the suite's output; empty: the suite passes
 } {
 	return map[string]struct {
@@ -279,9 +279,9 @@ func TestHandler_catches(t *testing.T) {
 
 func toolSuite(t *testing.T, change func(*tool)) {
 	page := filepath.Join(t.TempDir(), "page.md")
-	h := newTool()
-	change(h)
-	if err := os.WriteFile(page, []byte(Table(h.params)), 0o600); err != nil {
+	tl := newTool()
+	change(tl)
+	if err := os.WriteFile(page, []byte(Table(tl.params)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	Handler(t, Handlers{

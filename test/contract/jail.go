@@ -106,8 +106,8 @@ func JailDriver(t *testing.T, h JailHost) {
 
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			b := &jailFixture{T: t, h: h, d: h.Driver(t)}
-			s.run(b)
+			f := &jailFixture{T: t, h: h, d: h.Driver(t)}
+			s.run(f)
 		})
 	}
 }
@@ -119,67 +119,67 @@ type jailFixture struct {
 	d driver.Driver
 }
 
-func (b *jailFixture) do(err error) {
-	b.Helper()
+func (f *jailFixture) do(err error) {
+	f.Helper()
 	if err != nil {
-		b.Fatal(err)
+		f.Fatal(err)
 	}
 }
 
-func (b *jailFixture) is(err, want error) {
-	b.Helper()
+func (f *jailFixture) is(err, want error) {
+	f.Helper()
 	if !errors.Is(err, want) {
-		b.Errorf("got %v, want %v", err, want)
+		f.Errorf("got %v, want %v", err, want)
 	}
 }
 
-func (b *jailFixture) dataset(name string) string { return b.h.Pool + "/" + name }
+func (f *jailFixture) dataset(name string) string { return f.h.Pool + "/" + name }
 
-func (b *jailFixture) path(name string) string {
-	return b.d.Datasets.Path(b.dataset(name))
+func (f *jailFixture) path(name string) string {
+	return f.d.Datasets.Path(f.dataset(name))
 }
 
 // jail creates a jail with its own root.
-func (b *jailFixture) jail(name string) {
-	b.Helper()
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name), 0))
-	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: name, Hostname: name, Root: b.path(name)}))
+func (f *jailFixture) jail(name string) {
+	f.Helper()
+	f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset(name), 0))
+	f.do(f.d.Jails.Create(f.Context(), driver.Config{Name: name, Hostname: name, Root: f.path(name)}))
 }
 
-func (b *jailFixture) jails() map[string]driver.Running {
-	b.Helper()
-	list, err := b.d.Jails.List(b.Context())
-	b.do(err)
+func (f *jailFixture) jails() map[string]driver.Running {
+	f.Helper()
+	list, err := f.d.Jails.List(f.Context())
+	f.do(err)
 
 	return list
 }
 
-func (b *jailFixture) datasets() map[string]driver.Dataset {
-	b.Helper()
-	list, err := b.d.Datasets.List(b.Context())
-	b.do(err)
+func (f *jailFixture) datasets() map[string]driver.Dataset {
+	f.Helper()
+	list, err := f.d.Datasets.List(f.Context())
+	f.do(err)
 
 	return list
 }
 
-func (b *jailFixture) space() {
-	free, err := b.d.Datasets.Free(b.Context())
+func (f *jailFixture) space() {
+	free, err := f.d.Datasets.Free(f.Context())
 	if err != nil || free <= 0 {
-		b.Errorf("%d bytes, %v", free, err)
+		f.Errorf("%d bytes, %v", free, err)
 	}
 }
 
-func (b *jailFixture) newImage() {
-	if how := b.d.NewImage("base/new", b.dataset("base/new")); !strings.Contains(how, "base/new") {
-		b.Errorf("got %q", how)
+func (f *jailFixture) newImage() {
+	if how := f.d.NewImage("base/new", f.dataset("base/new")); !strings.Contains(how, "base/new") {
+		f.Errorf("got %q", how)
 	}
 }
 
 // mountsOn lists what is mounted on target.
-func (b *jailFixture) mountsOn(target string) []string {
-	b.Helper()
-	list, err := b.d.Mounts.List(b.Context())
-	b.do(err)
+func (f *jailFixture) mountsOn(target string) []string {
+	f.Helper()
+	list, err := f.d.Mounts.List(f.Context())
+	f.do(err)
 
 	var sources []string
 	for _, m := range list {
@@ -191,235 +191,235 @@ func (b *jailFixture) mountsOn(target string) []string {
 	return sources
 }
 
-func (b *jailFixture) equal(what string, got, want any) {
-	b.Helper()
+func (f *jailFixture) equal(what string, got, want any) {
+	f.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
-		b.Errorf("%s (-want +got):\n%s", what, diff)
+		f.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
 
-func (b *jailFixture) absentJail() {
-	ctx := b.Context()
-	jails := b.d.Jails
+func (f *jailFixture) absentJail() {
+	ctx := f.Context()
+	jails := f.d.Jails
 
-	b.is(jails.Destroy(ctx, "ka"), driver.ErrNotFound)
-	b.is(jails.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
-	b.is(jails.Stop(ctx, "ka"), driver.ErrNotFound)
+	f.is(jails.Destroy(ctx, "ka"), driver.ErrNotFound)
+	f.is(jails.Start(ctx, "ka", driver.Command{Argv: f.h.Sleep}), driver.ErrNotFound)
+	f.is(jails.Stop(ctx, "ka"), driver.ErrNotFound)
 
-	_, err := jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
-	b.is(err, driver.ErrNotFound)
+	_, err := jails.Exec(ctx, "ka", driver.Command{Argv: f.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
+	f.is(err, driver.ErrNotFound)
 
-	b.is(jails.Forget(ctx, "ka"), nil)
-	b.is(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
-	b.is(jails.RemoveLimits(ctx, "ka"), nil)
-	b.is(jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}), driver.ErrNotFound)
+	f.is(jails.Forget(ctx, "ka"), nil)
+	f.is(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
+	f.is(jails.RemoveLimits(ctx, "ka"), nil)
+	f.is(jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: f.path("ka")}), driver.ErrNotFound)
 
-	if _, ok := b.jails()["ka"]; ok {
-		b.Error("a jail that was never made is listed")
+	if _, ok := f.jails()["ka"]; ok {
+		f.Error("a jail that was never made is listed")
 	}
 }
 
-func (b *jailFixture) createdJail() {
-	b.jail("ka")
-	b.equal("jail", b.jails()["ka"], driver.Running{Root: b.path("ka"), HostUsers: b.d.OS == "linux"})
+func (f *jailFixture) createdJail() {
+	f.jail("ka")
+	f.equal("jail", f.jails()["ka"], driver.Running{Root: f.path("ka"), HostUsers: f.d.OS == "linux"})
 }
 
-func (b *jailFixture) secondJail() {
-	b.jail("ka")
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("kb"), 0))
-	b.is(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("kb")}), driver.ErrExists)
-	b.equal("jail", b.jails()["ka"].Root, b.path("ka"))
+func (f *jailFixture) secondJail() {
+	f.jail("ka")
+	f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset("kb"), 0))
+	f.is(f.d.Jails.Create(f.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: f.path("kb")}), driver.ErrExists)
+	f.equal("jail", f.jails()["ka"].Root, f.path("ka"))
 }
 
-func (b *jailFixture) limits() {
-	ctx := b.Context()
-	jails := b.d.Jails
+func (f *jailFixture) limits() {
+	ctx := f.Context()
+	jails := f.d.Jails
 
 	current := func() (l driver.Limits, ok bool) {
 		list, err := jails.Limits(ctx)
-		b.do(err)
+		f.do(err)
 		l, ok = list["ka"]
 
 		return l, ok
 	}
 
-	b.jail("ka")
+	f.jail("ka")
 
 	if l, ok := current(); ok {
-		b.Errorf("a new jail has limits: %v", l)
+		f.Errorf("a new jail has limits: %v", l)
 	}
 
-	b.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
-	b.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
-	b.do(jails.Destroy(ctx, "ka"))
+	f.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
+	f.do(jails.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
+	f.do(jails.Destroy(ctx, "ka"))
 	l, _ := current()
-	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64})
-	b.do(jails.RemoveLimits(ctx, "ka"))
-	b.do(jails.RemoveLimits(ctx, "ka"))
+	f.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64})
+	f.do(jails.RemoveLimits(ctx, "ka"))
+	f.do(jails.RemoveLimits(ctx, "ka"))
 
 	if l, ok := current(); ok {
-		b.Errorf("limits after their removal: %v", l)
+		f.Errorf("limits after their removal: %v", l)
 	}
 }
 
-func (b *jailFixture) absentDataset() {
-	ctx := b.Context()
-	datasets := b.d.Datasets
-	b.is(datasets.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
-	b.is(datasets.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
-	b.is(datasets.Clone(ctx, b.h.Image+"-none", b.dataset("ka"), 0), driver.ErrNotFound)
+func (f *jailFixture) absentDataset() {
+	ctx := f.Context()
+	datasets := f.d.Datasets
+	f.is(datasets.Destroy(ctx, f.dataset("ka")), driver.ErrNotFound)
+	f.is(datasets.SetQuota(ctx, f.dataset("ka"), 1<<20), driver.ErrNotFound)
+	f.is(datasets.Clone(ctx, f.h.Image+"-none", f.dataset("ka"), 0), driver.ErrNotFound)
 
-	if _, ok := b.datasets()[b.dataset("ka")]; ok {
-		b.Error("a clone of nothing is listed")
+	if _, ok := f.datasets()[f.dataset("ka")]; ok {
+		f.Error("a clone of nothing is listed")
 	}
 }
 
-func (b *jailFixture) clones() {
-	ctx := b.Context()
-	datasets := b.d.Datasets
-	b.do(datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
-	b.do(datasets.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
-	b.is(datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0), driver.ErrExists)
+func (f *jailFixture) clones() {
+	ctx := f.Context()
+	datasets := f.d.Datasets
+	f.do(datasets.Clone(ctx, f.h.Image, f.dataset("ka"), 0))
+	f.do(datasets.Clone(ctx, f.h.Image, f.dataset("kb"), 0))
+	f.is(datasets.Clone(ctx, f.h.Image, f.dataset("ka"), 0), driver.ErrExists)
 
-	for _, name := range []string{b.h.Image, b.dataset("ka"), b.dataset("kb")} {
-		if _, ok := b.datasets()[name]; !ok {
-			b.Errorf("%s is not listed", name)
+	for _, name := range []string{f.h.Image, f.dataset("ka"), f.dataset("kb")} {
+		if _, ok := f.datasets()[name]; !ok {
+			f.Errorf("%s is not listed", name)
 		}
 	}
 
-	origins := []string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin}
-	b.equal("origins", origins, []string{b.h.Image, ""})
+	origins := []string{f.datasets()[f.dataset("ka")].Origin, f.datasets()[f.h.Image].Origin}
+	f.equal("origins", origins, []string{f.h.Image, ""})
 
-	b.do(datasets.Destroy(ctx, b.dataset("ka")))
-	b.is(datasets.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
+	f.do(datasets.Destroy(ctx, f.dataset("ka")))
+	f.is(datasets.Destroy(ctx, f.dataset("ka")), driver.ErrNotFound)
 }
 
-func (b *jailFixture) volume() {
-	ctx := b.Context()
-	datasets := b.d.Datasets
+func (f *jailFixture) volume() {
+	ctx := f.Context()
+	datasets := f.d.Datasets
 
 	quota := func(want int64) {
-		b.Helper()
-		b.equal("quota", b.datasets()[b.dataset("v")].Quota, want)
+		f.Helper()
+		f.equal("quota", f.datasets()[f.dataset("v")].Quota, want)
 	}
 
-	b.do(datasets.Create(ctx, b.dataset("v"), 64<<20, nil))
+	f.do(datasets.Create(ctx, f.dataset("v"), 64<<20, nil))
 	quota(64 << 20)
-	b.do(datasets.Create(ctx, b.dataset("v"), 128<<20, nil))
+	f.do(datasets.Create(ctx, f.dataset("v"), 128<<20, nil))
 	quota(64 << 20)
-	b.do(datasets.SetQuota(ctx, b.dataset("v"), 128<<20))
+	f.do(datasets.SetQuota(ctx, f.dataset("v"), 128<<20))
 	quota(128 << 20)
 }
 
-func (b *jailFixture) rootQuota() {
-	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 1<<30))
-	b.equal("quota", b.datasets()[b.dataset("ka")].Quota, int64(1<<30))
-	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
+func (f *jailFixture) rootQuota() {
+	f.do(f.d.Datasets.CanDestroy(f.Context(), f.dataset("ka")))
+	f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset("ka"), 1<<30))
+	f.equal("quota", f.datasets()[f.dataset("ka")].Quota, int64(1<<30))
+	f.do(f.d.Datasets.CanDestroy(f.Context(), f.dataset("ka")))
 }
 
-func (b *jailFixture) filled() {
-	if b.d.OS == "" {
+func (f *jailFixture) filled() {
+	if f.d.OS == "" {
 		return // a simulation has no files
 	}
 
 	listed := func() bool {
-		_, ok := b.datasets()[b.dataset("v")]
+		_, ok := f.datasets()[f.dataset("v")]
 		return ok
 	}
 
 	for _, result := range []error{io.ErrUnexpectedEOF, nil} {
 		fill := func(dir string) error {
-			b.equal("listed while it is filled", listed(), false)
-			b.do(os.Mkdir(dir+"/data", 0o755))
+			f.equal("listed while it is filled", listed(), false)
+			f.do(os.Mkdir(dir+"/data", 0o755))
 			return result
 		}
 
-		b.is(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, fill), result)
-		b.equal("listed", listed(), result == nil)
+		f.is(f.d.Datasets.Create(f.Context(), f.dataset("v"), 64<<20, fill), result)
+		f.equal("listed", listed(), result == nil)
 	}
 
 	fillAgain := func(string) error { return errors.New("filled twice") }
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, fillAgain))
+	f.do(f.d.Datasets.Create(f.Context(), f.dataset("v"), 64<<20, fillAgain))
 }
 
-func (b *jailFixture) destroyAtOnce() {
-	b.jail("ka")
-	b.start("ka")
-	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
+func (f *jailFixture) destroyAtOnce() {
+	f.jail("ka")
+	f.start("ka")
+	f.do(f.d.Jails.Destroy(f.Context(), "ka"))
 
-	if err := b.d.Datasets.Destroy(b.Context(), b.dataset("ka")); !errors.Is(err, driver.ErrHeld) {
-		b.do(err)
+	if err := f.d.Datasets.Destroy(f.Context(), f.dataset("ka")); !errors.Is(err, driver.ErrHeld) {
+		f.do(err)
 	}
 }
 
-func (b *jailFixture) busyByJail() {
-	b.jail("ka")
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
+func (f *jailFixture) busyByJail() {
+	f.jail("ka")
+	f.is(f.d.Datasets.Destroy(f.Context(), f.dataset("ka")), driver.ErrBusy)
 
-	if _, ok := b.datasets()[b.dataset("ka")]; !ok {
-		b.Error("a busy dataset is gone")
+	if _, ok := f.datasets()[f.dataset("ka")]; !ok {
+		f.Error("a busy dataset is gone")
 	}
 }
 
 // mount creates a root and a volume and mounts it on /data.
-func (b *jailFixture) mount() (source, target string) {
-	b.Helper()
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, nil))
-	b.do(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data/deep", false))
+func (f *jailFixture) mount() (source, target string) {
+	f.Helper()
+	f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset("ka"), 0))
+	f.do(f.d.Datasets.Create(f.Context(), f.dataset("v"), 64<<20, nil))
+	f.do(f.d.Mounts.Mount(f.Context(), f.path("v"), f.path("ka"), "/data/deep", false))
 
-	return b.path("v"), b.path("ka") + "/data/deep"
+	return f.path("v"), f.path("ka") + "/data/deep"
 }
 
-func (b *jailFixture) busyByMount() {
-	_, target := b.mount()
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("v")), driver.ErrBusy)
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
-	b.do(b.d.Mounts.Unmount(b.Context(), target))
-	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("v")))
-	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")))
+func (f *jailFixture) busyByMount() {
+	_, target := f.mount()
+	f.is(f.d.Datasets.Destroy(f.Context(), f.dataset("v")), driver.ErrBusy)
+	f.is(f.d.Datasets.Destroy(f.Context(), f.dataset("ka")), driver.ErrBusy)
+	f.do(f.d.Mounts.Unmount(f.Context(), target))
+	f.do(f.d.Datasets.Destroy(f.Context(), f.dataset("v")))
+	f.do(f.d.Datasets.Destroy(f.Context(), f.dataset("ka")))
 }
 
-func (b *jailFixture) mounted() {
-	source, target := b.mount()
-	b.equal("mounts", b.mountsOn(target), []string{source})
+func (f *jailFixture) mounted() {
+	source, target := f.mount()
+	f.equal("mounts", f.mountsOn(target), []string{source})
 }
 
-func (b *jailFixture) mountedTwice() {
-	source, target := b.mount()
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
-	b.do(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep/er", false))
-	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep", false))
-	b.equal("mounts", b.mountsOn(target), []string{source})
+func (f *jailFixture) mountedTwice() {
+	source, target := f.mount()
+	f.do(f.d.Datasets.Create(f.Context(), f.dataset("w"), 64<<20, nil))
+	f.do(f.d.Mounts.Mount(f.Context(), f.path("w"), f.path("ka"), "/data/deep/er", false))
+	f.do(f.d.Mounts.Mount(f.Context(), source, f.path("ka"), "/data/deep", false))
+	f.equal("mounts", f.mountsOn(target), []string{source})
 }
 
-func (b *jailFixture) mountedOver() {
-	source, target := b.mount()
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep", false), driver.ErrExists)
-	b.equal("mounts", b.mountsOn(target), []string{source})
+func (f *jailFixture) mountedOver() {
+	source, target := f.mount()
+	f.do(f.d.Datasets.Create(f.Context(), f.dataset("w"), 64<<20, nil))
+	f.is(f.d.Mounts.Mount(f.Context(), f.path("w"), f.path("ka"), "/data/deep", false), driver.ErrExists)
+	f.equal("mounts", f.mountsOn(target), []string{source})
 }
 
-func (b *jailFixture) mountedInJail() {
-	source, target := b.mount()
-	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
-	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep", false))
-	b.is(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/other", false), driver.ErrBusy)
-	b.equal("mounts", append(b.mountsOn(target), b.mountsOn(b.path("ka")+"/other")...), []string{source})
+func (f *jailFixture) mountedInJail() {
+	source, target := f.mount()
+	f.do(f.d.Jails.Create(f.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: f.path("ka")}))
+	f.do(f.d.Mounts.Mount(f.Context(), source, f.path("ka"), "/data/deep", false))
+	f.is(f.d.Mounts.Mount(f.Context(), source, f.path("ka"), "/other", false), driver.ErrBusy)
+	f.equal("mounts", append(f.mountsOn(target), f.mountsOn(f.path("ka")+"/other")...), []string{source})
 }
 
-func (b *jailFixture) mountedNothing() {
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data", false), driver.ErrNotFound)
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data", false), driver.ErrNotFound)
-	b.equal("mounts", b.mountsOn(b.path("ka")+"/data"), []string(nil))
+func (f *jailFixture) mountedNothing() {
+	f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset("ka"), 0))
+	f.is(f.d.Mounts.Mount(f.Context(), f.path("v"), f.path("ka"), "/data", false), driver.ErrNotFound)
+	f.is(f.d.Mounts.Mount(f.Context(), f.path("ka"), f.path("kb"), "/data", false), driver.ErrNotFound)
+	f.equal("mounts", f.mountsOn(f.path("ka")+"/data"), []string(nil))
 }
 
-func (b *jailFixture) unmounted() {
-	_, target := b.mount()
-	b.do(b.d.Mounts.Unmount(b.Context(), target))
-	b.equal("mounts", b.mountsOn(target), []string(nil))
-	b.is(b.d.Mounts.Unmount(b.Context(), target), driver.ErrNotMounted)
-	b.is(b.d.Mounts.Unmount(b.Context(), b.path("ka")+"/never"), driver.ErrNotMounted)
+func (f *jailFixture) unmounted() {
+	_, target := f.mount()
+	f.do(f.d.Mounts.Unmount(f.Context(), target))
+	f.equal("mounts", f.mountsOn(target), []string(nil))
+	f.is(f.d.Mounts.Unmount(f.Context(), target), driver.ErrNotMounted)
+	f.is(f.d.Mounts.Unmount(f.Context(), f.path("ka")+"/never"), driver.ErrNotMounted)
 }

@@ -26,186 +26,186 @@ func firstLink() driver.Link {
 	return link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 }
 
-func (b *jailFixture) bridge() {
-	b.Helper()
-	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9999"))
+func (f *jailFixture) bridge() {
+	f.Helper()
+	f.do(f.d.Network.EnsureBridge(f.Context(), "keel9999"))
 }
 
-func (b *jailFixture) noBridge() {
-	b.jail("ka")
+func (f *jailFixture) noBridge() {
+	f.jail("ka")
 
-	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrNotFound)
-	b.noLink("kl000000000001")
+	f.is(f.d.Network.Attach(f.Context(), firstLink()), driver.ErrNotFound)
+	f.noLink("kl000000000001")
 }
 
-func (b *jailFixture) noJail() {
-	b.bridge()
+func (f *jailFixture) noJail() {
+	f.bridge()
 
-	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrNotFound)
-	b.noLink("kl000000000001")
-	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 0)
+	f.is(f.d.Network.Attach(f.Context(), firstLink()), driver.ErrNotFound)
+	f.noLink("kl000000000001")
+	f.equal("addresses of the bridge", len(f.net().Bridges["keel9999"]), 0)
 }
 
-func (b *jailFixture) noLink(name string) {
-	b.Helper()
-	if l, ok := b.net().Links[name]; ok {
-		b.Errorf("there is a link: %+v", l)
+func (f *jailFixture) noLink(name string) {
+	f.Helper()
+	if l, ok := f.net().Links[name]; ok {
+		f.Errorf("there is a link: %+v", l)
 	}
 }
 
-func (b *jailFixture) hasLink(want driver.Link) {
-	b.Helper()
-	got := b.net().Links[want.Name]
+func (f *jailFixture) hasLink(want driver.Link) {
+	f.Helper()
+	got := f.net().Links[want.Name]
 	got.Gateway = want.Gateway // a host stores it on the bridge
 
 	if got != want {
-		b.Errorf("link: got %+v, want %+v", got, want)
+		f.Errorf("link: got %+v, want %+v", got, want)
 	}
-	if !slices.Contains(b.net().Bridges[want.Bridge], want.Gateway) {
-		b.Errorf("the bridge has no %s: %v", want.Gateway, b.net().Bridges[want.Bridge])
+	if !slices.Contains(f.net().Bridges[want.Bridge], want.Gateway) {
+		f.Errorf("the bridge has no %s: %v", want.Gateway, f.net().Bridges[want.Bridge])
 	}
 }
 
-func (b *jailFixture) bridgeTwice() {
-	b.attached()
-	b.bridge()
-	b.hasLink(firstLink())
+func (f *jailFixture) bridgeTwice() {
+	f.attached()
+	f.bridge()
+	f.hasLink(firstLink())
 }
 
-func (b *jailFixture) attached() {
-	b.jail("ka")
-	b.bridge()
+func (f *jailFixture) attached() {
+	f.jail("ka")
+	f.bridge()
 
 	l := firstLink()
-	b.do(b.d.Network.Attach(b.Context(), l))
-	b.hasLink(l)
+	f.do(f.d.Network.Attach(f.Context(), l))
+	f.hasLink(l)
 
-	b.do(b.d.Network.Attach(b.Context(), l))
-	b.hasLink(l)
-	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 1)
+	f.do(f.d.Network.Attach(f.Context(), l))
+	f.hasLink(l)
+	f.equal("addresses of the bridge", len(f.net().Bridges["keel9999"]), 1)
 }
 
-func (b *jailFixture) macs() {
-	b.attached()
+func (f *jailFixture) macs() {
+	f.attached()
 
 	before := firstLink()
 	other := before
 	other.MACs = [2]driver.MAC{{2, 1}, {2, 2}}
 
-	b.do(b.d.Network.Attach(b.Context(), other))
-	b.hasLink(before)
+	f.do(f.d.Network.Attach(f.Context(), other))
+	f.hasLink(before)
 }
 
-func (b *jailFixture) twoJails() {
-	b.jail("ka")
-	b.jail("kb")
-	b.bridge()
+func (f *jailFixture) twoJails() {
+	f.jail("ka")
+	f.jail("kb")
+	f.bridge()
 
 	first := firstLink()
 	second := link("kl000000000002", "kb", "10.99.1.6/24", "10.99.1.1/24")
-	b.do(b.d.Network.Attach(b.Context(), first))
-	b.do(b.d.Network.Attach(b.Context(), second))
+	f.do(f.d.Network.Attach(f.Context(), first))
+	f.do(f.d.Network.Attach(f.Context(), second))
 
-	b.hasLink(first)
-	b.hasLink(second)
+	f.hasLink(first)
+	f.hasLink(second)
 }
 
-func (b *jailFixture) twoSubnets() {
-	b.jail("ka")
-	b.jail("kb")
-	b.bridge()
+func (f *jailFixture) twoSubnets() {
+	f.jail("ka")
+	f.jail("kb")
+	f.bridge()
 
 	first := firstLink()
 	second := link("kl000000000002", "kb", "10.99.2.5/24", "10.99.2.1/24")
-	b.do(b.d.Network.Attach(b.Context(), first))
-	b.do(b.d.Network.Attach(b.Context(), second))
+	f.do(f.d.Network.Attach(f.Context(), first))
+	f.do(f.d.Network.Attach(f.Context(), second))
 
-	b.hasLink(first)
-	b.hasLink(second)
+	f.hasLink(first)
+	f.hasLink(second)
 }
 
-func (b *jailFixture) othersLink() {
-	b.attached()
-	b.jail("kb")
+func (f *jailFixture) othersLink() {
+	f.attached()
+	f.jail("kb")
 
 	second := link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")
-	b.is(b.d.Network.Attach(b.Context(), second), driver.ErrExists)
-	b.hasLink(firstLink())
+	f.is(f.d.Network.Attach(f.Context(), second), driver.ErrExists)
+	f.hasLink(firstLink())
 }
 
-func (b *jailFixture) otherBridge() {
-	b.attached()
-	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9998"))
+func (f *jailFixture) otherBridge() {
+	f.attached()
+	f.do(f.d.Network.EnsureBridge(f.Context(), "keel9998"))
 
 	l := firstLink()
 	l.Bridge = "keel9998"
-	b.is(b.d.Network.Attach(b.Context(), l), driver.ErrExists)
-	b.hasLink(firstLink())
+	f.is(f.d.Network.Attach(f.Context(), l), driver.ErrExists)
+	f.hasLink(firstLink())
 }
 
-func (b *jailFixture) foreignLink() {
-	b.jail("ka")
-	b.bridge()
-	b.h.Foreign(b.T, b.d, "kl000000000001")
-	b.noLink("kl000000000001")
+func (f *jailFixture) foreignLink() {
+	f.jail("ka")
+	f.bridge()
+	f.h.Foreign(f.T, f.d, "kl000000000001")
+	f.noLink("kl000000000001")
 
-	b.is(b.d.Network.Attach(b.Context(), firstLink()), driver.ErrExists)
-	b.noLink("kl000000000001")
+	f.is(f.d.Network.Attach(f.Context(), firstLink()), driver.ErrExists)
+	f.noLink("kl000000000001")
 }
 
-func (b *jailFixture) detached() {
-	b.attached()
-	b.start("ka")
-	b.do(b.d.Network.Detach(b.Context(), "kl000000000001"))
-	b.noLink("kl000000000001")
-	b.do(b.d.Network.Detach(b.Context(), "kl000000000001"))
-	b.equal("alive", b.jails()["ka"].Alive, true)
+func (f *jailFixture) detached() {
+	f.attached()
+	f.start("ka")
+	f.do(f.d.Network.Detach(f.Context(), "kl000000000001"))
+	f.noLink("kl000000000001")
+	f.do(f.d.Network.Detach(f.Context(), "kl000000000001"))
+	f.equal("alive", f.jails()["ka"].Alive, true)
 }
 
-func (b *jailFixture) orphan() {
-	b.attached()
-	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
+func (f *jailFixture) orphan() {
+	f.attached()
+	f.do(f.d.Jails.Destroy(f.Context(), "ka"))
 
-	if l, ok := b.net().Links["kl000000000001"]; ok {
-		b.equal("owner", l.Jail, "ka")
+	if l, ok := f.net().Links["kl000000000001"]; ok {
+		f.equal("owner", l.Jail, "ka")
 	}
 
-	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
+	f.do(f.d.Jails.Create(f.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: f.path("ka")}))
 	l := firstLink()
-	b.do(b.d.Network.Attach(b.Context(), l))
-	b.hasLink(l)
+	f.do(f.d.Network.Attach(f.Context(), l))
+	f.hasLink(l)
 }
 
-func (b *jailFixture) net() driver.Net {
-	b.Helper()
-	net, err := b.d.Network.List(b.Context())
-	b.do(err)
+func (f *jailFixture) net() driver.Net {
+	f.Helper()
+	net, err := f.d.Network.List(f.Context())
+	f.do(err)
 
 	return net
 }
 
-func (b *jailFixture) pruned() {
-	b.twoSubnets()
-	b.do(b.d.Network.Detach(b.Context(), "kl000000000002"))
-	b.do(b.d.Network.Prune(b.Context()))
-	b.equal("gateways", fmt.Sprint(b.net().Bridges["keel9999"]), "[10.99.1.1/24]")
-	b.equal("the bridge among the host's interfaces", len(b.net().Host["keel9999"]), 0)
+func (f *jailFixture) pruned() {
+	f.twoSubnets()
+	f.do(f.d.Network.Detach(f.Context(), "kl000000000002"))
+	f.do(f.d.Network.Prune(f.Context()))
+	f.equal("gateways", fmt.Sprint(f.net().Bridges["keel9999"]), "[10.99.1.1/24]")
+	f.equal("the bridge among the host's interfaces", len(f.net().Host["keel9999"]), 0)
 }
 
-func (b *jailFixture) published() {
-	b.attached()
+func (f *jailFixture) published() {
+	f.attached()
 	l := firstLink()
 	ports := []apijail.Port{{ContainerPort: 80, HostPort: 18080}, {ContainerPort: 53, HostPort: 18053, Protocol: "UDP"}}
 
 	for _, want := range [][]apijail.Port{ports, ports[1:]} {
-		b.do(b.d.Network.Publish(b.Context(), l, want))
-		b.d = b.h.Restart(b.T, b.d)
-		net := b.net()
-		b.equal("ports", []any{fmt.Sprint(net.Ports[l.Name]), net.FirewallModified}, []any{fmt.Sprint(want), false})
+		f.do(f.d.Network.Publish(f.Context(), l, want))
+		f.d = f.h.Restart(f.T, f.d)
+		net := f.net()
+		f.equal("ports", []any{fmt.Sprint(net.Ports[l.Name]), net.FirewallModified}, []any{fmt.Sprint(want), false})
 	}
 
-	b.do(b.d.Network.Detach(b.Context(), l.Name))
-	b.do(b.d.Network.Prune(b.Context()))
-	b.do(b.d.Network.Attach(b.Context(), l))
-	b.equal("ports after pruning", len(b.net().Ports[l.Name]), 0)
+	f.do(f.d.Network.Detach(f.Context(), l.Name))
+	f.do(f.d.Network.Prune(f.Context()))
+	f.do(f.d.Network.Attach(f.Context(), l))
+	f.equal("ports after pruning", len(f.net().Ports[l.Name]), 0)
 }

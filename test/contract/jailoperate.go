@@ -13,96 +13,96 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-func (b *jailFixture) privatePort() {
-	neighbour := b.h.Traffic.Neighbour(b.T)
+func (f *jailFixture) privatePort() {
+	neighbour := f.h.Traffic.Neighbour(f.T)
 	gateway := firstLink().Gateway.Addr().String()
-	neighbour(b.h.Traffic.RouteToHost(gateway))
+	neighbour(f.h.Traffic.RouteToHost(gateway))
 
-	b.server(firstLink())
-	b.server(secondLink())
+	f.server(firstLink())
+	f.server(secondLink())
 
-	b.do(b.d.Network.Publish(b.Context(), firstLink(), []apijail.Port{
+	f.do(f.d.Network.Publish(f.Context(), firstLink(), []apijail.Port{
 		{ContainerPort: 80, HostPort: publishedPort, HostIP: gateway},
 		{ContainerPort: 80, HostPort: publishedPort + 1},
 	}))
 
-	b.reaches("the host", fromHost, gateway, publishedPort, "ka")
-	b.reaches("another jail", b.fromJail("kb"), gateway, publishedPort, "ka")
-	b.reaches("a neighbour", fetcherOf(neighbour), HostAddress, publishedPort+1, "ka")
-	b.cannotReach("a neighbour with a route", fetcherOf(neighbour), gateway, publishedPort)
+	f.reaches("the host", fromHost, gateway, publishedPort, "ka")
+	f.reaches("another jail", f.fromJail("kb"), gateway, publishedPort, "ka")
+	f.reaches("a neighbour", fetcherOf(neighbour), HostAddress, publishedPort+1, "ka")
+	f.cannotReach("a neighbour with a route", fetcherOf(neighbour), gateway, publishedPort)
 }
 
-func (b *jailFixture) sharedFile() {
-	source := b.TempDir() + "/shared-file"
-	b.do(os.WriteFile(source, []byte("first"), 0o644))
+func (f *jailFixture) sharedFile() {
+	source := f.TempDir() + "/shared-file"
+	f.do(os.WriteFile(source, []byte("first"), 0o644))
 
 	for _, name := range []string{"ka", "kb"} {
-		b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name), 0))
+		f.do(f.d.Datasets.Clone(f.Context(), f.h.Image, f.dataset(name), 0))
 
-		b.do(b.d.Jails.Create(b.Context(), driver.Config{
+		f.do(f.d.Jails.Create(f.Context(), driver.Config{
 			Name:     name,
 			Hostname: name,
-			Root:     b.path(name),
+			Root:     f.path(name),
 			Files:    []driver.File{{Path: "/etc/hosts", Source: source}},
 		}))
 
-		b.start(name)
-		b.equal("the file in "+name, b.script(name, "echo changed >/etc/hosts; cat /etc/hosts"), "first")
+		f.start(name)
+		f.equal("the file in "+name, f.script(name, "echo changed >/etc/hosts; cat /etc/hosts"), "first")
 	}
 
-	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
-	b.do(os.WriteFile(source, []byte("the second"), 0o644))
-	b.equal("the file after a change", b.script("kb", "cat /etc/hosts"), "the second")
+	f.do(f.d.Jails.Destroy(f.Context(), "ka"))
+	f.do(os.WriteFile(source, []byte("the second"), 0o644))
+	f.equal("the file after a change", f.script("kb", "cat /etc/hosts"), "the second")
 }
 
-func (b *jailFixture) execApart() {
-	b.jail("ka")
-	first := b.start("ka")
+func (f *jailFixture) execApart() {
+	f.jail("ka")
+	first := f.start("ka")
 
 	input, typed := io.Pipe()
 	printed, output := io.Pipe()
 	session := driver.Command{Argv: []string{"/bin/sh", "-c", "echo before; read word; echo $word"}, Apart: true}
 
 	go func() {
-		_, err := b.d.Jails.Exec(b.Context(), "ka", session, command.Streams{In: input, Out: output, Err: io.Discard})
+		_, err := f.d.Jails.Exec(f.Context(), "ka", session, command.Streams{In: input, Out: output, Err: io.Discard})
 		_ = output.CloseWithError(err)
 		_ = input.Close()
 	}()
 
 	lines := bufio.NewScanner(printed)
 	lines.Scan()
-	b.equal("the first line", lines.Text(), "before")
+	f.equal("the first line", lines.Text(), "before")
 
-	if second := b.start("ka"); second == first {
-		b.Errorf("the command still has PID %d", first)
+	if second := f.start("ka"); second == first {
+		f.Errorf("the command still has PID %d", first)
 	}
 
 	_, _ = io.WriteString(typed, "after\n") // the output shows a failure
 	_ = typed.Close()
 
 	lines.Scan()
-	b.equal("the line after the start", lines.Text(), "after")
+	f.equal("the line after the start", lines.Text(), "after")
 
 	lines.Scan() // until the session has ended
-	b.do(lines.Err())
+	f.do(lines.Err())
 }
 
-func (b *jailFixture) measured() {
+func (f *jailFixture) measured() {
 	const (
 		written = 4 << 20
 		busy    = "dd if=/dev/urandom of=/written bs=65536 count=64; while :; do :; done"
 	)
 
-	b.jail("ka")
-	b.do(b.d.Jails.Start(b.Context(), "ka", driver.Command{Argv: []string{"/bin/sh", "-c", busy}}))
+	f.jail("ka")
+	f.do(f.d.Jails.Start(f.Context(), "ka", driver.Command{Argv: []string{"/bin/sh", "-c", busy}}))
 
 	var usage map[string]driver.Usage
 	var disk map[string]int64
 
-	err := wait.Poll{Interval: 200 * time.Millisecond, Timeout: time.Minute}.Until(b.Context(), func() (bool, error) {
+	err := wait.Poll{Interval: 200 * time.Millisecond, Timeout: time.Minute}.Until(f.Context(), func() (bool, error) {
 		var processErr, diskErr error
-		usage, processErr = b.d.Meter.Processes(b.Context(), []string{"ka", "absent"})
-		disk, diskErr = b.d.Meter.Disk(b.Context(), []string{b.dataset("ka"), b.dataset("absent")})
+		usage, processErr = f.d.Meter.Processes(f.Context(), []string{"ka", "absent"})
+		disk, diskErr = f.d.Meter.Disk(f.Context(), []string{f.dataset("ka"), f.dataset("absent")})
 
 		counted := usage["ka"].CPUTime > 100*time.Millisecond && usage["ka"].Memory > 0
 		if errors.Is(processErr, driver.ErrUnsupported) {
@@ -110,53 +110,53 @@ func (b *jailFixture) measured() {
 			processErr = nil
 		}
 
-		return counted && disk[b.dataset("ka")] >= written, errors.Join(processErr, diskErr)
+		return counted && disk[f.dataset("ka")] >= written, errors.Join(processErr, diskErr)
 	})
 	if err != nil {
-		b.Fatalf("%v: measured %+v and %v", err, usage, disk)
+		f.Fatalf("%v: measured %+v and %v", err, usage, disk)
 	}
 
-	if len(disk) != 1 || disk[b.dataset("ka")] > written+written/4 {
-		b.Errorf("after writing %d bytes, the disk usage is %v", written, disk)
+	if len(disk) != 1 || disk[f.dataset("ka")] > written+written/4 {
+		f.Errorf("after writing %d bytes, the disk usage is %v", written, disk)
 	}
 
-	b.equal("the memory of a missing jail", usage["absent"].Memory, int64(0))
+	f.equal("the memory of a missing jail", usage["absent"].Memory, int64(0))
 }
 
-func (b *jailFixture) narrowed() {
-	if b.d.Narrow == nil {
+func (f *jailFixture) narrowed() {
+	if f.d.Narrow == nil {
 		return
 	}
 
-	b.server(firstLink())
-	b.publish(firstLink())
-	b.do(b.d.Jails.SetLimits(b.Context(), "ka", driver.Limits{PIDs: 100}))
+	f.server(firstLink())
+	f.publish(firstLink())
+	f.do(f.d.Jails.SetLimits(f.Context(), "ka", driver.Limits{PIDs: 100}))
 
-	narrow := b.d.Narrow(driver.Scope{
+	narrow := f.d.Narrow(driver.Scope{
 		Jail:     "ka",
 		Link:     firstLink().Name,
-		Datasets: []string{b.dataset("ka"), b.dataset("absent")},
+		Datasets: []string{f.dataset("ka"), f.dataset("absent")},
 	})
 
-	jails, err := narrow.Jails(b.Context())
-	b.do(err)
-	b.equal("jails", jails, b.jails())
+	jails, err := narrow.Jails(f.Context())
+	f.do(err)
+	f.equal("jails", jails, f.jails())
 
-	limits, err := narrow.Limits(b.Context())
-	b.do(err)
-	b.equal("limits", limits, map[string]driver.Limits{"ka": {PIDs: 100}})
+	limits, err := narrow.Limits(f.Context())
+	f.do(err)
+	f.equal("limits", limits, map[string]driver.Limits{"ka": {PIDs: 100}})
 
-	datasets, err := narrow.Datasets(b.Context())
-	b.do(err)
-	b.equal("datasets", datasets, map[string]driver.Dataset{b.dataset("ka"): b.datasets()[b.dataset("ka")]})
+	datasets, err := narrow.Datasets(f.Context())
+	f.do(err)
+	f.equal("datasets", datasets, map[string]driver.Dataset{f.dataset("ka"): f.datasets()[f.dataset("ka")]})
 
-	network, err := narrow.Network(b.Context())
-	b.do(err)
+	network, err := narrow.Network(f.Context())
+	f.do(err)
 
-	complete := b.net()
+	complete := f.net()
 	link := firstLink()
 
-	b.equal("the link", network.Links[link.Name] == complete.Links[link.Name], true)
-	b.equal("its gateway", network.Bridges[link.Bridge][0].String(), link.Gateway.String())
-	b.equal("its ports", network.Ports, complete.Ports)
+	f.equal("the link", network.Links[link.Name] == complete.Links[link.Name], true)
+	f.equal("its gateway", network.Bridges[link.Bridge][0].String(), link.Gateway.String())
+	f.equal("its ports", network.Ports, complete.Ports)
 }

@@ -84,74 +84,74 @@ func sandboxScenarios() []jailScenario {
 
 	for _, c := range sandboxCases() {
 		name := "sandbox: " + c.field + " has its effect, or is rejected by name"
-		scenarios = append(scenarios, jailScenario{name, func(b *jailFixture) { b.sandbox(c) }})
+		scenarios = append(scenarios, jailScenario{name, func(f *jailFixture) { f.sandbox(c) }})
 	}
 
 	return scenarios
 }
 
 // isReal reports whether the processes of a jail see its root.
-func (b *jailFixture) isReal() bool { return b.h.Traffic != nil }
+func (f *jailFixture) isReal() bool { return f.h.Traffic != nil }
 
-func (b *jailFixture) sandbox(c sandboxCase) {
-	if b.d.CheckSandbox == nil {
+func (f *jailFixture) sandbox(c sandboxCase) {
+	if f.d.CheckSandbox == nil {
 		return // a simulation accepts everything
 	}
 
-	ctx := b.Context()
-	b.do(b.d.Datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
+	ctx := f.Context()
+	f.do(f.d.Datasets.Clone(ctx, f.h.Image, f.dataset("ka"), 0))
 
-	checked := b.d.CheckSandbox(b.Context(), c.sandbox)
-	created := b.d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka"), Sandbox: c.sandbox})
+	checked := f.d.CheckSandbox(f.Context(), c.sandbox)
+	created := f.d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: f.path("ka"), Sandbox: c.sandbox})
 
-	if c.linuxOnly && b.d.OS != "linux" {
+	if c.linuxOnly && f.d.OS != "linux" {
 		for _, err := range []error{checked, created} {
-			b.is(err, driver.ErrUnsupported)
+			f.is(err, driver.ErrUnsupported)
 
 			if err != nil && !strings.Contains(err.Error(), "spec."+c.field+" ") {
-				b.Errorf("does not name the field: %v", err)
+				f.Errorf("does not name the field: %v", err)
 			}
 		}
 
 		return
 	}
 
-	b.do(checked)
-	b.do(created)
-	b.start("ka")
+	f.do(checked)
+	f.do(created)
+	f.start("ka")
 
-	if b.isReal() {
-		b.equal(c.script, b.script("ka", c.script), c.want)
+	if f.isReal() {
+		f.equal(c.script, f.script("ka", c.script), c.want)
 	}
 
 	// Nothing of the sandbox keeps the root busy.
-	b.do(b.d.Jails.Destroy(ctx, "ka"))
-	b.equal("mounts", b.mountsOn(b.path("ka")+"/tmp"), []string(nil))
+	f.do(f.d.Jails.Destroy(ctx, "ka"))
+	f.equal("mounts", f.mountsOn(f.path("ka")+"/tmp"), []string(nil))
 }
 
-func (b *jailFixture) mountedFile() {
-	if !b.isReal() {
+func (f *jailFixture) mountedFile() {
+	if !f.isReal() {
 		return
 	}
 
-	dir, err := filepath.EvalSymlinks(b.TempDir())
-	b.do(err)
-	b.do(os.WriteFile(dir+"/file", []byte("of the host"), 0o644))
+	dir, err := filepath.EvalSymlinks(f.TempDir())
+	f.do(err)
+	f.do(os.WriteFile(dir+"/file", []byte("of the host"), 0o644))
 
-	ctx := b.Context()
-	b.do(b.d.Datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
-	b.do(b.d.Mounts.Mount(ctx, dir+"/file", b.path("ka"), "/new/file", true))
-	b.equal("mounts", b.mountsOn(b.path("ka")+"/new/file"), []string{dir + "/file"})
+	ctx := f.Context()
+	f.do(f.d.Datasets.Clone(ctx, f.h.Image, f.dataset("ka"), 0))
+	f.do(f.d.Mounts.Mount(ctx, dir+"/file", f.path("ka"), "/new/file", true))
+	f.equal("mounts", f.mountsOn(f.path("ka")+"/new/file"), []string{dir + "/file"})
 
-	b.do(b.d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
-	b.equal("content", b.script("ka", "(echo changed >/new/file); cat /new/file"), "of the host")
+	f.do(f.d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: f.path("ka")}))
+	f.equal("content", f.script("ka", "(echo changed >/new/file); cat /new/file"), "of the host")
 
-	b.do(b.d.Jails.Destroy(ctx, "ka"))
-	b.do(b.d.Mounts.Unmount(ctx, b.path("ka")+"/new/file"))
+	f.do(f.d.Jails.Destroy(ctx, "ka"))
+	f.do(f.d.Mounts.Unmount(ctx, f.path("ka")+"/new/file"))
 }
 
-func (b *jailFixture) stopSignal() {
-	if !b.isReal() {
+func (f *jailFixture) stopSignal() {
+	if !f.isReal() {
 		return
 	}
 
@@ -159,24 +159,24 @@ func (b *jailFixture) stopSignal() {
 
 	parts.DefaultSignals()
 
-	b.jail("ka")
-	b.do(b.d.Jails.Start(b.Context(), "ka", driver.Command{Argv: []string{"sleep", "1000"}, StopSignal: "SIGHUP"}))
-	b.do(b.d.Jails.Stop(b.Context(), "ka"))
-	b.equal("exit status", b.awaitExit("ka"), killedByHangup)
+	f.jail("ka")
+	f.do(f.d.Jails.Start(f.Context(), "ka", driver.Command{Argv: []string{"sleep", "1000"}, StopSignal: "SIGHUP"}))
+	f.do(f.d.Jails.Stop(f.Context(), "ka"))
+	f.equal("exit status", f.awaitExit("ka"), killedByHangup)
 }
 
-func (b *jailFixture) readableRoot() {
-	ctx := b.Context()
-	b.is(b.d.Datasets.Mount(ctx, b.dataset("ka")), driver.ErrNotFound)
+func (f *jailFixture) readableRoot() {
+	ctx := f.Context()
+	f.is(f.d.Datasets.Mount(ctx, f.dataset("ka")), driver.ErrNotFound)
 
-	b.do(b.d.Datasets.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
-	b.do(b.d.Datasets.Mount(ctx, b.dataset("ka")))
-	b.do(b.d.Datasets.Mount(ctx, b.dataset("ka")))
+	f.do(f.d.Datasets.Clone(ctx, f.h.Image, f.dataset("ka"), 0))
+	f.do(f.d.Datasets.Mount(ctx, f.dataset("ka")))
+	f.do(f.d.Datasets.Mount(ctx, f.dataset("ka")))
 
-	if b.isReal() {
-		_, err := os.Lstat(b.path("ka") + "/bin/sh")
-		b.do(err)
+	if f.isReal() {
+		_, err := os.Lstat(f.path("ka") + "/bin/sh")
+		f.do(err)
 	}
 
-	b.do(b.d.Datasets.Destroy(ctx, b.dataset("ka")))
+	f.do(f.d.Datasets.Destroy(ctx, f.dataset("ka")))
 }

@@ -90,12 +90,12 @@ func fromHost(address string, port int) string {
 	return strings.TrimSpace(string(answer))
 }
 
-func (b *jailFixture) fromJail(name string) fetcher {
-	return func(address string, port int) string { return b.script(name, fetchScript(address, port)) }
+func (f *jailFixture) fromJail(name string) fetcher {
+	return func(address string, port int) string { return f.script(name, fetchScript(address, port)) }
 }
 
-func (b *jailFixture) fromNeighbour() fetcher {
-	return fetcherOf(b.h.Traffic.Neighbour(b.T))
+func (f *jailFixture) fromNeighbour() fetcher {
+	return fetcherOf(f.h.Traffic.Neighbour(f.T))
 }
 
 // fetcherOf returns the fetcher of a machine that runs scripts.
@@ -104,62 +104,62 @@ func fetcherOf(run func(script string) string) fetcher {
 }
 
 // script runs a script as root of a jail, and returns its output whatever its exit status.
-func (b *jailFixture) script(name, script string) string {
-	b.Helper()
+func (f *jailFixture) script(name, script string) string {
+	f.Helper()
 
 	var out bytes.Buffer
 	shell := driver.Command{Argv: []string{"/bin/sh", "-c", script}}
 
-	_, err := b.d.Jails.Exec(b.Context(), name, shell, command.Streams{Out: &out, Err: io.Discard})
-	b.do(err)
+	_, err := f.d.Jails.Exec(f.Context(), name, shell, command.Streams{Out: &out, Err: io.Discard})
+	f.do(err)
 
 	return strings.TrimSpace(out.String())
 }
 
 // admit adds a jail of no application to the policy.
-func (b *jailFixture) admit(l driver.Link) {
-	b.Helper()
-	b.do(b.d.Isolate(b.Context(), func(p *isolation.Policy) { p.SetJail(l.Jail, isolation.Jail{Address: l.Address}) }))
+func (f *jailFixture) admit(l driver.Link) {
+	f.Helper()
+	f.do(f.d.Isolate(f.Context(), func(p *isolation.Policy) { p.SetJail(l.Jail, isolation.Jail{Address: l.Address}) }))
 }
 
 // server creates a jail on a link that answers with its name.
-func (b *jailFixture) server(l driver.Link) {
-	b.Helper()
-	b.jail(l.Jail)
-	b.bridge()
-	b.admit(l)
+func (f *jailFixture) server(l driver.Link) {
+	f.Helper()
+	f.jail(l.Jail)
+	f.bridge()
+	f.admit(l)
 
-	b.do(b.d.Network.Attach(b.Context(), l))
-	b.do(b.d.Jails.Start(b.Context(), l.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", b.h.Traffic.Serve}}))
-	b.reaches("the host", fromHost, l.Address.Addr().String(), 80, l.Jail)
+	f.do(f.d.Network.Attach(f.Context(), l))
+	f.do(f.d.Jails.Start(f.Context(), l.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", f.h.Traffic.Serve}}))
+	f.reaches("the host", fromHost, l.Address.Addr().String(), 80, l.Jail)
 }
 
-func (b *jailFixture) publish(l driver.Link) {
-	b.Helper()
-	b.do(b.d.Network.Publish(b.Context(), l, []apijail.Port{{ContainerPort: 80, HostPort: publishedPort}}))
+func (f *jailFixture) publish(l driver.Link) {
+	f.Helper()
+	f.do(f.d.Network.Publish(f.Context(), l, []apijail.Port{{ContainerPort: 80, HostPort: publishedPort}}))
 }
 
 // reaches asks until there is an answer, because a server may be between two connections. The first
 // answer must be the right one.
-func (b *jailFixture) reaches(who string, ask fetcher, address string, port int, want string) {
-	b.Helper()
+func (f *jailFixture) reaches(who string, ask fetcher, address string, port int, want string) {
+	f.Helper()
 
 	var got string
-	_ = wait.Poll{Interval: 100 * time.Millisecond, Timeout: 30 * time.Second}.Until(b.Context(), func() (bool, error) {
+	_ = wait.Poll{Interval: 100 * time.Millisecond, Timeout: 30 * time.Second}.Until(f.Context(), func() (bool, error) {
 		got = ask(address, port)
 		return got != "", nil
 	})
 
 	if got != want {
-		b.Errorf("%s asked %s:%d and got %q, want %q", who, address, port, got, want)
+		f.Errorf("%s asked %s:%d and got %q, want %q", who, address, port, got, want)
 	}
 }
 
-func (b *jailFixture) cannotReach(who string, ask fetcher, address string, port int) {
-	b.Helper()
+func (f *jailFixture) cannotReach(who string, ask fetcher, address string, port int) {
+	f.Helper()
 
 	if got := ask(address, port); got != "" {
-		b.Errorf("%s asked %s:%d and got %q, want no answer", who, address, port, got)
+		f.Errorf("%s asked %s:%d and got %q, want no answer", who, address, port, got)
 	}
 }
 
@@ -167,82 +167,82 @@ func secondLink() driver.Link {
 	return link("kl000000000002", "kb", "10.99.1.6/24", "10.99.1.1/24")
 }
 
-func (b *jailFixture) reachPublishedPort() {
-	neighbour := b.fromNeighbour()
-	b.server(firstLink())
-	b.server(secondLink())
-	b.publish(firstLink())
+func (f *jailFixture) reachPublishedPort() {
+	neighbour := f.fromNeighbour()
+	f.server(firstLink())
+	f.server(secondLink())
+	f.publish(firstLink())
 
-	b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
-	b.reaches("another jail", b.fromJail("kb"), HostAddress, publishedPort, "ka")
-	b.reaches("the jail itself", b.fromJail("ka"), HostAddress, publishedPort, "ka")
-	b.reaches("the host", fromHost, HostAddress, publishedPort, "ka")
-	b.reaches("another jail", b.fromJail("kb"), "10.99.1.5", 80, "ka")
+	f.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+	f.reaches("another jail", f.fromJail("kb"), HostAddress, publishedPort, "ka")
+	f.reaches("the jail itself", f.fromJail("ka"), HostAddress, publishedPort, "ka")
+	f.reaches("the host", fromHost, HostAddress, publishedPort, "ka")
+	f.reaches("another jail", f.fromJail("kb"), "10.99.1.5", 80, "ka")
 
-	b.do(b.d.Network.Publish(b.Context(), firstLink(), nil))
-	b.cannotReach("a neighbour", neighbour, HostAddress, publishedPort)
+	f.do(f.d.Network.Publish(f.Context(), firstLink(), nil))
+	f.cannotReach("a neighbour", neighbour, HostAddress, publishedPort)
 }
 
-func (b *jailFixture) quarantined() {
+func (f *jailFixture) quarantined() {
 	const address = "10.99.1.5"
 
-	ctx := b.Context()
+	ctx := f.Context()
 	isolated := firstLink()
 
-	b.do(b.d.Quarantine.Lift(ctx, isolated))
+	f.do(f.d.Quarantine.Lift(ctx, isolated))
 
-	b.server(secondLink())
-	b.jail(isolated.Jail)
-	b.admit(isolated)
-	b.do(b.d.Network.Attach(ctx, isolated))
-	b.do(b.d.Quarantine.Impose(ctx, isolated))
-	b.do(b.d.Quarantine.Impose(ctx, isolated))
-	b.do(b.d.Jails.Start(ctx, isolated.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", b.h.Traffic.Serve}}))
+	f.server(secondLink())
+	f.jail(isolated.Jail)
+	f.admit(isolated)
+	f.do(f.d.Network.Attach(ctx, isolated))
+	f.do(f.d.Quarantine.Impose(ctx, isolated))
+	f.do(f.d.Quarantine.Impose(ctx, isolated))
+	f.do(f.d.Jails.Start(ctx, isolated.Jail, driver.Command{Argv: []string{"/bin/sh", "-c", f.h.Traffic.Serve}}))
 
-	b.reaches("the jail itself", b.fromJail("ka"), "127.0.0.1", 80, "ka")
-	b.cannotReach("the host", fromHost, address, 80)
-	b.cannotReach("another jail", b.fromJail("kb"), address, 80)
+	f.reaches("the jail itself", f.fromJail("ka"), "127.0.0.1", 80, "ka")
+	f.cannotReach("the host", fromHost, address, 80)
+	f.cannotReach("another jail", f.fromJail("kb"), address, 80)
 
-	if dial := b.d.Quarantine.Dialer(isolated); dial != nil {
+	if dial := f.d.Quarantine.Dialer(isolated); dial != nil {
 		conn, err := dial(ctx, "tcp", address+":80")
-		b.do(err)
-		b.do(conn.Close())
+		f.do(err)
+		f.do(conn.Close())
 
-		b.reaches("the jail", b.fromJail("ka"), "10.99.1.6", 80, "kb")
+		f.reaches("the jail", f.fromJail("ka"), "10.99.1.6", 80, "kb")
 	}
 
-	b.do(b.d.Quarantine.Lift(ctx, isolated))
-	b.reaches("the host", fromHost, address, 80, "ka")
-	b.reaches("another jail", b.fromJail("kb"), address, 80, "ka")
+	f.do(f.d.Quarantine.Lift(ctx, isolated))
+	f.reaches("the host", fromHost, address, 80, "ka")
+	f.reaches("another jail", f.fromJail("kb"), address, 80, "ka")
 }
 
-func (b *jailFixture) obeyFirewall() {
-	neighbour := b.fromNeighbour()
-	b.server(firstLink())
-	b.publish(firstLink())
-	b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+func (f *jailFixture) obeyFirewall() {
+	neighbour := f.fromNeighbour()
+	f.server(firstLink())
+	f.publish(firstLink())
+	f.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
 
-	b.h.Traffic.BlockNeighbour(b.T)
+	f.h.Traffic.BlockNeighbour(f.T)
 
-	b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
-	b.cannotReach("a blocked neighbour", neighbour, HostAddress, publishedPort)
+	f.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+	f.cannotReach("a blocked neighbour", neighbour, HostAddress, publishedPort)
 }
 
-func (b *jailFixture) keepAddress() {
+func (f *jailFixture) keepAddress() {
 	bystander := link("kl000000000003", "ka-b", "10.99.1.7/24", "10.99.1.1/24")
 	victim := firstLink()
 
-	neighbour := b.fromNeighbour()
-	b.server(victim)
-	b.server(secondLink())
-	b.server(bystander)
-	b.publish(victim)
+	neighbour := f.fromNeighbour()
+	f.server(victim)
+	f.server(secondLink())
+	f.server(bystander)
+	f.publish(victim)
 
 	check := func() {
-		b.Helper()
-		b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
-		b.reaches("a third jail", b.fromJail("ka-b"), "10.99.1.5", 80, "ka")
-		b.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
+		f.Helper()
+		f.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+		f.reaches("a third jail", f.fromJail("ka-b"), "10.99.1.5", 80, "ka")
+		f.reaches("a neighbour", neighbour, HostAddress, publishedPort, "ka")
 	}
 
 	check() // which fills the caches that the attacker wants to change
@@ -252,36 +252,36 @@ func (b *jailFixture) keepAddress() {
 	addressOnly := driver.Link{Address: victim.Address, MACs: secondLink().MACs}
 
 	for _, target := range []driver.Link{addressOnly, victim, gateway} {
-		b.script("kb", b.h.Traffic.Impersonate(secondLink(), target))
+		f.script("kb", f.h.Traffic.Impersonate(secondLink(), target))
 		check()
 	}
 }
 
-func (b *jailFixture) repairLink() {
+func (f *jailFixture) repairLink() {
 	l := firstLink()
-	b.server(l)
+	f.server(l)
 
-	for _, script := range b.h.Traffic.Disconnect(l) {
-		b.script("ka", script)
+	for _, script := range f.h.Traffic.Disconnect(l) {
+		f.script("ka", script)
 
 		err := wait.Poll{
 			Interval: 100 * time.Millisecond,
 			Timeout:  time.Minute,
-		}.Until(b.Context(), func() (bool, error) {
-			return b.net().Links[l.Name].Fault != "", nil
+		}.Until(f.Context(), func() (bool, error) {
+			return f.net().Links[l.Name].Fault != "", nil
 		})
 		if err != nil {
-			b.Errorf("after %q the link is still listed as working", script)
+			f.Errorf("after %q the link is still listed as working", script)
 		}
 
-		b.do(b.d.Network.Attach(b.Context(), l))
-		b.hasLink(l)
-		b.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
+		f.do(f.d.Network.Attach(f.Context(), l))
+		f.hasLink(l)
+		f.reaches("the host", fromHost, "10.99.1.5", 80, "ka")
 	}
 }
 
-func (b *jailFixture) besideListener() {
-	b.h.Traffic.Neighbour(b.T)
+func (f *jailFixture) besideListener() {
+	f.h.Traffic.Neighbour(f.T)
 
 	tests := []struct {
 		listener  string
@@ -299,22 +299,22 @@ func (b *jailFixture) besideListener() {
 	for _, protocol := range []string{"TCP", "UDP"} {
 		for _, tt := range tests {
 			port := apijail.Port{HostIP: tt.hostIP, HostPort: publishedPort, Protocol: protocol}
-			b.do(driver.CheckPort(port))
+			f.do(driver.CheckPort(port))
 
-			listener := b.listen(port.Network(), tt.listener)
+			listener := f.listen(port.Network(), tt.listener)
 			err := driver.CheckPort(port)
-			b.do(listener.Close())
+			f.do(listener.Close())
 
 			if (err == nil) != tt.available {
-				b.Errorf("%s port %q beside a listener on %q: got %v", protocol, tt.hostIP, tt.listener, err)
+				f.Errorf("%s port %q beside a listener on %q: got %v", protocol, tt.hostIP, tt.listener, err)
 			}
 		}
 	}
 }
 
 // listen opens publishedPort on the host. The empty address includes IPv6.
-func (b *jailFixture) listen(network, address string) (listener io.Closer) {
-	b.Helper()
+func (f *jailFixture) listen(network, address string) (listener io.Closer) {
+	f.Helper()
 
 	if _, err := netip.ParseAddr(address); err == nil {
 		network += "4"
@@ -323,7 +323,7 @@ func (b *jailFixture) listen(network, address string) (listener io.Closer) {
 	var config net.ListenConfig
 	var err error
 
-	ctx := b.Context()
+	ctx := f.Context()
 	target := net.JoinHostPort(address, fmt.Sprint(publishedPort))
 
 	if strings.HasPrefix(network, "udp") {
@@ -332,7 +332,7 @@ func (b *jailFixture) listen(network, address string) (listener io.Closer) {
 		listener, err = config.Listen(ctx, network, target)
 	}
 
-	b.do(err)
+	f.do(err)
 
 	return listener
 }

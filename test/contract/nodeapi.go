@@ -67,35 +67,35 @@ type apiFixture struct {
 	errs   bytes.Buffer
 }
 
-func (b *apiFixture) kind(name string) plugin.Kind {
-	b.Helper()
-	kinds := b.agent.Kinds
+func (a *apiFixture) kind(name string) plugin.Kind {
+	a.Helper()
+	kinds := a.agent.Kinds
 
 	at := slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })
 	if at < 0 {
-		b.Fatalf("no kind %s", name)
+		a.Fatalf("no kind %s", name)
 	}
 
 	return kinds[at]
 }
 
-func (b *apiFixture) env() plugin.Env {
-	s := b.kind("Jail").Settings()
-	b.set(s, "socket", b.socket)
+func (a *apiFixture) env() plugin.Env {
+	s := a.kind("Jail").Settings()
+	a.set(s, "socket", a.socket)
 
 	return plugin.Env{
 		Settings: s,
 		In:       strings.NewReader(""),
-		Out:      &b.out,
-		Err:      &b.errs,
+		Out:      &a.out,
+		Err:      &a.errs,
 		Now:      time.Now,
 		Log:      slog.New(slog.DiscardHandler),
 	}
 }
 
 // doc returns the document of the jail web. old and new are replacements in it.
-func (b *apiFixture) doc(change ...string) plugin.Doc {
-	b.Helper()
+func (a *apiFixture) doc(change ...string) plugin.Doc {
+	a.Helper()
 
 	text := fmt.Sprintf(`apiVersion: keel/v1
 kind: Jail
@@ -107,19 +107,19 @@ spec:
   resources: {cpu: 1.5, memory: 512M}
   restartPolicy: Always
   volumes: [{name: web-data, mountPath: /var/db, size: 8G}]
-`, strings.Join(b.agent.Sleep, ", "))
+`, strings.Join(a.agent.Sleep, ", "))
 
 	v, err := document.ReadOne([]byte(strings.NewReplacer(change...).Replace(text)))
 	if err != nil {
-		b.Fatal(err)
+		a.Fatal(err)
 	}
 
 	return plugin.Doc{Source: "web.yaml", Value: v}
 }
 
-func (b *apiFixture) apply(dryRun bool, change ...string) drift.Result {
-	b.Helper()
-	return ApplyOne(b.Context(), b.kind("Jail"), b.env(), b.doc(change...), dryRun)
+func (a *apiFixture) apply(dryRun bool, change ...string) drift.Result {
+	a.Helper()
+	return ApplyOne(a.Context(), a.kind("Jail"), a.env(), a.doc(change...), dryRun)
 }
 
 // ApplyOne sends one document to an agent or server. The error of the result has the exit code.
@@ -141,33 +141,33 @@ func ApplyOne(ctx context.Context, kind plugin.Kind, env plugin.Env, doc plugin.
 	return result
 }
 
-func (b *apiFixture) applied(change ...string) {
-	b.Helper()
-	if r := b.apply(false, change...); r.Err != nil || !r.Changed {
-		b.Fatalf("apply: %+v", r)
+func (a *apiFixture) applied(change ...string) {
+	a.Helper()
+	if r := a.apply(false, change...); r.Err != nil || !r.Changed {
+		a.Fatalf("apply: %+v", r)
 	}
 }
 
 // fails checks the exit code of an error, and a part of its text.
-func (b *apiFixture) fails(err error, code int, text string) {
-	b.Helper()
+func (a *apiFixture) fails(err error, code int, text string) {
+	a.Helper()
 	got := report.ExitFailed
 	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		got = exit.Code
 	}
 
 	if err == nil || got != code || !strings.Contains(err.Error(), text) {
-		b.Errorf("exit %d, want %d and %q: %v", got, code, text, err)
+		a.Errorf("exit %d, want %d and %q: %v", got, code, text, err)
 	}
 }
 
 // row returns the cells of a listing's first object by heading.
-func (b *apiFixture) row(kind, name string) map[string]string {
-	b.Helper()
+func (a *apiFixture) row(kind, name string) map[string]string {
+	a.Helper()
 
-	found, err := b.kind(kind).Get(b.Context(), b.env(), name)
+	found, err := a.kind(kind).Get(a.Context(), a.env(), name)
 	if err != nil || len(found.Rows) != 2 {
-		b.Fatalf("get %s %s: %d rows, %v", kind, name, len(found.Rows), err)
+		a.Fatalf("get %s %s: %d rows, %v", kind, name, len(found.Rows), err)
 	}
 
 	row := map[string]string{}
@@ -179,37 +179,37 @@ func (b *apiFixture) row(kind, name string) map[string]string {
 }
 
 // subcommand runs a subcommand with an input. flag is a bool that is set, or empty.
-func (b *apiFixture) subcommand(ctx context.Context, in, flag, name string, args ...string) error {
-	b.Helper()
-	return b.subcommandWith(ctx, strings.NewReader(in), flag, name, args...)
+func (a *apiFixture) subcommand(ctx context.Context, in, flag, name string, args ...string) error {
+	a.Helper()
+	return a.subcommandWith(ctx, strings.NewReader(in), flag, name, args...)
 }
 
-func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
-	b.Helper()
-	subcommands := b.agent.Commands
+func (a *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
+	a.Helper()
+	subcommands := a.agent.Commands
 
 	at := slices.IndexFunc(subcommands, func(c plugin.Command) bool { return c.Name == name })
 	subcommand := subcommands[at]
 
 	settings := subcommand.Settings()
-	b.set(settings, "socket", b.socket)
+	a.set(settings, "socket", a.socket)
 
 	if flag != "" {
-		b.set(settings, flag, true)
+		a.set(settings, flag, true)
 	}
 
-	env := b.env()
+	env := a.env()
 	env.Args = args
 	env.In = in
-	b.out.Reset()
-	b.errs.Reset()
+	a.out.Reset()
+	a.errs.Reset()
 
 	return subcommand.Run(ctx, env, settings)
 }
 
 // set sets a setting as a flag of the command line does.
-func (b *apiFixture) set(settings any, flag string, value any) {
-	b.Helper()
+func (a *apiFixture) set(settings any, flag string, value any) {
+	a.Helper()
 	s := reflect.ValueOf(settings).Elem()
 	for _, f := range reflect.VisibleFields(s.Type()) {
 		if f.Tag.Get("flag") == flag {
@@ -218,18 +218,18 @@ func (b *apiFixture) set(settings any, flag string, value any) {
 		}
 	}
 
-	b.Fatalf("no setting %s", flag)
+	a.Fatalf("no setting %s", flag)
 }
 
-func (b *apiFixture) life() {
-	b.applied()
-	r := b.apply(false)
+func (a *apiFixture) life() {
+	a.applied()
+	r := a.apply(false)
 	if r.Err != nil || r.Changed || r.Target != "jail/web" {
-		b.Errorf("apply again: %+v", r)
+		a.Errorf("apply again: %+v", r)
 	}
 
 	for _, name := range []string{"", "web"} {
-		row := b.row("Jail", name)
+		row := a.row("Jail", name)
 
 		want := map[string]string{
 			"NAME":      "web",
@@ -249,158 +249,158 @@ func (b *apiFixture) life() {
 		}
 
 		if diff := cmp.Diff(want, row); diff != "" {
-			b.Error(diff)
+			a.Error(diff)
 		}
 	}
 
-	remove := b.kind("Jail").Delete
-	if err := remove(b.Context(), b.env(), "web"); err != nil {
-		b.Fatal(err)
+	remove := a.kind("Jail").Delete
+	if err := remove(a.Context(), a.env(), "web"); err != nil {
+		a.Fatal(err)
 	}
 
-	b.fails(remove(b.Context(), b.env(), "web"), report.ExitNotFound, "web")
-	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
-	b.fails(err, report.ExitNotFound, "web")
+	a.fails(remove(a.Context(), a.env(), "web"), report.ExitNotFound, "web")
+	_, err := a.kind("Jail").Get(a.Context(), a.env(), "web")
+	a.fails(err, report.ExitNotFound, "web")
 
-	found, err := b.kind("Jail").Get(b.Context(), b.env(), "")
+	found, err := a.kind("Jail").Get(a.Context(), a.env(), "")
 	if err != nil || len(found.Rows) != 1 {
-		b.Errorf("%v, %v", found.Rows, err)
+		a.Errorf("%v, %v", found.Rows, err)
 	}
 }
 
-func (b *apiFixture) dryRun() {
-	r := b.apply(true)
+func (a *apiFixture) dryRun() {
+	r := a.apply(true)
 	if r.Err != nil || r.Changed || len(r.Steps) == 0 {
-		b.Errorf("%+v", r)
+		a.Errorf("%+v", r)
 	}
 
-	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
-	b.fails(err, report.ExitNotFound, "web")
-	b.applied()
+	_, err := a.kind("Jail").Get(a.Context(), a.env(), "web")
+	a.fails(err, report.ExitNotFound, "web")
+	a.applied()
 
-	if r := b.apply(true); r.Err != nil || r.Changed || len(r.Steps) != 0 {
-		b.Errorf("after apply: %+v", r)
+	if r := a.apply(true); r.Err != nil || r.Changed || len(r.Steps) != 0 {
+		a.Errorf("after apply: %+v", r)
 	}
 }
 
-func (b *apiFixture) failing() {
-	r := b.apply(false, "base/x", "base/none")
-	b.fails(r.Err, report.ExitFailed, "base/none")
+func (a *apiFixture) failing() {
+	r := a.apply(false, "base/x", "base/none")
+	a.fails(r.Err, report.ExitFailed, "base/none")
 
-	row := b.row("Jail", "web")
+	row := a.row("Jail", "web")
 	if row["PHASE"] == "Running" || !strings.Contains(row["MESSAGE"], "base/none") {
-		b.Errorf("%v", row)
+		a.Errorf("%v", row)
 	}
 }
 
-func (b *apiFixture) immutable() {
-	b.applied()
-	b.fails(b.apply(false, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
-	b.fails(b.apply(true, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
+func (a *apiFixture) immutable() {
+	a.applied()
+	a.fails(a.apply(false, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
+	a.fails(a.apply(true, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
 
 	warned := func(f drift.Finding) bool {
 		return f.Verdict == drift.Drift && strings.Contains(f.Note, "cannot change")
 	}
 
-	if r := b.compare("8G", "7G"); !slices.ContainsFunc(r.Before, warned) {
-		b.Errorf("no drift has a note: %+v", r.Before)
+	if r := a.compare("8G", "7G"); !slices.ContainsFunc(r.Before, warned) {
+		a.Errorf("no drift has a note: %+v", r.Before)
 	}
 }
 
-func (b *apiFixture) address() {
-	b.applied()
-	b.fails(b.apply(false, "name: web}", "name: web2}", "web-data", "web2-data").Err, report.ExitConflict, "10.0.60.5")
+func (a *apiFixture) address() {
+	a.applied()
+	a.fails(a.apply(false, "name: web}", "name: web2}", "web-data", "web2-data").Err, report.ExitConflict, "10.0.60.5")
 }
 
-func (b *apiFixture) compare(change ...string) drift.Result {
-	b.Helper()
+func (a *apiFixture) compare(change ...string) drift.Result {
+	a.Helper()
 
-	targets, err := b.kind("Jail").Targets(b.Context(), b.env(), []plugin.Doc{b.doc(change...)})
+	targets, err := a.kind("Jail").Targets(a.Context(), a.env(), []plugin.Doc{a.doc(change...)})
 	if err != nil || len(targets) != 1 {
-		b.Fatalf("%v, %v", targets, err)
+		a.Fatalf("%v, %v", targets, err)
 	}
 
-	return drift.Check(b.Context(), targets[0])
+	return drift.Check(a.Context(), targets[0])
 }
 
-func (b *apiFixture) diff() {
-	if r := b.compare(); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
-		b.Errorf("before apply: %+v", r)
+func (a *apiFixture) diff() {
+	if r := a.compare(); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
+		a.Errorf("before apply: %+v", r)
 	}
 
-	b.applied()
-	r := b.compare()
+	a.applied()
+	r := a.compare()
 	if r.Err != nil || !r.Before.InSync() || r.Before.Count(drift.Same) == 0 {
-		b.Errorf("after apply: %+v", r)
+		a.Errorf("after apply: %+v", r)
 	}
 
-	if r := b.compare("512M", "1G"); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
-		b.Errorf("with another limit: %+v", r)
+	if r := a.compare("512M", "1G"); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
+		a.Errorf("with another limit: %+v", r)
 	}
 }
 
-func (b *apiFixture) volumes() {
-	b.applied()
+func (a *apiFixture) volumes() {
+	a.applied()
 	want := map[string]string{"NAME": "web-data", "SIZE": "8G", "JAILS": "web"}
-	if diff := cmp.Diff(want, b.row("Volume", "")); diff != "" {
-		b.Error(diff)
+	if diff := cmp.Diff(want, a.row("Volume", "")); diff != "" {
+		a.Error(diff)
 	}
 
-	remove := func(flag string) error { return b.subcommand(b.Context(), "", flag, "volume rm", "web-data") }
-	b.fails(remove(""), report.ExitUsage, "--yes")
-	b.fails(remove("yes"), report.ExitConflict, "web")
+	remove := func(flag string) error { return a.subcommand(a.Context(), "", flag, "volume rm", "web-data") }
+	a.fails(remove(""), report.ExitUsage, "--yes")
+	a.fails(remove("yes"), report.ExitConflict, "web")
 
-	if err := b.kind("Jail").Delete(b.Context(), b.env(), "web"); err != nil {
-		b.Fatal(err)
+	if err := a.kind("Jail").Delete(a.Context(), a.env(), "web"); err != nil {
+		a.Fatal(err)
 	}
 
-	if row := b.row("Volume", "web-data"); row["JAILS"] != "" {
-		b.Errorf("%v", row)
+	if row := a.row("Volume", "web-data"); row["JAILS"] != "" {
+		a.Errorf("%v", row)
 	}
 
-	if err := remove("yes"); err != nil || b.out.String() != "deleted   volume/web-data\n" {
-		b.Errorf("%v; %q", err, b.out.String())
+	if err := remove("yes"); err != nil || a.out.String() != "deleted   volume/web-data\n" {
+		a.Errorf("%v; %q", err, a.out.String())
 	}
 
-	b.fails(remove("yes"), report.ExitNotFound, "web-data")
+	a.fails(remove("yes"), report.ExitNotFound, "web-data")
 }
 
-func (b *apiFixture) exec() {
-	talk := append([]string{"web"}, b.agent.Talk...)
-	b.fails(b.subcommand(b.Context(), "", "", "exec", talk...), report.ExitNotFound, "web")
-	b.applied()
-	err := b.subcommand(b.Context(), "hello\n", "", "exec", talk...)
-	b.fails(err, 3, "exit 3")
+func (a *apiFixture) exec() {
+	talk := append([]string{"web"}, a.agent.Talk...)
+	a.fails(a.subcommand(a.Context(), "", "", "exec", talk...), report.ExitNotFound, "web")
+	a.applied()
+	err := a.subcommand(a.Context(), "hello\n", "", "exec", talk...)
+	a.fails(err, 3, "exit 3")
 
-	if b.out.String() != "hello\n" || strings.Count(b.errs.String(), "\n") != 1 {
-		b.Errorf("output %q, errors %q", b.out.String(), b.errs.String())
+	if a.out.String() != "hello\n" || strings.Count(a.errs.String(), "\n") != 1 {
+		a.Errorf("output %q, errors %q", a.out.String(), a.errs.String())
 	}
 
-	b.fails(b.subcommand(b.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
+	a.fails(a.subcommand(a.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
 
-	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithTimeout(a.Context(), 100*time.Millisecond)
 	defer cancel()
 
 	in, never := io.Pipe() // the command waits for input
 	defer never.Close()    //nolint:errcheck // ends the copying
 
-	if err := b.subcommandWith(ctx, in, "", "exec", talk...); err == nil || ctx.Err() == nil {
-		b.Errorf("ended before it was interrupted, or without an error: %v", err)
+	if err := a.subcommandWith(ctx, in, "", "exec", talk...); err == nil || ctx.Err() == nil {
+		a.Errorf("ended before it was interrupted, or without an error: %v", err)
 	}
 }
 
-func (b *apiFixture) logs() {
-	b.fails(b.subcommand(b.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
-	b.applied()
+func (a *apiFixture) logs() {
+	a.fails(a.subcommand(a.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
+	a.applied()
 
-	if err := b.subcommand(b.Context(), "", "", "logs", "web"); err != nil {
-		b.Error(err)
+	if err := a.subcommand(a.Context(), "", "", "logs", "web"); err != nil {
+		a.Error(err)
 	}
 
-	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithTimeout(a.Context(), 100*time.Millisecond)
 	defer cancel()
 
-	if err := b.subcommand(ctx, "", "follow", "logs", "web"); err != nil || ctx.Err() == nil {
-		b.Errorf("follow ended before it was stopped, or with an error: %v", err)
+	if err := a.subcommand(ctx, "", "follow", "logs", "web"); err != nil || ctx.Err() == nil {
+		a.Errorf("follow ended before it was stopped, or with an error: %v", err)
 	}
 }

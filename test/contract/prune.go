@@ -18,22 +18,22 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-func (s *handlers) replaceable(t *testing.T) {
+func (hs *handlers) replaceable(t *testing.T) {
 	// A handler whose objects do not depend on its parameters, such as the time zone, has no others.
 	choosesObjects := func(g Good) bool {
-		return !slices.EqualFunc(s.make(t).Describe(g.Params).Objects, s.make(t).Describe(nil).Objects, func(a, b handler.Object) bool {
+		return !slices.EqualFunc(hs.make(t).Describe(g.Params).Objects, hs.make(t).Describe(nil).Objects, func(a, b handler.Object) bool {
 			return a.ID == b.ID && a.Script == nil
 		})
 	}
 	hasReplacement := func(g Good) bool { return g.Replacement != nil && !g.Met }
 
-	if slices.ContainsFunc(s.Good, choosesObjects) && !slices.ContainsFunc(s.Good, hasReplacement) {
+	if slices.ContainsFunc(hs.Good, choosesObjects) && !slices.ContainsFunc(hs.Good, hasReplacement) {
 		t.Error("no good case that changes the machine has a Replacement")
 	}
 }
 
-func (s *handlers) objects(t *testing.T, g Good) {
-	h := s.New()
+func (hs *handlers) objects(t *testing.T, g Good) {
+	h := hs.New()
 	_, undoes := h.(handler.Undoer)
 	_, restores := h.(handler.Restorer)
 
@@ -56,20 +56,20 @@ func (s *handlers) objects(t *testing.T, g Good) {
 	}
 }
 
-func (s *handlers) removed(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) removed(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	before := m.fields(t, g)
 
-	s.declare(t, m, resources{"sample": m.params})
-	s.declare(t, m, nil)
+	hs.declare(t, m, resources{"sample": m.params})
+	hs.declare(t, m, nil)
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
 		t.Errorf("the removed resource is not pruned (-before +after):\n%s", diff)
 	}
 }
 
-func (s *handlers) replaced(t *testing.T, g Good) {
-	m := s.prepare(t, g)
+func (hs *handlers) replaced(t *testing.T, g Good) {
+	m := hs.prepare(t, g)
 	before := m.fields(t, g)
 
 	replacement := maps.Clone(m.params)
@@ -81,8 +81,8 @@ func (s *handlers) replaced(t *testing.T, g Good) {
 		name = "other"
 	}
 
-	s.declare(t, m, resources{"sample": m.params})
-	s.declare(t, m, resources{name: replacement})
+	hs.declare(t, m, resources{"sample": m.params})
+	hs.declare(t, m, resources{name: replacement})
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
 		t.Errorf("the replaced resource is not pruned (-before +after):\n%s", diff)
@@ -117,10 +117,10 @@ func (m machine) fields(t *testing.T, g Good) map[string]string {
 type resources map[string]map[string]string
 
 // declare applies the machine's one NodeConfig, which prunes.
-func (s *handlers) declare(t *testing.T, m machine, declared resources) {
+func (hs *handlers) declare(t *testing.T, m machine, declared resources) {
 	t.Helper()
 
-	if s.Kind.Targets == nil {
+	if hs.Kind.Targets == nil {
 		t.Fatal("the suite needs Kind: nodeconfig.Kind()")
 	}
 
@@ -138,7 +138,7 @@ func (s *handlers) declare(t *testing.T, m machine, declared resources) {
 	docs := []plugin.Doc{m.nodeConfig(t, declared)}
 
 	for _, isRepeated := range []bool{false, true} {
-		targets, err := s.Kind.Targets(t.Context(), env, docs)
+		targets, err := hs.Kind.Targets(t.Context(), env, docs)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,19 +38,19 @@ func Snapshots(t *testing.T, h SnapshotHost) {
 
 	for _, s := range scenarios {
 		t.Run("snapshot: "+s.name, func(t *testing.T) {
-			b := &snapshotFixture{
+			f := &snapshotFixture{
 				jailFixture: jailFixture{T: t, d: h.Driver},
 				host:        h,
 				first:       h.Pool + "/keel/volumes/contract-a",
 				second:      h.Pool + "/keel/volumes/contract-b",
 			}
 
-			for _, volume := range b.both() {
-				b.do(b.d.Datasets.Create(t.Context(), volume, 32<<20, nil))
+			for _, volume := range f.both() {
+				f.do(f.d.Datasets.Create(t.Context(), volume, 32<<20, nil))
 			}
-			defer b.removeAll()
+			defer f.removeAll()
 
-			s.run(b)
+			s.run(f)
 		})
 	}
 }
@@ -63,57 +63,57 @@ type snapshotFixture struct {
 	second string
 }
 
-func (b *snapshotFixture) both() []string { return []string{b.first, b.second} }
+func (f *snapshotFixture) both() []string { return []string{f.first, f.second} }
 
 // list leaves out the snapshots of other volumes.
-func (b *snapshotFixture) list() map[string][]string {
-	b.Helper()
+func (f *snapshotFixture) list() map[string][]string {
+	f.Helper()
 
-	list, err := b.d.Snapshots.List(b.Context())
-	b.do(err)
+	list, err := f.d.Snapshots.List(f.Context())
+	f.do(err)
 
-	maps.DeleteFunc(list, func(_ string, volumes []string) bool { return !slices.Contains(b.both(), volumes[0]) })
+	maps.DeleteFunc(list, func(_ string, volumes []string) bool { return !slices.Contains(f.both(), volumes[0]) })
 
 	return list
 }
 
 // removeAll goes by name, so that it also destroys snapshots that others depend on.
-func (b *snapshotFixture) removeAll() {
-	list := b.list()
+func (f *snapshotFixture) removeAll() {
+	list := f.list()
 	for _, name := range slices.Sorted(maps.Keys(list)) {
 		for _, volume := range list[name] {
-			b.do(b.d.Snapshots.Destroy(b.Context(), name, volume))
+			f.do(f.d.Snapshots.Destroy(f.Context(), name, volume))
 		}
 	}
 
-	b.equal("remaining snapshots", b.list(), map[string][]string{})
+	f.equal("remaining snapshots", f.list(), map[string][]string{})
 
-	for _, volume := range b.both() {
-		b.do(b.d.Datasets.Destroy(b.Context(), volume))
+	for _, volume := range f.both() {
+		f.do(f.d.Datasets.Destroy(f.Context(), volume))
 	}
 }
 
-func (b *snapshotFixture) file(volume string) string {
-	return b.host.Root + b.d.Datasets.Path(volume) + "/file"
+func (f *snapshotFixture) file(volume string) string {
+	return f.host.Root + f.d.Datasets.Path(volume) + "/file"
 }
 
 // write changes both volumes, and returns their content.
-func (b *snapshotFixture) write() []string {
-	b.Helper()
+func (f *snapshotFixture) write() []string {
+	f.Helper()
 
-	for _, volume := range b.both() {
-		b.do(os.WriteFile(b.file(volume), []byte(rand.Text()), 0o600))
+	for _, volume := range f.both() {
+		f.do(os.WriteFile(f.file(volume), []byte(rand.Text()), 0o600))
 	}
 
-	return b.content()
+	return f.content()
 }
 
-func (b *snapshotFixture) content() (content []string) {
-	b.Helper()
+func (f *snapshotFixture) content() (content []string) {
+	f.Helper()
 
-	for _, volume := range b.both() {
-		data, err := os.ReadFile(b.file(volume))
-		b.do(err)
+	for _, volume := range f.both() {
+		data, err := os.ReadFile(f.file(volume))
+		f.do(err)
 
 		content = append(content, string(data))
 	}
@@ -121,130 +121,130 @@ func (b *snapshotFixture) content() (content []string) {
 	return content
 }
 
-func (b *snapshotFixture) take(name string, volumes ...string) error {
-	return b.d.Snapshots.Take(b.Context(), name, volumes, driver.TakeOptions{
+func (f *snapshotFixture) take(name string, volumes ...string) error {
+	return f.d.Snapshots.Take(f.Context(), name, volumes, driver.TakeOptions{
 		PauseLimit: time.Minute,
 		Hold:       func(_ context.Context, capture func([]string) error) error { return capture(nil) },
 	})
 }
 
-func (b *snapshotFixture) restore(name, keep string, volumes ...string) error {
-	return b.d.Snapshots.Restore(b.Context(), driver.Restoration{Snapshot: name, Volumes: volumes, Keep: keep})
+func (f *snapshotFixture) restore(name, keep string, volumes ...string) error {
+	return f.d.Snapshots.Restore(f.Context(), driver.Restoration{Snapshot: name, Volumes: volumes, Keep: keep})
 }
 
-func (b *snapshotFixture) refusals() {
-	b.is(b.take("one", b.first, b.second+"-none"), driver.ErrNotFound)
-	b.equal("snapshots", b.list(), map[string][]string{})
+func (f *snapshotFixture) refusals() {
+	f.is(f.take("one", f.first, f.second+"-none"), driver.ErrNotFound)
+	f.equal("snapshots", f.list(), map[string][]string{})
 
-	b.do(b.take("one", b.first))
-	current := b.write()
+	f.do(f.take("one", f.first))
+	current := f.write()
 
-	b.is(b.take("one", b.second), driver.ErrExists)
-	b.is(b.restore("none", "kept", b.first), driver.ErrNotFound)
-	b.is(b.restore("one", "kept", b.both()...), driver.ErrNotFound)
-	b.is(b.restore("one", "one", b.first), driver.ErrExists)
-	b.is(b.d.Snapshots.Destroy(b.Context(), "one", b.second), driver.ErrNotFound)
+	f.is(f.take("one", f.second), driver.ErrExists)
+	f.is(f.restore("none", "kept", f.first), driver.ErrNotFound)
+	f.is(f.restore("one", "kept", f.both()...), driver.ErrNotFound)
+	f.is(f.restore("one", "one", f.first), driver.ErrExists)
+	f.is(f.d.Snapshots.Destroy(f.Context(), "one", f.second), driver.ErrNotFound)
 
-	b.equal("content", b.content(), current)
-	b.equal("snapshots", b.list(), map[string][]string{"one": {b.first}})
+	f.equal("content", f.content(), current)
+	f.equal("snapshots", f.list(), map[string][]string{"one": {f.first}})
 }
 
-func (b *snapshotFixture) backAndForth() {
-	one := b.write()
-	b.do(b.take("one", b.both()...))
+func (f *snapshotFixture) backAndForth() {
+	one := f.write()
+	f.do(f.take("one", f.both()...))
 
-	two := b.write()
-	b.do(b.take("two", b.both()...))
+	two := f.write()
+	f.do(f.take("two", f.both()...))
 
-	three := b.write()
-	b.do(b.restore("one", "three", b.both()...))
-	b.equal("content", b.content(), one)
+	three := f.write()
+	f.do(f.restore("one", "three", f.both()...))
+	f.equal("content", f.content(), one)
 
-	four := b.write()
-	b.do(b.restore("two", "four", b.both()...))
-	b.equal("content of a later snapshot", b.content(), two)
+	four := f.write()
+	f.do(f.restore("two", "four", f.both()...))
+	f.equal("content of a later snapshot", f.content(), two)
 
-	b.do(b.restore("three", "five", b.both()...))
-	b.equal("content that was replaced", b.content(), three)
+	f.do(f.restore("three", "five", f.both()...))
+	f.equal("content that was replaced", f.content(), three)
 
-	for _, volume := range b.both() {
-		b.do(b.d.Snapshots.Destroy(b.Context(), "one", volume))
+	for _, volume := range f.both() {
+		f.do(f.d.Snapshots.Destroy(f.Context(), "one", volume))
 	}
 
-	b.do(b.restore("four", "six", b.both()...))
-	b.equal("content after its origin was destroyed", b.content(), four)
+	f.do(f.restore("four", "six", f.both()...))
+	f.equal("content after its origin was destroyed", f.content(), four)
 
-	b.do(b.d.Snapshots.Recover(b.Context()))
-	restored := b.datasets()[b.first]
-	b.equal("volume", restored, driver.Dataset{Quota: 32 << 20, Encrypted: restored.Encrypted})
-	b.equal("snapshots", slices.Sorted(maps.Keys(b.list())), []string{"five", "four", "six", "three", "two"})
+	f.do(f.d.Snapshots.Recover(f.Context()))
+	restored := f.datasets()[f.first]
+	f.equal("volume", restored, driver.Dataset{Quota: 32 << 20, Encrypted: restored.Encrypted})
+	f.equal("snapshots", slices.Sorted(maps.Keys(f.list())), []string{"five", "four", "six", "three", "two"})
 }
 
-func (b *snapshotFixture) notStopped() {
-	b.do(b.take("one", b.both()...))
-	current := b.write()
+func (f *snapshotFixture) notStopped() {
+	f.do(f.take("one", f.both()...))
+	current := f.write()
 
-	err := b.d.Snapshots.Restore(b.Context(), driver.Restoration{
+	err := f.d.Snapshots.Restore(f.Context(), driver.Restoration{
 		Snapshot: "one",
-		Volumes:  b.both(),
+		Volumes:  f.both(),
 		Keep:     "kept",
 		Unmount:  func(context.Context) error { return io.ErrNoProgress },
 	})
-	b.is(err, io.ErrNoProgress)
+	f.is(err, io.ErrNoProgress)
 
-	b.do(b.d.Snapshots.Recover(b.Context()))
-	b.equal("content", b.content(), current)
-	b.equal("snapshots", b.list(), map[string][]string{"one": b.both()})
+	f.do(f.d.Snapshots.Recover(f.Context()))
+	f.equal("content", f.content(), current)
+	f.equal("snapshots", f.list(), map[string][]string{"one": f.both()})
 }
 
-func (b *snapshotFixture) partial() {
-	one := b.write()
-	b.do(b.take("one", b.both()...))
-	b.do(b.d.Snapshots.Destroy(b.Context(), "one", b.first))
+func (f *snapshotFixture) partial() {
+	one := f.write()
+	f.do(f.take("one", f.both()...))
+	f.do(f.d.Snapshots.Destroy(f.Context(), "one", f.first))
 
 	// What a jail writes until it stops is kept too.
 	var last []string
 
-	b.do(b.d.Snapshots.Restore(b.Context(), driver.Restoration{
+	f.do(f.d.Snapshots.Restore(f.Context(), driver.Restoration{
 		Snapshot: "one",
-		Volumes:  []string{b.second},
+		Volumes:  []string{f.second},
 		Keep:     "kept",
 		Unmount: func(context.Context) error {
-			last = b.write()
+			last = f.write()
 			return nil
 		},
 	}))
 
-	b.equal("content", b.content(), []string{last[0], one[1]})
-	b.equal("snapshots", b.list(), map[string][]string{"one": {b.second}, "kept": {b.second}})
+	f.equal("content", f.content(), []string{last[0], one[1]})
+	f.equal("snapshots", f.list(), map[string][]string{"one": {f.second}, "kept": {f.second}})
 
-	b.do(b.restore("kept", "undone", b.second))
-	b.equal("content", b.content(), last)
+	f.do(f.restore("kept", "undone", f.second))
+	f.equal("content", f.content(), last)
 }
 
-func (b *snapshotFixture) added() {
-	current := b.write()
+func (f *snapshotFixture) added() {
+	current := f.write()
 
 	for _, result := range []error{io.ErrUnexpectedEOF, nil} {
-		b.equal("snapshots", b.list(), map[string][]string{})
+		f.equal("snapshots", f.list(), map[string][]string{})
 
-		err := b.d.Snapshots.Add(b.Context(), "added", b.first, func(dir string) error {
+		err := f.d.Snapshots.Add(f.Context(), "added", f.first, func(dir string) error {
 			return errors.Join(os.WriteFile(dir+"/file", []byte("foreign"), 0o600), result)
 		})
-		b.is(err, result)
+		f.is(err, result)
 	}
 
-	b.equal("content", b.content(), current)
+	f.equal("content", f.content(), current)
 
-	b.do(b.restore("added", "kept", b.first))
-	b.equal("content", b.content(), []string{"foreign", current[1]})
+	f.do(f.restore("added", "kept", f.first))
+	f.equal("content", f.content(), []string{"foreign", current[1]})
 
-	b.do(b.d.Snapshots.Read(b.Context(), "kept", b.first, func(dir string) error {
+	f.do(f.d.Snapshots.Read(f.Context(), "kept", f.first, func(dir string) error {
 		data, err := os.ReadFile(dir + "/file")
-		b.equal("content of the snapshot", string(data), current[0])
+		f.equal("content of the snapshot", string(data), current[0])
 
 		return err
 	}))
 
-	b.is(b.d.Snapshots.Read(b.Context(), "kept", b.second, nil), driver.ErrNotFound)
+	f.is(f.d.Snapshots.Read(f.Context(), "kept", f.second, nil), driver.ErrNotFound)
 }

@@ -21,25 +21,25 @@ type SystemctlUnits struct {
 
 // Systemctl runs the contract that core/service/restart relies on, for systemctl and its fakes.
 func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
-	m := &systemctl{T: t, run: run}
+	s := &systemctl{T: t, run: run}
 	t.Run("a restart gives a running unit another id", func(t *testing.T) {
-		before := m.show(u.Running)
-		again := m.show(u.Running)
+		before := s.show(u.Running)
+		again := s.show(u.Running)
 		if again["InvocationID"] != before["InvocationID"] || before["InvocationID"] == "" {
 			t.Errorf("two queries: ids %q and %q, want one id", before["InvocationID"], again["InvocationID"])
 		}
 
-		m.restart(u.Running, 0, "")
+		s.restart(u.Running, 0, "")
 
-		want(t, m.show(u.Running), "LoadState=loaded", "ActiveState=active", "Type=simple",
+		want(t, s.show(u.Running), "LoadState=loaded", "ActiveState=active", "Type=simple",
 			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("stop and start, and a list of all units of a type that are not inactive", func(t *testing.T) {
-		before := m.show(u.Running)
+		before := s.show(u.Running)
 
 		for _, verb := range []string{"start", "stop", "stop", "start"} {
-			m.act(0, "", verb, "--", u.Running)
+			s.act(0, "", verb, "--", u.Running)
 
 			out, err := run.Run(t.Context(), command.Cmd{
 				Query: true,
@@ -53,92 +53,92 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 			}
 		}
 
-		want(t, m.show(u.Running), "InvocationID!="+before["InvocationID"])
+		want(t, s.show(u.Running), "InvocationID!="+before["InvocationID"])
 	})
 
 	t.Run("a reload of a unit keeps the id, and can be seen", func(t *testing.T) {
-		before := m.show(u.Reloads)
+		before := s.show(u.Reloads)
 		want(t, before, "ActiveState=active", "CanReload=yes", "ReloadResult=success")
-		m.act(0, "", "daemon-reload")
-		want(t, m.show(u.Reloads), "StateChangeTimestampMonotonic="+before["StateChangeTimestampMonotonic"])
-		m.act(0, "", "reload", "--", u.Reloads)
+		s.act(0, "", "daemon-reload")
+		want(t, s.show(u.Reloads), "StateChangeTimestampMonotonic="+before["StateChangeTimestampMonotonic"])
+		s.act(0, "", "reload", "--", u.Reloads)
 
-		want(t, m.show(u.Reloads), "ActiveState=active", "InvocationID="+before["InvocationID"],
+		want(t, s.show(u.Reloads), "ActiveState=active", "InvocationID="+before["InvocationID"],
 			"StateChangeTimestampMonotonic!="+before["StateChangeTimestampMonotonic"], "ReloadResult=success")
 
-		m.act(0, "", "stop", "--", u.Reloads)
-		m.act(1, u.Reloads+" is not active, cannot reload.", "reload", "--", u.Reloads)
-		m.act(0, "", "start", "--", u.Reloads)
-		want(t, m.show(u.Running), "CanReload=no")
+		s.act(0, "", "stop", "--", u.Reloads)
+		s.act(1, u.Reloads+" is not active, cannot reload.", "reload", "--", u.Reloads)
+		s.act(0, "", "start", "--", u.Reloads)
+		want(t, s.show(u.Running), "CanReload=no")
 
 		refusal := "Failed to reload " + u.Running + ": Job type reload is not applicable for unit " + u.Running + "."
-		m.act(3, refusal, "reload", "--", u.Running)
+		s.act(3, refusal, "reload", "--", u.Running)
 	})
 
 	t.Run("a masked unit keeps running, and is neither restarted nor reloaded", func(t *testing.T) {
-		before := m.show(u.Reloads)
-		m.act(0, "", "mask", "--", u.Reloads)
+		before := s.show(u.Reloads)
+		s.act(0, "", "mask", "--", u.Reloads)
 
 		for _, verb := range []string{"restart", "reload", "start"} {
-			m.act(1, "Failed to "+verb+" "+u.Reloads+": Unit "+u.Reloads+" is masked.", verb, "--", u.Reloads)
+			s.act(1, "Failed to "+verb+" "+u.Reloads+": Unit "+u.Reloads+" is masked.", verb, "--", u.Reloads)
 		}
 
-		want(t, m.show(u.Reloads), "LoadState=masked", "ActiveState=active", "CanReload=no",
+		want(t, s.show(u.Reloads), "LoadState=masked", "ActiveState=active", "CanReload=no",
 			"InvocationID="+before["InvocationID"])
 
-		m.act(0, "", "unmask", "--", u.Reloads)
-		want(t, m.show(u.Reloads), "LoadState=loaded", "ActiveState=active", "CanReload=yes",
+		s.act(0, "", "unmask", "--", u.Reloads)
+		want(t, s.show(u.Reloads), "LoadState=loaded", "ActiveState=active", "CanReload=yes",
 			"InvocationID="+before["InvocationID"])
 	})
 
 	t.Run("a daemon-reload keeps the id, and can be seen", func(t *testing.T) {
-		before := m.show(u.Running)
-		initial := m.manager()
+		before := s.show(u.Running)
+		initial := s.manager()
 
 		_, err := run.Run(t.Context(), command.Cmd{Argv: []string{"systemctl", "daemon-reload"}})
 		if err != nil {
 			t.Error(err)
 		}
 
-		want(t, m.show(u.Running), "ActiveState=active", "InvocationID="+before["InvocationID"])
-		want(t, m.manager(), "Version="+initial["Version"], "Version!=",
+		want(t, s.show(u.Running), "ActiveState=active", "InvocationID="+before["InvocationID"])
+		want(t, s.manager(), "Version="+initial["Version"], "Version!=",
 			"UnitsLoadTimestampMonotonic!="+initial["UnitsLoadTimestampMonotonic"])
 		want(t, initial, "UnitsLoadTimestampMonotonic!=")
 	})
 
 	t.Run("a oneshot", func(t *testing.T) {
-		before := m.show(u.Oneshot)
-		m.restart(u.Oneshot, 0, "")
+		before := s.show(u.Oneshot)
+		s.restart(u.Oneshot, 0, "")
 
-		want(t, m.show(u.Oneshot), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
+		want(t, s.show(u.Oneshot), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
 			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("a oneshot that is forgotten has no id", func(t *testing.T) {
-		m.restart(u.Forgotten, 0, "")
+		s.restart(u.Forgotten, 0, "")
 
-		want(t, m.show(u.Forgotten), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
+		want(t, s.show(u.Forgotten), "LoadState=loaded", "ActiveState=inactive", "Type=oneshot", "Result=success",
 			"InvocationID=", "ConditionTimestampMonotonic=0")
 	})
 
 	t.Run("a unit that fails has a new id", func(t *testing.T) {
-		before := m.show(u.Failing)
-		m.restart(u.Failing, 1, "Job for "+u.Failing+" failed because the control process exited with error code.")
+		before := s.show(u.Failing)
+		s.restart(u.Failing, 1, "Job for "+u.Failing+" failed because the control process exited with error code.")
 
-		want(t, m.show(u.Failing), "LoadState=loaded", "ActiveState=failed", "Result=exit-code",
+		want(t, s.show(u.Failing), "LoadState=loaded", "ActiveState=failed", "Result=exit-code",
 			"InvocationID!="+before["InvocationID"], "InvocationID!=")
 	})
 
 	t.Run("a unit may be started again as often as before", func(t *testing.T) {
 		for unit, code := range map[string]int{u.Running: 0, u.Failing: 0, u.Absent: 1} {
 			notLoaded := "Failed to reset failed state of unit " + unit + ": Unit " + unit + " not loaded."
-			m.act(code, notLoaded, "reset-failed", "--", unit)
+			s.act(code, notLoaded, "reset-failed", "--", unit)
 		}
 	})
 
 	t.Run("no such unit", func(t *testing.T) {
-		want(t, m.show(u.Absent), "LoadState=not-found", "ActiveState=inactive", "InvocationID=")
-		m.restart(u.Absent, 5, "Failed to restart "+u.Absent+": Unit "+u.Absent+" not found.")
+		want(t, s.show(u.Absent), "LoadState=not-found", "ActiveState=inactive", "InvocationID=")
+		s.restart(u.Absent, 5, "Failed to restart "+u.Absent+": Unit "+u.Absent+" not found.")
 	})
 }
 
@@ -148,30 +148,30 @@ type systemctl struct {
 }
 
 // show returns a unit's properties as systemctl prints them.
-func (m *systemctl) show(unit string) map[string]string {
-	m.Helper()
+func (s *systemctl) show(unit string) map[string]string {
+	s.Helper()
 
 	const names = "LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic," +
 		"InvocationID,CanReload,StateChangeTimestampMonotonic,ReloadResult"
 
-	return m.properties(names, "--", unit)
+	return s.properties(names, "--", unit)
 }
 
 // manager returns properties of systemd itself.
-func (m *systemctl) manager() map[string]string {
-	m.Helper()
-	return m.properties("Version,UnitsLoadTimestampMonotonic")
+func (s *systemctl) manager() map[string]string {
+	s.Helper()
+	return s.properties("Version,UnitsLoadTimestampMonotonic")
 }
 
-func (m *systemctl) properties(args ...string) map[string]string {
-	m.Helper()
+func (s *systemctl) properties(args ...string) map[string]string {
+	s.Helper()
 
-	out, err := m.run.Run(m.Context(), command.Cmd{
+	out, err := s.run.Run(s.Context(), command.Cmd{
 		Query: true,
 		Argv:  append([]string{"systemctl", "show", "-p"}, args...),
 	})
 	if err != nil {
-		m.Error(err)
+		s.Error(err)
 	}
 
 	props := map[string]string{}
@@ -183,25 +183,25 @@ func (m *systemctl) properties(args ...string) map[string]string {
 	return props
 }
 
-func (m *systemctl) restart(unit string, code int, stderr string) {
-	m.Helper()
-	m.act(code, stderr, "restart", "--", unit)
+func (s *systemctl) restart(unit string, code int, stderr string) {
+	s.Helper()
+	s.act(code, stderr, "restart", "--", unit)
 }
 
 // act runs systemctl and checks its exit code and, if that is not 0, standard error.
-func (m *systemctl) act(code int, stderr string, args ...string) {
-	m.Helper()
-	_, err := m.run.Run(m.Context(), command.Cmd{Argv: append([]string{"systemctl"}, args...)})
+func (s *systemctl) act(code int, stderr string, args ...string) {
+	s.Helper()
+	_, err := s.run.Run(s.Context(), command.Cmd{Argv: append([]string{"systemctl"}, args...)})
 	if code == 0 {
 		if err != nil {
-			m.Errorf("%s: %v", args[0], err)
+			s.Errorf("%s: %v", args[0], err)
 		}
 		return
 	}
 
 	exit, exited := errors.AsType[*command.ExitError](err)
 	if !exited || exit.Code != code || !strings.HasPrefix(exit.Stderr, stderr) {
-		m.Errorf("%s: got %v, want exit code %d and %q", args[0], err, code, stderr)
+		s.Errorf("%s: got %v, want exit code %d and %q", args[0], err, code, stderr)
 	}
 }
 

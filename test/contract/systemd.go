@@ -124,35 +124,35 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 }
 
 // respond runs a systemctl command on the state.
-func (d *SystemdState) respond(c command.Cmd) ([]byte, error) {
+func (s *SystemdState) respond(c command.Cmd) ([]byte, error) {
 	argv := c.Argv
 	isShow := len(argv) >= 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query
 	isUnitVerb := len(argv) == 4 && argv[0] == "systemctl" && argv[2] == "--"
 
 	switch {
-	case d.Chroot && argv[1] == "show":
+	case s.Chroot && argv[1] == "show":
 		return []byte("Running in chroot, ignoring command 'show'\n"), nil
-	case d.Chroot:
+	case s.Chroot:
 		return nil, nil
 	case isShow && len(argv) > 5 && argv[4] == "--":
 		var blocks []string
-		for _, name := range d.match(argv[5:]) {
-			blocks = append(blocks, d.show(name, strings.Split(argv[3], ",")))
+		for _, name := range s.match(argv[5:]) {
+			blocks = append(blocks, s.show(name, strings.Split(argv[3], ",")))
 		}
 
 		return []byte(strings.Join(blocks, "\n")), nil
 	case isShow && len(argv) == 4:
-		return fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", d.Loads), nil
+		return fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", s.Loads), nil
 	case isUnitVerb && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]):
-		return nil, d.act(c, argv[1], argv[3])
+		return nil, s.act(c, argv[1], argv[3])
 	case isUnitVerb && argv[1] == "reset-failed":
-		if name := argv[3]; d.unit(name) == nil {
+		if name := argv[3]; s.unit(name) == nil {
 			return nil, exitWith(c, 1, "Failed to reset failed state of unit %[1]s: Unit %[1]s not loaded.\n", name)
 		}
 		return nil, nil
 	case slices.Equal(argv, []string{"systemctl", "daemon-reload"}):
-		d.Loads++
-		d.Log = append(d.Log, "daemon-reload")
+		s.Loads++
+		s.Log = append(s.Log, "daemon-reload")
 		return nil, nil
 	}
 
@@ -165,15 +165,15 @@ func exitWith(c command.Cmd, code int, format string, args ...any) error {
 }
 
 // unit returns a unit by its name, which may lack the type.
-func (d *SystemdState) unit(name string) *SystemdUnit {
+func (s *SystemdState) unit(name string) *SystemdUnit {
 	if !strings.Contains(name, ".") {
 		name += ".service"
 	}
-	return d.Units[name]
+	return s.Units[name]
 }
 
 // match returns the names of units; for patterns only those that are not inactive.
-func (d *SystemdState) match(patterns []string) []string {
+func (s *SystemdState) match(patterns []string) []string {
 	var names []string
 	for _, pattern := range patterns {
 		suffix, all := strings.CutPrefix(pattern, "*")
@@ -182,8 +182,8 @@ func (d *SystemdState) match(patterns []string) []string {
 			continue
 		}
 
-		for _, name := range slices.Sorted(maps.Keys(d.Units)) {
-			if strings.HasSuffix(name, suffix) && d.Units[name].Active != "inactive" {
+		for _, name := range slices.Sorted(maps.Keys(s.Units)) {
+			if strings.HasSuffix(name, suffix) && s.Units[name].Active != "inactive" {
 				names = append(names, name)
 			}
 		}
@@ -192,7 +192,7 @@ func (d *SystemdState) match(patterns []string) []string {
 	return names
 }
 
-func (d *SystemdState) show(name string, properties []string) string {
+func (s *SystemdState) show(name string, properties []string) string {
 	props := map[string]string{
 		"Type":                          "",
 		"Result":                        "success",
@@ -213,7 +213,7 @@ func (d *SystemdState) show(name string, properties []string) string {
 		props["ActiveState"] = "active"
 	}
 
-	if u := d.unit(name); u != nil {
+	if u := s.unit(name); u != nil {
 		props["Type"] = u.Type
 		props["Result"] = u.Result
 		props["LoadState"] = "loaded"
@@ -233,7 +233,7 @@ func (d *SystemdState) show(name string, properties []string) string {
 		if u.ID != "" {
 			props["StateChangeTimestampMonotonic"] = fmt.Sprint(2000 + u.Changes)
 			props["ConditionResult"] = "yes"
-			props["ConditionTimestampMonotonic"] = fmt.Sprint(1000 + d.Starts)
+			props["ConditionTimestampMonotonic"] = fmt.Sprint(1000 + s.Starts)
 		}
 	}
 
@@ -248,8 +248,8 @@ func (d *SystemdState) show(name string, properties []string) string {
 }
 
 // act runs a command that changes one unit.
-func (d *SystemdState) act(c command.Cmd, verb, name string) error {
-	u := d.unit(name)
+func (s *SystemdState) act(c command.Cmd, verb, name string) error {
+	u := s.unit(name)
 	switch {
 	case u == nil:
 		return exitWith(c, 5, "Failed to %s %s: Unit %[2]s not found.\n", verb, name)
@@ -261,11 +261,11 @@ func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 		return exitWith(c, 1, "%s is not active, cannot reload.\n", name)
 	}
 
-	d.Log = append(d.Log, verb+" "+name)
+	s.Log = append(s.Log, verb+" "+name)
 
 	if verb == "mask" || verb == "unmask" {
 		u.Masked = verb == "mask"
-		d.Loads++
+		s.Loads++
 		return nil
 	}
 
@@ -274,7 +274,7 @@ func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	case verb == "stop":
 		u.Active = "inactive"
 	case verb == "restart" || u.Active != "active":
-		d.start(u)
+		s.start(u)
 	}
 
 	if u.Active == "failed" {
@@ -285,11 +285,11 @@ func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	return nil
 }
 
-func (d *SystemdState) start(u *SystemdUnit) {
-	d.Starts++
+func (s *SystemdState) start(u *SystemdUnit) {
+	s.Starts++
 	u.Starts++
 
-	u.ID = fmt.Sprintf("%032x", d.Starts)
+	u.ID = fmt.Sprintf("%032x", s.Starts)
 	switch {
 	case u.Fails > 0:
 		u.Fails--

@@ -52,12 +52,12 @@ func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]
 
 func beyondFiles(r *host.UndoRecord) bool { return r.File == nil }
 
-func (s *handlers) undo(t *testing.T, g Good) {
-	if _, ok := s.New().(handler.Reverter); !ok && !s.Reversible {
+func (hs *handlers) undo(t *testing.T, g Good) {
+	if _, ok := hs.New().(handler.Reverter); !ok && !hs.Reversible {
 		return
 	}
 
-	m := s.prepare(t, g)
+	m := hs.prepare(t, g)
 	records, log := Recorded(t, m.root, m.run, handler.Spec{
 		ID:        "sample",
 		Handler:   m.handler,
@@ -65,7 +65,7 @@ func (s *handlers) undo(t *testing.T, g Good) {
 		Sensitive: m.sensitive,
 	})
 	for _, r := range records {
-		if r.Irreversible != "" && s.Reversible {
+		if r.Irreversible != "" && hs.Reversible {
 			t.Errorf("%s cannot be undone", r.Irreversible)
 		}
 	}

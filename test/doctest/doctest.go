@@ -101,37 +101,37 @@ func readLocked(t testing.TB, path, heading string) (page string, text Text) {
 }
 
 // Blocks returns the code blocks of a language. It fails the test if there are none.
-func (x Text) Blocks(t testing.TB, language string) []string {
+func (text Text) Blocks(t testing.TB, language string) []string {
 	t.Helper()
 
 	var blocks []string
-	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(x.content, -1) {
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(text.content, -1) {
 		blocks = append(blocks, match[1])
 	}
 
 	if len(blocks) == 0 {
-		t.Fatalf("%s has no %s block under %q", x.path, language, x.heading)
+		t.Fatalf("%s has no %s block under %q", text.path, language, text.heading)
 	}
 
 	return blocks
 }
 
 // Code returns the code blocks of a language as one text.
-func (x Text) Code(t testing.TB, language string) string {
+func (text Text) Code(t testing.TB, language string) string {
 	t.Helper()
 
-	return strings.Join(x.Blocks(t, language), "")
+	return strings.Join(text.Blocks(t, language), "")
 }
 
-func (x Text) examples() []example {
+func (text Text) examples() []example {
 	var examples []example
-	for _, at := range examplePattern.FindAllStringSubmatchIndex(x.content, -1) {
+	for _, at := range examplePattern.FindAllStringSubmatchIndex(text.content, -1) {
 		group := func(n int) string {
 			if at[2*n] < 0 {
 				return ""
 			}
 
-			return x.content[at[2*n]:at[2*n+1]]
+			return text.content[at[2*n]:at[2*n+1]]
 		}
 
 		examples = append(examples, example{
@@ -139,7 +139,7 @@ func (x Text) examples() []example {
 			commands:   group(2),
 			hasOutput:  at[6] >= 0,
 			output:     group(3),
-			outputAt:   x.offset + at[6],
+			outputAt:   text.offset + at[6],
 		})
 	}
 
@@ -148,13 +148,13 @@ func (x Text) examples() []example {
 
 // Script returns the examples as one script for sh -e, so that they share their variables. Pass
 // all that it prints to Check.
-func (x Text) Script() string {
+func (text Text) Script() string {
 	const printSeparator = "echo '" + separator + "'\n"
 
 	var script strings.Builder
 	script.WriteString(printSeparator)
 
-	for _, e := range x.examples() {
+	for _, e := range text.examples() {
 		script.WriteString(strings.TrimSuffix(e.commands, "\n"))
 		if e.exitStatus != "" {
 			script.WriteString(" && exit 1 || test $? = " + e.exitStatus)
@@ -168,13 +168,13 @@ func (x Text) Script() string {
 
 // Check compares what the Script has printed with the output that the page shows. It returns what
 // the examples themselves have printed.
-func (x Text) Check(t testing.TB, printed string) string {
+func (text Text) Check(t testing.TB, printed string) string {
 	t.Helper()
 
-	examples := x.examples()
+	examples := text.examples()
 	pieces := strings.Split(printed+"\n", separator+"\n") // the caller may have trimmed the last newline
 	if len(examples) == 0 || len(pieces) != len(examples)+2 {
-		t.Fatalf("%s: want the output of %d examples under %q, got:\n%s", x.path, len(examples), x.heading, printed)
+		t.Fatalf("%s: want the output of %d examples under %q, got:\n%s", text.path, len(examples), text.heading, printed)
 	}
 
 	outputs := pieces[1 : len(pieces)-1]
@@ -182,10 +182,10 @@ func (x Text) Check(t testing.TB, printed string) string {
 		switch {
 		case !e.hasOutput || matches(e.output, outputs[i]):
 		case *golden.Update:
-			x.rewrite(t, i, outputs[i])
+			text.rewrite(t, i, outputs[i])
 		default:
 			t.Errorf("%s is out of date: run this test with -update.\n%s\nThe page shows:\n%s\nThe commands print:\n%s",
-				x.path, e.commands, e.output, outputs[i])
+				text.path, e.commands, e.output, outputs[i])
 		}
 	}
 
@@ -193,18 +193,18 @@ func (x Text) Check(t testing.TB, printed string) string {
 }
 
 // rewrite replaces the output of one example.
-func (x Text) rewrite(t testing.TB, index int, output string) {
+func (text Text) rewrite(t testing.TB, index int, output string) {
 	t.Helper()
 
 	files.Lock()
 	defer files.Unlock()
 
 	// An earlier rewrite may have moved the example.
-	page, current := readLocked(t, x.path, x.heading)
+	page, current := readLocked(t, text.path, text.heading)
 	e := current.examples()[index]
 
 	page = page[:e.outputAt] + trimLines(output) + page[e.outputAt+len(e.output):]
-	if err := os.WriteFile(x.path, []byte(page), 0o644); err != nil {
+	if err := os.WriteFile(text.path, []byte(page), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

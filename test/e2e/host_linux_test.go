@@ -210,49 +210,49 @@ type dirAgent struct {
 
 func newDirAgent(t *testing.T) *dirAgent {
 	dependOnKeel(t)
-	k := &dirAgent{T: t, host: boot(t), config: t.TempDir(), state: t.TempDir()}
-	k.pod = machine.Pod{
+	a := &dirAgent{T: t, host: boot(t), config: t.TempDir(), state: t.TempDir()}
+	a.pod = machine.Pod{
 		Image:  machine.KeelImage(t),
-		Mounts: map[string]string{"/etc/keel/nodeconfigs": k.config, "/var/lib/keel/node-agent": k.state},
+		Mounts: map[string]string{"/etc/keel/nodeconfigs": a.config, "/var/lib/keel/node-agent": a.state},
 	}
-	return k
+	return a
 }
 
 // write writes a NodeConfig atomically, with an older modification time so that the
 // agent reads it at once.
-func (k *dirAgent) write(name, spec string) {
-	k.Helper()
-	file := filepath.Join(k.config, name+".yaml")
+func (a *dirAgent) write(name, spec string) {
+	a.Helper()
+	file := filepath.Join(a.config, name+".yaml")
 	text := "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec:\n" + spec
 	if err := os.WriteFile(file+".new", []byte(text), 0o600); err != nil {
-		k.Fatal(err)
+		a.Fatal(err)
 	}
 	old := time.Now().Add(-time.Minute)
 	if err := os.Chtimes(file+".new", old, old); err != nil {
-		k.Fatal(err)
+		a.Fatal(err)
 	}
 	if err := os.Rename(file+".new", file); err != nil {
-		k.Fatal(err)
+		a.Fatal(err)
 	}
 }
 
 // start starts the agent. log is complete once it has exited.
-func (k *dirAgent) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
-	k.Helper()
+func (a *dirAgent) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
+	a.Helper()
 	log = new(bytes.Buffer)
 	cmd := exec.Command("/usr/bin/keel", append([]string{"node-agent", "--source=dir", "--host-root=/host", "--stability-window=100ms"}, args...)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	return k.host.Start(k, k.pod, cmd), log
+	return a.host.Start(a, a.pod, cmd), log
 }
 
-func (k *dirAgent) status(name string) (s status) {
-	k.Helper()
-	text, err := os.ReadFile(filepath.Join(k.state, name+".json"))
+func (a *dirAgent) status(name string) (s status) {
+	a.Helper()
+	text, err := os.ReadFile(filepath.Join(a.state, name+".json"))
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil && !os.IsNotExist(err) {
-		k.Error(err)
+		a.Error(err)
 	}
 	s.Message, _, _ = strings.Cut(s.Message, "; ") // without the cause
 	return s
@@ -262,23 +262,23 @@ func (k *dirAgent) status(name string) (s status) {
 // the service is restarted once for each change.
 func TestDirAgent_restartsARealService(t *testing.T) {
 	t.Parallel()
-	k := newDirAgent(t)
+	a := newDirAgent(t)
 	const spec = `  type: file
   params: {path: /etc/systemd/system/ok.service.d/keel.conf, content: "[Service]\nEnvironment=VERSION=%s\n"}
   services: [ok.service]
   interval: 10s
 `
-	write := func(version string) { k.write("ok", strings.ReplaceAll(spec, "%s", version)) }
+	write := func(version string) { a.write("ok", strings.ReplaceAll(spec, "%s", version)) }
 	environment := func() string {
-		return k.host.Exec(t, "systemctl", "show", "--value", "-p", "Environment", "ok.service")
+		return a.host.Exec(t, "systemctl", "show", "--value", "-p", "Environment", "ok.service")
 	}
 	want := status{LastResult: "success", Changed: true, Message: "configuration applied, services restarted"}
 
-	first := invocation(t, k.host, "ok.service")
+	first := invocation(t, a.host, "ok.service")
 	write("1")
-	agent, log := k.start()
-	await.Until(t, "the status says that version 1 is there", func() bool { return k.status("ok") == want })
-	second := invocation(t, k.host, "ok.service")
+	agent, log := a.start()
+	await.Until(t, "the status says that version 1 is there", func() bool { return a.status("ok") == want })
+	second := invocation(t, a.host, "ok.service")
 	if second == first {
 		t.Error("the service was not restarted")
 	}
@@ -287,7 +287,7 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 	}
 
 	write("2")
-	await.Until(t, "version 2 runs", func() bool { return environment() == "VERSION=2" && invocation(t, k.host, "ok.service") != second })
+	await.Until(t, "version 2 runs", func() bool { return environment() == "VERSION=2" && invocation(t, a.host, "ok.service") != second })
 	if err := agent.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
@@ -296,15 +296,15 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 	}
 
 	// Another agent, as after an update of the DaemonSet, changes nothing.
-	third := invocation(t, k.host, "ok.service")
-	agent, log = k.start("--once")
+	third := invocation(t, a.host, "ok.service")
+	agent, log = a.start("--once")
 	if err := agent.Wait(); err != nil || !strings.HasPrefix(log.String(), "unchanged ok\n") {
 		t.Errorf("got %v and\n%s", err, log)
 	}
-	if got := invocation(t, k.host, "ok.service"); got != third {
+	if got := invocation(t, a.host, "ok.service"); got != third {
 		t.Error("an agent with nothing to do restarted the service")
 	}
-	if left := k.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "" {
+	if left := a.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "" {
 		t.Errorf("journals are left: %s", left)
 	}
 }
@@ -313,31 +313,31 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 // restart.
 func TestDirAgent_killedInARestart(t *testing.T) {
 	t.Parallel()
-	k := newDirAgent(t)
-	k.host.Exec(t, "sh", "-ec", "mkdir -p /etc/systemd/system/ok.service.d; printf '[Service]\\nExecStartPre=sleep 1\\n' >/etc/systemd/system/ok.service.d/slow.conf; systemctl daemon-reload")
-	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
-	before := invocation(t, k.host, "ok.service")
-	agent, log := k.start()
-	await.Until(t, "systemd is asked to restart it", func() bool { return invocation(t, k.host, "ok.service") != before })
+	a := newDirAgent(t)
+	a.host.Exec(t, "sh", "-ec", "mkdir -p /etc/systemd/system/ok.service.d; printf '[Service]\\nExecStartPre=sleep 1\\n' >/etc/systemd/system/ok.service.d/slow.conf; systemctl daemon-reload")
+	a.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
+	before := invocation(t, a.host, "ok.service")
+	agent, log := a.start()
+	await.Until(t, "systemd is asked to restart it", func() bool { return invocation(t, a.host, "ok.service") != before })
 	agent.Kill()
-	if left := k.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "ok.json" {
+	if left := a.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "ok.json" {
 		t.Fatalf("the agent was killed too late, journals: %q\n%s", left, log)
 	}
 	await.Until(t, "the restart ends", func() bool {
-		return k.host.Exec(t, "systemctl", "show", "--value", "-p", "ActiveState", "ok.service") == "active"
+		return a.host.Exec(t, "systemctl", "show", "--value", "-p", "ActiveState", "ok.service") == "active"
 	})
-	after := invocation(t, k.host, "ok.service")
-	agent, log = k.start("--once")
+	after := invocation(t, a.host, "ok.service")
+	agent, log = a.start("--once")
 	if err := agent.Wait(); err != nil {
 		t.Errorf("got %v and\n%s", err, log)
 	}
-	if got := invocation(t, k.host, "ok.service"); got != after {
+	if got := invocation(t, a.host, "ok.service"); got != after {
 		t.Errorf("the service was restarted twice\n%s", log)
 	}
-	if left := k.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "" {
+	if left := a.host.Exec(t, "ls", "/var/lib/keel/restart"); left != "" {
 		t.Errorf("journals are left: %s", left)
 	}
-	if got := k.status("ok"); got.LastResult != "success" || got.RestartPending {
+	if got := a.status("ok"); got.LastResult != "success" || got.RestartPending {
 		t.Errorf("status %+v", got)
 	}
 }
@@ -346,14 +346,14 @@ func TestDirAgent_killedInARestart(t *testing.T) {
 // detect a chroot, and restarts work.
 func TestDirAgent_restartsThroughChrootInAPodWithHostPID(t *testing.T) {
 	t.Parallel()
-	k := newDirAgent(t)
-	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
-	before := invocation(t, k.host, "ok.service")
-	agent, log := k.start("--once", "--exec-mode=chroot")
+	a := newDirAgent(t)
+	a.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
+	before := invocation(t, a.host, "ok.service")
+	agent, log := a.start("--once", "--exec-mode=chroot")
 	if err := agent.Wait(); err != nil || !strings.HasPrefix(log.String(), "changed   ok\n") {
 		t.Errorf("got %v and\n%s", err, log)
 	}
-	if invocation(t, k.host, "ok.service") == before {
+	if invocation(t, a.host, "ok.service") == before {
 		t.Error("the service was not restarted, and the agent reports it was")
 	}
 }

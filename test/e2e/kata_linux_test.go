@@ -54,45 +54,45 @@ type kataStep struct {
 // k0s restarts exactly once for new content and once for its removal, regardless of
 // deletion order, agent crashes and controller. Use -v to see the table.
 func TestKata_restarts(t *testing.T) {
-	w := newKataFixture(t)
+	kf := newKataFixture(t)
 	const one, two = "version = 2\n", "version = 3\n"
 	steps := []kataStep{
-		{"a first reference", func() { w.content(one); w.optIn() }, one, true, 1},
-		{"no change, after more runs", w.awaitRuns, one, true, 0},
-		{"the file is edited by hand", func() { w.host.Exec(w, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
-		{"the file is deleted by hand", func() { w.host.Exec(w, "rm", kataFile) }, one, true, 0},
-		{"new content", func() { w.content(two) }, two, true, 1},
-		{"the previous content", func() { w.content(one) }, one, true, 1},
-		{"the source is deleted, the agent sees it first", w.remove, "", true, 1},
-		{"then the controller clears the reference", w.clear, "", false, 0},
-		{"a new reference", func() { w.content(two); w.optIn() }, two, true, 1},
-		{"the controller clears the reference first", w.clear, "", false, 1},
-		{"then the source is deleted", w.remove, "", false, 0},
+		{"a first reference", func() { kf.content(one); kf.optIn() }, one, true, 1},
+		{"no change, after more runs", kf.awaitRuns, one, true, 0},
+		{"the file is edited by hand", func() { kf.host.Exec(kf, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
+		{"the file is deleted by hand", func() { kf.host.Exec(kf, "rm", kataFile) }, one, true, 0},
+		{"new content", func() { kf.content(two) }, two, true, 1},
+		{"the previous content", func() { kf.content(one) }, one, true, 1},
+		{"the source is deleted, the agent sees it first", kf.remove, "", true, 1},
+		{"then the controller clears the reference", kf.clear, "", false, 0},
+		{"a new reference", func() { kf.content(two); kf.optIn() }, two, true, 1},
+		{"the controller clears the reference first", kf.clear, "", false, 1},
+		{"then the source is deleted", kf.remove, "", false, 0},
 	}
 	for _, kind := range k0sVariants {
-		w.run(kind.name, func() {
-			w.install(kind.unit)
-			w.expectRestarts("annotations as 5-Spot writes them, "+kind.name, steps)
+		kf.run(kind.name, func() {
+			kf.install(kind.unit)
+			kf.expectRestarts("annotations as 5-Spot writes them, "+kind.name, steps)
 		})
 	}
-	w.run("killed", w.killedAtAnyMoment)
-	w.run("controller", func() {
+	kf.run("killed", kf.killedAtAnyMoment)
+	kf.run("controller", func() {
 		var end func()
-		w.install(k0sVariants[0].unit)
-		w.expectRestarts("Keel's controller", []kataStep{
-			{"a KataConfig, and its controller starts", func() { w.content(one); w.createKataConfig(); end = w.controller() }, one, true, 1},
-			{"the file is edited by hand", func() { w.host.Exec(w, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
-			{"new content", func() { w.content(two) }, two, true, 1},
-			{"the source is deleted, the agent sees it first", func() { end(); w.remove() }, "", true, 1},
-			{"then the controller removes the reference", func() { end = w.controller() }, "", false, 0},
-			{"the source is there again", func() { end(); w.content(one); end = w.controller() }, one, true, 1},
-			{"it is deleted, the controller sees it first", func() { end(); end = w.controllerFirst() }, "", false, 1},
-			{"the source is there again", func() { end(); w.content(one); end = w.controller() }, one, true, 1},
-			{"it is deleted, both see it at the same time", func() { end(); end = w.bothAtOnce() }, "", false, 1},
-			{"the KataConfig is deleted and created again", func() { w.deleteKataConfig(); w.awaitDeleted(); w.content(one); w.createKataConfig() }, one, true, 1},
-			{"the KataConfig is deleted", w.deleteKataConfig, "", false, 1},
+		kf.install(k0sVariants[0].unit)
+		kf.expectRestarts("Keel's controller", []kataStep{
+			{"a KataConfig, and its controller starts", func() { kf.content(one); kf.createKataConfig(); end = kf.controller() }, one, true, 1},
+			{"the file is edited by hand", func() { kf.host.Exec(kf, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
+			{"new content", func() { kf.content(two) }, two, true, 1},
+			{"the source is deleted, the agent sees it first", func() { end(); kf.remove() }, "", true, 1},
+			{"then the controller removes the reference", func() { end = kf.controller() }, "", false, 0},
+			{"the source is there again", func() { end(); kf.content(one); end = kf.controller() }, one, true, 1},
+			{"it is deleted, the controller sees it first", func() { end(); end = kf.controllerFirst() }, "", false, 1},
+			{"the source is there again", func() { end(); kf.content(one); end = kf.controller() }, one, true, 1},
+			{"it is deleted, both see it at the same time", func() { end(); end = kf.bothAtOnce() }, "", false, 1},
+			{"the KataConfig is deleted and created again", func() { kf.deleteKataConfig(); kf.awaitDeleted(); kf.content(one); kf.createKataConfig() }, one, true, 1},
+			{"the KataConfig is deleted", kf.deleteKataConfig, "", false, 1},
 		})
-		w.awaitDeleted()
+		kf.awaitDeleted()
 	})
 }
 
@@ -101,50 +101,50 @@ func TestKata_killedBetweenActions(t *testing.T) {
 }
 
 // expectRestarts runs the steps, and checks and prints their restart counts.
-func (w *kataFixture) expectRestarts(with string, steps []kataStep) {
-	w.Helper()
+func (kf *kataFixture) expectRestarts(with string, steps []kataStep) {
+	kf.Helper()
 	table := fmt.Sprintf("| %-47s | restarts of k0s |", "")
-	before := w.restarts() // not read again, so that a late one counts too
+	before := kf.restarts() // not read again, so that a late one counts too
 	for _, step := range steps {
 		step.do()
-		w.awaitConverged(step.file, step.delivered)
-		n := w.restarts() - before
+		kf.awaitConverged(step.file, step.delivered)
+		n := kf.restarts() - before
 		before += n
 		if n != step.restarts {
-			w.Errorf("%s: %d restarts, want %d", step.name, n, step.restarts)
+			kf.Errorf("%s: %d restarts, want %d", step.name, n, step.restarts)
 		}
-		if got := w.host.read("/run/k0s.running"); n > 0 && got != strings.TrimSpace(step.file) {
-			w.Errorf("%s: k0s runs with %q", step.name, got)
+		if got := kf.host.read("/run/k0s.running"); n > 0 && got != strings.TrimSpace(step.file) {
+			kf.Errorf("%s: k0s runs with %q", step.name, got)
 		}
 		table += fmt.Sprintf("\n| %-47s | %-15d |", step.name, n)
 		if step.name == "new content" {
-			w.narrate("the Node has\n%s=%s\n%s=%s", kata.AppliedAnnotation, w.last[kata.AppliedAnnotation], kata.RestartedAnnotation, w.last[kata.RestartedAnnotation])
+			kf.narrate("the Node has\n%s=%s\n%s=%s", kata.AppliedAnnotation, kf.last[kata.AppliedAnnotation], kata.RestartedAnnotation, kf.last[kata.RestartedAnnotation])
 		}
 	}
-	w.narrate("%s:\n%s", with, table)
+	kf.narrate("%s:\n%s", with, table)
 }
 
 // However often the agent is killed, each new content restarts k0s exactly once.
-func (w *kataFixture) killedAtAnyMoment() {
-	w.Helper()
+func (kf *kataFixture) killedAtAnyMoment() {
+	kf.Helper()
 	const changes = 12
-	random := rand.New(rand.NewPCG(seed(w.T), 0))
-	w.install(k0sVariants[0].unit)
-	w.content("first = 1\n")
-	w.optIn()
-	w.awaitConverged("first = 1\n", true)
+	random := rand.New(rand.NewPCG(seed(kf.T), 0))
+	kf.install(k0sVariants[0].unit)
+	kf.content("first = 1\n")
+	kf.optIn()
+	kf.awaitConverged("first = 1\n", true)
 	for i := range changes {
 		kind := k0sVariants[i%len(k0sVariants)]
-		w.install(kind.unit)
-		before, text := w.restarts(), fmt.Sprintf("change = %d\n", i)
-		w.content(text)
-		w.kill(random)
-		w.awaitConverged(text, true)
-		if n := w.restarts() - before; n != 1 {
-			w.Errorf("change %d, %s: %d restarts, want 1", i, kind.name, n)
+		kf.install(kind.unit)
+		before, text := kf.restarts(), fmt.Sprintf("change = %d\n", i)
+		kf.content(text)
+		kf.kill(random)
+		kf.awaitConverged(text, true)
+		if n := kf.restarts() - before; n != 1 {
+			kf.Errorf("change %d, %s: %d restarts, want 1", i, kind.name, n)
 		}
 	}
-	w.narrate("%d changes with an agent that was killed at random moments: one restart each", changes)
+	kf.narrate("%d changes with an agent that was killed at random moments: one restart each", changes)
 }
 
 // kataFixture is a k0s node on which the test starts the agent in place of a kubelet.
@@ -171,10 +171,10 @@ func newKataFixture(t *testing.T) *kataFixture {
 	}
 	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{"--stability-window=100ms", fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, output: new(buffer)}
 	a.identify("5spot-system", "keel-kata-agent")
-	w := &kataFixture{agent: a, host: h, pausingProxy: newPausingProxy(a)}
+	kf := &kataFixture{agent: a, host: h, pausingProxy: newPausingProxy(a)}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the file holds %q, and the Node has %v", w.file(), w.last)
+			t.Logf("the file holds %q, and the Node has %v", kf.file(), kf.last)
 		}
 	})
 	await.Until(t, "the policies work", func() bool {
@@ -183,46 +183,46 @@ func newKataFixture(t *testing.T) *kataFixture {
 		}, nil)
 		return err != nil && strings.Contains(err.Error(), "seccompProfile")
 	})
-	return w
+	return kf
 }
 
 // run runs a subtest and stops the agent afterwards.
-func (w *kataFixture) run(name string, f func()) {
-	parent := w.T
+func (kf *kataFixture) run(name string, f func()) {
+	parent := kf.T
 	parent.Run(name, func(t *testing.T) {
-		w.T, w.host.t, w.process = t, t, nil
+		kf.T, kf.host.t, kf.process = t, t, nil
 		f()
 	})
-	w.T, w.host.t = parent, parent
+	kf.T, kf.host.t = parent, parent
 }
 
 // install replaces the service of k0s.
-func (w *kataFixture) install(unit string) {
-	w.Helper()
-	w.host.Exec(w, "sh", "-ec", `printf %s "$1" >/etc/systemd/system/k0sworker.service; systemctl daemon-reload; systemctl restart k0sworker`, "sh", unit)
+func (kf *kataFixture) install(unit string) {
+	kf.Helper()
+	kf.host.Exec(kf, "sh", "-ec", `printf %s "$1" >/etc/systemd/system/k0sworker.service; systemctl daemon-reload; systemctl restart k0sworker`, "sh", unit)
 }
 
 // restarts returns the number of starts of k0s.
-func (w *kataFixture) restarts() int { return len(w.host.starts("k0s")) }
+func (kf *kataFixture) restarts() int { return len(kf.host.starts("k0s")) }
 
 // kubelet keeps the agent running while the Node has the label, and kills it otherwise.
-func (w *kataFixture) kubelet() {
-	w.Helper()
-	runs := w.process != nil && !w.ended()
-	switch _, wanted := w.keys()[kata.Label]; {
+func (kf *kataFixture) kubelet() {
+	kf.Helper()
+	runs := kf.process != nil && !kf.ended()
+	switch _, wanted := kf.keys()[kata.Label]; {
 	case wanted && !runs:
-		w.start()
+		kf.start()
 	case !wanted && runs:
-		w.process.Kill()
+		kf.process.Kill()
 	}
 }
 
 // keys returns the label and annotations of the Node that belong to the contract.
-func (w *kataFixture) keys() map[string]string {
-	w.Helper()
+func (kf *kataFixture) keys() map[string]string {
+	kf.Helper()
 	var n corev1.Node
-	if err := w.Do(w.Context(), w.Admin(), http.MethodGet, "/api/v1/nodes/"+kataNode, nil, &n); err != nil {
-		w.Fatal(err)
+	if err := kf.Do(kf.Context(), kf.Admin(), http.MethodGet, "/api/v1/nodes/"+kataNode, nil, &n); err != nil {
+		kf.Fatal(err)
 	}
 	keys := map[string]string{}
 	for _, all := range []map[string]string{n.Labels, n.Annotations} {
@@ -232,94 +232,94 @@ func (w *kataFixture) keys() map[string]string {
 			}
 		}
 	}
-	w.last = keys
+	kf.last = keys
 	return keys
 }
 
 // patchNode writes keys of the Node as 5-Spot's controller does.
-func (w *kataFixture) patchNode(labels, annotations object) {
-	w.Helper()
+func (kf *kataFixture) patchNode(labels, annotations object) {
+	kf.Helper()
 	body := object{"metadata": object{"labels": labels, "annotations": annotations}}
-	if err := w.Do(w.Context(), w.Admin(), http.MethodPatch, "/api/v1/nodes/"+kataNode, body, nil); err != nil {
-		w.Fatal(err)
+	if err := kf.Do(kf.Context(), kf.Admin(), http.MethodPatch, "/api/v1/nodes/"+kataNode, body, nil); err != nil {
+		kf.Fatal(err)
 	}
 }
 
 // optIn delivers the reference with the text of 5-Spot's controller.
-func (w *kataFixture) optIn() {
-	w.Helper()
+func (kf *kataFixture) optIn() {
+	kf.Helper()
 	const recorded = `{"key":"kata-containers.toml","kind":"ConfigMap","name":"kata","namespace":"5spot-system","restartService":"k0sworker.service"}`
-	w.patchNode(object{kata.Label: kata.Enabled}, object{kata.RefAnnotation: recorded})
+	kf.patchNode(object{kata.Label: kata.Enabled}, object{kata.RefAnnotation: recorded})
 }
 
-func (w *kataFixture) clear() { w.Helper(); w.patchNode(object{}, object{kata.RefAnnotation: nil}) }
+func (kf *kataFixture) clear() { kf.Helper(); kf.patchNode(object{}, object{kata.RefAnnotation: nil}) }
 
 const kataSource = "/api/v1/namespaces/5spot-system/configmaps"
 
 // content writes the ConfigMap.
-func (w *kataFixture) content(text string) {
-	w.Helper()
+func (kf *kataFixture) content(text string) {
+	kf.Helper()
 	body := object{"metadata": object{"name": "kata"}, "data": object{kata.DefaultKey: text}}
 	method, path := http.MethodPut, kataSource+"/kata"
-	if w.Do(w.Context(), w.Admin(), http.MethodGet, path, nil, nil) != nil {
+	if kf.Do(kf.Context(), kf.Admin(), http.MethodGet, path, nil, nil) != nil {
 		method, path = http.MethodPost, kataSource
 	}
-	if err := w.Do(w.Context(), w.Admin(), method, path, body, nil); err != nil {
-		w.Fatal(err)
+	if err := kf.Do(kf.Context(), kf.Admin(), method, path, body, nil); err != nil {
+		kf.Fatal(err)
 	}
 }
 
-func (w *kataFixture) remove() {
+func (kf *kataFixture) remove() {
 	// It may not exist.
-	_ = w.Do(context.WithoutCancel(w.Context()), w.Admin(), http.MethodDelete, kataSource+"/kata", nil, nil)
+	_ = kf.Do(context.WithoutCancel(kf.Context()), kf.Admin(), http.MethodDelete, kataSource+"/kata", nil, nil)
 }
 
 // awaitRuns waits until the agent has made two more runs.
-func (w *kataFixture) awaitRuns() {
-	w.Helper()
+func (kf *kataFixture) awaitRuns() {
+	kf.Helper()
 	const synced = "fivespot_kata_config_last_sync_timestamp_seconds"
 	for range 2 {
-		last := w.metric(synced)
-		await.Until(w.T, "the agent runs again", func() bool { w.kubelet(); return w.metric(synced) > last })
+		last := kf.metric(synced)
+		await.Until(kf.T, "the agent runs again", func() bool { kf.kubelet(); return kf.metric(synced) > last })
 	}
 }
 
 // kill starts and kills agents at random moments.
-func (w *kataFixture) kill(random *rand.Rand) {
-	w.Helper()
+func (kf *kataFixture) kill(random *rand.Rand) {
+	kf.Helper()
 	for range 1 + random.IntN(3) {
-		w.kubelet()
+		kf.kubelet()
 		select {
 		case <-time.After(time.Duration(random.IntN(300)) * time.Millisecond):
-		case <-w.process.Exited():
+		case <-kf.process.Exited():
 		}
-		if err := w.process.KillAll(); err != nil {
-			w.Fatal(err)
+		if err := kf.process.KillAll(); err != nil {
+			kf.Fatal(err)
 		}
 	}
 }
 
 // awaitConverged waits until the content is on the host and recorded on the Node. ""
 // means no file.
-func (w *kataFixture) awaitConverged(content string, delivered bool) {
-	w.Helper()
-	await.Until(w.T, fmt.Sprintf("the host has %q", content), func() bool {
-		w.kubelet()
-		keys := w.keys()
+func (kf *kataFixture) awaitConverged(content string, delivered bool) {
+	kf.Helper()
+	await.Until(kf.T, fmt.Sprintf("the host has %q", content), func() bool {
+		kf.kubelet()
+		keys := kf.keys()
 		rec, _ := kata.ParseRestarted(keys[kata.RestartedAnnotation])
 		if !delivered {
-			return len(keys) == 0 && w.file() == content && w.ended()
+			return len(keys) == 0 && kf.file() == content && kf.ended()
 		}
 		want := kata.Absent
 		if content != "" {
 			want = kata.Hash([]byte(content))
 		}
-		return keys[kata.AppliedAnnotation] == want && rec.State == kata.Done && w.file() == content
+		return keys[kata.AppliedAnnotation] == want && rec.State == kata.Done && kf.file() == content
 	})
 }
 
 // file returns the file on the host, "" without one.
-func (w *kataFixture) file() string {
-	text, _ := os.ReadFile(filepath.Join(w.host.Root(), kataFile))
+func (kf *kataFixture) file() string {
+	text, _ := os.ReadFile(filepath.Join(kf.host.Root(), kataFile))
 	return string(text)
 }

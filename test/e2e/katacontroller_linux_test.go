@@ -14,19 +14,19 @@ const kataConfig = "/apis/keel.tlspu.io/v1alpha1/kataconfigs/kata"
 
 // controller runs Keel's controller with the shipped RBAC until it is stopped or the test
 // finishes.
-func (w *kataFixture) controller() (end func()) {
-	w.Helper()
+func (kf *kataFixture) controller() (end func()) {
+	kf.Helper()
 	const account = "keel-controlplane"
-	config := w.Kubeconfig(w, w.WithToken(w.NodeToken(w, system, account, kataNode)))
-	cmd := exec.Command(filepath.Join(w.image, "usr/bin/keel"), "controlplane", "--backend=kubernetes", "--kubeconfig="+config,
+	config := kf.Kubeconfig(kf, kf.WithToken(kf.NodeToken(kf, system, account, kataNode)))
+	cmd := exec.Command(filepath.Join(kf.image, "usr/bin/keel"), "controlplane", "--backend=kubernetes", "--kubeconfig="+config,
 		"--lease-namespace="+system, "--metrics-addr=0", "--health-addr=0")
 	said := new(buffer)
 	cmd.Stdout, cmd.Stderr = said, said
 	p, err := machine.Start(cmd)
 	if err != nil {
-		w.Fatal(err)
+		kf.Fatal(err)
 	}
-	t := w.T
+	t := kf.T
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
@@ -40,23 +40,23 @@ func (w *kataFixture) controller() (end func()) {
 }
 
 // createKataConfig creates a KataConfig for the node.
-func (w *kataFixture) createKataConfig() {
-	w.Helper()
-	w.kubectl("apiVersion: keel.tlspu.io/v1alpha1\nkind: KataConfig\nmetadata: {name: kata}\nspec:\n  nodeSelector: {matchLabels: {runtime: kata}}\n  source: {kind: ConfigMap, name: kata}\n",
+func (kf *kataFixture) createKataConfig() {
+	kf.Helper()
+	kf.kubectl("apiVersion: keel.tlspu.io/v1alpha1\nkind: KataConfig\nmetadata: {name: kata}\nspec:\n  nodeSelector: {matchLabels: {runtime: kata}}\n  source: {kind: ConfigMap, name: kata}\n",
 		"apply", "-f", "-")
 }
 
 // deleteKataConfig deletes the KataConfig.
-func (w *kataFixture) deleteKataConfig() {
-	w.Helper()
-	w.kubectl("", "delete", "--wait=false", "kataconfig", "kata")
+func (kf *kataFixture) deleteKataConfig() {
+	kf.Helper()
+	kf.kubectl("", "delete", "--wait=false", "kataconfig", "kata")
 }
 
 // awaitDeleted waits until the deleted KataConfig is gone: after the agent has removed the file.
-func (w *kataFixture) awaitDeleted() {
-	w.Helper()
-	await.Until(w.T, "the KataConfig is gone", func() bool {
-		w.kubelet()
-		return w.Do(w.Context(), w.Admin(), http.MethodGet, kataConfig, nil, nil) != nil
+func (kf *kataFixture) awaitDeleted() {
+	kf.Helper()
+	await.Until(kf.T, "the KataConfig is gone", func() bool {
+		kf.kubelet()
+		return kf.Do(kf.Context(), kf.Admin(), http.MethodGet, kataConfig, nil, nil) != nil
 	})
 }

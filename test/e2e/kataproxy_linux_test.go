@@ -45,13 +45,13 @@ func newPausingProxy(a *agent) *pausingProxy {
 	if err != nil {
 		a.Fatal(err)
 	}
-	g := &pausingProxy{RoundTripper: next, resume: make(chan error)}
+	p := &pausingProxy{RoundTripper: next, resume: make(chan error)}
 	quiet := log.New(io.Discard, "", 0) // killed agents leave broken connections
-	s := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: g, ErrorLog: quiet, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }})
+	s := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: p, ErrorLog: quiet, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }})
 	s.Config.ErrorLog = quiet
 	s.StartTLS()
 	a.Cleanup(func() {
-		g.stop(0)
+		p.stop(0)
 		s.CloseClientConnections()
 		s.Close()
 	})
@@ -64,33 +64,33 @@ func newPausingProxy(a *agent) *pausingProxy {
 		a.Fatal(err)
 	}
 	a.env = []string{"KUBERNETES_SERVICE_HOST=" + address.Hostname(), "KUBERNETES_SERVICE_PORT=" + address.Port()}
-	return g
+	return p
 }
 
-func (g *pausingProxy) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *pausingProxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPatch || r.URL.Path != "/api/v1/nodes/"+kataNode {
-		return g.RoundTripper.RoundTrip(r)
+		return p.RoundTripper.RoundTrip(r)
 	}
-	if err := g.pass(); err != nil {
+	if err := p.pass(); err != nil {
 		return nil, err
 	}
 	// Removing the label may kill the agent before the response arrives.
-	response, err := g.RoundTripper.RoundTrip(r.WithContext(context.WithoutCancel(r.Context())))
+	response, err := p.RoundTripper.RoundTrip(r.WithContext(context.WithoutCancel(r.Context())))
 	if err != nil {
 		return nil, err
 	}
-	if err := g.pass(); err != nil {
+	if err := p.pass(); err != nil {
 		return nil, errors.Join(err, response.Body.Close())
 	}
 	return response, nil
 }
 
 // pass waits if this is the breakpoint to stop at.
-func (g *pausingProxy) pass() error {
-	g.mu.Lock()
-	g.breakpoints++
-	stops, stopped, resume := g.breakpoints == g.at, g.stopped, g.resume
-	g.mu.Unlock()
+func (p *pausingProxy) pass() error {
+	p.mu.Lock()
+	p.breakpoints++
+	stops, stopped, resume := p.breakpoints == p.at, p.stopped, p.resume
+	p.mu.Unlock()
 	if !stops {
 		return nil
 	}
@@ -99,29 +99,29 @@ func (g *pausingProxy) pass() error {
 }
 
 // breakpoint returns the number of breakpoints since the last call of stop.
-func (g *pausingProxy) breakpoint() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.breakpoints
+func (p *pausingProxy) breakpoint() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.breakpoints
 }
 
 // stop sets the next breakpoint, counted from now, and resumes a paused agent.
-func (g *pausingProxy) stop(at int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	close(g.resume)
-	g.breakpoints, g.at, g.stopped, g.resume = 0, at, make(chan struct{}), make(chan error, 1)
+func (p *pausingProxy) stop(at int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	close(p.resume)
+	p.breakpoints, p.at, p.stopped, p.resume = 0, at, make(chan struct{}), make(chan error, 1)
 }
 
 // pauseAt makes a change and waits until the agent reaches a breakpoint.
-func (w *kataFixture) pauseAt(at int, change func()) {
-	w.Helper()
-	w.pausingProxy.stop(at)
+func (kf *kataFixture) pauseAt(at int, change func()) {
+	kf.Helper()
+	kf.pausingProxy.stop(at)
 	change()
-	await.Until(w.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
-		w.kubelet()
+	await.Until(kf.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
+		kf.kubelet()
 		select {
-		case <-w.pausingProxy.stopped:
+		case <-kf.pausingProxy.stopped:
 			return true
 		default:
 			return false
@@ -142,12 +142,12 @@ type killStep struct {
 
 // countKilled repeats the steps, killing the agent at each breakpoint in turn. The first
 // step must have the most patches.
-func (w *kataFixture) countKilled(with string, list []killStep) {
-	w.Helper()
+func (kf *kataFixture) countKilled(with string, list []killStep) {
+	kf.Helper()
 	last := 0 // breakpoint of the previous step; 0: unknown
 	check := func() {
-		if n := w.pausingProxy.breakpoint(); last > 0 && n != last {
-			w.Errorf("the agent sent %d PATCHes after the last one that this test knows: add them to the step", (n-last+1)/2)
+		if n := kf.pausingProxy.breakpoint(); last > 0 && n != last {
+			kf.Errorf("the agent sent %d PATCHes after the last one that this test knows: add them to the step", (n-last+1)/2)
 		}
 		last = 0
 	}
@@ -160,11 +160,11 @@ func (w *kataFixture) countKilled(with string, list []killStep) {
 				step.name = "killed " + breakpoint(at) + " of " + s.name
 				step.do = func() {
 					check()
-					w.pauseAt(at, s.do)
-					if err := w.process.KillAll(); err != nil {
-						w.Fatal(err)
+					kf.pauseAt(at, s.do)
+					if err := kf.process.KillAll(); err != nil {
+						kf.Fatal(err)
 					}
-					w.pausingProxy.resume <- errors.New("the agent was killed")
+					kf.pausingProxy.resume <- errors.New("the agent was killed")
 					if at == 2*s.patches {
 						last = at
 					}
@@ -173,69 +173,69 @@ func (w *kataFixture) countKilled(with string, list []killStep) {
 			steps = append(steps, step)
 		}
 	}
-	w.expectRestarts(with+", an agent is killed between every two actions", steps)
+	kf.expectRestarts(with+", an agent is killed between every two actions", steps)
 	check()
 }
 
 // betweenActions kills the agent, or removes the reference, between every two actions.
-func (w *kataFixture) betweenActions() {
-	w.Helper()
+func (kf *kataFixture) betweenActions() {
+	kf.Helper()
 	const one, two = "version = 2\n", "version = 3\n"
-	w.install(k0sVariants[2].unit) // a restart itself kills no agent
-	deliver := func() { w.content(one); w.optIn() }
-	w.countKilled("annotations as 5-Spot writes them", []killStep{
+	kf.install(k0sVariants[2].unit) // a restart itself kills no agent
+	deliver := func() { kf.content(one); kf.optIn() }
+	kf.countKilled("annotations as 5-Spot writes them", []killStep{
 		{kataStep{"a first reference", deliver, one, true, 1}, 3},
-		{kataStep{"new content", func() { w.content(two) }, two, true, 1}, 2},
-		{kataStep{"a deleted source", w.remove, "", true, 1}, 2},
-		{kataStep{"its removed reference", w.clear, "", false, 0}, 1},
+		{kataStep{"new content", func() { kf.content(two) }, two, true, 1}, 2},
+		{kataStep{"a deleted source", kf.remove, "", true, 1}, 2},
+		{kataStep{"its removed reference", kf.clear, "", false, 0}, 1},
 		{kataStep{"a new reference", deliver, one, true, 1}, 0},
-		{kataStep{"a removed reference", w.clear, "", false, 1}, 2},
+		{kataStep{"a removed reference", kf.clear, "", false, 1}, 2},
 	})
 	var races []kataStep
 	for at := 1; at <= 4; at++ {
 		races = append(races, kataStep{"a new reference", deliver, one, true, 1},
-			kataStep{"no source, no reference " + breakpoint(at), func() { w.pauseAt(at, w.remove); w.clear(); w.pausingProxy.resume <- nil }, "", false, 1})
+			kataStep{"no source, no reference " + breakpoint(at), func() { kf.pauseAt(at, kf.remove); kf.clear(); kf.pausingProxy.resume <- nil }, "", false, 1})
 	}
-	w.expectRestarts("the source is deleted, and the reference while the agent works", races)
-	end := w.controller()
-	w.countKilled("Keel's controller", []killStep{
-		{kataStep{"a KataConfig", func() { w.awaitDeleted(); w.content(one); w.createKataConfig() }, one, true, 1}, 3},
-		{kataStep{"new content", func() { w.content(two) }, two, true, 1}, 2},
-		{kataStep{"its deletion", w.deleteKataConfig, "", false, 1}, 2},
+	kf.expectRestarts("the source is deleted, and the reference while the agent works", races)
+	end := kf.controller()
+	kf.countKilled("Keel's controller", []killStep{
+		{kataStep{"a KataConfig", func() { kf.awaitDeleted(); kf.content(one); kf.createKataConfig() }, one, true, 1}, 3},
+		{kataStep{"new content", func() { kf.content(two) }, two, true, 1}, 2},
+		{kataStep{"its deletion", kf.deleteKataConfig, "", false, 1}, 2},
 	})
-	w.awaitDeleted()
+	kf.awaitDeleted()
 	end()
 }
 
 // controllerFirst deletes the source. The controller removes the reference before an agent
 // sees that.
-func (w *kataFixture) controllerFirst() (end func()) {
-	w.Helper()
-	if err := w.process.KillAll(); err != nil {
-		w.Fatal(err)
+func (kf *kataFixture) controllerFirst() (end func()) {
+	kf.Helper()
+	if err := kf.process.KillAll(); err != nil {
+		kf.Fatal(err)
 	}
-	w.remove()
-	return w.released()
+	kf.remove()
+	return kf.released()
 }
 
 // bothAtOnce deletes the source. The controller removes the reference after the agent has
 // removed the file, and before it has recorded that.
-func (w *kataFixture) bothAtOnce() (end func()) {
-	w.Helper()
-	w.pauseAt(1, w.remove)
-	if text := w.file(); text != "" {
-		w.Errorf("the agent has not removed the file: %q", text)
+func (kf *kataFixture) bothAtOnce() (end func()) {
+	kf.Helper()
+	kf.pauseAt(1, kf.remove)
+	if text := kf.file(); text != "" {
+		kf.Errorf("the agent has not removed the file: %q", text)
 	}
-	end = w.released()
-	w.pausingProxy.resume <- nil
+	end = kf.released()
+	kf.pausingProxy.resume <- nil
 	return end
 }
 
 // released starts the controller, which reads the source at once, and waits until it has
 // removed the reference.
-func (w *kataFixture) released() (end func()) {
-	w.Helper()
-	end = w.controller()
-	await.Until(w.T, "the controller removes the reference", func() bool { return w.keys()[kata.RefAnnotation] == "" })
+func (kf *kataFixture) released() (end func()) {
+	kf.Helper()
+	end = kf.controller()
+	await.Until(kf.T, "the controller removes the reference", func() bool { return kf.keys()[kata.RefAnnotation] == "" })
 	return end
 }

@@ -43,78 +43,78 @@ type event struct {
 }
 
 func newOracle(h *host) *oracle {
-	j := &oracle{h: h, edits: map[string]string{}, passwords: map[string]string{}, guests: map[string]string{}}
-	j.version = h.read(program)
-	j.issue("admin")
-	j.check(event{})
+	o := &oracle{h: h, edits: map[string]string{}, passwords: map[string]string{}, guests: map[string]string{}}
+	o.version = h.read(program)
+	o.issue("admin")
+	o.check(event{})
 
-	return j
+	return o
 }
 
 // issue returns the number of a new key.
-func (j *oracle) issue(user string) int {
-	j.logins = append(j.logins, &loginStory{login: login{user: user, key: len(j.logins)}})
-	return len(j.logins) - 1
+func (o *oracle) issue(user string) int {
+	o.logins = append(o.logins, &loginStory{login: login{user: user, key: len(o.logins)}})
+	return len(o.logins) - 1
 }
 
 // account describes a user with her password and groups.
-func (j *oracle) account(user string) string {
+func (o *oracle) account(user string) string {
 	var groups []string
 
 	for _, name := range []string{"sudo", "adm"} {
-		if slices.Contains(strings.Split(j.h.entry("/etc/group", name)[3], ","), user) {
+		if slices.Contains(strings.Split(o.h.entry("/etc/group", name)[3], ","), user) {
 			groups = append(groups, name)
 		}
 	}
 
-	return fmt.Sprintln(j.h.entry("/etc/passwd", user), j.h.entry("/etc/shadow", user), j.h.entry("/etc/group", user), groups)
+	return fmt.Sprintln(o.h.entry("/etc/passwd", user), o.h.entry("/etc/shadow", user), o.h.entry("/etc/group", user), groups)
 }
 
 // state describes all that the documents can change.
-func (j *oracle) state() string {
-	state := j.account("admin") + j.account("dana") + fmt.Sprintln(j.h.entry("/etc/group", "web"))
+func (o *oracle) state() string {
+	state := o.account("admin") + o.account("dana") + fmt.Sprintln(o.h.entry("/etc/group", "web"))
 
 	for _, file := range append([]string{program, allowUsers, "/etc/sudoers.d/dana", keysOf("admin"), keysOf("dana")}, edited...) {
-		if info, err := os.Stat(j.h.root() + file); err == nil {
-			state += fmt.Sprintln(file, info.Mode(), j.h.read(file))
+		if info, err := os.Stat(o.h.root() + file); err == nil {
+			state += fmt.Sprintln(file, info.Mode(), o.h.read(file))
 		}
 	}
 
 	for _, file := range slices.Sorted(maps.Keys(sharedFiles)) {
-		state += j.h.read(file)
+		state += o.h.read(file)
 	}
 
 	return state
 }
 
-func (j *oracle) hasAdministrator() bool {
-	return slices.ContainsFunc(j.logins, func(l *loginStory) bool { return j.h.lists(l.login) && j.h.administers(l.login) })
+func (o *oracle) hasAdministrator() bool {
+	return slices.ContainsFunc(o.logins, func(l *loginStory) bool { return o.h.lists(l.login) && o.h.administers(l.login) })
 }
 
-func (j *oracle) check(e event) {
-	if !j.hasAdministrator() {
-		j.h.t.Fatalf("no administrator can log in:\n%s", j.state())
+func (o *oracle) check(e event) {
+	if !o.hasAdministrator() {
+		o.h.t.Fatalf("no administrator can log in:\n%s", o.state())
 	}
 
-	j.checkAccounts(e)
+	o.checkAccounts(e)
 
-	if state := j.state(); state != j.checked {
-		j.checked = state
-		j.checkKeys(e)
-		j.checkEdits(e)
-		j.checkParts()
+	if state := o.state(); state != o.checked {
+		o.checked = state
+		o.checkKeys(e)
+		o.checkEdits(e)
+		o.checkParts()
 	}
 }
 
-func (j *oracle) checkKeys(e event) {
-	declared := j.h.read(instance)
+func (o *oracle) checkKeys(e event) {
+	declared := o.h.read(instance)
 	for _, name := range names {
-		declared += j.h.read(documents + "/" + name + ".yaml")
-		declared += revision(j.h, name)
+		declared += o.h.read(documents + "/" + name + ".yaml")
+		declared += revision(o.h, name)
 	}
 
-	for _, l := range j.logins {
-		listed := j.h.lists(l.login)
+	for _, l := range o.logins {
+		listed := o.h.lists(l.login)
 		isDeclared := strings.Contains(declared, strings.TrimSpace(hosttest.Key(l.key)))
 		isAskedFor := isDeclared || e.forced || (e.undo && l.revokedByKeel)
 
@@ -128,8 +128,8 @@ func (j *oracle) checkKeys(e event) {
 
 		l.listed = listed
 
-		if l.revoked && (listed || j.h.admits(l.login)) {
-			j.h.t.Fatalf("the revoked key %d of %s is back", l.key, l.user)
+		if l.revoked && (listed || o.h.admits(l.login)) {
+			o.h.t.Fatalf("the revoked key %d of %s is back", l.key, l.user)
 		}
 	}
 }
@@ -146,57 +146,57 @@ func revision(h *host, name string) (keys string) {
 
 var storedKeys = regexp.MustCompile(`"authorizedKeys":"([^"]*)"`)
 
-func (j *oracle) checkAccounts(e event) {
-	files := j.h.read("/etc/passwd") + j.h.read("/etc/shadow") + j.h.read("/etc/group") + j.h.read("/etc/gshadow")
-	if files == j.accounts {
+func (o *oracle) checkAccounts(e event) {
+	files := o.h.read("/etc/passwd") + o.h.read("/etc/shadow") + o.h.read("/etc/group") + o.h.read("/etc/gshadow")
+	if files == o.accounts {
 		return
 	}
 
-	j.accounts = files
-	j.h.must("pwck -qr; exec grpck -r")
+	o.accounts = files
+	o.h.must("pwck -qr; exec grpck -r")
 
-	for guest, want := range j.guests {
-		if got := j.account(guest); got != want {
-			j.h.t.Fatalf("%s was %s and is %s", guest, want, got)
+	for guest, want := range o.guests {
+		if got := o.account(guest); got != want {
+			o.h.t.Fatalf("%s was %s and is %s", guest, want, got)
 		}
 	}
 
-	for user, want := range j.passwords {
-		switch entry := j.h.entry("/etc/shadow", user); {
+	for user, want := range o.passwords {
+		switch entry := o.h.entry("/etc/shadow", user); {
 		case entry == nil, e.forced:
-			delete(j.passwords, user)
+			delete(o.passwords, user)
 		case strings.TrimPrefix(entry[1], "!") != want:
-			j.h.t.Fatalf("%s has lost her password", user)
+			o.h.t.Fatalf("%s has lost her password", user)
 		}
 	}
 }
 
 // checkParts allows no loss at all, not even by force.
-func (j *oracle) checkParts() {
+func (o *oracle) checkParts() {
 	for file := range sharedFiles {
-		gates := j.h.settings(file).Gates
+		gates := o.h.settings(file).Gates
 
-		for _, name := range j.parts {
+		for _, name := range o.parts {
 			if !gates[name] {
-				j.h.t.Fatalf("%s has lost %s:\n%s", file, name, j.h.read(file))
+				o.h.t.Fatalf("%s has lost %s:\n%s", file, name, o.h.read(file))
 			}
 		}
 	}
 }
 
-func (j *oracle) checkEdits(e event) {
-	for line, file := range j.edits {
-		if strings.Contains(j.h.read(file), line) {
+func (o *oracle) checkEdits(e event) {
+	for line, file := range o.edits {
+		if strings.Contains(o.h.read(file), line) {
 			continue
 		}
 
-		j.h.expect("history --show-private "+file, 0, "-"+line)
-		delete(j.edits, line)
+		o.h.expect("history --show-private "+file, 0, "-"+line)
+		delete(o.edits, line)
 	}
 
-	if now := j.h.read(program); e.undo && strings.HasPrefix(now, "version") {
-		j.version = now
-	} else if now != "patched\n" && now != j.version {
-		j.h.t.Fatalf("the package is at %s but its program has %q", j.version, now)
+	if now := o.h.read(program); e.undo && strings.HasPrefix(now, "version") {
+		o.version = now
+	} else if now != "patched\n" && now != o.version {
+		o.h.t.Fatalf("the package is at %s but its program has %q", o.version, now)
 	}
 }

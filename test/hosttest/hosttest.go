@@ -65,60 +65,60 @@ type Fake struct {
 
 // New returns a host that is not booted.
 func New(t *testing.T) *Fake {
-	h := &Fake{T: t, Root: t.TempDir(), Systemd: contract.Systemd{Dir: t.TempDir()}}
-	Administered(t, h.Root)
-	h.Tree = contract.Open(t, h.Root)
+	f := &Fake{T: t, Root: t.TempDir(), Systemd: contract.Systemd{Dir: t.TempDir()}}
+	Administered(t, f.Root)
+	f.Tree = contract.Open(t, f.Root)
 
-	return h
+	return f
 }
 
 // Boot makes the host look as if systemd ran on it.
-func (h *Fake) Boot() { h.Write("/run/systemd/system/.keep", "") }
+func (f *Fake) Boot() { f.Write("/run/systemd/system/.keep", "") }
 
 // Env returns the environment of a command on the host.
-func (h *Fake) Env() plugin.Env {
-	return plugin.Env{Root: h.Root, Run: h, Now: time.Now, Log: slog.New(slog.DiscardHandler), User: "ops"}
+func (f *Fake) Env() plugin.Env {
+	return plugin.Env{Root: f.Root, Run: f, Now: time.Now, Log: slog.New(slog.DiscardHandler), User: "ops"}
 }
 
 // Run implements command.Runner.
-func (h *Fake) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (f *Fake) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if c.Argv[0] == "systemctl" {
-		return h.Systemd.Run(ctx, c)
+		return f.Systemd.Run(ctx, c)
 	}
 
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 
 	if !c.Query {
-		h.ran = append(h.ran, c.String())
+		f.ran = append(f.ran, c.String())
 	}
 
-	if h.OnCommand == nil {
+	if f.OnCommand == nil {
 		return nil, nil
 	}
 
-	return h.OnCommand(c)
+	return f.OnCommand(c)
 }
 
 // Ran returns the other commands that were no queries, separated by semicolons.
-func (h *Fake) Ran() string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (f *Fake) Ran() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 
-	return strings.Join(h.ran, "; ")
+	return strings.Join(f.ran, "; ")
 }
 
 // Write changes a file as another program would.
-func (h *Fake) Write(name, content string) { contract.Files(name, content)(h.T, h.Root) }
+func (f *Fake) Write(name, content string) { contract.Files(name, content)(f.T, f.Root) }
 
 // Replace changes a part of a file in that way.
-func (h *Fake) Replace(name, from, to string) {
-	h.Write(name, strings.Replace(h.Read(name), from, to, 1))
+func (f *Fake) Replace(name, from, to string) {
+	f.Write(name, strings.Replace(f.Read(name), from, to, 1))
 }
 
 // Read returns "missing" for a file that cannot be read.
-func (h *Fake) Read(name string) string {
-	content, err := os.ReadFile(h.Root + name)
+func (f *Fake) Read(name string) string {
+	content, err := os.ReadFile(f.Root + name)
 	if err != nil {
 		return "missing"
 	}
@@ -127,36 +127,36 @@ func (h *Fake) Read(name string) string {
 }
 
 // Put changes a file as Keel does.
-func (h *Fake) Put(to host.Recorder, name, content string) error {
+func (f *Fake) Put(to host.Recorder, name, content string) error {
 	attr := host.Attr{Fresh: 0o644, Parents: 0o755, Last: host.Follow}
-	_, err := h.Tree.WithUndo(h.T.Context(), to).Put(h.T.Context(), name, strings.NewReader(content), attr)
+	_, err := f.Tree.WithUndo(f.T.Context(), to).Put(f.T.Context(), name, strings.NewReader(content), attr)
 
 	return err
 }
 
 // Expect checks the result of Read.
-func (h *Fake) Expect(name, want string) {
-	h.T.Helper()
+func (f *Fake) Expect(name, want string) {
+	f.T.Helper()
 
-	if got := h.Read(name); got != want {
-		h.T.Errorf("%s has %q, want %q", name, got, want)
+	if got := f.Read(name); got != want {
+		f.T.Errorf("%s has %q, want %q", name, got, want)
 	}
 }
 
 // Must ends the test after an error.
-func (h *Fake) Must(err error) {
-	h.T.Helper()
+func (f *Fake) Must(err error) {
+	f.T.Helper()
 
 	if err != nil {
-		h.T.Fatal(err)
+		f.T.Fatal(err)
 	}
 }
 
 // ExpectError checks that an error contains a text, or is nil if that is empty.
-func (h *Fake) ExpectError(err error, want string) {
-	h.T.Helper()
+func (f *Fake) ExpectError(err error, want string) {
+	f.T.Helper()
 
 	if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-		h.T.Errorf("got the error %v, want %q", err, want)
+		f.T.Errorf("got the error %v, want %q", err, want)
 	}
 }

@@ -135,9 +135,9 @@ func (h *Host) Runner() command.Runner { return hostRunner{h} }
 type hostRunner struct{ host *Host }
 
 // Run runs a command on the host.
-func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (r hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	original := c
-	c.Argv = l.host.Argv(c.Argv...)
+	c.Argv = r.host.Argv(c.Argv...)
 
 	out, err := command.Exec{}.Run(ctx, c)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {

@@ -23,25 +23,25 @@ type Fixture struct {
 
 // NewFixture returns a host without files on which a.service and b.service run.
 func NewFixture(t testing.TB) *Fixture {
-	w := &Fixture{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
-	w.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
-	w.Systemd.Add(t, "b.service", contract.SystemdUnit{Type: "simple"})
+	f := &Fixture{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
+	f.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
+	f.Systemd.Add(t, "b.service", contract.SystemdUnit{Type: "simple"})
 
-	w.Env = plugin.Env{
+	f.Env = plugin.Env{
 		Root:     t.TempDir(),
-		Run:      w.Systemd,
-		Handlers: Handlers(w.Handler),
+		Run:      f.Systemd,
+		Handlers: Handlers(f.Handler),
 		Log:      Log(t),
 		Now:      time.Now,
 	}
 
-	return w
+	return f
 }
 
 // Edit modifies /etc/one behind Keel's back.
-func (w *Fixture) Edit(t testing.TB, value string) {
+func (f *Fixture) Edit(t testing.TB, value string) {
 	t.Helper()
-	file := filepath.Join(w.Env.Root, "etc/one")
+	file := filepath.Join(f.Env.Root, "etc/one")
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -51,9 +51,9 @@ func (w *Fixture) Edit(t testing.TB, value string) {
 }
 
 // Restarts checks what systemctl has changed since the last call.
-func (w *Fixture) Restarts(t testing.TB, want ...string) {
+func (f *Fixture) Restarts(t testing.TB, want ...string) {
 	t.Helper()
-	if diff := cmp.Diff(want, w.Systemd.Log(t)); diff != "" {
+	if diff := cmp.Diff(want, f.Systemd.Log(t)); diff != "" {
 		t.Errorf("systemctl (-want +got):\n%s", diff)
 	}
 }

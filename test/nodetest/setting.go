@@ -89,13 +89,13 @@ type writeOnly struct{ Setting }
 
 func (writeOnly) Name() string { return "write-only" }
 
-func (b writeOnly) Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error) {
+func (w writeOnly) Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error) {
 	tree, err := host.OpenTree(root)
 	if err != nil {
 		return false, err
 	}
 
-	changed, err = b.Setting.Ensure(ctx, handler.Call{Request: handler.Request{Params: params}, Tree: tree})
+	changed, err = w.Setting.Ensure(ctx, handler.Call{Request: handler.Request{Params: params}, Tree: tree})
 	return changed, errors.Join(err, tree.Close())
 }
 

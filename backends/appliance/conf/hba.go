@@ -131,13 +131,13 @@ type hbaRecord [][]HBAName
 
 // word consumes the next field and returns its text. The result is "" if no field is left, or if the field is a list of
 // several names.
-func (f *hbaRecord) word() string {
-	if len(*f) == 0 {
+func (r *hbaRecord) word() string {
+	if len(*r) == 0 {
 		return ""
 	}
 
-	field := (*f)[0]
-	*f = (*f)[1:]
+	field := (*r)[0]
+	*r = (*r)[1:]
 
 	if len(field) != 1 {
 		return ""
@@ -147,15 +147,15 @@ func (f *hbaRecord) word() string {
 
 // address consumes the address field. After an IP address without a prefix length, it also consumes the netmask field.
 // If the address is invalid, problem gives the reason.
-func (f *hbaRecord) address() (address, problem string) {
-	quoted := len(*f) > 0 && (*f)[0][0].Quoted
-	address = f.word()
+func (r *hbaRecord) address() (address, problem string) {
+	quoted := len(*r) > 0 && (*r)[0][0].Quoted
+	address = r.word()
 	if address == "" {
 		return "", "no address"
 	}
 
 	if ip, err := netip.ParseAddr(address); err == nil {
-		mask := f.word()
+		mask := r.word()
 		prefix, ok := Prefix(address, mask)
 		if !ok || !strings.ContainsAny(mask, ".:") || prefix.Addr().Is4() != ip.Is4() {
 			return address, "an address without a netmask"

@@ -192,8 +192,8 @@ type ReportOnly struct {
 
 // ID returns the name of the section. For the monitor section it returns "monitor.status", because the task that
 // configures Monit already has the ID "monitor".
-func (t ReportOnly) ID() string {
-	if id := t.Target.ID(); id != "monitor" {
+func (r ReportOnly) ID() string {
+	if id := r.Target.ID(); id != "monitor" {
 		return id
 	}
 
@@ -201,9 +201,9 @@ func (t ReportOnly) ID() string {
 }
 
 // Observe omits the fields that other targets correct.
-func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	declared, observed, err = t.Target.Observe(ctx)
-	return keepFields(declared, observed, t.reports), observed, err
+func (r ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	declared, observed, err = r.Target.Observe(ctx)
+	return keepFields(declared, observed, r.reports), observed, err
 }
 
 // Plan returns a refused step for each field that has drifted. The refusal shows both values and says what to do.

@@ -17,8 +17,8 @@ type hiddenDrift struct{ tasks []*task }
 
 func (hiddenDrift) ID() string { return "derived" }
 
-func (u hiddenDrift) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	for _, t := range u.tasks {
+func (d hiddenDrift) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	for _, t := range d.tasks {
 		want, have, err := t.observeFields(ctx)
 		if err != nil {
 			return nil, nil, err

@@ -152,16 +152,16 @@ type overlays struct {
 
 func (*overlays) ID() string { return "overlays" }
 
-func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	h, release, err := t.host.Open()
+func (ov *overlays) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	h, release, err := ov.host.Open()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer release()
 
-	for _, o := range t.selection.Overlays {
+	for _, o := range ov.selection.Overlays {
 		path := drift.Path{"overlays", o.Name}
-		want := t.selection.States[o.Name]
+		want := ov.selection.States[o.Name]
 		if len(o.Processes) == 0 {
 			skip := drift.Skip{Value: want, Reason: "the overlay runs no unit, so systemd does not record its state"}
 			declared = append(declared, drift.Field{Path: path, Value: skip})

@@ -19,14 +19,14 @@ type publicPorts struct {
 
 func (publicPorts) ID() string { return "firewall" }
 
-func (t publicPorts) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	h, release, err := t.host.Open()
+func (p publicPorts) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	h, release, err := p.host.Open()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer release()
 
-	ruleset, _ := firewall.Render(h.Spec, t.selection, nil)
+	ruleset, _ := firewall.Render(h.Spec, p.selection, nil)
 	closed, problem := ruleset.ClosedByUFW(ctx, h)
 	closedInZone, zone, zoneProblem := ruleset.ClosedByFirewalld(ctx, h)
 	field := drift.Field{Path: drift.Path{"firewall", "public_ports"}}

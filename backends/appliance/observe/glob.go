@@ -9,13 +9,13 @@ import (
 )
 
 // List returns the sorted names of the entries in a directory. A missing directory is treated as empty.
-func (h Inspector) List(dir string) ([]string, *drift.Unknown) {
-	names, err := h.Files.List(dir)
+func (insp Inspector) List(dir string) ([]string, *drift.Unknown) {
+	names, err := insp.Files.List(dir)
 	if host.IsMissing(err) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, ReadError(h.DisplayPath(dir), err)
+		return nil, ReadError(insp.DisplayPath(dir), err)
 	}
 
 	return names, nil
@@ -24,14 +24,14 @@ func (h Inspector) List(dir string) ([]string, *drift.Unknown) {
 // Glob returns the sorted paths that match pattern. As in a shell, a wildcard does not match a leading dot. Path
 // components without wildcards are not checked for existence, so a returned path may not exist. Use GlobExisting to
 // exclude such paths.
-func (h Inspector) Glob(pattern string) ([]string, *drift.Unknown) {
+func (insp Inspector) Glob(pattern string) ([]string, *drift.Unknown) {
 	found := []string{"/"}
 	parts := strings.Split(strings.Trim(path.Clean(pattern), "/"), "/")
 
 	for _, part := range parts {
 		var next []string
 		for _, dir := range found {
-			matches, problem := h.globIn(dir, part)
+			matches, problem := insp.globIn(dir, part)
 			if problem != nil {
 				return nil, problem
 			}
@@ -46,12 +46,12 @@ func (h Inspector) Glob(pattern string) ([]string, *drift.Unknown) {
 }
 
 // globIn returns the paths in dir that match one component of a pattern.
-func (h Inspector) globIn(dir, part string) (matches []string, problem *drift.Unknown) {
+func (insp Inspector) globIn(dir, part string) (matches []string, problem *drift.Unknown) {
 	if !strings.ContainsAny(part, "*?[") {
 		return []string{path.Join(dir, part)}, nil
 	}
 
-	names, problem := h.List(dir)
+	names, problem := insp.List(dir)
 	if problem != nil {
 		return nil, problem
 	}
@@ -59,7 +59,7 @@ func (h Inspector) globIn(dir, part string) (matches []string, problem *drift.Un
 	for _, name := range names {
 		ok, err := path.Match(part, name)
 		if err != nil {
-			return nil, Unknownf(drift.Malformed, "%s: bad pattern %q", h.DisplayPath(dir), part)
+			return nil, Unknownf(drift.Malformed, "%s: bad pattern %q", insp.DisplayPath(dir), part)
 		}
 
 		hidden := name[0] == '.' && part[0] != '.'
@@ -72,10 +72,10 @@ func (h Inspector) globIn(dir, part string) (matches []string, problem *drift.Un
 }
 
 // GlobExisting is like Glob but omits paths that do not exist.
-func (h Inspector) GlobExisting(pattern string) (existing []string, problem *drift.Unknown) {
-	names, problem := h.Glob(pattern)
+func (insp Inspector) GlobExisting(pattern string) (existing []string, problem *drift.Unknown) {
+	names, problem := insp.Glob(pattern)
 	for _, name := range names {
-		exists, unknown := h.Exists(name)
+		exists, unknown := insp.Exists(name)
 		if unknown != nil {
 			return nil, unknown
 		}

@@ -16,30 +16,30 @@ const (
 // Directives parses the named configuration file with parse, and replaces each include directive with the directives of
 // the included files. When a directory is included, only the files whose names end in suffix are read. If the top-level
 // file does not exist, the result is empty.
-func (h Inspector) Directives(
+func (insp Inspector) Directives(
 	name, suffix string,
 	parse func(string) ([]conf.Directive, error),
 ) ([]conf.Directive, *drift.Unknown) {
-	r := includes{h: h, suffix: suffix, parse: parse}
-	if problem := r.file(name, 0, true); problem != nil {
+	i := includes{inspector: insp, suffix: suffix, parse: parse}
+	if problem := i.file(name, 0, true); problem != nil {
 		return nil, problem
 	}
 
-	return r.found, nil
+	return i.found, nil
 }
 
 type includes struct {
-	h      Inspector
-	suffix string
-	parse  func(string) ([]conf.Directive, error)
-	files  int
-	found  []conf.Directive
+	inspector Inspector
+	suffix    string
+	parse     func(string) ([]conf.Directive, error)
+	files     int
+	found     []conf.Directive
 }
 
-// file appends the directives of the named file to r.found, with includes expanded. If optional is set, a missing file
+// file appends the directives of the named file to i.found, with includes expanded. If optional is set, a missing file
 // is not a problem.
-func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
-	file := r.h.ReadFile(name)
+func (i *includes) file(name string, depth int, optional bool) *drift.Unknown {
+	file := i.inspector.ReadFile(name)
 	switch {
 	case file.Absent() && optional:
 		return nil
@@ -47,12 +47,12 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 		return file.Problem
 	}
 
-	r.files++
-	if depth > MaxIncludeDepth || r.files > MaxIncludedFiles {
+	i.files++
+	if depth > MaxIncludeDepth || i.files > MaxIncludedFiles {
 		return Unknownf(drift.Malformed, "%s is part of an include loop, or too many files are included", file.Source)
 	}
 
-	directives, err := r.parse(file.Text)
+	directives, err := i.parse(file.Text)
 	if err != nil {
 		return Unknownf(drift.Malformed, "%s %v", file.Source, err)
 	}
@@ -60,7 +60,7 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 	for _, d := range directives {
 		isInclude := d.Name == conf.Include || d.Name == conf.IncludeIfExists || d.Name == conf.IncludeDir
 		if !isInclude {
-			r.found = append(r.found, d)
+			i.found = append(i.found, d)
 			continue
 		}
 
@@ -68,7 +68,7 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 			return Unknownf(drift.Malformed, "%s line %d must include exactly one path", file.Source, d.Line)
 		}
 
-		if problem := r.include(d, path.Dir(name), depth+1); problem != nil {
+		if problem := i.include(d, path.Dir(name), depth+1); problem != nil {
 			return problem
 		}
 	}
@@ -77,27 +77,27 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 }
 
 // include reads the files that the include directive d names. A relative path is resolved against dir.
-func (r *includes) include(d conf.Directive, dir string, depth int) *drift.Unknown {
+func (i *includes) include(d conf.Directive, dir string, depth int) *drift.Unknown {
 	pattern := d.Args[0]
 	if !path.IsAbs(pattern) {
 		pattern = path.Join(dir, pattern)
 	}
 	if d.Name == conf.IncludeDir {
-		pattern = path.Join(pattern, "*"+r.suffix)
+		pattern = path.Join(pattern, "*"+i.suffix)
 	}
 
-	names, problem := r.h.Glob(pattern)
+	names, problem := i.inspector.Glob(pattern)
 	if problem != nil {
 		return problem
 	}
 
 	optional := d.Name != conf.Include
 	for _, name := range names {
-		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
+		if info, err := i.inspector.Files.Stat(name); err == nil && info.IsDir() {
 			continue
 		}
 
-		if problem := r.file(name, depth, optional); problem != nil {
+		if problem := i.file(name, depth, optional); problem != nil {
 			return problem
 		}
 	}

@@ -115,12 +115,12 @@ type Inspector struct {
 // repeated query does not see later changes to the host.
 func NewInspector(env plugin.Env) Inspector {
 	root := path.Clean(env.Root)
-	h := Inspector{Root: root, Live: root == "/", Now: env.Now}
-	if h.Live {
-		h.Run = command.NewReadOnly(command.NewCache(env.Run))
+	insp := Inspector{Root: root, Live: root == "/", Now: env.Now}
+	if insp.Live {
+		insp.Run = command.NewReadOnly(command.NewCache(env.Run))
 	}
 
-	return h
+	return insp
 }
 
 // Content is the text of a file or the output of a command. If the text is unavailable, Problem gives the reason.
@@ -131,31 +131,31 @@ type Content struct {
 }
 
 // OK reports whether the read succeeded.
-func (a Content) OK() bool { return a.Problem == nil }
+func (c Content) OK() bool { return c.Problem == nil }
 
 // Absent reports whether the source is known not to exist, as opposed to unreadable.
-func (a Content) Absent() bool {
-	return a.Problem != nil && a.Problem.Kind == drift.Absent
+func (c Content) Absent() bool {
+	return c.Problem != nil && c.Problem.Kind == drift.Absent
 }
 
 // DisplayPath returns name prefixed with the root, for messages.
-func (h Inspector) DisplayPath(name string) string { return path.Join(h.Root, name) }
+func (insp Inspector) DisplayPath(name string) string { return path.Join(insp.Root, name) }
 
 // ReadFile reads a text file of the host, where name is relative to the root. Invalid UTF-8 is replaced with U+FFFD. If
 // the file is missing, too large or unreadable, the result's Problem is set.
-func (h Inspector) ReadFile(name string) Content {
-	file := Content{Source: h.DisplayPath(name)}
+func (insp Inspector) ReadFile(name string) Content {
+	file := Content{Source: insp.DisplayPath(name)}
 	limit := int64(maxFile)
 	if name == HostsFile {
 		limit = maxHosts
 	}
 
-	data, err := h.Files.Read(name, limit)
+	data, err := insp.Files.Read(name, limit)
 	switch {
 	case err == nil:
 		file.Text = strings.ToValidUTF8(string(data), "\uFFFD")
 	case host.IsMissing(err):
-		file.Problem = h.missing(name)
+		file.Problem = insp.missing(name)
 	default:
 		file.Problem = ReadError(file.Source, err)
 	}
@@ -165,10 +165,10 @@ func (h Inspector) ReadFile(name string) Content {
 
 // ReadExact returns the unmodified content of a file of at most limit bytes. Unlike ReadFile, it accepts files that are
 // not text.
-func (h Inspector) ReadExact(name string, limit int64) (string, error) {
-	read := h.Files.Read
-	if _, staged := h.Staged[name]; !staged {
-		if text, ok := h.Files.(TextFS); ok {
+func (insp Inspector) ReadExact(name string, limit int64) (string, error) {
+	read := insp.Files.Read
+	if _, staged := insp.Staged[name]; !staged {
+		if text, ok := insp.Files.(TextFS); ok {
 			read = text.View.Read
 		}
 	}
@@ -179,14 +179,14 @@ func (h Inspector) ReadExact(name string, limit int64) (string, error) {
 
 // Exists reports whether at least one of the paths exists. Symlinks are not followed, so a dangling symlink exists.
 // Exists does not open the file, and is therefore safe to use on secrets.
-func (h Inspector) Exists(names ...string) (bool, *drift.Unknown) {
+func (insp Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 	for _, name := range names {
-		_, err := h.Files.Lstat(name)
+		_, err := insp.Files.Lstat(name)
 		switch {
 		case err == nil:
 			return true, nil
 		case !host.IsMissing(err):
-			return false, ReadError(h.DisplayPath(name), err)
+			return false, ReadError(insp.DisplayPath(name), err)
 		}
 	}
 
@@ -195,28 +195,28 @@ func (h Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 
 // missing returns the problem to report for a file that does not exist. The kind is normally drift.Absent. For a
 // symlink into /run on an offline root, the kind is drift.Offline, because the target may be created at boot.
-func (h Inspector) missing(name string) *drift.Unknown {
-	target := h.ResolveLinks(name)
+func (insp Inspector) missing(name string) *drift.Unknown {
+	target := insp.ResolveLinks(name)
 	switch {
 	case target == name:
-		return &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(name) + " not present"}
-	case h.Live || !strings.HasPrefix(target, "/run/"):
-		return Unknownf(drift.Absent, "%s links to %s: not present", h.DisplayPath(name), target)
+		return &drift.Unknown{Kind: drift.Absent, Reason: insp.DisplayPath(name) + " not present"}
+	case insp.Live || !strings.HasPrefix(target, "/run/"):
+		return Unknownf(drift.Absent, "%s links to %s: not present", insp.DisplayPath(name), target)
 	}
 
 	return Unknownf(drift.Offline, "%s links to %s, which is written at run time: not present",
-		h.DisplayPath(name), target)
+		insp.DisplayPath(name), target)
 }
 
 // ResolveLinks returns name with the symlinks in the path resolved as far as possible. The resulting path need not
 // exist.
-func (h Inspector) ResolveLinks(name string) string {
+func (insp Inspector) ResolveLinks(name string) string {
 	at := "/"
 	todo := strings.Split(name, "/")
 	for links := 0; len(todo) > 0; {
 		next := path.Join(at, todo[0])
 		todo = todo[1:]
-		target, err := h.Files.Readlink(next)
+		target, err := insp.Files.Readlink(next)
 
 		links++
 		if err != nil || target == "" || links > maxLinks {
@@ -237,19 +237,19 @@ func (h Inspector) ResolveLinks(name string) string {
 // Query runs a read-only command with DefaultTimeout, and returns the command's output. A non-zero exit status is
 // reported as a problem of kind drift.Malformed. On an offline root, Query runs nothing and reports a problem of kind
 // drift.Offline.
-func (h Inspector) Query(ctx context.Context, argv ...string) Content {
-	return h.QueryTimeout(ctx, DefaultTimeout, argv...)
+func (insp Inspector) Query(ctx context.Context, argv ...string) Content {
+	return insp.QueryTimeout(ctx, DefaultTimeout, argv...)
 }
 
 // QueryTimeout is Query with a custom timeout.
-func (h Inspector) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
+func (insp Inspector) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
 	result := Content{Source: strings.Join(argv, " ")}
-	if !h.Live {
+	if !insp.Live {
 		result.Problem = Unknownf(drift.Offline, "%s not run: the root is not the live system", result.Source)
 		return result
 	}
 
-	out, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: limit})
+	out, err := insp.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: limit})
 	exit, exited := errors.AsType[*command.ExitError](err)
 
 	switch {
@@ -303,24 +303,24 @@ func Unknownf(kind, format string, args ...any) *drift.Unknown {
 }
 
 // Failed reports whether the source exists but could not be read.
-func (a Content) Failed() bool { return !a.OK() && !a.Absent() }
+func (c Content) Failed() bool { return !c.OK() && !c.Absent() }
 
-// Open opens the root directory, and returns a copy of h whose Files field reads from that directory. The caller must
+// Open opens the root directory, and returns a copy of insp whose Files field reads from that directory. The caller must
 // call release when it has finished reading.
-func (h Inspector) Open() (opened Inspector, release func(), err error) {
-	view, err := host.OpenView(h.Root)
+func (insp Inspector) Open() (opened Inspector, release func(), err error) {
+	view, err := host.OpenView(insp.Root)
 	if err != nil {
-		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
+		return insp, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 
-	h.Files = TextFS{View: view.Inspecting(), Staged: h.Staged}
-	return h, func() { _ = view.Close() }, nil
+	insp.Files = TextFS{View: view.Inspecting(), Staged: insp.Staged}
+	return insp, func() { _ = view.Close() }, nil
 }
 
-// Booted reports whether h is the live system and runs systemd.
-func (h Inspector) Booted() bool {
-	booted, _ := h.Exists("/run/systemd/system")
-	return h.Live && booted
+// Booted reports whether insp is the live system and runs systemd.
+func (insp Inspector) Booted() bool {
+	booted, _ := insp.Exists("/run/systemd/system")
+	return insp.Live && booted
 }
 
 // PendingFile returns the path of the marker file for a spec field. The marker exists while apply has changed the

@@ -79,14 +79,14 @@ func (r Reading) WithRunning(value any, source string) Reading {
 // ReadAll opens the root and runs the readers concurrently. found[i] holds the readings of all[i]. ReadAll returns an
 // error only if the root cannot be opened or ctx is cancelled. Any other failure, including a panic in a reader,
 // becomes a reading with an unknown value.
-func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
-	h, release, err := h.Open()
+func (insp Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
+	insp, release, err := insp.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 
-	problem := h.checkRoot()
+	problem := insp.checkRoot()
 	found = make([][]Reading, len(all))
 
 	drift.Parallel(len(all), len(all), func(i int) {
@@ -103,7 +103,7 @@ func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading
 			return
 		}
 
-		found[i] = all[i].Read(ctx, h)
+		found[i] = all[i].Read(ctx, insp)
 	})
 
 	return found, ctx.Err()
@@ -111,15 +111,15 @@ func (h Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading
 
 // checkRoot returns a problem if the root has no accessible /etc directory. The usual cause is a wrong path or a file
 // system that is not mounted.
-func (h Inspector) checkRoot() *drift.Unknown {
-	info, err := h.Files.Stat("/etc")
+func (insp Inspector) checkRoot() *drift.Unknown {
+	info, err := insp.Files.Stat("/etc")
 	switch {
 	case err != nil:
-		return ReadError(h.DisplayPath("/etc"), err)
+		return ReadError(insp.DisplayPath("/etc"), err)
 	case !info.IsDir():
 		return &drift.Unknown{
 			Kind:   drift.Malformed,
-			Reason: h.DisplayPath("/etc") + " not readable: is not a directory",
+			Reason: insp.DisplayPath("/etc") + " not readable: is not a directory",
 		}
 	}
 

@@ -16,9 +16,9 @@ import (
 )
 
 // Succeeds runs a read-only command that answers a question with its exit status. It returns true for status 0, false
-// for the status given in no, and an error for any other outcome. h must be the live system.
-func (h Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
-	_, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
+// for the status given in no, and an error for any other outcome. insp must be the live system.
+func (insp Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
+	_, err := insp.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == no {
 		return false, nil
 	}
@@ -27,10 +27,10 @@ func (h Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, 
 }
 
 // StartsAtBoot reports whether a unit or an init script is enabled. A unit that is enabled only until the next reboot
-// (enabled-runtime) is reported as disabled. h must be a booted host.
-func (h Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
+// (enabled-runtime) is reported as disabled. insp must be a booted host.
+func (insp Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
 	const script = `state=$(systemctl is-enabled -- "$0") && [ "$state" != enabled-runtime ]`
-	return h.Succeeds(ctx, 1, "sh", "-c", script, unit)
+	return insp.Succeeds(ctx, 1, "sh", "-c", script, unit)
 }
 
 // A Listener is a TCP or UDP socket that accepts traffic.
@@ -65,8 +65,8 @@ func (l Listener) Accepts(address netip.Addr) bool {
 var socketOwner = regexp.MustCompile(`users:\(\("([^"]*)",pid=(\d+)`)
 
 // Listeners returns the listening sockets of a live host, sorted by port.
-func (h Inspector) Listeners(ctx context.Context) (all []Listener, problem *drift.Unknown) {
-	out := h.Query(ctx, "ss", "-lntupH")
+func (insp Inspector) Listeners(ctx context.Context) (all []Listener, problem *drift.Unknown) {
+	out := insp.Query(ctx, "ss", "-lntupH")
 	if !out.OK() {
 		return nil, out.Problem
 	}
@@ -114,11 +114,11 @@ func parseListener(line string) (l Listener, ok bool) {
 
 // ProcessFile returns the content of /proc/PID/NAME, with each NUL byte replaced by a space. The result is "" if the
 // file cannot be read.
-func (h Inspector) ProcessFile(pid, name string) string {
+func (insp Inspector) ProcessFile(pid, name string) string {
 	if pid == "" {
 		return ""
 	}
 
-	text, _ := h.ReadExact("/proc/"+pid+"/"+name, maxFile)
+	text, _ := insp.ReadExact("/proc/"+pid+"/"+name, maxFile)
 	return strings.ReplaceAll(text, "\x00", " ")
 }

@@ -58,32 +58,32 @@ func testHostIn(t testing.TB, dir string) *testHost {
 	}}
 }
 
-func (s *testHost) must(err error) {
-	s.Helper()
+func (h *testHost) must(err error) {
+	h.Helper()
 	if err != nil {
-		s.Fatal(err)
+		h.Fatal(err)
 	}
 }
 
-func (s *testHost) env() plugin.Env {
-	return plugin.Env{Now: time.Now, Log: slog.New(slog.NewTextHandler(s.log, nil))}
+func (h *testHost) env() plugin.Env {
+	return plugin.Env{Now: time.Now, Log: slog.New(slog.NewTextHandler(h.log, nil))}
 }
 
 // start starts an agent and returns a function that stops it.
-func (s *testHost) start() (stop func()) {
-	s.Helper()
-	ctx, cancel := context.WithCancel(s.Context())
-	a, err := open(ctx, s.env(), s.settings)
-	s.must(err)
+func (h *testHost) start() (stop func()) {
+	h.Helper()
+	ctx, cancel := context.WithCancel(h.Context())
+	a, err := open(ctx, h.env(), h.settings)
+	h.must(err)
 	ended := make(chan error, 1)
 	go func() { ended <- a.run(ctx) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-ended; err != nil {
-			s.Errorf("the agent ended with %v", err)
+			h.Errorf("the agent ended with %v", err)
 		}
 	})
-	s.Cleanup(stop)
+	h.Cleanup(stop)
 	return stop
 }
 
@@ -92,9 +92,9 @@ func TestNodeAPI(t *testing.T) {
 		Kinds:    cli.Kinds(),
 		Commands: cli.Commands(),
 		Start: func(t *testing.T) string {
-			s := newTestHost(t)
-			s.start()
-			return s.settings.Socket
+			h := newTestHost(t)
+			h.start()
+			return h.settings.Socket
 		},
 		Sleep: []string{"/bin/sleep", "1d"},
 		Talk:  []string{"/exit", "3"},
@@ -102,29 +102,29 @@ func TestNodeAPI(t *testing.T) {
 }
 
 // fails checks the error of a second agent, or of one with other settings.
-func (s *testHost) fails(change func(*settings), want string) {
-	s.Helper()
-	other := s.settings
+func (h *testHost) fails(change func(*settings), want string) {
+	h.Helper()
+	other := h.settings
 	change(&other)
-	a, err := open(s.Context(), s.env(), other)
+	a, err := open(h.Context(), h.env(), other)
 	if err == nil {
 		a.release()
-		s.Errorf("started, want %s", want)
+		h.Errorf("started, want %s", want)
 	} else if !strings.Contains(err.Error(), want) {
-		s.Errorf("got %v, want %s", err, want)
+		h.Errorf("got %v, want %s", err, want)
 	}
 }
 
 func TestOpen_refuses(t *testing.T) {
-	s := newTestHost(t)
-	dir := filepath.Dir(s.settings.StateDir)
-	s.start()
+	h := newTestHost(t)
+	dir := filepath.Dir(h.settings.StateDir)
+	h.start()
 	elsewhere := func(c *settings) { c.StateDir = filepath.Join(dir, "other") }
-	s.fails(func(*settings) {}, "state-dir: "+s.settings.StateDir+": another agent uses it")
-	s.fails(elsewhere, "agent.sock: another agent is listening on it: stop it, or name another path")
-	s.must(os.WriteFile(dir+"/run/file", nil, 0o600))
-	s.must(os.Mkdir(dir+"/shared", 0o755))
-	s.must(os.Chmod(dir+"/shared", 0o755)) // whatever the umask is
+	h.fails(func(*settings) {}, "state-dir: "+h.settings.StateDir+": another agent uses it")
+	h.fails(elsewhere, "agent.sock: another agent is listening on it: stop it, or name another path")
+	h.must(os.WriteFile(dir+"/run/file", nil, 0o600))
+	h.must(os.Mkdir(dir+"/shared", 0o755))
+	h.must(os.Chmod(dir+"/shared", 0o755)) // whatever the umask is
 	for _, tt := range []struct {
 		change func(*settings)
 		want   string
@@ -137,15 +137,15 @@ func TestOpen_refuses(t *testing.T) {
 		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd, linux or memory`},
 		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": invalid address`},
 	} {
-		s.fails(func(c *settings) {
+		h.fails(func(c *settings) {
 			elsewhere(c)
 			tt.change(c)
 		}, tt.want)
 	}
 	if runtime.GOOS != "freebsd" {
-		s.fails(func(c *settings) { elsewhere(c); c.Driver = "freebsd" }, "driver freebsd does not work on this system")
+		h.fails(func(c *settings) { elsewhere(c); c.Driver = "freebsd" }, "driver freebsd does not work on this system")
 	}
-	for path, want := range map[string]os.FileMode{s.settings.Socket: 0o600, filepath.Dir(s.settings.Socket): 0o700, s.settings.StateDir: 0o700} {
+	for path, want := range map[string]os.FileMode{h.settings.Socket: 0o600, filepath.Dir(h.settings.Socket): 0o700, h.settings.StateDir: 0o700} {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != want {
 			t.Errorf("%s: %v, %v, want %v", path, info.Mode(), err, want)
 		}
@@ -189,10 +189,10 @@ func TestHostID(t *testing.T) {
 
 // The error names the address, without any secondary errors.
 func TestRun_cannotServe(t *testing.T) {
-	s := newTestHost(t)
-	a, err := open(t.Context(), s.env(), s.settings)
-	s.must(err)
-	s.must(a.socket.Close())
+	h := newTestHost(t)
+	a, err := open(t.Context(), h.env(), h.settings)
+	h.must(err)
+	h.must(a.socket.Close())
 	if err := a.run(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "socket: ") {
 		t.Errorf("got %v", err)
 	}
@@ -200,35 +200,35 @@ func TestRun_cannotServe(t *testing.T) {
 
 // TestListen_stale: the socket of an agent that was killed is replaced.
 func TestListen_stale(t *testing.T) {
-	s := newTestHost(t)
-	s.must(os.Mkdir(filepath.Dir(s.settings.Socket), 0o700))
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: s.settings.Socket})
-	s.must(err)
+	h := newTestHost(t)
+	h.must(os.Mkdir(filepath.Dir(h.settings.Socket), 0o700))
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: h.settings.Socket})
+	h.must(err)
 	l.SetUnlinkOnClose(false)
-	s.must(l.Close())
-	s.start()
+	h.must(l.Close())
+	h.start()
 }
 
 // TestTrusted: another user gets no response, whatever the permissions of the socket are.
 func TestTrusted(t *testing.T) {
-	s := newTestHost(t)
-	s.must(os.Mkdir(filepath.Dir(s.settings.Socket), 0o700))
-	l, err := net.Listen("unix", s.settings.Socket)
-	s.must(err)
+	h := newTestHost(t)
+	h.must(os.Mkdir(filepath.Dir(h.settings.Socket), 0o700))
+	l, err := net.Listen("unix", h.settings.Socket)
+	h.must(err)
 	var log strings.Builder
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		_, _ = (&trusted{l, []int{os.Geteuid() + 1}, slog.New(slog.NewTextHandler(&log, nil))}).Accept()
 	}()
-	conn, err := net.Dial("unix", s.settings.Socket)
-	s.must(err)
+	conn, err := net.Dial("unix", h.settings.Socket)
+	h.must(err)
 	defer func() { _ = conn.Close() }()
-	s.must(conn.SetReadDeadline(time.Now().Add(10 * time.Second))) // an accepted connection stays idle
+	h.must(conn.SetReadDeadline(time.Now().Add(10 * time.Second))) // an accepted connection stays idle
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("got %v", err)
 	}
-	s.must(l.Close())
+	h.must(l.Close())
 	<-ended
 	if !strings.Contains(log.String(), "refused a connection") {
 		t.Errorf("log: %s", &log)
@@ -236,41 +236,41 @@ func TestTrusted(t *testing.T) {
 }
 
 // call sends a request to the socket and returns the result.
-func (s *testHost) call(ctx context.Context, pattern, body string, headers ...string) *http.Response {
-	s.Helper()
+func (h *testHost) call(ctx context.Context, pattern, body string, headers ...string) *http.Response {
+	h.Helper()
 	method, path, _ := strings.Cut(pattern, " ")
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path, strings.NewReader(body))
-	s.must(err)
+	h.must(err)
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", s.settings.Socket)
+		return new(net.Dialer).DialContext(ctx, "unix", h.settings.Socket)
 	}}
 	res, err := transport.RoundTrip(req)
-	s.must(err)
-	s.Cleanup(func() { _ = res.Body.Close() })
+	h.must(err)
+	h.Cleanup(func() { _ = res.Body.Close() })
 	return res
 }
 
 // After a reboot, only the records show that jails should exist.
 func TestRun_otherStateDirectory(t *testing.T) {
-	s := newTestHost(t)
-	stop := s.start()
-	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
+	h := newTestHost(t)
+	stop := h.start()
+	h.call(t.Context(), "PUT /jails/web", doc("web", 5))
 	stop()
 	var log strings.Builder
-	s.log = &log
+	h.log = &log
 	again := func() {
-		stop := s.start()
-		s.call(t.Context(), "DELETE /jails/none", "") // served by the running loop
+		stop := h.start()
+		h.call(t.Context(), "DELETE /jails/none", "") // served by the running loop
 		stop()
 	}
 	again()
 	if strings.Contains(log.String(), "without a record") {
 		t.Errorf("log: %s", &log)
 	}
-	s.must(os.Remove(filepath.Join(s.settings.StateDir, "web.jail.json")))
+	h.must(os.Remove(filepath.Join(h.settings.StateDir, "web.jail.json")))
 	again()
 	if !strings.Contains(log.String(), "there are jails without a record") || !strings.Contains(log.String(), "jails=[web]") {
 		t.Errorf("log: %s", &log)
@@ -279,30 +279,30 @@ func TestRun_otherStateDirectory(t *testing.T) {
 
 // Other clients do not interrupt one that follows the log.
 func TestLogs_manyClients(t *testing.T) {
-	s := newTestHost(t)
-	s.start()
-	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
-	output := bufio.NewReader(s.call(t.Context(), "GET /jails/web/logs?follow=true", "").Body)
+	h := newTestHost(t)
+	h.start()
+	h.call(t.Context(), "PUT /jails/web", doc("web", 5))
+	output := bufio.NewReader(h.call(t.Context(), "GET /jails/web/logs?follow=true", "").Body)
 	for range 100 {
-		conn, err := net.Dial("unix", s.settings.Socket)
-		s.must(err)
+		conn, err := net.Dial("unix", h.settings.Socket)
+		h.must(err)
 		defer func() { _ = conn.Close() }()
 	}
-	s.call(t.Context(), "GET /jails", "") // all are accepted
-	s.must(inject(s.settings.stateSettings, "crash", "web"))
+	h.call(t.Context(), "GET /jails", "") // all are accepted
+	h.must(inject(h.settings.stateSettings, "crash", "web"))
 	for line := ""; !strings.Contains(line, "it crashed"); {
 		var err error
 		line, err = output.ReadString('\n')
-		s.must(err)
+		h.must(err)
 	}
 }
 
 // A client that follows the log does not mistake the agent's exit for the end of the output.
 func TestLogs_agentExits(t *testing.T) {
-	s := newTestHost(t)
-	stop := s.start()
-	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
-	res := s.call(t.Context(), "GET /jails/web/logs?follow=true", "")
+	h := newTestHost(t)
+	stop := h.start()
+	h.call(t.Context(), "PUT /jails/web", doc("web", 5))
+	res := h.call(t.Context(), "GET /jails/web/logs?follow=true", "")
 	line, err := bufio.NewReader(res.Body).ReadString('\n')
 	if err != nil || !strings.Contains(line, "/bin/sleep 1d was started") {
 		t.Errorf("%q, %v", line, err)
@@ -330,56 +330,56 @@ func (e endless) Exec(ctx context.Context, _ string, _ driver.Command, s command
 func TestExec_stopsWithClientOrAgent(t *testing.T) {
 	for _, end := range []string{"client", "agent"} {
 		t.Run(end, func(t *testing.T) {
-			s := newTestHost(t)
+			h := newTestHost(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			a, err := open(ctx, s.env(), s.settings)
-			s.must(err)
+			a, err := open(ctx, h.env(), h.settings)
+			h.must(err)
 			ended := make(chan struct{})
 			a.drv.Jails = endless{a.drv.Jails, ended}
 			over := make(chan error, 1)
 			go func() { over <- a.run(ctx) }()
-			s.call(t.Context(), "PUT /jails/web", doc("web", 5))
-			res := s.call(t.Context(), "POST /jails/web/exec", "command: [/bin/sh]", "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
+			h.call(t.Context(), "PUT /jails/web", doc("web", 5))
+			res := h.call(t.Context(), "POST /jails/web/exec", "command: [/bin/sh]", "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
 			conn, _ := res.Body.(io.ReadWriteCloser)
 			frames := jailapi.NewFrames(conn, conn)
 			if _, text, err := frames.Receive(); err != nil || string(text) != "begun" {
 				t.Errorf("%s, %v", text, err)
 			}
-			s.must(frames.Send(jailapi.Stdin, []byte("nobody reads this")))
+			h.must(frames.Send(jailapi.Stdin, []byte("nobody reads this")))
 			if end == "client" {
-				s.must(conn.Close())
+				h.must(conn.Close())
 				<-ended
 			}
 			cancel()
 			<-ended
-			s.must(<-over)
+			h.must(<-over)
 		})
 	}
 }
 
 func TestListen_refusesEveryPermissionOfOthers(t *testing.T) {
-	s := newTestHost(t)
-	dir := filepath.Dir(s.settings.Socket)
-	s.must(os.Mkdir(dir, 0o700))
+	h := newTestHost(t)
+	dir := filepath.Dir(h.settings.Socket)
+	h.must(os.Mkdir(dir, 0o700))
 
 	for _, mode := range []os.FileMode{0o740, 0o720, 0o710, 0o704, 0o702, 0o701} {
-		s.must(os.Chmod(dir, mode))
+		h.must(os.Chmod(dir, mode))
 
-		if _, err := listen(t.Context(), s.settings.Socket, s.env().Log); !strings.Contains(fmt.Sprint(err), "other users can enter") {
+		if _, err := listen(t.Context(), h.settings.Socket, h.env().Log); !strings.Contains(fmt.Sprint(err), "other users can enter") {
 			t.Errorf("%v: got %v", mode, err)
 		}
 	}
 }
 
 func TestRemoveStaleSocket_leavesWhatMayBeInUse(t *testing.T) {
-	s := newTestHost(t)
-	path := s.settings.StateDir + "/socket"
+	h := newTestHost(t)
+	path := h.settings.StateDir + "/socket"
 
 	other, err := net.ListenPacket("unixgram", path)
-	s.must(err)
-	t.Cleanup(func() { s.must(other.Close()) })
-	s.must(os.Symlink(path, path+"-link"))
+	h.must(err)
+	t.Cleanup(func() { h.must(other.Close()) })
+	h.must(os.Symlink(path, path+"-link"))
 
 	for name, want := range map[string]string{path: "may be there", path + "-link": "is not a socket"} {
 		if err := removeStaleSocket(t.Context(), name); !strings.Contains(fmt.Sprint(err), want) {

@@ -56,28 +56,28 @@ type apiFixture struct {
 
 func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	t.Helper()
-	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now), now: time.Now}
-	drv := b.machine.Driver()
-	b.startBlocker = &startBlocker{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
+	f := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now), now: time.Now}
+	drv := f.machine.Driver()
+	f.startBlocker = &startBlocker{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
-		close(b.startBlocker.open)
+		close(f.startBlocker.open)
 	}
-	drv.Jails = b.startBlocker
-	b.must(b.machine.AddImage(t.Context(), "tank/keel/base/x"))
-	files, err := host.OpenTree(b.dir)
-	b.must(err)
+	drv.Jails = f.startBlocker
+	f.must(f.machine.AddImage(t.Context(), "tank/keel/base/x"))
+	files, err := host.OpenTree(f.dir)
+	f.must(err)
 	manager, err := manager.NewManager(t.Context(), manager.Options{
 		Driver: drv, Store: manager.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
 	})
-	b.must(err)
-	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: func() time.Time { return b.now() }, timeout: time.Minute}
-	server := httptest.NewUnstartedServer(b.api.local(b.api.handlers(t.Context())))
+	f.must(err)
+	f.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: func() time.Time { return f.now() }, timeout: time.Minute}
+	server := httptest.NewUnstartedServer(f.api.local(f.api.handlers(t.Context())))
 	server.Config.ReadTimeout = reading
 	// Both default to ReadTimeout, which would close the connection of a test that is slow.
 	server.Config.IdleTimeout = time.Minute
 	server.Config.ReadHeaderTimeout = time.Minute
 	server.Start()
-	b.url = server.URL
+	f.url = server.URL
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { _ = manager.Run(ctx) })
@@ -87,35 +87,35 @@ func newAPIFixture(t *testing.T, open bool) *apiFixture {
 		running.Wait()
 		_ = files.Close()
 	})
-	return b
+	return f
 }
 
-func (b *apiFixture) must(err error) {
-	b.Helper()
+func (f *apiFixture) must(err error) {
+	f.Helper()
 	if err != nil {
-		b.Fatal(err)
+		f.Fatal(err)
 	}
 }
 
 // request sends a request and returns the status and body of the response.
-func (b *apiFixture) request(pattern, name, body string) (int, string) {
-	b.Helper()
+func (f *apiFixture) request(pattern, name, body string) (int, string) {
+	f.Helper()
 	method, path := jailapi.Expand(pattern, name)
-	req, err := http.NewRequestWithContext(b.Context(), method, b.url+path, strings.NewReader(body))
-	b.must(err)
+	req, err := http.NewRequestWithContext(f.Context(), method, f.url+path, strings.NewReader(body))
+	f.must(err)
 	res, err := http.DefaultClient.Do(req)
-	b.must(err)
+	f.must(err)
 	defer func() { _ = res.Body.Close() }()
 	text, err := io.ReadAll(res.Body)
-	b.must(err)
+	f.must(err)
 	return res.StatusCode, string(text)
 }
 
 // gives checks the status and a part of a response.
-func (b *apiFixture) gives(pattern, name, body string, status int, text string) {
-	b.Helper()
-	if got, response := b.request(pattern, name, body); got != status || !strings.Contains(response, text) {
-		b.Errorf("%s %s: status %d, want %d and %q:\n%s", pattern, name, got, status, text, response)
+func (f *apiFixture) gives(pattern, name, body string, status int, text string) {
+	f.Helper()
+	if got, response := f.request(pattern, name, body); got != status || !strings.Contains(response, text) {
+		f.Errorf("%s %s: status %d, want %d and %q:\n%s", pattern, name, got, status, text, response)
 	}
 }
 
@@ -229,20 +229,20 @@ type startBlocker struct {
 	deaf        atomic.Bool // commands ignore SIGTERM
 }
 
-func (g *startBlocker) Stop(ctx context.Context, name string) error {
-	if g.deaf.Load() {
+func (b *startBlocker) Stop(ctx context.Context, name string) error {
+	if b.deaf.Load() {
 		return nil
 	}
-	return g.Jails.Stop(ctx, name)
+	return b.Jails.Stop(ctx, name)
 }
 
-func (g *startBlocker) Start(ctx context.Context, name string, c driver.Command) error {
+func (b *startBlocker) Start(ctx context.Context, name string, c driver.Command) error {
 	select {
-	case g.began <- struct{}{}:
+	case b.began <- struct{}{}:
 	default:
 	}
-	<-g.open
-	return g.Jails.Start(ctx, name, c)
+	<-b.open
+	return b.Jails.Start(ctx, name, c)
 }
 
 // The agent responds in time, and finishes the work in the background.

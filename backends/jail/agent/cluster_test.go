@@ -21,15 +21,15 @@ import (
 )
 
 // ociArchive returns an image without layers.
-func ociArchive(s *testHost, version string) io.Reader {
+func ociArchive(h *testHost, version string) io.Reader {
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: runtime.GOOS, Architecture: runtime.GOARCH, Config: v1.Config{Cmd: []string{version}}})
-	s.must(err)
-	dir := s.TempDir()
+	h.must(err)
+	dir := h.TempDir()
 	path, err := layout.Write(dir, empty.Index)
-	s.must(err)
+	h.must(err)
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	s.must(errors.Join(path.AppendImage(img), w.AddFS(os.DirFS(dir)), w.Close()))
+	h.must(errors.Join(path.AppendImage(img), w.AddFS(os.DirFS(dir)), w.Close()))
 	return &archive
 }
 

@@ -73,7 +73,7 @@ func TestSendVolume_needsTheControlPlanesPermission(t *testing.T) {
 }
 
 func TestJoin_refusesCopiedOrUnreadableCredentials(t *testing.T) {
-	s := newTestHost(t)
+	h := newTestHost(t)
 	dir := t.TempDir()
 	path := dir + "/cluster-credentials.json"
 
@@ -89,10 +89,10 @@ func TestJoin_refusesCopiedOrUnreadableCredentials(t *testing.T) {
 
 	copied := clusterclient.Context{Name: "a", Servers: []string{"127.0.0.1:1"}}
 	copied.Credentials = pki.Credentials{Key: pki.NewKey(), Certificate: []byte("of a")}
-	s.must(copied.Save(t.Context(), path))
+	h.must(copied.Save(t.Context(), path))
 	refuses("belongs to node a, not b")
 
-	s.must(os.WriteFile(path, []byte("{"), 0o600))
+	h.must(os.WriteFile(path, []byte("{"), 0o600))
 	refuses("is not a cluster context")
 }
 
@@ -126,18 +126,18 @@ func TestResolveImage_quotesNoLogin(t *testing.T) {
 }
 
 func TestOpen_keepsProjectsOutOfItsOwnDirectories(t *testing.T) {
-	s := newTestHost(t)
+	h := newTestHost(t)
 
-	a, err := open(t.Context(), plugin.Env{Log: slog.New(slog.DiscardHandler), Now: time.Now}, s.settings)
-	s.must(err)
+	a, err := open(t.Context(), plugin.Env{Log: slog.New(slog.DiscardHandler), Now: time.Now}, h.settings)
+	h.must(err)
 	defer a.release()
-	s.must(a.socket.Close())
+	h.must(a.socket.Close())
 
-	for _, dir := range []string{s.settings.StateDir, filepath.Dir(s.settings.Socket)} {
+	for _, dir := range []string{h.settings.StateDir, filepath.Dir(h.settings.Socket)} {
 		j, err := readJail("web", fmt.Appendf(nil, `{apiVersion: keel/v1, kind: Jail, metadata: {name: web}, spec: {
 			image: base/x, command: [/x], network: {address: 10.0.0.2/24}, projectDir: %s,
 			volumes: [{name: own, mountPath: /own, hostPath: %[1]s}]}}`, dir))
-		s.must(err)
+		h.must(err)
 
 		comparison, err := a.manager.Compare(t.Context(), j, false)
 		if !strings.Contains(comparison.Failure, "is not allowed") {

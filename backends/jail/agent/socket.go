@@ -117,9 +117,9 @@ type trusted struct {
 	log  *slog.Logger
 }
 
-func (l *trusted) Accept() (net.Conn, error) {
+func (t *trusted) Accept() (net.Conn, error) {
 	for {
-		conn, err := l.Listener.Accept()
+		conn, err := t.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
@@ -130,11 +130,11 @@ func (l *trusted) Accept() (net.Conn, error) {
 			uid, err = host.Peer(c)
 		}
 
-		if err == nil && slices.Contains(l.uids, uid) {
+		if err == nil && slices.Contains(t.uids, uid) {
 			return conn, nil
 		}
 
-		l.log.Warn("refused a connection: only root and the agent's user may use the socket", "uid", uid, "err", err)
+		t.log.Warn("refused a connection: only root and the agent's user may use the socket", "uid", uid, "err", err)
 		_ = conn.Close()
 	}
 }

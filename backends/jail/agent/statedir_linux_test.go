@@ -11,14 +11,14 @@ import (
 func TestOpen_marksTheStateDirectoryAsWritableForJails(t *testing.T) {
 	parts.Need(t, "root")
 
-	s := newTestHost(t)
+	h := newTestHost(t)
 
-	a, err := open(t.Context(), s.env(), s.settings)
-	s.must(err)
+	a, err := open(t.Context(), h.env(), h.settings)
+	h.must(err)
 
 	defer a.release()
 
-	if permission.WritableAbove(s.settings.StateDir+"/data/volume/link", nil) == "" {
+	if permission.WritableAbove(h.settings.StateDir+"/data/volume/link", nil) == "" {
 		t.Error("a client would trust the symlinks in the state directory")
 	}
 }

@@ -119,13 +119,13 @@ func (c *Client) call(ctx context.Context, pattern, name string, body any) (resp
 }
 
 // decode decodes the body. Unknown keys are ignored: the agent may be newer.
-func (a response) decode(into any) error {
+func (r response) decode(into any) error {
 	unmarshal := yaml.Unmarshal
-	if a.json {
+	if r.json {
 		unmarshal = json.Unmarshal
 	}
 
-	if err := unmarshal(a.body, into); err != nil {
+	if err := unmarshal(r.body, into); err != nil {
 		return fmt.Errorf("decode the jail agent's response: %w: run the same version of keel as the agent", err)
 	}
 

@@ -10,8 +10,8 @@ import (
 // A barrier counts the calls that have reached it, and holds them until their context ends.
 type barrier struct{ calls atomic.Int32 }
 
-func (g *barrier) hold(ctx context.Context) error {
-	g.calls.Add(1)
+func (b *barrier) hold(ctx context.Context) error {
+	b.calls.Add(1)
 	<-ctx.Done()
 
 	return ctx.Err()
@@ -22,15 +22,15 @@ type blockedMounts struct {
 	*barrier
 }
 
-func (g blockedMounts) Mount(ctx context.Context, _, _, _ string, _ bool) error { return g.hold(ctx) }
+func (m blockedMounts) Mount(ctx context.Context, _, _, _ string, _ bool) error { return m.hold(ctx) }
 
 type blockedDatasets struct {
 	Datasets
 	*barrier
 }
 
-func (g blockedDatasets) Create(ctx context.Context, _ string, _ int64, _ func(string) error) error {
-	return g.hold(ctx)
+func (d blockedDatasets) Create(ctx context.Context, _ string, _ int64, _ func(string) error) error {
+	return d.hold(ctx)
 }
 
 func TestShare_serializesConflictingCalls(t *testing.T) {

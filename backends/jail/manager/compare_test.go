@@ -12,10 +12,10 @@ import (
 )
 
 // compared returns the texts of the steps, and the fields that differ.
-func (b *fixture) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
-	b.Helper()
-	c, err := b.manager.Compare(b.Context(), j, false)
-	b.do(err)
+func (f *fixture) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
+	f.Helper()
+	c, err := f.manager.Compare(f.Context(), j, false)
+	f.do(err)
 	for _, s := range c.Steps {
 		steps = append(steps, s.Text)
 	}
@@ -32,12 +32,12 @@ func (b *fixture) compared(j *apijail.Jail) (steps, differ []string, c jailapi.C
 func textOf(v any) string { return drift.Text(drift.Canon(v)) }
 
 func TestCompare(t *testing.T) {
-	b := newFixture(t)
-	if steps, _, _ := b.compared(spec("web", nil)); len(steps) < 5 || steps[0] != "store the document of web" {
+	f := newFixture(t)
+	if steps, _, _ := f.compared(spec("web", nil)); len(steps) < 5 || steps[0] != "store the document of web" {
 		t.Errorf("a new jail: %q", steps)
 	}
-	b.equal("records", b.records(), []string(nil))
-	b.up("web", nil)
+	f.equal("records", f.records(), []string(nil))
+	f.up("web", nil)
 	for _, tt := range []struct {
 		name          string
 		edit          func(*apijail.Spec)
@@ -51,28 +51,28 @@ func TestCompare(t *testing.T) {
 		{"the address", func(s *apijail.Spec) { s.Network.Address = "10.0.60.77/24" }, nil, []string{"isolation", "network.address"}},
 		{"a smaller volume", func(s *apijail.Spec) { s.Volumes[0].Size = "7G" }, nil, []string{"volumes.web-data.size", "volumes"}},
 	} {
-		steps, differ, _ := b.compared(spec("web", tt.edit))
-		b.equal(tt.name+": steps", steps, tt.steps)
-		b.equal(tt.name+": fields that differ", differ, tt.differ)
+		steps, differ, _ := f.compared(spec("web", tt.edit))
+		f.equal(tt.name+": steps", steps, tt.steps)
+		f.equal(tt.name+": fields that differ", differ, tt.differ)
 	}
 
-	b.do(b.machine.AddImage(t.Context(), pool+"/keel/base/x"))
-	_, _, c := b.compared(spec("web", func(s *apijail.Spec) { s.Image = "base/x" }))
+	f.do(f.machine.AddImage(t.Context(), pool+"/keel/base/x"))
+	_, _, c := f.compared(spec("web", func(s *apijail.Spec) { s.Image = "base/x" }))
 	i := slices.IndexFunc(c.Observed, func(l jailapi.Field) bool { return slices.Equal(l.Path, []string{"image"}) })
 	if got := c.Observed[i]; got.Value != image || !strings.HasPrefix(got.Note, "cannot change: ") {
 		t.Errorf("another image: %+v", got)
 	}
 
-	b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
+	f.do(f.machine.MarkExited(t.Context(), "keel-web", 0))
 	never := spec("web", policy(apijail.Never))
-	if steps, differ, _ := b.compared(never); len(steps) != 1 || len(differ) != 1 || differ[0] != "restartPolicy" {
+	if steps, differ, _ := f.compared(never); len(steps) != 1 || len(differ) != 1 || differ[0] != "restartPolicy" {
 		t.Errorf("a command that may end: %q, %q", steps, differ)
 	}
-	if steps, _, _ := b.compared(spec("web", nil)); len(steps) == 0 || !strings.HasPrefix(steps[0], "start ") {
+	if steps, _, _ := f.compared(spec("web", nil)); len(steps) == 0 || !strings.HasPrefix(steps[0], "start ") {
 		t.Errorf("an exited command: %q", steps)
 	}
-	b.machine.Fail("list jails", "", errors.New("no response"))
-	if _, _, c := b.compared(spec("web", nil)); !strings.Contains(c.Failure, "no response") || len(c.Steps) > 0 {
+	f.machine.Fail("list jails", "", errors.New("no response"))
+	if _, _, c := f.compared(spec("web", nil)); !strings.Contains(c.Failure, "no response") || len(c.Steps) > 0 {
 		t.Errorf("without a response of the host: %+v", c)
 	}
 }
@@ -94,8 +94,8 @@ func TestCompare_findsEveryObservedField(t *testing.T) {
 	}
 	withPort := func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 8080}} }
 
-	b := newFixture(t)
-	b.up("web", withPort)
+	f := newFixture(t)
+	f.up("web", withPort)
 
 	for _, doc := range apijail.SpecFields() {
 		edit, listed := edits[doc.Path]
@@ -109,7 +109,7 @@ func TestCompare_findsEveryObservedField(t *testing.T) {
 		changed := spec("web", withPort)
 		edit(&changed.Spec)
 
-		_, differ, _ := b.compared(changed)
+		_, differ, _ := f.compared(changed)
 		if !slices.ContainsFunc(differ, func(path string) bool { return path != "outdated" }) {
 			t.Errorf("a change of %s is not shown", doc.Path)
 		}

@@ -27,67 +27,67 @@ type crashHost struct {
 
 func openCrashHost(t testing.TB, dir string) crashHost {
 	t.Helper()
-	s := crashHost{TB: t, dir: dir}
+	h := crashHost{TB: t, dir: dir}
 	files, err := host.OpenTree(dir)
-	s.do(err)
+	h.do(err)
 	t.Cleanup(func() { _ = files.Close() })
-	s.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, time.Now)
-	s.do(err)
-	return s
+	h.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, time.Now)
+	h.do(err)
+	return h
 }
 
-func (s crashHost) do(err error) {
-	s.Helper()
+func (h crashHost) do(err error) {
+	h.Helper()
 	if err != nil {
-		s.Fatal(err)
+		h.Fatal(err)
 	}
 }
 
 // run starts an agent that makes one pass and exits.
-func (s crashHost) run(ctx context.Context, hook drift.Hook) (res drift.Result) {
-	k := s.manager(ctx, hook, &res)
+func (h crashHost) run(ctx context.Context, hook drift.Hook) (res drift.Result) {
+	k := h.manager(ctx, hook, &res)
 	k.Pass(ctx)
 	return res
 }
 
-func (s crashHost) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *manager.Manager {
-	s.Helper()
-	records := filepath.Join(s.dir, "records")
-	s.do(os.MkdirAll(records, 0o700))
+func (h crashHost) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *manager.Manager {
+	h.Helper()
+	records := filepath.Join(h.dir, "records")
+	h.do(os.MkdirAll(records, 0o700))
 	tree, err := host.OpenTree(records)
-	s.do(err)
-	s.Cleanup(func() { _ = tree.Close() })
+	h.do(err)
+	h.Cleanup(func() { _ = tree.Close() })
 	k, err := manager.NewManager(ctx, manager.Options{
-		Driver: s.machine.Driver(), Store: manager.NewStore(tree), Pool: pool,
+		Driver: h.machine.Driver(), Store: manager.NewStore(tree), Pool: pool,
 		Options: drift.Options{Hook: hook}, Now: time.Now, Done: func(r drift.Result) { *res = r },
 	})
-	s.do(err)
+	h.do(err)
 	return k
 }
 
 // made returns a host with a running jail.
-func (s crashHost) made(p apijail.RestartPolicy) {
-	s.Helper()
-	s.recorded(p)
-	s.do(s.run(s.Context(), nil).Err)
+func (h crashHost) made(p apijail.RestartPolicy) {
+	h.Helper()
+	h.recorded(p)
+	h.do(h.run(h.Context(), nil).Err)
 }
 
 // recorded returns a host on which a jail must still be created.
-func (s crashHost) recorded(p apijail.RestartPolicy) {
-	s.Helper()
-	s.do(s.machine.AddImage(s.Context(), pool+"/keel/"+image))
-	k := s.manager(s.Context(), nil, new(drift.Result))
-	s.do(k.Record(s.Context(), spec("web", policy(p))))
+func (h crashHost) recorded(p apijail.RestartPolicy) {
+	h.Helper()
+	h.do(h.machine.AddImage(h.Context(), pool+"/keel/"+image))
+	k := h.manager(h.Context(), nil, new(drift.Result))
+	h.do(k.Record(h.Context(), spec("web", policy(p))))
 }
 
 // expectContents checks the host's contents, and that the volume was not replaced.
-func (s crashHost) expectContents(want []string, volume int) {
-	s.Helper()
-	if got := s.machine.Contents(); !slices.Equal(got, want) {
-		s.Errorf("host:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+func (h crashHost) expectContents(want []string, volume int) {
+	h.Helper()
+	if got := h.machine.Contents(); !slices.Equal(got, want) {
+		h.Errorf("host:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	if got := s.machine.Serial("tank/keel/volumes/web-data"); volume != 0 && got != volume {
-		s.Errorf("the volume is another one: %d, want %d", got, volume)
+	if got := h.machine.Serial("tank/keel/volumes/web-data"); volume != 0 && got != volume {
+		h.Errorf("the volume is another one: %d, want %d", got, volume)
 	}
 }
 
@@ -122,7 +122,7 @@ func crashes(t *testing.T, setup func(crashHost), check func(crashHost)) {
 
 // The restart policy would leave the jail alone if it seemed complete.
 func TestCrash_provision(t *testing.T) {
-	crashes(t, func(s crashHost) { s.recorded(apijail.Never) }, func(s crashHost) {
+	crashes(t, func(h crashHost) { h.recorded(apijail.Never) }, func(s crashHost) {
 		s.expectContents(whole, 0)
 		if n := s.machine.Starts("keel-web"); n != 1 {
 			s.Errorf("started %d times", n)
@@ -131,9 +131,9 @@ func TestCrash_provision(t *testing.T) {
 }
 
 func TestCrash_provisionAfterReboot(t *testing.T) {
-	crashes(t, func(s crashHost) {
-		s.made(apijail.Never)
-		s.do(s.machine.Reboot(s.Context()))
+	crashes(t, func(h crashHost) {
+		h.made(apijail.Never)
+		h.do(h.machine.Reboot(h.Context()))
 	}, func(s crashHost) {
 		s.expectContents(whole, 3)
 		if root := s.machine.Serial("tank/keel/jails/web"); root != 2 {
@@ -143,12 +143,12 @@ func TestCrash_provisionAfterReboot(t *testing.T) {
 }
 
 func TestCrash_restart(t *testing.T) {
-	crashes(t, func(s crashHost) {
-		s.made(apijail.Always)
-		d := s.machine.Driver()
-		s.do(s.machine.MarkExited(s.Context(), "keel-web", 1))
-		s.do(d.Network.Detach(s.Context(), "kl4b5e57f6eb2f"))
-		s.do(d.Jails.RemoveLimits(s.Context(), "keel-web"))
+	crashes(t, func(h crashHost) {
+		h.made(apijail.Always)
+		d := h.machine.Driver()
+		h.do(h.machine.MarkExited(h.Context(), "keel-web", 1))
+		h.do(d.Network.Detach(h.Context(), "kl4b5e57f6eb2f"))
+		h.do(d.Jails.RemoveLimits(h.Context(), "keel-web"))
 	}, func(s crashHost) {
 		s.expectContents(whole, 3)
 		if n := s.machine.Starts("keel-web"); n != 2 {
@@ -158,18 +158,18 @@ func TestCrash_restart(t *testing.T) {
 }
 
 func TestCrash_restartWithoutMount(t *testing.T) {
-	crashes(t, func(s crashHost) {
-		s.made(apijail.Always)
-		s.do(s.machine.MarkExited(s.Context(), "keel-web", 1))
-		s.do(s.machine.Driver().Mounts.Unmount(s.Context(), "/tank/keel/jails/web/var/db"))
+	crashes(t, func(h crashHost) {
+		h.made(apijail.Always)
+		h.do(h.machine.MarkExited(h.Context(), "keel-web", 1))
+		h.do(h.machine.Driver().Mounts.Unmount(h.Context(), "/tank/keel/jails/web/var/db"))
 	}, func(s crashHost) { s.expectContents(whole, 3) })
 }
 
 func TestCrash_delete(t *testing.T) {
-	crashes(t, func(s crashHost) {
-		s.made(apijail.Always)
-		k := s.manager(s.Context(), nil, new(drift.Result))
-		s.do(k.RecordDelete(s.Context(), "web"))
+	crashes(t, func(h crashHost) {
+		h.made(apijail.Always)
+		k := h.manager(h.Context(), nil, new(drift.Result))
+		h.do(k.RecordDelete(h.Context(), "web"))
 	}, func(s crashHost) {
 		s.expectContents(emptied, 3)
 		if _, err := os.Stat(filepath.Join(s.dir, "records", "web.jail.json")); !os.IsNotExist(err) {

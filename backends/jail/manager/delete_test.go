@@ -12,17 +12,17 @@ import (
 )
 
 func TestDelete_order(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", func(s *apijail.Spec) {
+	f := newFixture(t)
+	f.up("web", func(s *apijail.Spec) {
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "inner", MountPath: "/var/db/inner", Size: "1G"})
 	})
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	if !strings.Contains(b.read("web.jail.json"), `"phase":"Deleting"`) {
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	if !strings.Contains(f.read("web.jail.json"), `"phase":"Deleting"`) {
 		t.Error("the record does not report that the jail is being deleted")
 	}
-	b.pass(0)
-	b.ok("web")
-	b.equal("steps", b.took("web"), []string{
+	f.pass(0)
+	f.ok("web")
+	f.equal("steps", f.took("web"), []string{
 		"stop the command of keel-web",
 		"detach keel-web",
 		"destroy jail keel-web",
@@ -32,25 +32,25 @@ func TestDelete_order(t *testing.T) {
 		"remove limits of keel-web",
 		"remove the record of web",
 	})
-	b.equal("host", b.contents(), []string{
+	f.equal("host", f.contents(), []string{
 		"dataset tank/keel/volumes/inner quota=1073741824", "dataset tank/keel/volumes/web-data quota=8589934592",
 	})
-	b.equal("records", b.records(), []string(nil))
-	b.pass(5 * time.Second)
-	b.equal("runs", len(b.results), 0)
-	if err := b.manager.RecordDelete(t.Context(), "web"); !errors.Is(err, driver.ErrNotFound) {
+	f.equal("records", f.records(), []string(nil))
+	f.pass(5 * time.Second)
+	f.equal("runs", len(f.results), 0)
+	if err := f.manager.RecordDelete(t.Context(), "web"); !errors.Is(err, driver.ErrNotFound) {
 		t.Errorf("a second delete: %v", err)
 	}
 }
 
 func TestDelete_neverProvisioned(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.pass(0)
-	b.ok("web")
-	b.equal("steps", b.took("web"), []string{"remove the record of web"})
-	b.equal("host", b.contents(), []string(nil))
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), spec("web", nil)))
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	f.pass(0)
+	f.ok("web")
+	f.equal("steps", f.took("web"), []string{"remove the record of web"})
+	f.equal("host", f.contents(), []string(nil))
 }
 
 func TestDelete_continuesInTheBackground(t *testing.T) {
@@ -64,93 +64,93 @@ func TestDelete_continuesInTheBackground(t *testing.T) {
 	for _, tt := range tests {
 		for _, restarted := range []bool{false, true} {
 			t.Run(tt.op, func(t *testing.T) {
-				b := newFixture(t)
-				b.up("web", nil)
-				volume := b.machine.Serial("tank/keel/volumes/web-data")
-				b.do(b.manager.RecordDelete(t.Context(), "web"))
-				b.machine.Fail(tt.op, tt.object, errors.New("broken"))
-				b.pass(0)
-				b.fails("web", tt.op+" "+tt.object+": broken")
-				b.equal("records", b.records(), []string{"web.jail.json"})
-				b.machine.Fail(tt.op, tt.object, nil)
+				f := newFixture(t)
+				f.up("web", nil)
+				volume := f.machine.Serial("tank/keel/volumes/web-data")
+				f.do(f.manager.RecordDelete(t.Context(), "web"))
+				f.machine.Fail(tt.op, tt.object, errors.New("broken"))
+				f.pass(0)
+				f.fails("web", tt.op+" "+tt.object+": broken")
+				f.equal("records", f.records(), []string{"web.jail.json"})
+				f.machine.Fail(tt.op, tt.object, nil)
 				if restarted {
-					b.start()
+					f.start()
 				} else {
-					b.pass(time.Second)
-					b.fails("web", "web deletion continues after a backoff")
+					f.pass(time.Second)
+					f.fails("web", "web deletion continues after a backoff")
 				}
-				b.pass(time.Second)
-				b.ok("web")
-				b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
-				b.equal("records", b.records(), []string(nil))
-				b.equal("volume", b.machine.Serial("tank/keel/volumes/web-data"), volume)
+				f.pass(time.Second)
+				f.ok("web")
+				f.equal("host", f.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
+				f.equal("records", f.records(), []string(nil))
+				f.equal("volume", f.machine.Serial("tank/keel/volumes/web-data"), volume)
 			})
 		}
 	}
 }
 
 func TestDelete_busy(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.machine.MarkBusy(t.Context(), "tank/keel/jails/web", true))
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.pass(0)
-	b.fails("web", "busy")
-	if err := b.result("web").Err; !errors.Is(err, driver.ErrBusy) {
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.machine.MarkBusy(t.Context(), "tank/keel/jails/web", true))
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	f.pass(0)
+	f.fails("web", "busy")
+	if err := f.result("web").Err; !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("got %v", err)
 	}
-	b.equal("limits are still there", b.has("limits keel-web cpu=150 memory=536870912"), true)
-	b.do(b.machine.MarkBusy(t.Context(), "tank/keel/jails/web", false))
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("records", b.records(), []string(nil))
+	f.equal("limits are still there", f.has("limits keel-web cpu=150 memory=536870912"), true)
+	f.do(f.machine.MarkBusy(t.Context(), "tank/keel/jails/web", false))
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.equal("records", f.records(), []string(nil))
 }
 
 // TestDelete_removesTheRecordLast: if a driver reports success but the jail still exists, the
 // record stays for the next attempt.
 func TestDelete_removesTheRecordLast(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.wrap = func(d *driver.Driver) { d.Datasets = noopDestroy{d.Datasets} }
-	b.start()
-	b.pass(0)
-	b.fails("web", "dataset is still there: tank/keel/jails/web")
-	b.equal("records", b.records(), []string{"web.jail.json"})
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	f.wrap = func(d *driver.Driver) { d.Datasets = noopDestroy{d.Datasets} }
+	f.start()
+	f.pass(0)
+	f.fails("web", "dataset is still there: tank/keel/jails/web")
+	f.equal("records", f.records(), []string{"web.jail.json"})
 }
 
 func TestDelete_waitsWhileTheHostIsUnknown(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	before := b.contents()
-	b.machine.Fail("list datasets", "", errors.New("no response"))
-	b.pass(0)
-	b.fails("web", "dataset is unknown: no response")
-	b.equal("host", b.contents(), before)
-	b.machine.Fail("list datasets", "", nil)
-	b.pass(0)
-	b.ok("web")
-	b.equal("records", b.records(), []string(nil))
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	before := f.contents()
+	f.machine.Fail("list datasets", "", errors.New("no response"))
+	f.pass(0)
+	f.fails("web", "dataset is unknown: no response")
+	f.equal("host", f.contents(), before)
+	f.machine.Fail("list datasets", "", nil)
+	f.pass(0)
+	f.ok("web")
+	f.equal("records", f.records(), []string(nil))
 }
 
 func TestCollector_needsAMarkThatNamesTheRoot(t *testing.T) {
-	b := newFixture(t)
-	b.pass(0)
-	b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/web"))
-	b.write("web.retired.json", `{"formatVersion":1,"root":"other"}`)
+	f := newFixture(t)
+	f.pass(0)
+	f.do(f.machine.AddImage(t.Context(), "tank/keel/jails/web"))
+	f.write("web.retired.json", `{"formatVersion":1,"root":"other"}`)
 
-	b.manager.Collect(t.Context())
-	b.equal("the root exists", b.has("dataset tank/keel/jails/web quota=0"), true)
+	f.manager.Collect(t.Context())
+	f.equal("the root exists", f.has("dataset tank/keel/jails/web quota=0"), true)
 }
 
 func TestContinue_leavesANewJailWithTheName(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.apply("web")
+	runLive(t, func(l *live) {
+		l.apply("web")
 
-		_, err := b.manager.Continue(b.Context(), "web")
-		b.is(err, driver.ErrNotFound)
-		b.running("web", true)
+		_, err := l.manager.Continue(l.Context(), "web")
+		l.is(err, driver.ErrNotFound)
+		l.running("web", true)
 	})
 }
 
@@ -166,15 +166,15 @@ func (d hookedDestroy) Destroy(context.Context, string) error {
 }
 
 func TestDelete_keepsTheRecordIfTheResultIsUnknown(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
 
-	breakListing := func() { b.machine.Fail("list datasets", "", errors.New("no response")) }
-	b.wrap = func(d *driver.Driver) { d.Datasets = hookedDestroy{d.Datasets, breakListing} }
-	b.start()
-	b.pass(0)
+	breakListing := func() { f.machine.Fail("list datasets", "", errors.New("no response")) }
+	f.wrap = func(d *driver.Driver) { d.Datasets = hookedDestroy{d.Datasets, breakListing} }
+	f.start()
+	f.pass(0)
 
-	b.fails("web", "no response")
-	b.equal("records", b.records(), []string{"web.jail.json"})
+	f.fails("web", "no response")
+	f.equal("records", f.records(), []string{"web.jail.json"})
 }

@@ -21,61 +21,61 @@ func dependent(name, on string, condition apijail.Condition, args ...string) *ap
 	})
 }
 
-func (b *fixture) statusByName(name string) jailapi.JailStatus {
-	b.Helper()
+func (f *fixture) statusByName(name string) jailapi.JailStatus {
+	f.Helper()
 
-	for _, status := range b.manager.Status() {
+	for _, status := range f.manager.Status() {
 		if status.Name == name {
 			return status
 		}
 	}
 
-	b.Fatalf("there is no jail %s", name)
+	f.Fatalf("there is no jail %s", name)
 
 	return jailapi.JailStatus{}
 }
 
 func TestDependsOn_ready(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), dependent("web", "db", "")))
-	b.pass(0)
-	b.running("web", false)
-	b.equal("message", b.statusByName("web").Message, "waiting for jail db, which does not exist")
-	b.equal("progressing without db", b.statusByName("web").Progressing, false)
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), dependent("web", "db", "")))
+	f.pass(0)
+	f.running("web", false)
+	f.equal("message", f.statusByName("web").Message, "waiting for jail db, which does not exist")
+	f.equal("progressing without db", f.statusByName("web").Progressing, false)
 
-	b.start()
-	b.up("db", nil)
-	b.running("web", false)
-	b.equal("progressing while db starts", b.statusByName("web").Progressing, true)
+	f.start()
+	f.up("db", nil)
+	f.running("web", false)
+	f.equal("progressing while db starts", f.statusByName("web").Progressing, true)
 
-	b.pass(settleTime)
-	b.pass(0)
-	b.running("web", true)
+	f.pass(settleTime)
+	f.pass(0)
+	f.running("web", true)
 
 	// A restart does not wait.
-	b.do(b.manager.RecordPhase(t.Context(), "db", manager.Stopped))
-	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
+	f.do(f.manager.RecordPhase(t.Context(), "db", manager.Stopped))
+	f.do(f.machine.MarkExited(t.Context(), "keel-web", 1))
 
 	for range 3 {
-		b.pass(settleTime)
+		f.pass(settleTime)
 	}
 
-	b.running("db", false)
-	b.running("web", true)
+	f.running("db", false)
+	f.running("web", true)
 }
 
 func TestDependsOn_completed(t *testing.T) {
 	for code, wantRunning := range map[int]bool{0: true, 1: false} {
-		b := newFixture(t)
-		b.up("migrate", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never })
-		b.do(b.manager.Record(t.Context(), dependent("web", "migrate", apijail.Completed)))
-		b.pass(settleTime)
-		b.running("web", false)
+		f := newFixture(t)
+		f.up("migrate", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never })
+		f.do(f.manager.Record(t.Context(), dependent("web", "migrate", apijail.Completed)))
+		f.pass(settleTime)
+		f.running("web", false)
 
-		b.do(b.machine.MarkExited(t.Context(), "keel-migrate", code))
-		b.pass(settleTime)
-		b.pass(settleTime)
-		b.running("web", wantRunning)
+		f.do(f.machine.MarkExited(t.Context(), "keel-migrate", code))
+		f.pass(settleTime)
+		f.pass(settleTime)
+		f.running("web", wantRunning)
 	}
 }
 
@@ -85,36 +85,36 @@ func TestDependsOn_keepsTheOldCommandMeanwhile(t *testing.T) {
 	recreated.Spec.Volumes = nil
 
 	for _, next := range []*apijail.Jail{restarted, recreated} {
-		b := newFixture(t)
-		b.up("web", func(s *apijail.Spec) { s.Network = apijail.Network{} })
-		old := b.statusByName("web").PID
+		f := newFixture(t)
+		f.up("web", func(s *apijail.Spec) { s.Network = apijail.Network{} })
+		old := f.statusByName("web").PID
 
-		b.do(b.manager.RecordRecreate(t.Context(), next))
-
-		for range 4 {
-			b.pass(settleTime)
-		}
-
-		b.equal("PID while db is missing", b.statusByName("web").PID, old)
-
-		b.up("db", nil)
+		f.do(f.manager.RecordRecreate(t.Context(), next))
 
 		for range 4 {
-			b.pass(settleTime)
+			f.pass(settleTime)
 		}
 
-		if now := b.statusByName("web"); !now.Running || now.PID == old {
+		f.equal("PID while db is missing", f.statusByName("web").PID, old)
+
+		f.up("db", nil)
+
+		for range 4 {
+			f.pass(settleTime)
+		}
+
+		if now := f.statusByName("web"); !now.Running || now.PID == old {
 			t.Errorf("the new command does not run: %+v", now)
 		}
 	}
 }
 
 func TestDependsOn_cycle(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), dependent("a", "b", "")))
-	b.do(b.manager.Record(t.Context(), dependent("b", "c", "")))
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), dependent("a", "b", "")))
+	f.do(f.manager.Record(t.Context(), dependent("b", "c", "")))
 
-	if err := b.manager.Record(t.Context(), dependent("c", "a", "")); jailapi.ReasonOf(err) != jailapi.Invalid {
+	if err := f.manager.Record(t.Context(), dependent("c", "a", "")); jailapi.ReasonOf(err) != jailapi.Invalid {
 		t.Errorf("got %v, want Invalid", err)
 	}
 }

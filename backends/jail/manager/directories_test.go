@@ -48,64 +48,64 @@ func (a adoptions) List(ctx context.Context) (map[string]driver.Dataset, error) 
 	return all, err
 }
 
-func (b *fixture) binding(name, dir string, managed bool) func(*apijail.Spec) {
+func (f *fixture) binding(name, dir string, managed bool) func(*apijail.Spec) {
 	return func(s *apijail.Spec) {
 		s.Network = apijail.Network{}
 		s.Volumes = []apijail.Volume{
-			{Name: name, MountPath: "/data", HostPath: b.dir + "/allowed/" + dir, Create: true, Managed: managed},
+			{Name: name, MountPath: "/data", HostPath: f.dir + "/allowed/" + dir, Create: true, Managed: managed},
 		}
 	}
 }
 
 func TestHostPath_isOnlyCreatedForANewRoot(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", b.binding("data", "data", false))
+	f := newFixture(t)
+	f.up("web", f.binding("data", "data", false))
 
-	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Stopped))
-	b.settle()
-	b.do(os.Remove(b.dir + "/allowed/data"))
+	f.do(f.manager.RecordPhase(t.Context(), "web", manager.Stopped))
+	f.settle()
+	f.do(os.Remove(f.dir + "/allowed/data"))
 
-	b.do(b.manager.RecordPhase(t.Context(), "web", manager.Restarting))
-	b.settle()
-	b.says(errors.New(b.first().LastError), "must be an existing directory")
+	f.do(f.manager.RecordPhase(t.Context(), "web", manager.Restarting))
+	f.settle()
+	f.says(errors.New(f.first().LastError), "must be an existing directory")
 }
 
 func TestHostPath_isNotCreatedWithoutPermission(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), spec("web", b.binding("data", "data", false))))
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), spec("web", f.binding("data", "data", false))))
 
-	b.allowed = func(p *permission.Policy) { p.HostPaths = nil }
-	b.start()
-	b.pass(0)
+	f.allowed = func(p *permission.Policy) { p.HostPaths = nil }
+	f.start()
+	f.pass(0)
 
-	_, err := os.Stat(b.dir + "/allowed")
-	b.says(err, "no such file")
+	_, err := os.Stat(f.dir + "/allowed")
+	f.says(err, "no such file")
 }
 
 func TestHostPath_managed(t *testing.T) {
-	b := newFixture(t)
-	b.rejects(spec("web", b.binding("data", "data", true)), jailapi.Invalid, "only Linux")
+	f := newFixture(t)
+	f.rejects(spec("web", f.binding("data", "data", true)), jailapi.Invalid, "only Linux")
 
 	adopted := map[string]string{}
-	b.wrap = func(d *driver.Driver) {
+	f.wrap = func(d *driver.Driver) {
 		books := adoptions{Datasets: d.Datasets, byDataset: adopted}
 		d.Datasets = books
 		d.Directories = books
 	}
 
-	b.start()
-	b.rejects(spec("web", b.binding("data", "disks", true)), jailapi.Invalid, "has mounts")
+	f.start()
+	f.rejects(spec("web", f.binding("data", "disks", true)), jailapi.Invalid, "has mounts")
 
-	b.do(b.manager.Record(t.Context(), spec("web", b.binding("data", "data", true))))
-	b.rejects(spec("other", b.binding("data", "other", true)), jailapi.Conflict, "another hostPath")
+	f.do(f.manager.Record(t.Context(), spec("web", f.binding("data", "data", true))))
+	f.rejects(spec("other", f.binding("data", "other", true)), jailapi.Conflict, "another hostPath")
 
-	b.pass(0)
-	b.equal("adopted", adopted, map[string]string{"tank/keel/volumes/data": b.dir + "/allowed/data"})
-	b.rejects(spec("other", b.binding("data", "other", true)), jailapi.Conflict, "has its data in")
+	f.pass(0)
+	f.equal("adopted", adopted, map[string]string{"tank/keel/volumes/data": f.dir + "/allowed/data"})
+	f.rejects(spec("other", f.binding("data", "other", true)), jailapi.Conflict, "has its data in")
 
 	adopted["tank/keel/volumes/data"] = "/elsewhere"
-	b.pass(settleTime)
-	b.fails("web", "has its data in /elsewhere")
+	f.pass(settleTime)
+	f.fails("web", "has its data in /elsewhere")
 }
 
 // replaceableMounts report on request that their sources were replaced on the host.
@@ -134,8 +134,8 @@ func (m *replaceableMounts) List(ctx context.Context) ([]storage.Mount, error) {
 func TestSnapshot_refusesADirectoryThatItsJailDoesNotUse(t *testing.T) {
 	mounts := new(replaceableMounts)
 
-	adopting := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) {
+	adopting := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) {
 			books := adoptions{Datasets: d.Datasets, byDataset: map[string]string{}}
 			d.Datasets = books
 			d.Directories = books
@@ -145,45 +145,45 @@ func TestSnapshot_refusesADirectoryThatItsJailDoesNotUse(t *testing.T) {
 		}
 	}
 
-	runLiveAfter(t, adopting, func(b *live) {
+	runLiveAfter(t, adopting, func(l *live) {
 		take := func() error {
-			_, err := b.manager.Volumes.Snapshots.Take(b.Context(), "data", time.Minute)
+			_, err := l.manager.Volumes.Snapshots.Take(l.Context(), "data", time.Minute)
 			return err
 		}
 
-		b.elapse(time.Second)
+		l.elapse(time.Second)
 
-		_, err := b.manager.Apply(b.Context(), spec("web", b.binding("data", "data", true)), false)
-		b.do(err)
-		b.do(take())
+		_, err := l.manager.Apply(l.Context(), spec("web", l.binding("data", "data", true)), false)
+		l.do(err)
+		l.do(take())
 
 		mounts.replaced.Store(true)
-		b.says(take(), "was replaced")
+		l.says(take(), "was replaced")
 		mounts.replaced.Store(false)
 
 		mounts.unreadable.Store(true)
-		b.says(take(), "no mount table")
+		l.says(take(), "no mount table")
 		mounts.unreadable.Store(false)
 
-		_, err = b.manager.Stop(b.Context(), "web")
-		b.do(err)
-		b.elapse(settleTime)
-		b.do(take())
+		_, err = l.manager.Stop(l.Context(), "web")
+		l.do(err)
+		l.elapse(settleTime)
+		l.do(take())
 	})
 }
 
 func TestAdmission_refusesWhatFreeBSDWouldIgnore(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) {
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) {
 		d.OS = "freebsd"
 		d.CheckParameters = func(context.Context, map[string]string) error { return errors.New("no such ruleset") }
 	}
-	b.start()
+	f.start()
 
 	private := func(s *apijail.Spec) {
 		s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 80, HostIP: "127.0.0.1"}}
 	}
 
-	b.rejects(spec("web", private), jailapi.Invalid, "hostIP 127.0.0.1 only works on Linux")
-	b.rejects(spec("web", func(*apijail.Spec) {}), jailapi.Invalid, "spec.parameters: no such ruleset")
+	f.rejects(spec("web", private), jailapi.Invalid, "hostIP 127.0.0.1 only works on Linux")
+	f.rejects(spec("web", func(*apijail.Spec) {}), jailapi.Invalid, "spec.parameters: no such ruleset")
 }

@@ -28,12 +28,12 @@ func publishing(name string, ports ...int) *apijail.Jail {
 }
 
 func TestDryRun_checksTheFinalState(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(b.Context(), publishing("a", 81)))
-	b.do(b.manager.Record(b.Context(), publishing("b", 82)))
-	b.pass(0)
+	f := newFixture(t)
+	f.do(f.manager.Record(f.Context(), publishing("a", 81)))
+	f.do(f.manager.Record(f.Context(), publishing("b", 82)))
+	f.pass(0)
 
-	before := b.manager.Status()
+	before := f.manager.Status()
 
 	successor := publishing("c")
 	successor.Spec.Network.Address = before[1].Address + "/29"
@@ -52,19 +52,19 @@ func TestDryRun_checksTheFinalState(t *testing.T) {
 		{jailapi.Set{Jails: jails{publishing("c", 83), publishing("d", 83)}}, "jail c already publishes"},
 		{jailapi.Set{Jails: jails{spec("c", usingPassword)}}, "does not exist"},
 	} {
-		dryRun := b.manager.DryRun(&tt.set)
+		dryRun := f.manager.DryRun(&tt.set)
 
 		var refusals error
 
 		for _, j := range tt.set.Jails {
-			_, err := dryRun.Admit(b.Context(), j)
+			_, err := dryRun.Admit(f.Context(), j)
 			refusals = errors.Join(refusals, err)
 		}
 
-		b.says(refusals, tt.want)
+		f.says(refusals, tt.want)
 	}
 
-	b.equal("the jails", b.manager.Status(), before)
+	f.equal("the jails", f.manager.Status(), before)
 }
 
 func TestRecreateOnChange_replacesOnlyTheRootsThatAskForIt(t *testing.T) {
@@ -83,44 +83,44 @@ func TestRecreateOnChange_replacesOnlyTheRootsThatAskForIt(t *testing.T) {
 		"a new dependency": {asks: true, edit: addDependency},
 		"an ordinary jail": {edit: setVariable},
 	} {
-		b := newFixture(t)
-		b.up("web", nil)
+		f := newFixture(t)
+		f.up("web", nil)
 
 		next := spec("web", tt.edit)
 		next.Spec.RecreateOnChange = tt.asks
 
-		b.do(b.manager.RecordWith(b.Context(), next, manager.ApplyOptions{NewRoot: tt.newRoot}))
-		b.equal(name, strings.Contains(b.read("web.jail.json"), `"next"`), tt.want)
+		f.do(f.manager.RecordWith(f.Context(), next, manager.ApplyOptions{NewRoot: tt.newRoot}))
+		f.equal(name, strings.Contains(f.read("web.jail.json"), `"next"`), tt.want)
 	}
 }
 
 // The old version may have passed its volume on.
 func TestStart_runsOnlyTheSuccessorOfAStoppedJail(t *testing.T) {
 	for _, start := range []bool{false, true} {
-		b := newFixture(t)
+		f := newFixture(t)
 
 		settle := func() {
 			for range 8 {
-				b.pass(time.Minute)
+				f.pass(time.Minute)
 			}
 		}
 
-		b.do(b.manager.Record(b.Context(), publishing("web")))
-		b.pass(0)
-		b.do(b.manager.RecordPhase(b.Context(), "web", manager.Stopped))
+		f.do(f.manager.Record(f.Context(), publishing("web")))
+		f.pass(0)
+		f.do(f.manager.RecordPhase(f.Context(), "web", manager.Stopped))
 		settle()
 
 		next := publishing("web", 81)
 		next.Spec.DependsOn = []apijail.Dependency{{Name: "db"}}
 
-		b.do(b.manager.RecordWith(b.Context(), next, manager.ApplyOptions{Start: start}))
-		b.start()
+		f.do(f.manager.RecordWith(f.Context(), next, manager.ApplyOptions{Start: start}))
+		f.start()
 		settle()
-		b.running("web", false)
+		f.running("web", false)
 
-		b.do(b.manager.Record(b.Context(), publishing("db")))
+		f.do(f.manager.Record(f.Context(), publishing("db")))
 		settle()
-		b.running("web", start)
+		f.running("web", start)
 	}
 }
 
@@ -129,14 +129,14 @@ func TestStart_noticesThatAJobHasJustExited(t *testing.T) {
 	job.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
 	job.Spec.RestartPolicy = apijail.Never
 
-	b := newFixture(t)
-	b.do(b.manager.Record(b.Context(), job))
-	b.pass(0)
-	b.do(b.machine.MarkExited(b.Context(), "keel-job", 1))
+	f := newFixture(t)
+	f.do(f.manager.Record(f.Context(), job))
+	f.pass(0)
+	f.do(f.machine.MarkExited(f.Context(), "keel-job", 1))
 
-	b.do(b.manager.RecordWith(b.Context(), job, manager.ApplyOptions{Start: true}))
-	b.settle()
-	b.running("job", true)
+	f.do(f.manager.RecordWith(f.Context(), job, manager.ApplyOptions{Start: true}))
+	f.settle()
+	f.running("job", true)
 }
 
 func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
@@ -152,22 +152,22 @@ func TestRecreateOnChange_asksNoRegistryForATagOfTheHost(t *testing.T) {
 }
 
 func TestDryRun_keepsThePortThatATrialMayReturnTo(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(b.Context(), oldVersion.jail()))
-	b.pass(0)
+	f := newFixture(t)
+	f.do(f.manager.Record(f.Context(), oldVersion.jail()))
+	f.pass(0)
 
 	moved := goodVersion.jail()
 	moved.Spec.Ports[0].HostPort = 5433
 
 	for port, want := range map[int]string{5432: "needs host port 5432/tcp again", 5434: "<nil>"} {
 		successor := publishing("next", port)
-		dryRun := b.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{moved, successor}})
+		dryRun := f.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{moved, successor}})
 
-		_, err := dryRun.Admit(b.Context(), moved)
-		b.do(err)
+		_, err := dryRun.Admit(f.Context(), moved)
+		f.do(err)
 
-		_, err = dryRun.Admit(b.Context(), successor)
-		b.says(err, want)
+		_, err = dryRun.Admit(f.Context(), successor)
+		f.says(err, want)
 	}
 }
 
@@ -187,24 +187,24 @@ func (f imageFiles) Path(dataset string) string {
 }
 
 func TestDryRun_checksTheImageOfAJailWithoutARoot(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 
 	running := publishing("running")
-	b.do(b.manager.Record(b.Context(), running))
-	b.pass(0)
+	f.do(f.manager.Record(f.Context(), running))
+	f.pass(0)
 
 	unstarted := publishing("unstarted")
-	b.do(b.manager.Record(b.Context(), unstarted))
+	f.do(f.manager.Record(f.Context(), unstarted))
 
 	stranger := publishing("stranger")
 	stranger.Spec.User = "nosuch"
 
 	dir := t.TempDir()
-	b.wrap = func(d *driver.Driver) { d.Datasets = imageFiles{d.Datasets, dir} }
-	b.start()
+	f.wrap = func(d *driver.Driver) { d.Datasets = imageFiles{d.Datasets, dir} }
+	f.start()
 
-	b.do(os.MkdirAll(dir+"/usr/local/sbin", 0o755))
-	b.do(os.WriteFile(dir+"/usr/local/sbin/good", []byte("program"), 0o755))
+	f.do(os.MkdirAll(dir+"/usr/local/sbin", 0o755))
+	f.do(os.WriteFile(dir+"/usr/local/sbin/good", []byte("program"), 0o755))
 
 	for j, want := range map[*apijail.Jail]string{
 		publishing("good"): "<nil>",
@@ -213,8 +213,8 @@ func TestDryRun_checksTheImageOfAJailWithoutARoot(t *testing.T) {
 		unstarted:          "has no program",
 		running:            "<nil>",
 	} {
-		_, err := b.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(b.Context(), j)
-		b.says(err, want)
+		_, err := f.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(f.Context(), j)
+		f.says(err, want)
 	}
 }
 
@@ -223,19 +223,19 @@ func TestOneOff_doesNotRunAgainAfterAReboot(t *testing.T) {
 	job.Metadata.Labels = map[string]string{apijail.OneOffLabel: "true"}
 	job.Spec.RestartPolicy = apijail.Never
 
-	b := newFixture(t)
-	b.do(b.manager.Record(b.Context(), job))
-	b.settle()
-	b.running("job", true)
+	f := newFixture(t)
+	f.do(f.manager.Record(f.Context(), job))
+	f.settle()
+	f.running("job", true)
 
-	b.do(b.machine.Reboot(b.Context()))
-	b.start()
-	b.settle()
-	b.running("job", false)
+	f.do(f.machine.Reboot(f.Context()))
+	f.start()
+	f.settle()
+	f.running("job", false)
 
-	b.do(b.manager.RecordPhase(b.Context(), "job", manager.Restarting))
-	b.settle()
-	b.running("job", true)
+	f.do(f.manager.RecordPhase(f.Context(), "job", manager.Restarting))
+	f.settle()
+	f.running("job", true)
 }
 
 // lostStarts counts the commands, and fails as if the power had been cut.
@@ -245,8 +245,8 @@ type lostStarts struct {
 	count *int
 }
 
-func (j lostStarts) Start(context.Context, string, driver.Command) error {
-	*j.count++
+func (s lostStarts) Start(context.Context, string, driver.Command) error {
+	*s.count++
 
 	return errors.New("the power is off")
 }
@@ -271,27 +271,27 @@ func TestOneOff_isRecordedBeforeItStarts(t *testing.T) {
 }
 
 func TestCheckPreparation_needsThePermissionsOfTheNode(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 
 	for _, spec := range []apijail.Spec{
 		{ProjectDir: "/etc", Volumes: []apijail.Volume{{HostPath: "/etc"}}},
 		{Devices: []apijail.Device{{HostPath: "/dev/mem"}}},
 	} {
-		b.says(b.manager.CheckPreparation(t.Context(), "web", spec), "not allowed")
+		f.says(f.manager.CheckPreparation(t.Context(), "web", spec), "not allowed")
 	}
 }
 
 func TestVolumeOfTheHost_isRefusedToTheCluster(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	withData := func(s *apijail.Spec) { s.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data"}} }
 
-	b.up("web", withData)
+	f.up("web", withData)
 
 	intruder := spec("db", withData)
 	intruder.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "any"}
 
-	b.says(b.manager.Record(t.Context(), intruder), "belongs to the host")
-	b.says(b.manager.CheckPreparation(t.Context(), "db", intruder.Spec), "belongs to the host")
+	f.says(f.manager.Record(t.Context(), intruder), "belongs to the host")
+	f.says(f.manager.CheckPreparation(t.Context(), "db", intruder.Spec), "belongs to the host")
 }
 
 func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {
@@ -299,19 +299,19 @@ func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {
 		os, first, second string
 		want              bool
 	}{{"linux", "a", "a", true}, {"linux", "a", "b", false}, {"linux", "", "", false}, {"freebsd", "a", "a", false}} {
-		b := newFixture(t)
-		b.wrap = func(d *driver.Driver) { d.OS = tt.os }
-		b.start()
+		f := newFixture(t)
+		f.wrap = func(d *driver.Driver) { d.OS = tt.os }
+		f.start()
 
 		record := func(name, application string) error {
 			j := publishing(name)
 			j.Metadata.Labels = map[string]string{apijail.ApplicationLabel: application}
 			j.Spec.Volumes = []apijail.Volume{{Name: "outer", MountPath: "/a"}, {Name: name, MountPath: "/a/b"}}
 
-			return b.manager.Record(b.Context(), j)
+			return f.manager.Record(f.Context(), j)
 		}
 
-		b.do(record("first", tt.first))
-		b.equal(fmt.Sprint(tt), record("second", tt.second) == nil, tt.want)
+		f.do(record("first", tt.first))
+		f.equal(fmt.Sprint(tt), record("second", tt.second) == nil, tt.want)
 	}
 }

@@ -61,11 +61,11 @@ func (f forgetful) Start(ctx context.Context, name string, c driver.Command) err
 // contextAware fails once the caller's context is cancelled.
 type contextAware struct{ driver.Jails }
 
-func (p contextAware) List(ctx context.Context) (map[string]driver.Running, error) {
+func (c contextAware) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return p.Jails.List(ctx)
+	return c.Jails.List(ctx)
 }
 
 // linked has a jail in which the mount path is a symlink.

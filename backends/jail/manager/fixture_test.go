@@ -45,128 +45,128 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	b := &fixture{T: t, dir: t.TempDir(), now: time.Unix(1_800_000_000, 0)}
-	b.machine = memory.New(t.TempDir(), func() time.Time { return b.now })
-	b.do(b.machine.AddImage(b.Context(), pool+"/keel/"+image))
-	b.start()
-	return b
+	f := &fixture{T: t, dir: t.TempDir(), now: time.Unix(1_800_000_000, 0)}
+	f.machine = memory.New(t.TempDir(), func() time.Time { return f.now })
+	f.do(f.machine.AddImage(f.Context(), pool+"/keel/"+image))
+	f.start()
+	return f
 }
 
 // start starts or restarts the agent, and keeps the host and the records.
-func (b *fixture) start() {
-	b.Helper()
-	k, err := manager.NewManager(b.Context(), b.options())
-	b.do(err)
-	b.manager = k
+func (f *fixture) start() {
+	f.Helper()
+	k, err := manager.NewManager(f.Context(), f.options())
+	f.do(err)
+	f.manager = k
 }
 
-func (b *fixture) options() manager.Options {
-	drv := b.machine.Driver()
-	if b.wrap != nil {
-		b.wrap(&drv)
+func (f *fixture) options() manager.Options {
+	drv := f.machine.Driver()
+	if f.wrap != nil {
+		f.wrap(&drv)
 	}
 
-	allowed := permission.Policy{HostPaths: []string{b.dir + "/allowed", "/usr"}}
-	if b.allowed != nil {
-		b.allowed(&allowed)
+	allowed := permission.Policy{HostPaths: []string{f.dir + "/allowed", "/usr"}}
+	if f.allowed != nil {
+		f.allowed(&allowed)
 	}
 
 	return manager.Options{
-		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
-		Images: b.images, Allowed: allowed,
-		Options:   b.runOptions,
-		HostsDir:  b.hostsDir,
-		LastLines: func(string) string { return b.output },
-		Now:       func() time.Time { return b.now },
-		Done:      func(r drift.Result) { b.results[r.Target] = r },
+		Driver: drv, Store: f.store(), Pool: pool, Node: f.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
+		Images: f.images, Allowed: allowed,
+		Options:   f.runOptions,
+		HostsDir:  f.hostsDir,
+		LastLines: func(string) string { return f.output },
+		Now:       func() time.Time { return f.now },
+		Done:      func(r drift.Result) { f.results[r.Target] = r },
 	}
 }
 
-func (b *fixture) store() *manager.Store {
-	b.Helper()
-	tree, err := host.OpenTree(b.dir)
-	b.do(err)
-	b.Cleanup(func() { _ = tree.Close() })
+func (f *fixture) store() *manager.Store {
+	f.Helper()
+	tree, err := host.OpenTree(f.dir)
+	f.do(err)
+	f.Cleanup(func() { _ = tree.Close() })
 	return manager.NewStore(tree)
 }
 
-func (b *fixture) do(err error) {
-	b.Helper()
+func (f *fixture) do(err error) {
+	f.Helper()
 	if err != nil {
-		b.Fatal(err)
+		f.Fatal(err)
 	}
 }
 
 // pass advances the clock and makes one pass.
-func (b *fixture) pass(later time.Duration) {
-	b.Helper()
-	b.now = b.now.Add(later)
-	b.results = map[string]drift.Result{}
-	b.manager.Pass(b.Context())
+func (f *fixture) pass(later time.Duration) {
+	f.Helper()
+	f.now = f.now.Add(later)
+	f.results = map[string]drift.Result{}
+	f.manager.Pass(f.Context())
 }
 
 // up applies a jail and checks that it runs.
-func (b *fixture) up(name string, edit func(*apijail.Spec)) {
-	b.Helper()
-	b.do(b.manager.Record(b.Context(), spec(name, edit)))
-	b.pass(0)
-	b.ok(name)
-	b.running(name, true)
+func (f *fixture) up(name string, edit func(*apijail.Spec)) {
+	f.Helper()
+	f.do(f.manager.Record(f.Context(), spec(name, edit)))
+	f.pass(0)
+	f.ok(name)
+	f.running(name, true)
 }
 
-func (b *fixture) result(name string) drift.Result {
-	b.Helper()
-	r, ok := b.results["jail/"+name]
+func (f *fixture) result(name string) drift.Result {
+	f.Helper()
+	r, ok := f.results["jail/"+name]
 	if !ok {
-		b.Fatalf("%s did not run", name)
+		f.Fatalf("%s did not run", name)
 	}
 	return r
 }
 
-func (b *fixture) ok(name string) {
-	b.Helper()
-	if r := b.result(name); r.Err != nil {
-		b.Fatalf("run of %s: %v", name, r.Err)
+func (f *fixture) ok(name string) {
+	f.Helper()
+	if r := f.result(name); r.Err != nil {
+		f.Fatalf("run of %s: %v", name, r.Err)
 	}
 }
 
-func (b *fixture) fails(name, want string) {
-	b.Helper()
-	if r := b.result(name); r.Err == nil || !strings.Contains(r.Err.Error(), want) {
-		b.Fatalf("run of %s: got %v, want %s", name, r.Err, want)
+func (f *fixture) fails(name, want string) {
+	f.Helper()
+	if r := f.result(name); r.Err == nil || !strings.Contains(r.Err.Error(), want) {
+		f.Fatalf("run of %s: got %v, want %s", name, r.Err, want)
 	}
 }
 
-func (b *fixture) running(name string, want bool) {
-	b.Helper()
-	list, err := b.machine.Driver().Jails.List(b.Context())
-	b.do(err)
+func (f *fixture) running(name string, want bool) {
+	f.Helper()
+	list, err := f.machine.Driver().Jails.List(f.Context())
+	f.do(err)
 	if got := list[driver.JailName(name)].Alive; got != want {
-		b.Fatalf("%s: running is %v, want %v", name, got, want)
+		f.Fatalf("%s: running is %v, want %v", name, got, want)
 	}
 }
 
 // took lists the outcomes of the steps in a run.
-func (b *fixture) took(name string) []string {
-	b.Helper()
+func (f *fixture) took(name string) []string {
+	f.Helper()
 	var texts []string
-	for _, o := range b.result(name).Steps {
+	for _, o := range f.result(name).Steps {
 		texts = append(texts, o.Step.Text)
 	}
 	return texts
 }
 
-func (b *fixture) equal(what string, got, want any) {
-	b.Helper()
+func (f *fixture) equal(what string, got, want any) {
+	f.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
-		b.Errorf("%s (-want +got):\n%s", what, diff)
+		f.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
 
 // contents lists everything on the host except images and bridges.
-func (b *fixture) contents() []string {
+func (f *fixture) contents() []string {
 	var lines []string
-	for _, line := range b.machine.Contents() {
+	for _, line := range f.machine.Contents() {
 		if !strings.HasPrefix(line, "dataset tank/keel/base/") && !strings.HasPrefix(line, "bridge ") {
 			lines = append(lines, line)
 		}
@@ -175,10 +175,10 @@ func (b *fixture) contents() []string {
 }
 
 // records lists the files of the store, without the labels of volumes.
-func (b *fixture) records() []string {
-	b.Helper()
-	entries, err := os.ReadDir(b.dir)
-	b.do(err)
+func (f *fixture) records() []string {
+	f.Helper()
+	entries, err := os.ReadDir(f.dir)
+	f.do(err)
 	var names []string
 	for _, e := range entries {
 		if !strings.HasSuffix(e.Name(), ".volume.json") {
@@ -188,16 +188,16 @@ func (b *fixture) records() []string {
 	return names
 }
 
-func (b *fixture) read(file string) string {
-	b.Helper()
-	data, err := os.ReadFile(filepath.Join(b.dir, file))
-	b.do(err)
+func (f *fixture) read(file string) string {
+	f.Helper()
+	data, err := os.ReadFile(filepath.Join(f.dir, file))
+	f.do(err)
 	return string(data)
 }
 
-func (b *fixture) write(file, text string) {
-	b.Helper()
-	b.do(os.WriteFile(filepath.Join(b.dir, file), []byte(text), 0o600))
+func (f *fixture) write(file, text string) {
+	f.Helper()
+	f.do(os.WriteFile(filepath.Join(f.dir, file), []byte(text), 0o600))
 }
 
 // spec returns a jail with one volume.
@@ -218,28 +218,28 @@ func spec(name string, edit func(*apijail.Spec)) *apijail.Jail {
 }
 
 // has reports whether a line is among the host's contents.
-func (b *fixture) has(line string) bool { return slices.Contains(b.machine.Contents(), line) }
+func (f *fixture) has(line string) bool { return slices.Contains(f.machine.Contents(), line) }
 
 // breakStore makes writing records fail, for root too: a directory is in place of the
 // file.
-func (b *fixture) breakStore() {
-	b.Helper()
-	file := filepath.Join(b.dir, "web.jail.json")
-	b.do(os.Rename(file, file+".away"))
-	b.do(os.MkdirAll(filepath.Join(file, "full"), 0o700))
+func (f *fixture) breakStore() {
+	f.Helper()
+	file := filepath.Join(f.dir, "web.jail.json")
+	f.do(os.Rename(file, file+".away"))
+	f.do(os.MkdirAll(filepath.Join(file, "full"), 0o700))
 }
 
-func (b *fixture) fixStore() {
-	b.Helper()
-	file := filepath.Join(b.dir, "web.jail.json")
-	b.do(os.RemoveAll(file))
-	b.do(os.Rename(file+".away", file))
+func (f *fixture) fixStore() {
+	f.Helper()
+	file := filepath.Join(f.dir, "web.jail.json")
+	f.do(os.RemoveAll(file))
+	f.do(os.Rename(file+".away", file))
 }
 
-func (b *fixture) says(err error, want string) {
-	b.Helper()
+func (f *fixture) says(err error, want string) {
+	f.Helper()
 
 	if !strings.Contains(fmt.Sprint(err), want) {
-		b.Errorf("got %v, want %s", err, want)
+		f.Errorf("got %v, want %s", err, want)
 	}
 }

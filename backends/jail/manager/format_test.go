@@ -43,34 +43,34 @@ func TestState_keepsItsKeys(t *testing.T) {
 
 // openState opens a state directory as the agent does, with the simulated host in it.
 func openState(t *testing.T, dir string) *fixture {
-	b := &fixture{T: t, dir: dir, now: time.Unix(1_800_000_000, 0).UTC()}
+	f := &fixture{T: t, dir: dir, now: time.Unix(1_800_000_000, 0).UTC()}
 
-	b.do(os.MkdirAll(dir+"/run", 0o700))
+	f.do(os.MkdirAll(dir+"/run", 0o700))
 	runs, err := supervisor.Open(t.Context(), dir+"/run")
-	b.do(err)
+	f.do(err)
 	t.Cleanup(func() { _ = runs.Close() })
 
 	files, err := host.OpenTree(dir)
-	b.do(err)
+	f.do(err)
 	t.Cleanup(func() { _ = files.Close() })
 
-	b.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, func() time.Time { return b.now })
-	b.do(err)
+	f.machine, err = memory.Open(memory.Disk{Files: files, Dir: dir, Pool: pool}, func() time.Time { return f.now })
+	f.do(err)
 
-	b.images, err = jailimage.Open(jailimage.Options{
+	f.images, err = jailimage.Open(jailimage.Options{
 		Now:     time.Now,
-		Driver:  b.machine.Driver(),
+		Driver:  f.machine.Driver(),
 		Parent:  pool + "/keel",
 		Dir:     dir + "/images",
 		MaxSize: 1 << 30,
 		Timeout: time.Minute,
 	})
-	b.do(err)
-	t.Cleanup(func() { _ = b.images.Close() })
+	f.do(err)
+	t.Cleanup(func() { _ = f.images.Close() })
 
-	b.start()
+	f.start()
 
-	return b
+	return f
 }
 
 func TestState_ofVersion1IsContinued(t *testing.T) {
@@ -183,7 +183,7 @@ func TestState_write(t *testing.T) {
 }
 
 // pullImage pulls an image that has every default, and returns its reference.
-func (b *fixture) pullImage() string {
+func (f *fixture) pullImage() string {
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	defer server.Close()
 
@@ -199,16 +199,16 @@ func (b *fixture) pullImage() string {
 			StopSignal: "SIGINT",
 		},
 	})
-	b.do(err)
+	f.do(err)
 
 	ref := server.Listener.Addr().String() + "/app:1"
 	parsed, err := name.ParseReference(ref)
-	b.do(err)
-	b.do(remote.Write(parsed, content))
+	f.do(err)
+	f.do(remote.Write(parsed, content))
 
-	img, err := b.images.Resolve(b.Context(), ref, false)
-	b.do(err)
-	b.do(b.images.Pull(b.Context(), ref, img, func(jailapi.Progress) {}))
+	img, err := f.images.Resolve(f.Context(), ref, false)
+	f.do(err)
+	f.do(f.images.Pull(f.Context(), ref, img, func(jailapi.Progress) {}))
 
 	return ref
 }

@@ -61,69 +61,69 @@ func inDomain(address, domain string, aliases ...string) func(*apijail.Spec) {
 }
 
 func TestHosts(t *testing.T) {
-	b := newFixture(t)
-	hosts := hostsRecorder{Jails: b.machine.Driver().Jails, t: t, files: map[string]*os.File{}}
-	b.hostsDir = t.TempDir()
-	b.wrap = func(d *driver.Driver) { d.Jails = hosts }
-	b.start()
+	f := newFixture(t)
+	hosts := hostsRecorder{Jails: f.machine.Driver().Jails, t: t, files: map[string]*os.File{}}
+	f.hostsDir = t.TempDir()
+	f.wrap = func(d *driver.Driver) { d.Jails = hosts }
+	f.start()
 
-	b.up("shop-web", inDomain("10.0.60.2", "shop"))
-	b.up("shop-db", inDomain("10.0.60.3", "shop", "db"))
-	b.up("blog-db", inDomain("10.0.60.4", "blog", "db"))
-	b.up("db", inDomain("10.0.60.5", ""))
+	f.up("shop-web", inDomain("10.0.60.2", "shop"))
+	f.up("shop-db", inDomain("10.0.60.3", "shop", "db"))
+	f.up("blog-db", inDomain("10.0.60.4", "blog", "db"))
+	f.up("db", inDomain("10.0.60.5", ""))
 
-	b.up("far", func(s *apijail.Spec) {
+	f.up("far", func(s *apijail.Spec) {
 		s.Network = apijail.Network{Bridge: "keel1", Address: "10.0.61.2/24"}
 		s.Hostname = "mq"
 		s.HostAliases = []apijail.HostAlias{{IP: apijail.HostGateway, Hostnames: []string{"gateway"}}}
 	})
 
-	b.equal("the alias in the own domain", hosts.lookup("shop-web", "db"), "10.0.60.3")
-	b.equal("the same alias in another", hosts.lookup("blog-db", "db"), "10.0.60.4")
-	b.equal("a jail of another domain", hosts.lookup("shop-web", "blog-db"), "10.0.60.4")
-	b.equal("a jail on another bridge", hosts.lookup("shop-web", "far"), "")
-	b.equal("the hostname", hosts.lookup("far", "mq"), "10.0.61.2")
-	b.equal("the host", hosts.lookup("far", "gateway"), "10.0.61.1")
+	f.equal("the alias in the own domain", hosts.lookup("shop-web", "db"), "10.0.60.3")
+	f.equal("the same alias in another", hosts.lookup("blog-db", "db"), "10.0.60.4")
+	f.equal("a jail of another domain", hosts.lookup("shop-web", "blog-db"), "10.0.60.4")
+	f.equal("a jail on another bridge", hosts.lookup("shop-web", "far"), "")
+	f.equal("the hostname", hosts.lookup("far", "mq"), "10.0.61.2")
+	f.equal("the host", hosts.lookup("far", "gateway"), "10.0.61.1")
 
-	b.start()
-	b.do(b.manager.RecordDelete(t.Context(), "shop-db"))
-	b.do(b.manager.RecordDelete(t.Context(), "blog-db"))
+	f.start()
+	f.do(f.manager.RecordDelete(t.Context(), "shop-db"))
+	f.do(f.manager.RecordDelete(t.Context(), "blog-db"))
 
 	for range 3 {
-		b.pass(settleTime)
+		f.pass(settleTime)
 	}
 
-	b.equal("a deleted jail", hosts.lookup("shop-web", "shop-db"), "")
-	b.equal("a name that is no longer hidden", hosts.lookup("shop-web", "db"), "10.0.60.5")
+	f.equal("a deleted jail", hosts.lookup("shop-web", "shop-db"), "")
+	f.equal("a name that is no longer hidden", hosts.lookup("shop-web", "db"), "10.0.60.5")
 
-	files, err := os.ReadDir(b.hostsDir)
-	b.do(err)
-	b.equal("files in use", len(files), 3)
+	files, err := os.ReadDir(f.hostsDir)
+	f.do(err)
+	f.equal("files in use", len(files), 3)
 }
 
 func TestHosts_ofASuccessorWithOtherNames(t *testing.T) {
-	b := newFixture(t)
-	hosts := hostsRecorder{Jails: b.machine.Driver().Jails, t: t, files: map[string]*os.File{}}
-	b.hostsDir = t.TempDir()
-	b.wrap = func(d *driver.Driver) { d.Jails = hosts }
-	b.start()
+	f := newFixture(t)
+	hosts := hostsRecorder{Jails: f.machine.Driver().Jails, t: t, files: map[string]*os.File{}}
+	f.hostsDir = t.TempDir()
+	f.wrap = func(d *driver.Driver) { d.Jails = hosts }
+	f.start()
 
 	// Without a grace period, one run both removes the jail and creates its successor.
-	b.up("db", func(s *apijail.Spec) {
+	f.up("db", func(s *apijail.Spec) {
 		inDomain("10.0.60.2", "shop")(s)
 		s.StopGracePeriod = "0s"
 	})
 
-	b.do(b.manager.RecordRecreate(t.Context(), spec("db", inDomain("10.0.60.3", "blog", "store"))))
+	f.do(f.manager.RecordRecreate(t.Context(), spec("db", inDomain("10.0.60.3", "blog", "store"))))
 
 	for range 3 {
-		b.pass(settleTime)
+		f.pass(settleTime)
 
-		if err := b.result("db").Err; errors.Is(err, fs.ErrNotExist) {
+		if err := f.result("db").Err; errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)
 		}
 	}
 
-	b.running("db", true)
-	b.equal("its alias", hosts.lookup("db", "store"), "10.0.60.3")
+	f.running("db", true)
+	f.equal("its alias", hosts.lookup("db", "store"), "10.0.60.3")
 }

@@ -15,58 +15,58 @@ func withNetwork(network apijail.Network) func(*apijail.Spec) {
 	return func(s *apijail.Spec) { s.Network = network }
 }
 
-func (b *fixture) policy() *isolation.Policy {
-	listed, err := b.machine.Driver().Network.List(b.Context())
-	b.do(err)
+func (f *fixture) policy() *isolation.Policy {
+	listed, err := f.machine.Driver().Network.List(f.Context())
+	f.do(err)
 
 	return &listed.Policy
 }
 
 func TestIsolation_followsTheRecord(t *testing.T) {
-	b := newFixture(t)
-	b.up("db", withNetwork(apijail.Network{Domain: "shop", AllowFrom: []string{"blog"}}))
-	b.equal("at first", b.policy().Jails["db"].String(), "10.77.0.2/29 of shop, networks shop_default, open to blog")
+	f := newFixture(t)
+	f.up("db", withNetwork(apijail.Network{Domain: "shop", AllowFrom: []string{"blog"}}))
+	f.equal("at first", f.policy().Jails["db"].String(), "10.77.0.2/29 of shop, networks shop_default, open to blog")
 
-	b.up("db", withNetwork(apijail.Network{Domain: "shop"}))
-	b.equal("steps", b.took("db"), []string{"set the isolation rules of keel-db"})
-	b.equal("after a change", b.policy().Jails["db"].String(), "10.77.0.2/29 of shop, networks shop_default")
+	f.up("db", withNetwork(apijail.Network{Domain: "shop"}))
+	f.equal("steps", f.took("db"), []string{"set the isolation rules of keel-db"})
+	f.equal("after a change", f.policy().Jails["db"].String(), "10.77.0.2/29 of shop, networks shop_default")
 
-	b.do(b.manager.RecordDelete(b.Context(), "db"))
-	b.pass(0)
-	b.pass(time.Minute)
-	b.equal("jails", len(b.policy().Jails), 0)
+	f.do(f.manager.RecordDelete(f.Context(), "db"))
+	f.pass(0)
+	f.pass(time.Minute)
+	f.equal("jails", len(f.policy().Jails), 0)
 
-	b.up("blog", withNetwork(apijail.Network{Domain: "blog"}))
-	b.equal("another application's address", b.policy().Jails["blog"].Address.String(), "10.77.0.3/29")
+	f.up("blog", withNetwork(apijail.Network{Domain: "blog"}))
+	f.equal("another application's address", f.policy().Jails["blog"].Address.String(), "10.77.0.3/29")
 }
 
 func TestIsolation_precedesTheStart(t *testing.T) {
-	b := newFixture(t)
-	b.up("a", withNetwork(apijail.Network{Networks: []string{"back"}}))
-	b.up("b", withNetwork(apijail.Network{Networks: []string{"back"}, InternalNetworks: []string{"back"}}))
+	f := newFixture(t)
+	f.up("a", withNetwork(apijail.Network{Networks: []string{"back"}}))
+	f.up("b", withNetwork(apijail.Network{Networks: []string{"back"}, InternalNetworks: []string{"back"}}))
 
-	b.wrap = func(d *driver.Driver) {
+	f.wrap = func(d *driver.Driver) {
 		d.Isolate = func(_ context.Context, change func(*isolation.Policy)) error {
 			var policy isolation.Policy
 			change(&policy)
-			b.equal("internal jails", len(policy.Internal()), len(policy.Jails))
+			f.equal("internal jails", len(policy.Internal()), len(policy.Jails))
 
 			return errors.New("no firewall")
 		}
 	}
 
-	b.do(b.machine.Reboot(b.Context()))
-	b.start()
-	b.pass(0)
-	b.fails("a", "no firewall")
-	b.running("a", false)
+	f.do(f.machine.Reboot(f.Context()))
+	f.start()
+	f.pass(0)
+	f.fails("a", "no firewall")
+	f.running("a", false)
 }
 
 // withHostUsers reports jails that were started without a user namespace.
 type withHostUsers struct{ driver.Jails }
 
-func (j withHostUsers) List(ctx context.Context) (map[string]driver.Running, error) {
-	all, err := j.Jails.List(ctx)
+func (u withHostUsers) List(ctx context.Context) (map[string]driver.Running, error) {
+	all, err := u.Jails.List(ctx)
 	for name, state := range all {
 		state.HostUsers = true
 		all[name] = state
@@ -76,12 +76,12 @@ func (j withHostUsers) List(ctx context.Context) (map[string]driver.Running, err
 }
 
 func TestUserNamespace_isNotPretended(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.Jails = withHostUsers{d.Jails} }
-	b.start()
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.Jails = withHostUsers{d.Jails} }
+	f.start()
 
-	b.up("web", func(s *apijail.Spec) { s.HostUsers = new(false) })
-	b.pass(time.Minute)
+	f.up("web", func(s *apijail.Spec) { s.HostUsers = new(false) })
+	f.pass(time.Minute)
 
-	b.equal("warning", b.status().Warning, "it has no user namespace until keel restart web")
+	f.equal("warning", f.status().Warning, "it has no user namespace until keel restart web")
 }

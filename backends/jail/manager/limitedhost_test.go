@@ -11,58 +11,58 @@ import (
 
 type withoutMemoryLimit struct{ driver.Jails }
 
-func (j withoutMemoryLimit) SetLimits(ctx context.Context, name string, l driver.Limits) error {
+func (w withoutMemoryLimit) SetLimits(ctx context.Context, name string, l driver.Limits) error {
 	l.Memory = 0
 
-	return j.Jails.SetLimits(ctx, name, l)
+	return w.Jails.SetLimits(ctx, name, l)
 }
 
 func TestStatus_reportsOnlyDeclaredLimitsAsUnenforced(t *testing.T) {
 	for _, want := range []string{"", "no controller"} {
-		b := newFixture(t)
-		b.wrap = func(d *driver.Driver) {
+		f := newFixture(t)
+		f.wrap = func(d *driver.Driver) {
 			d.Jails = withoutMemoryLimit{d.Jails}
 			d.UnenforcedLimits.Memory = "no controller"
 		}
-		b.start()
+		f.start()
 
-		b.up("web", func(s *apijail.Spec) {
+		f.up("web", func(s *apijail.Spec) {
 			s.Resources.CPU = "1"
 			if want == "" {
 				s.Resources.Memory = ""
 			}
 		})
 
-		limits, err := b.machine.Driver().Jails.Limits(t.Context())
-		b.do(err)
+		limits, err := f.machine.Driver().Jails.Limits(t.Context())
+		f.do(err)
 
-		b.equal("limits", limits["keel-web"], driver.Limits{CPU: 100, PIDs: apijail.DefaultPIDs})
-		b.equal("reason", b.status().Limits.NotEnforced, want)
+		f.equal("limits", limits["keel-web"], driver.Limits{CPU: 100, PIDs: apijail.DefaultPIDs})
+		f.equal("reason", f.status().Limits.NotEnforced, want)
 	}
 }
 
 func TestRestart_stopsNoJailThatWouldNotStartAgain(t *testing.T) {
 	var refusal error
 
-	refusing := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) {
+	refusing := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) {
 			d.CheckSandbox = func(context.Context, driver.Sandbox) error { return refusal }
 		}
 	}
 
-	runLiveAfter(t, refusing, func(b *live) {
-		_, err := b.manager.Apply(b.Context(), spec("web", nil), false)
-		b.do(err)
+	runLiveAfter(t, refusing, func(l *live) {
+		_, err := l.manager.Apply(l.Context(), spec("web", nil), false)
+		l.do(err)
 
 		refusal = errors.New("no runtime")
 
-		_, err = b.manager.Restart(b.Context(), "web")
-		b.says(err, "would not start again: no runtime")
-		b.running("web", true)
+		_, err = l.manager.Restart(l.Context(), "web")
+		l.says(err, "would not start again: no runtime")
+		l.running("web", true)
 
-		_, err = b.manager.Stop(b.Context(), "web")
+		_, err = l.manager.Stop(l.Context(), "web")
 		if err != nil {
-			b.Errorf("stop: %v", err)
+			l.Errorf("stop: %v", err)
 		}
 	})
 }

@@ -54,26 +54,26 @@ func TestApply_refuses(t *testing.T) {
 		{"a name whose interface another jail has", spec("job-8447ff971525", at("10.0.60.50/24")), "the interfaces of jails job-1d4ae010f045 and job-8447ff971525 would have the same name: choose another name", driver.ErrExists},
 		{"what is being deleted", spec("old", at("10.0.60.8/24")), "apply jail old: it is being deleted", driver.ErrBusy},
 	}
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.manager.Record(t.Context(), spec("job-1d4ae010f045", at("10.0.60.51/24")))) // only begins like that of web
-	b.do(b.manager.Record(t.Context(), spec("wide", func(s *apijail.Spec) {
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.manager.Record(t.Context(), spec("job-1d4ae010f045", at("10.0.60.51/24")))) // only begins like that of web
+	f.do(f.manager.Record(t.Context(), spec("wide", func(s *apijail.Spec) {
 		s.Network.Address = "10.0.70.1/16"
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "wide-log", MountPath: "/var/db/log", Size: "1G"})
 	})))
-	b.do(b.manager.Record(t.Context(), spec("old", at("10.0.60.8/24"))))
-	b.do(b.manager.RecordDelete(t.Context(), "old"))
-	before := b.read("web.jail.json") + b.read("old.jail.json")
+	f.do(f.manager.Record(t.Context(), spec("old", at("10.0.60.8/24"))))
+	f.do(f.manager.RecordDelete(t.Context(), "old"))
+	before := f.read("web.jail.json") + f.read("old.jail.json")
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			err := b.manager.Record(t.Context(), tt.jail)
+			err := f.manager.Record(t.Context(), tt.jail)
 			if err == nil || !strings.Contains(err.Error(), tt.want) || tt.is != nil && !errors.Is(err, tt.is) {
 				t.Errorf("got %v, want %s", err, tt.want)
 			}
 		})
 	}
-	b.equal("records", b.read("web.jail.json")+b.read("old.jail.json"), before)
-	b.equal("records", b.records(), []string{"job-1d4ae010f045.jail.json", "old.jail.json", "web.jail.json", "wide.jail.json"})
+	f.equal("records", f.read("web.jail.json")+f.read("old.jail.json"), before)
+	f.equal("records", f.records(), []string{"job-1d4ae010f045.jail.json", "old.jail.json", "web.jail.json", "wide.jail.json"})
 }
 
 // Clients are not blocked beyond their deadline.
@@ -134,9 +134,9 @@ func TestManager_hangingHost(t *testing.T) {
 }
 
 func TestApply_sharedVolumeOfOneSize(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.up("db", func(s *apijail.Spec) {
+	f := newFixture(t)
+	f.up("web", nil)
+	f.up("db", func(s *apijail.Spec) {
 		s.Network.Address = "10.0.60.9/24"
 		s.Volumes = []apijail.Volume{{Name: "web-data", MountPath: "/x", Size: "8192M"}}
 	})
@@ -225,7 +225,7 @@ func TestManager_run(t *testing.T) {
 func TestTarget_contract(t *testing.T) {
 	states := map[string]func(*fixture){
 		"nothing":  func(*fixture) {},
-		"running":  func(b *fixture) { b.pass(0) },
+		"running":  func(f *fixture) { f.pass(0) },
 		"crashed":  func(b *fixture) { b.pass(0); b.do(b.machine.MarkExited(t.Context(), "keel-a", 1)) },
 		"deleting": func(b *fixture) { b.pass(0); b.do(b.manager.RecordDelete(b.Context(), "a")) },
 		"unknown": func(b *fixture) {
@@ -255,19 +255,19 @@ func TestTarget_contract(t *testing.T) {
 
 // A jail that another process starts while this one waits for the lock stays unchanged.
 func TestTarget_freshUnderTheLock(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), spec("a", nil)))
-	b.pass(0)
-	b.do(b.machine.Reboot(t.Context()))
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), spec("a", nil)))
+	f.pass(0)
+	f.do(f.machine.Reboot(t.Context()))
 	fresh := func() []drift.Target {
-		k, err := manager.NewManager(t.Context(), b.options())
-		b.do(err)
+		k, err := manager.NewManager(t.Context(), f.options())
+		f.do(err)
 		return k.Targets()
 	}
 	contract.Target(t, contract.Targets{
 		New:   func(testing.TB, command.Runner) []drift.Target { return fresh() },
-		Root:  b.dir,
-		State: func() string { return strings.Join(b.machine.Contents(), "\n") },
+		Root:  f.dir,
+		State: func() string { return strings.Join(f.machine.Contents(), "\n") },
 		Drifted: func(t testing.TB) (drift.Planner, func()) {
 			return fresh()[0].(drift.Planner), func() {
 				if r := drift.Ensure(t.Context(), fresh()[0].(drift.Planner), drift.Options{}); r.Err != nil {
@@ -281,11 +281,11 @@ func TestTarget_freshUnderTheLock(t *testing.T) {
 // A query that was cancelled with its run is repeated in the next one, and not treated as
 // unknown.
 func TestTarget_cancelledIsNotUnknown(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.wrap = func(d *driver.Driver) { d.Jails = contextAware{d.Jails} }
-	b.start()
-	list := b.manager.Targets()
+	f := newFixture(t)
+	f.up("web", nil)
+	f.wrap = func(d *driver.Driver) { d.Jails = contextAware{d.Jails} }
+	f.start()
+	list := f.manager.Targets()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := list[0].Observe(ctx); !errors.Is(err, context.Canceled) {

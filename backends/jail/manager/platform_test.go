@@ -27,14 +27,14 @@ func (s slowEntry) List(ctx context.Context) (map[string]driver.Running, error) 
 }
 
 func TestStatus_aCommandThatHasNotBegunIsNotReady(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.Jails = slowEntry{d.Jails} }
-	b.start()
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.Jails = slowEntry{d.Jails} }
+	f.start()
 
-	b.up("web", nil)
-	b.pass(time.Minute)
+	f.up("web", nil)
+	f.pass(time.Minute)
 
-	b.equal("ready", b.first().Ready, false)
+	f.equal("ready", f.first().Ready, false)
 }
 
 // throttled answers each probe after a pause.
@@ -45,37 +45,37 @@ func (throttled) Exec(ctx context.Context, _ string, _ driver.Command, _ command
 }
 
 func TestProbe_waitsForACommandThatItsLimitHasPaused(t *testing.T) {
-	pausing := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) {
+	pausing := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) {
 			d.CPULimitDelay = 10 * time.Second
 			d.Jails = throttled{d.Jails}
 		}
 	}
 
-	runLiveAfter(t, pausing, func(b *live) {
+	runLiveAfter(t, pausing, func(l *live) {
 		apply := func(name string, cpu apijail.CPU) {
-			_, err := b.manager.Apply(b.Context(), spec(name, func(s *apijail.Spec) {
+			_, err := l.manager.Apply(l.Context(), spec(name, func(s *apijail.Spec) {
 				assigned(s)
 				s.Resources.CPU = cpu
 				s.LivenessProbe = &apijail.Probe{Exec: &apijail.ExecAction{Command: []string{"true"}}}
 			}), false)
-			b.do(err)
+			l.do(err)
 		}
 
 		apply("limited", "0.2")
 		apply("free", "")
 		apply("limited-later", "")
 		apply("freed-later", "0.2")
-		b.elapse(5 * time.Second)
+		l.elapse(5 * time.Second)
 
 		apply("limited-later", "0.2")
 		apply("freed-later", "")
-		b.elapse(2 * time.Minute)
+		l.elapse(2 * time.Minute)
 
-		b.equal("restarts with a limit", b.statusOf("limited").Restarts, 0)
-		b.equal("restarts with a limit that was added", b.statusOf("limited-later").Restarts, 0)
-		b.equal("restarted without one", b.statusOf("free").Restarts > 0, true)
-		b.equal("restarted after it was removed", b.statusOf("freed-later").Restarts > 0, true)
+		l.equal("restarts with a limit", l.statusOf("limited").Restarts, 0)
+		l.equal("restarts with a limit that was added", l.statusOf("limited-later").Restarts, 0)
+		l.equal("restarted without one", l.statusOf("free").Restarts > 0, true)
+		l.equal("restarted after it was removed", l.statusOf("freed-later").Restarts > 0, true)
 	})
 }
 
@@ -90,28 +90,28 @@ func (n blockedNetwork) List(ctx context.Context) (driver.Net, error) {
 }
 
 func TestStatus_namesAnotherFirewallWhileTheCommandKeepsExiting(t *testing.T) {
-	blocked := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) { d.Network = blockedNetwork{d.Network} }
+	blocked := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) { d.Network = blockedNetwork{d.Network} }
 	}
 
-	runLiveAfter(t, blocked, func(b *live) {
-		_, err := b.manager.Apply(b.Context(), spec("web", func(s *apijail.Spec) {
+	runLiveAfter(t, blocked, func(l *live) {
+		_, err := l.manager.Apply(l.Context(), spec("web", func(s *apijail.Spec) {
 			assigned(s)
 			s.Command = []string{"/exit", "1", "after", "1s"}
 		}), false)
-		b.do(err)
-		b.elapse(10 * time.Minute)
+		l.do(err)
+		l.elapse(10 * time.Minute)
 
-		status := b.statusOf("web")
-		b.equal("running", status.Running, false)
-		b.equal("warning", status.Warning, "a chain drops incoming packets")
+		status := l.statusOf("web")
+		l.equal("running", status.Running, false)
+		l.equal("warning", status.Warning, "a chain drops incoming packets")
 	})
 }
 
 func TestLimits_areOptionalAndMayBeSoft(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.SoftMemoryLimits = true }
-	b.start()
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.SoftMemoryLimits = true }
+	f.start()
 
 	steps := []struct {
 		resources apijail.Resources
@@ -125,14 +125,14 @@ func TestLimits_areOptionalAndMayBeSoft(t *testing.T) {
 	}
 
 	for _, step := range steps {
-		b.up("web", func(s *apijail.Spec) { s.Resources = step.resources })
+		f.up("web", func(s *apijail.Spec) { s.Resources = step.resources })
 
-		limits, err := b.machine.Driver().Jails.Limits(t.Context())
-		b.do(err)
+		limits, err := f.machine.Driver().Jails.Limits(t.Context())
+		f.do(err)
 
 		step.want.PIDs = apijail.DefaultPIDs
-		b.equal("limits", limits["keel-web"], step.want)
-		b.equal("soft", b.first().Limits.SoftMemory, step.soft)
+		f.equal("limits", limits["keel-web"], step.want)
+		f.equal("soft", f.first().Limits.SoftMemory, step.soft)
 	}
 }
 
@@ -142,45 +142,45 @@ type brokenLink struct {
 	fault string
 }
 
-func (n *brokenLink) List(ctx context.Context) (driver.Net, error) {
-	net, err := n.Network.List(ctx)
+func (b *brokenLink) List(ctx context.Context) (driver.Net, error) {
+	net, err := b.Network.List(ctx)
 	for name, link := range net.Links {
-		link.Fault = n.fault
+		link.Fault = b.fault
 		net.Links[name] = link
 	}
 
 	return net, err
 }
 
-func (n *brokenLink) Attach(ctx context.Context, l driver.Link) error {
-	n.fault = ""
-	return n.Network.Attach(ctx, l)
+func (b *brokenLink) Attach(ctx context.Context, l driver.Link) error {
+	b.fault = ""
+	return b.Network.Attach(ctx, l)
 }
 
 func TestNetwork_aFaultIsDriftAndIsRepaired(t *testing.T) {
-	b := newFixture(t)
-	network := &brokenLink{Network: b.machine.Driver().Network}
-	b.wrap = func(d *driver.Driver) { d.Network = network }
-	b.start()
-	b.up("web", nil)
+	f := newFixture(t)
+	network := &brokenLink{Network: f.machine.Driver().Network}
+	f.wrap = func(d *driver.Driver) { d.Network = network }
+	f.start()
+	f.up("web", nil)
 
 	network.fault = "the jail has no default route"
-	_, differ, _ := b.compared(spec("web", nil))
-	b.equal("fields that differ", differ, []string{"network.state"})
+	_, differ, _ := f.compared(spec("web", nil))
+	f.equal("fields that differ", differ, []string{"network.state"})
 
-	b.pass(time.Minute)
-	b.ok("web")
-	b.equal("fault", network.fault, "")
+	f.pass(time.Minute)
+	f.ok("web")
+	f.equal("fault", network.fault, "")
 }
 
 func TestStatus_aMissingBaseImageEndsTheWait(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 
-	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
-	b.pass(0)
-	b.equal("failed", b.first().PullFailed, true)
+	f.do(f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
+	f.pass(0)
+	f.equal("failed", f.first().PullFailed, true)
 
-	b.do(b.machine.AddImage(t.Context(), pool+"/keel/base/none"))
-	b.pass(time.Minute)
-	b.equal("failed after the import", b.first().PullFailed, false)
+	f.do(f.machine.AddImage(t.Context(), pool+"/keel/base/none"))
+	f.pass(time.Minute)
+	f.equal("failed after the import", f.first().PullFailed, false)
 }

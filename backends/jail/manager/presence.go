@@ -31,8 +31,8 @@ func (c *presenceCheck) run(ctx context.Context) {
 func (c *presenceCheck) check(ctx context.Context) {
 	began := c.options.Now()
 
-	overdue := slices.DeleteFunc(c.registry.all(), func(s *entry) bool {
-		return s.watch == nil || began.Sub(s.lastSeen()) < overdueAfter
+	overdue := slices.DeleteFunc(c.registry.all(), func(e *entry) bool {
+		return e.watch == nil || began.Sub(e.lastSeen()) < overdueAfter
 	})
 
 	if len(overdue) == 0 {
@@ -53,12 +53,12 @@ func (c *presenceCheck) check(ctx context.Context) {
 }
 
 // lastSeen returns when the command was last observed, by its worker or by the presenceCheck.
-func (s *entry) lastSeen() time.Time {
-	if s.watch != nil {
-		if seen := s.watch.seen.Load(); seen != nil && seen.After(s.observed) {
+func (e *entry) lastSeen() time.Time {
+	if e.watch != nil {
+		if seen := e.watch.seen.Load(); seen != nil && seen.After(e.observed) {
 			return *seen
 		}
 	}
 
-	return s.observed
+	return e.observed
 }

@@ -15,9 +15,9 @@ import (
 )
 
 func TestProvision_order(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	b.equal("steps", b.took("web"), []string{
+	f := newFixture(t)
+	f.up("web", nil)
+	f.equal("steps", f.took("web"), []string{
 		"clone tank/keel/base/15.0-web to tank/keel/jails/web",
 		"create volume tank/keel/volumes/web-data",
 		"mount tank/keel/volumes/web-data at /var/db of keel-web",
@@ -28,7 +28,7 @@ func TestProvision_order(t *testing.T) {
 		"start /usr/local/sbin/web in keel-web",
 		"record that web was started",
 	})
-	b.equal("host", b.machine.Contents(), []string{
+	f.equal("host", f.machine.Contents(), []string{
 		"bridge keel0 [10.0.60.1/24]",
 		"dataset tank/keel/base/15.0-web quota=0",
 		"dataset tank/keel/jails/web quota=17179869184",
@@ -38,21 +38,21 @@ func TestProvision_order(t *testing.T) {
 		"link kl4b5e57f6eb2f of keel-web on keel0 address=10.0.60.5/24",
 		"mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db",
 	})
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("steps of the next pass", b.took("web"), []string(nil))
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.equal("steps of the next pass", f.took("web"), []string(nil))
 }
 
 func TestProvision_withoutImage(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
-	b.pass(0)
-	b.fails("web", "there is no image base/none: run keel jail-agent memory image base/none")
-	b.equal("host", b.contents(), []string(nil))
-	b.do(b.machine.AddImage(t.Context(), "tank/keel/base/none"))
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.running("web", true)
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
+	f.pass(0)
+	f.fails("web", "there is no image base/none: run keel jail-agent memory image base/none")
+	f.equal("host", f.contents(), []string(nil))
+	f.do(f.machine.AddImage(t.Context(), "tank/keel/base/none"))
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.running("web", true)
 }
 
 func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
@@ -72,23 +72,23 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.op, func(t *testing.T) {
-			b := newFixture(t)
-			b.machine.Fail(tt.op, tt.object, errors.New("broken"))
-			b.do(b.manager.Record(t.Context(), spec("web", nil)))
-			b.pass(0)
-			b.fails("web", tt.op+" "+tt.object+": broken")
-			if text := b.result("web").Err.Error(); !strings.HasSuffix(text, ": broken") {
+			f := newFixture(t)
+			f.machine.Fail(tt.op, tt.object, errors.New("broken"))
+			f.do(f.manager.Record(t.Context(), spec("web", nil)))
+			f.pass(0)
+			f.fails("web", tt.op+" "+tt.object+": broken")
+			if text := f.result("web").Err.Error(); !strings.HasSuffix(text, ": broken") {
 				t.Errorf("reports more than what went wrong: %s", text)
 			}
-			b.equal("host", b.contents(), tt.left)
+			f.equal("host", f.contents(), tt.left)
 
-			b.machine.Fail(tt.op, tt.object, nil)
-			b.pass(500 * time.Millisecond)
-			b.fails("web", "web is created again after a backoff, the last attempt failed: ")
-			b.pass(500 * time.Millisecond)
-			b.ok("web")
-			b.running("web", true)
-			if strings.Contains(b.read("web.jail.json"), `"phase":"Creating"`) {
+			f.machine.Fail(tt.op, tt.object, nil)
+			f.pass(500 * time.Millisecond)
+			f.fails("web", "web is created again after a backoff, the last attempt failed: ")
+			f.pass(500 * time.Millisecond)
+			f.ok("web")
+			f.running("web", true)
+			if strings.Contains(f.read("web.jail.json"), `"phase":"Creating"`) {
 				t.Error("the record still reports that the jail is being created")
 			}
 		})
@@ -97,12 +97,12 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 
 func TestProvision_leavesForeignObjectsAlone(t *testing.T) {
 	t.Run("link", func(t *testing.T) {
-		b := newFixture(t)
-		b.do(b.machine.AddForeignLink(t.Context(), "kl4b5e57f6eb2f"))
-		b.do(b.manager.Record(t.Context(), spec("web", nil)))
-		b.pass(0)
-		b.fails("web", "attach kl4b5e57f6eb2f: exists already")
-		b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
+		f := newFixture(t)
+		f.do(f.machine.AddForeignLink(t.Context(), "kl4b5e57f6eb2f"))
+		f.do(f.manager.Record(t.Context(), spec("web", nil)))
+		f.pass(0)
+		f.fails("web", "attach kl4b5e57f6eb2f: exists already")
+		f.equal("host", f.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
 	})
 	t.Run("jail", func(t *testing.T) {
 		b := newFixture(t)
@@ -121,94 +121,94 @@ func TestProvision_leavesForeignObjectsAlone(t *testing.T) {
 }
 
 func TestProvision_rollsBackAFailedStep(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.Network = halfway{d.Network} }
-	b.start()
-	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.pass(0)
-	b.fails("web", "broken at the end")
-	b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.Network = halfway{d.Network} }
+	f.start()
+	f.do(f.manager.Record(t.Context(), spec("web", nil)))
+	f.pass(0)
+	f.fails("web", "broken at the end")
+	f.equal("host", f.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
 }
 
 // The command's start seemed to fail, and the jail could not be removed.
 func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.Jails = forgetful{d.Jails} }
-	b.start()
-	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
-	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.pass(0)
-	b.fails("web", "no response")
-	b.running("web", true)
-	b.equal("mounted", b.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), true)
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("starts", b.machine.Starts("keel-web"), 1)
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.Jails = forgetful{d.Jails} }
+	f.start()
+	f.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
+	f.do(f.manager.Record(t.Context(), spec("web", nil)))
+	f.pass(0)
+	f.fails("web", "no response")
+	f.running("web", true)
+	f.equal("mounted", f.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), true)
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.equal("starts", f.machine.Starts("keel-web"), 1)
 }
 
 func TestProvision_doesNotRollBackAConcurrentCreation(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.machine.AddImage(t.Context(), "tank/other"))
-	b.wrap = func(d *driver.Driver) { d.Jails = racingCreator{d.Jails, "/tank/other"} }
-	b.start()
-	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.pass(0)
-	b.fails("web", "create keel-web: exists already")
-	b.equal("host", b.contents(), []string{
+	f := newFixture(t)
+	f.do(f.machine.AddImage(t.Context(), "tank/other"))
+	f.wrap = func(d *driver.Driver) { d.Jails = racingCreator{d.Jails, "/tank/other"} }
+	f.start()
+	f.do(f.manager.Record(t.Context(), spec("web", nil)))
+	f.pass(0)
+	f.fails("web", "create keel-web: exists already")
+	f.equal("host", f.contents(), []string{
 		"dataset tank/keel/volumes/web-data quota=8589934592", "dataset tank/other quota=0", "jail keel-web alive=false",
 	})
 }
 
 func TestProvision_leavesAForeignLinkAlone(t *testing.T) {
-	b := newFixture(t)
-	d := b.machine.Driver()
-	b.do(b.machine.AddImage(t.Context(), "tank/other"))
-	b.do(d.Jails.Create(t.Context(), driver.Config{Name: "other", Root: "/tank/other"}))
-	b.do(d.Network.EnsureBridge(t.Context(), "keel0"))
-	b.do(d.Network.Attach(t.Context(), driver.Link{Name: "kl4b5e57f6eb2f", Jail: "other", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.60.7/24")}))
-	b.do(b.manager.Record(t.Context(), spec("web", nil)))
-	b.pass(0)
-	b.fails("web", "attach kl4b5e57f6eb2f: exists already")
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.pass(0)
-	b.ok("web")
-	if !b.has("link kl4b5e57f6eb2f of other on keel0 address=10.0.60.7/24") {
-		t.Error(b.contents())
+	f := newFixture(t)
+	d := f.machine.Driver()
+	f.do(f.machine.AddImage(t.Context(), "tank/other"))
+	f.do(d.Jails.Create(t.Context(), driver.Config{Name: "other", Root: "/tank/other"}))
+	f.do(d.Network.EnsureBridge(t.Context(), "keel0"))
+	f.do(d.Network.Attach(t.Context(), driver.Link{Name: "kl4b5e57f6eb2f", Jail: "other", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.60.7/24")}))
+	f.do(f.manager.Record(t.Context(), spec("web", nil)))
+	f.pass(0)
+	f.fails("web", "attach kl4b5e57f6eb2f: exists already")
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	f.pass(0)
+	f.ok("web")
+	if !f.has("link kl4b5e57f6eb2f of other on keel0 address=10.0.60.7/24") {
+		t.Error(f.contents())
 	}
 }
 
 func TestProvision_doesNotMountOverAnother(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	d := b.machine.Driver()
-	b.do(d.Jails.Destroy(t.Context(), "keel-web"))
-	b.do(d.Mounts.Unmount(t.Context(), "/tank/keel/jails/web/var/db"))
-	b.do(d.Datasets.Create(t.Context(), "tank/other", 1, nil))
-	b.do(d.Mounts.Mount(t.Context(), "/tank/other", "/tank/keel/jails/web", "/var/db", false))
-	b.pass(5 * time.Second)
-	b.fails("web", "mount /tank/keel/jails/web/var/db: exists already")
-	b.running("web", false)
+	f := newFixture(t)
+	f.up("web", nil)
+	d := f.machine.Driver()
+	f.do(d.Jails.Destroy(t.Context(), "keel-web"))
+	f.do(d.Mounts.Unmount(t.Context(), "/tank/keel/jails/web/var/db"))
+	f.do(d.Datasets.Create(t.Context(), "tank/other", 1, nil))
+	f.do(d.Mounts.Mount(t.Context(), "/tank/other", "/tank/keel/jails/web", "/var/db", false))
+	f.pass(5 * time.Second)
+	f.fails("web", "mount /tank/keel/jails/web/var/db: exists already")
+	f.running("web", false)
 }
 
 func TestProvision_afterRebootKeepsTheRoot(t *testing.T) {
-	b := newFixture(t)
-	b.up("web", nil)
-	root, volume := b.machine.Serial("tank/keel/jails/web"), b.machine.Serial("tank/keel/volumes/web-data")
-	want := b.machine.Contents()
-	b.do(b.machine.Reboot(t.Context()))
-	b.start()
+	f := newFixture(t)
+	f.up("web", nil)
+	root, volume := f.machine.Serial("tank/keel/jails/web"), f.machine.Serial("tank/keel/volumes/web-data")
+	want := f.machine.Contents()
+	f.do(f.machine.Reboot(t.Context()))
+	f.start()
 
-	b.machine.Fail("start", "keel-web", errors.New("broken"))
-	b.pass(0)
-	b.fails("web", "broken")
-	b.equal("after the failure", b.contents(), []string{
+	f.machine.Fail("start", "keel-web", errors.New("broken"))
+	f.pass(0)
+	f.fails("web", "broken")
+	f.equal("after the failure", f.contents(), []string{
 		"dataset tank/keel/jails/web quota=17179869184", "dataset tank/keel/volumes/web-data quota=8589934592",
 	})
-	b.machine.Fail("start", "keel-web", nil)
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("host", b.machine.Contents(), want)
-	if b.machine.Serial("tank/keel/jails/web") != root || b.machine.Serial("tank/keel/volumes/web-data") != volume {
+	f.machine.Fail("start", "keel-web", nil)
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.equal("host", f.machine.Contents(), want)
+	if f.machine.Serial("tank/keel/jails/web") != root || f.machine.Serial("tank/keel/volumes/web-data") != volume {
 		t.Error("a dataset was recreated")
 	}
 }
@@ -216,23 +216,23 @@ func TestProvision_afterRebootKeepsTheRoot(t *testing.T) {
 // An empty replacement would be mistaken for the data. The pool may only have been renamed.
 func TestProvision_volumeIsGone(t *testing.T) {
 	const volume = "tank/keel/volumes/web-data"
-	b := newFixture(t)
-	b.up("web", nil)
-	b.do(b.machine.Reboot(t.Context()))
-	b.do(b.machine.Driver().Datasets.Destroy(t.Context(), volume))
-	b.pass(5 * time.Second)
-	b.fails("web", "volume web-data had data, and is missing")
-	b.running("web", false)
-	b.do(b.machine.Driver().Datasets.Create(t.Context(), volume, 0, nil))
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.running("web", true)
+	f := newFixture(t)
+	f.up("web", nil)
+	f.do(f.machine.Reboot(t.Context()))
+	f.do(f.machine.Driver().Datasets.Destroy(t.Context(), volume))
+	f.pass(5 * time.Second)
+	f.fails("web", "volume web-data had data, and is missing")
+	f.running("web", false)
+	f.do(f.machine.Driver().Datasets.Create(t.Context(), volume, 0, nil))
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.running("web", true)
 }
 
 // The volume existed, even though the command never started.
 func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 	const volume = "tank/keel/volumes/web-data"
-	tests := map[string]func(b *fixture){
+	tests := map[string]func(f *fixture){
 		"the first start": func(b *fixture) { b.do(b.manager.Record(t.Context(), spec("web", nil))) },
 		"a start after a reboot": func(b *fixture) {
 			b.up("web", nil)
@@ -275,34 +275,34 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 }
 
 func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
-	b.breakStore()
-	b.pass(0)
-	b.fails("web", "record that web was started: write record of web")
-	b.running("web", true)
-	b.fixStore()
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("starts", b.machine.Starts("keel-web"), 1)
-	if strings.Contains(b.read("web.jail.json"), `"phase":"Creating"`) {
+	f := newFixture(t)
+	f.do(f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
+	f.breakStore()
+	f.pass(0)
+	f.fails("web", "record that web was started: write record of web")
+	f.running("web", true)
+	f.fixStore()
+	f.pass(5 * time.Second)
+	f.ok("web")
+	f.equal("starts", f.machine.Starts("keel-web"), 1)
+	if strings.Contains(f.read("web.jail.json"), `"phase":"Creating"`) {
 		t.Error("the record still reports that the jail is being created")
 	}
 }
 
 func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
-		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
+		f.do(f.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
-	b.machine.Fail("create", "keel-b", errors.New("broken"))
-	b.pass(0)
-	b.ok("a")
-	b.fails("b", "broken")
-	b.ok("c")
-	b.running("a", true)
-	b.running("c", true)
-	b.equal("a and c", []bool{b.has("bridge keel0 [10.0.60.1/24 10.0.61.1/24]")}, []bool{true})
+	f.machine.Fail("create", "keel-b", errors.New("broken"))
+	f.pass(0)
+	f.ok("a")
+	f.fails("b", "broken")
+	f.ok("c")
+	f.running("a", true)
+	f.running("c", true)
+	f.equal("a and c", []bool{f.has("bridge keel0 [10.0.60.1/24 10.0.61.1/24]")}, []bool{true})
 }
 
 // TestReconcile_unknownIsNotActedOn: if a host cannot be listed, nothing changes, and
@@ -310,34 +310,34 @@ func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
 func TestReconcile_unknownIsNotActedOn(t *testing.T) {
 	for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {
 		t.Run(op, func(t *testing.T) {
-			b := newFixture(t)
-			b.up("web", nil)
-			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
-			before := b.contents()
-			b.machine.Fail(op, "", errors.New("no response"))
-			b.pass(time.Minute)
-			b.fails("web", "is unknown: no response")
-			b.equal("host", b.contents(), before)
-			b.machine.Fail(op, "", nil)
-			b.pass(0)
-			b.ok("web")
-			b.running("web", true)
+			f := newFixture(t)
+			f.up("web", nil)
+			f.do(f.machine.MarkExited(t.Context(), "keel-web", 1))
+			before := f.contents()
+			f.machine.Fail(op, "", errors.New("no response"))
+			f.pass(time.Minute)
+			f.fails("web", "is unknown: no response")
+			f.equal("host", f.contents(), before)
+			f.machine.Fail(op, "", nil)
+			f.pass(0)
+			f.ok("web")
+			f.running("web", true)
 		})
 	}
 }
 
 func TestReconcile_queriesOncePerPass(t *testing.T) {
-	b := newFixture(t)
+	f := newFixture(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
-		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
+		f.do(f.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
-	b.pass(0)
-	counted := &counter{Jails: b.machine.Driver().Jails}
-	b.wrap = func(d *driver.Driver) { d.Jails = counted }
-	b.start()
-	b.pass(5 * time.Second)
-	b.ok("c")
-	b.equal("listings of jails", counted.lists, 1)
+	f.pass(0)
+	counted := &counter{Jails: f.machine.Driver().Jails}
+	f.wrap = func(d *driver.Driver) { d.Jails = counted }
+	f.start()
+	f.pass(5 * time.Second)
+	f.ok("c")
+	f.equal("listings of jails", counted.lists, 1)
 }
 
 // TestProvision_afterHalfARollback: an agent that dies while it undoes a failed

@@ -12,8 +12,8 @@ import (
 
 type blockedPorts struct{ blockedNetwork }
 
-func (n blockedPorts) List(ctx context.Context) (driver.Net, error) {
-	listed, err := n.blockedNetwork.List(ctx)
+func (p blockedPorts) List(ctx context.Context) (driver.Net, error) {
+	listed, err := p.blockedNetwork.List(ctx)
 	listed.PortsBlocked = true
 
 	return listed, err
@@ -21,15 +21,15 @@ func (n blockedPorts) List(ctx context.Context) (driver.Net, error) {
 
 func TestStatus_aJailWithDeadPortsIsNotReady(t *testing.T) {
 	for hostIP, wantReady := range map[string]bool{"": false, "127.0.0.1": true} {
-		b := newFixture(t)
-		b.wrap = func(d *driver.Driver) { d.Network = blockedPorts{blockedNetwork{d.Network}} }
-		b.start()
+		f := newFixture(t)
+		f.wrap = func(d *driver.Driver) { d.Network = blockedPorts{blockedNetwork{d.Network}} }
+		f.start()
 
-		b.up("web", func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 80, HostIP: hostIP}} })
-		b.pass(settleTime)
+		f.up("web", func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 80, HostIP: hostIP}} })
+		f.pass(settleTime)
 
-		b.equal("ready", b.first().Ready, wantReady)
-		b.equal("blocked", b.first().Blocked, !wantReady)
+		f.equal("ready", f.first().Ready, wantReady)
+		f.equal("blocked", f.first().Blocked, !wantReady)
 	}
 }
 
@@ -40,23 +40,23 @@ func (failingChecks) Exec(context.Context, string, driver.Command, command.Strea
 }
 
 func TestStatus_unhealthyOnlyAfterDockersRetries(t *testing.T) {
-	failing := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) { d.Jails = failingChecks{d.Jails} }
+	failing := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) { d.Jails = failingChecks{d.Jails} }
 	}
 
-	runLiveAfter(t, failing, func(b *live) {
+	runLiveAfter(t, failing, func(l *live) {
 		check := &apijail.Probe{Schedule: apijail.DockerSchedule, Exec: &apijail.ExecAction{Command: []string{"check"}}}
 		db := spec("db", func(s *apijail.Spec) { s.ReadinessProbe = check })
 
 		for _, j := range []*apijail.Jail{db, dependent("web", "db", apijail.Ready)} {
-			_, err := b.manager.Apply(b.Context(), j, false)
-			b.do(err)
+			_, err := l.manager.Apply(l.Context(), j, false)
+			l.do(err)
 		}
 
 		for _, unhealthy := range []bool{false, true} {
-			b.elapse(25 * time.Second)
-			b.equal("unhealthy", b.statusOf("db").Unhealthy, unhealthy)
-			b.equal("its dependant is worth waiting for", b.statusOf("web").Progressing, !unhealthy)
+			l.elapse(25 * time.Second)
+			l.equal("unhealthy", l.statusOf("db").Unhealthy, unhealthy)
+			l.equal("its dependant is worth waiting for", l.statusOf("web").Progressing, !unhealthy)
 		}
 	})
 }

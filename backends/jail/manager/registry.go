@@ -21,16 +21,16 @@ func newRegistry() *registry {
 	return &registry{entries: map[string]*entry{}, owners: isolation.Owners{}}
 }
 
-func (r *registry) put(name string, s *entry) {
+func (r *registry) put(name string, e *entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if old := r.entries[name]; old == nil || old.record.Spec != s.record.Spec {
+	if old := r.entries[name]; old == nil || old.record.Spec != e.record.Spec {
 		r.version++
 	}
 
-	s.status.Name = name
-	r.entries[name] = s
+	e.status.Name = name
+	r.entries[name] = e
 }
 
 func (r *registry) remove(name string) {

@@ -44,9 +44,9 @@ func (r Record) asPrevious() *Record {
 }
 
 // fallbackFor returns the Fallback of a jail's successor, or nil.
-func (s *entry) fallbackFor(next *apijail.Spec) *Fallback {
-	old := s.record
-	isWorking := s.status.Running && !s.watch.failsReadiness()
+func (e *entry) fallbackFor(next *apijail.Spec) *Fallback {
+	old := e.record
+	isWorking := e.status.Running && !e.watch.failsReadiness()
 
 	var previous *Record
 

@@ -38,22 +38,22 @@ func dockerCheck(status string) *apijail.Probe {
 }
 
 // ship applies a jail, and lets some seconds pass.
-func (b *live) ship(j *apijail.Jail, seconds time.Duration) {
-	b.Helper()
+func (l *live) ship(j *apijail.Jail, seconds time.Duration) {
+	l.Helper()
 
-	_, err := b.manager.Apply(b.Context(), j, false)
-	b.do(err)
-	b.elapse(seconds * time.Second)
+	_, err := l.manager.Apply(l.Context(), j, false)
+	l.do(err)
+	l.elapse(seconds * time.Second)
 }
 
-func (b *live) runs(command, failure string) {
-	b.Helper()
+func (l *live) runs(command, failure string) {
+	l.Helper()
 
-	s := b.statusOf("web")
+	s := l.statusOf("web")
 	hasFailure := strings.Contains(s.FailedUpdate, failure) && (failure == "") == (s.FailedUpdate == "")
 
 	if got := s.Record.Spec.Spec.Command[0]; got != command || !hasFailure || s.Monitoring {
-		b.Errorf("got %s with %q, monitoring %t; want %s with %q", got, s.FailedUpdate, s.Monitoring, command, failure)
+		l.Errorf("got %s with %q, monitoring %t; want %s with %q", got, s.FailedUpdate, s.Monitoring, command, failure)
 	}
 }
 
@@ -81,27 +81,27 @@ func TestAutoRollback(t *testing.T) {
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			runLive(t, func(b *live) {
-				b.ship(release("/old"), 29)
-				b.equal("ready before Docker's first check", b.statusOf("web").Ready, false)
-				b.ship(tt.next, tt.within)
+			runLive(t, func(l *live) {
+				l.ship(release("/old"), 29)
+				l.equal("ready before Docker's first check", l.statusOf("web").Ready, false)
+				l.ship(tt.next, tt.within)
 
 				if tt.failure == "" {
-					b.runs("/new", "")
+					l.runs("/new", "")
 				} else {
-					b.runs("/old", tt.failure)
+					l.runs("/old", tt.failure)
 				}
 
-				b.equal("ready", b.statusOf("web").Ready, true)
+				l.equal("ready", l.statusOf("web").Ready, true)
 			})
 		})
 	}
 }
 
 func TestAutoRollback_leavesAlone(t *testing.T) {
-	crash := func(b *live) {
-		b.do(b.machine.MarkExited(b.Context(), driver.JailName("web"), 137))
-		b.elapse(20 * time.Second)
+	crash := func(l *live) {
+		l.do(l.machine.MarkExited(l.Context(), driver.JailName("web"), 137))
+		l.elapse(20 * time.Second)
 	}
 
 	for name, test := range map[string]func(*live){
@@ -150,31 +150,31 @@ func TestAutoRollback_leavesAlone(t *testing.T) {
 }
 
 func TestAutoRollback_returnsOnlyToAVersionThatHasWorked(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.ship(release("/exit 1"), 5)
-		b.ship(release("/exit 2"), 5)
-		b.runs("/exit", "")
+	runLive(t, func(l *live) {
+		l.ship(release("/exit 1"), 5)
+		l.ship(release("/exit 2"), 5)
+		l.runs("/exit", "")
 
-		b.ship(release("/old"), 31)
-		b.ship(release("/unproven"), 2)
-		b.ship(release("/exit 3"), 5)
-		b.runs("/old", "status 3")
+		l.ship(release("/old"), 31)
+		l.ship(release("/unproven"), 2)
+		l.ship(release("/exit 3"), 5)
+		l.runs("/old", "status 3")
 	})
 }
 
 func TestAutoRollback_takesNoPortBack(t *testing.T) {
 	publish := func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 8080, ContainerPort: 80}} }
 
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		other := release("/other", assigned, publish)
 		other.Metadata.Name = "other"
 
-		b.ship(release("/old", publish), 31)
-		b.ship(release("/exit 3 after 5s"), 2)
-		b.ship(other, 10)
+		l.ship(release("/old", publish), 31)
+		l.ship(release("/exit 3 after 5s"), 2)
+		l.ship(other, 10)
 
-		b.runs("/old", "status 3")
-		b.equal("ports", len(b.statusOf("web").Record.Spec.Spec.Ports), 0)
+		l.runs("/old", "status 3")
+		l.equal("ports", len(l.statusOf("web").Record.Spec.Spec.Ports), 0)
 	})
 }
 
@@ -191,7 +191,7 @@ func TestMonitor_ofAReplica(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		runLive(t, func(b *live) {
+		runLive(t, func(l *live) {
 			replica := release("/new", func(s *apijail.Spec) {
 				s.AutoRollback = nil
 				s.ReadinessProbe.TimeoutSeconds = 30
@@ -204,41 +204,41 @@ func TestMonitor_ofAReplica(t *testing.T) {
 				clusterapi.UpdateLabel:  tt.isUpdate,
 			}
 
-			b.ship(replica, 2)
+			l.ship(replica, 2)
 
 			if tt.hangs {
-				b.delay("exec", "")
+				l.delay("exec", "")
 			}
 
-			b.elapse((tt.passed - 4) * time.Second)
-			b.equal(tt.name+": monitoring", b.statusOf("web").Monitoring, true)
+			l.elapse((tt.passed - 4) * time.Second)
+			l.equal(tt.name+": monitoring", l.statusOf("web").Monitoring, true)
 
-			b.machine.InjectFaults(func(string, string) memory.Fault { return memory.Fault{} })
-			b.elapse(4 * time.Second)
-			b.equal(tt.name+": monitoring afterwards", b.statusOf("web").Monitoring, false)
+			l.machine.InjectFaults(func(string, string) memory.Fault { return memory.Fault{} })
+			l.elapse(4 * time.Second)
+			l.equal(tt.name+": monitoring afterwards", l.statusOf("web").Monitoring, false)
 		})
 	}
 }
 
 func TestFreeBSD_refusesTheMountsThatOnlyLinuxHas(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.OS = "freebsd" }
-	b.start()
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.OS = "freebsd" }
+	f.start()
 
-	b.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/TV Shows" }), jailapi.Invalid, "on Linux")
-	b.rejects(spec("web", func(s *apijail.Spec) {
+	f.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/TV Shows" }), jailapi.Invalid, "on Linux")
+	f.rejects(spec("web", func(s *apijail.Spec) {
 		s.ExtraMounts = []apijail.ExtraMount{{Name: s.Volumes[0].Name, MountPath: "/again"}}
 	}), jailapi.Invalid, "only Linux")
 }
 
 func TestMonitor_requiresANewPortToListen(t *testing.T) {
-	refuse := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) {
+	refuse := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) {
 			d.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 		}
 	}
 
-	runLiveAfter(t, refuse, func(b *live) {
+	runLiveAfter(t, refuse, func(l *live) {
 		replica := release("/new", func(s *apijail.Spec) { s.AutoRollback = nil })
 		replica.Metadata.Labels = map[string]string{
 			clusterapi.ClusterLabel: "any",
@@ -248,15 +248,15 @@ func TestMonitor_requiresANewPortToListen(t *testing.T) {
 			clusterapi.NewPortLabel: "99",
 		}
 
-		b.ship(replica, 20)
-		b.equal("monitoring", b.statusOf("web").Monitoring, true)
+		l.ship(replica, 20)
+		l.equal("monitoring", l.statusOf("web").Monitoring, true)
 	})
 }
 
 func TestLinux_refusesAMountInSysBeforeAnyChange(t *testing.T) {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) { d.OS = "linux" }
-	b.start()
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) { d.OS = "linux" }
+	f.start()
 
-	b.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/sys/fs" }), jailapi.Invalid, "/host/sys/fs")
+	f.rejects(spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/sys/fs" }), jailapi.Invalid, "/host/sys/fs")
 }

@@ -25,13 +25,13 @@ func (d deaf) Stop(ctx context.Context, name string) error {
 }
 
 func TestShutdown_stopsDependantsFirst(t *testing.T) {
-	slowWorker := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) { d.Jails = deaf{d.Jails, "keel-worker"} }
+	slowWorker := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) { d.Jails = deaf{d.Jails, "keel-worker"} }
 	}
 
 	// With a long grace period of its own, the database cannot wait until the end.
 	for grace, stopsAfter := range map[apijail.Period]time.Duration{"10s": 2 * time.Minute, "2m": 50 * time.Second} {
-		runLiveAfter(t, slowWorker, func(b *live) {
+		runLiveAfter(t, slowWorker, func(l *live) {
 			db := spec("db", func(s *apijail.Spec) { s.StopGracePeriod = grace })
 
 			migrate := dependent("migrate", "db", apijail.Started)
@@ -42,17 +42,17 @@ func TestShutdown_stopsDependantsFirst(t *testing.T) {
 			worker.Spec.StopGracePeriod = "2m"
 
 			for _, j := range []*apijail.Jail{db, migrate, worker} {
-				_, err := b.manager.Apply(b.Context(), j, false)
-				b.do(err)
-				b.elapse(settleTime)
+				_, err := l.manager.Apply(l.Context(), j, false)
+				l.do(err)
+				l.elapse(settleTime)
 			}
 
-			b.do(b.manager.Shutdown(b.Context()))
-			b.elapse(stopsAfter - time.Second)
-			b.running("db", true)
+			l.do(l.manager.Shutdown(l.Context()))
+			l.elapse(stopsAfter - time.Second)
+			l.running("db", true)
 
-			b.elapse(3 * time.Second)
-			b.running("db", false)
+			l.elapse(3 * time.Second)
+			l.running("db", false)
 		})
 	}
 }

@@ -62,38 +62,38 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 }
 
 // statusAt adds what changes between two runs to the status.
-func (s *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
-	status := s.status
+func (e *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
+	status := e.status
 	status.ObservedSince = agentStarted
 
-	if left := s.backoff.Until.Sub(now); left > 0 && !status.Running {
+	if left := e.backoff.Until.Sub(now); left > 0 && !status.Running {
 		status.Backoff = jailapi.Backoff{
 			RetryIn: new(int(left / time.Second)),
-			Delay:   new(int(s.backoff.Delay / time.Second)),
+			Delay:   new(int(e.backoff.Delay / time.Second)),
 		}
 	}
 
-	age := now.Sub(s.lastSeen())
+	age := now.Sub(e.lastSeen())
 
 	switch {
-	case shuttingDown && !s.shutdown && s.readErr == nil:
+	case shuttingDown && !e.shutdown && e.readErr == nil:
 		status.Message = "stopping"
 		status.Progressing = true
 	case !status.Ready:
 	case age > maxObservationAge:
 		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
-		status.Stale = !s.watch.failsReadiness()
-	case s.record.workload().ReadinessProbe() != nil:
+		status.Stale = !e.watch.failsReadiness()
+	case e.record.workload().ReadinessProbe() != nil:
 		var probed bool
-		status.Message, probed = s.watch.readiness()
-		status.Unhealthy = status.Message != "" && probed && s.record.workload().ReadinessProbe().FollowsDocker()
+		status.Message, probed = e.watch.readiness()
+		status.Unhealthy = status.Message != "" && probed && e.record.workload().ReadinessProbe().FollowsDocker()
 		status.Stale = !probed && status.StartedAt != nil && status.StartedAt.Before(agentStarted)
 	}
 
 	status.Ready = status.Ready && status.Message == ""
 
-	if s.watch != nil && s.record.isReplica() {
-		status.Monitoring = s.watch.monitor.isPending(s.lastSeen())
+	if e.watch != nil && e.record.isReplica() {
+		status.Monitoring = e.watch.monitor.isPending(e.lastSeen())
 	}
 
 	return status

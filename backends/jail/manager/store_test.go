@@ -19,42 +19,42 @@ import (
 )
 
 func TestStore_roundTrip(t *testing.T) {
-	b := newFixture(t)
-	s := b.store()
+	f := newFixture(t)
+	s := f.store()
 	first := manager.Record{Spec: spec("a", nil), Phase: manager.Creating}
 	second := manager.Record{Spec: spec("b", nil), Phase: manager.Deleting}
-	b.do(s.Save(t.Context(), &first))
-	b.do(s.Save(t.Context(), &second))
-	b.do(s.Save(t.Context(), &second))
+	f.do(s.Save(t.Context(), &first))
+	f.do(s.Save(t.Context(), &second))
+	f.do(s.Save(t.Context(), &second))
 	for _, other := range []string{"notes.txt", "a.jail.json.tmp", ".hidden.jail.json", "memory.json"} {
-		b.do(os.WriteFile(filepath.Join(b.dir, other), []byte("{"), 0o600))
+		f.do(os.WriteFile(filepath.Join(f.dir, other), []byte("{"), 0o600))
 	}
-	b.equal("records", b.load(), map[string]manager.Record{"a": first, "b": second})
-	info, err := os.Stat(filepath.Join(b.dir, "a.jail.json"))
-	b.do(err)
-	b.equal("mode", info.Mode().String(), "-rw-------")
+	f.equal("records", f.load(), map[string]manager.Record{"a": first, "b": second})
+	info, err := os.Stat(filepath.Join(f.dir, "a.jail.json"))
+	f.do(err)
+	f.equal("mode", info.Mode().String(), "-rw-------")
 
-	b.do(s.Remove("a"))
-	b.do(s.Remove("a"))
-	b.equal("records", b.load(), map[string]manager.Record{"b": second})
+	f.do(s.Remove("a"))
+	f.do(s.Remove("a"))
+	f.equal("records", f.load(), map[string]manager.Record{"b": second})
 }
 
 func TestStore_optionalFieldsMayBeMissing(t *testing.T) {
-	b := newFixture(t)
-	b.do(b.store().Save(t.Context(), &manager.Record{Spec: spec("a", nil), Phase: manager.Started}))
-	if text := b.read("a.jail.json"); strings.Contains(text, "next") || strings.Contains(text, "usedVolumes") {
+	f := newFixture(t)
+	f.do(f.store().Save(t.Context(), &manager.Record{Spec: spec("a", nil), Phase: manager.Started}))
+	if text := f.read("a.jail.json"); strings.Contains(text, "next") || strings.Contains(text, "usedVolumes") {
 		t.Fatalf("the file has optional keys:\n%s", text)
 	}
-	b.equal("records", b.load(), map[string]manager.Record{"a": {Spec: spec("a", nil), Phase: manager.Started}})
+	f.equal("records", f.load(), map[string]manager.Record{"a": {Spec: spec("a", nil), Phase: manager.Started}})
 }
 
 // load returns the records, all of which must be readable.
-func (b *fixture) load() map[string]manager.Record {
-	b.Helper()
-	records, unreadable, err := b.store().Load(b.Context())
-	b.do(err)
+func (f *fixture) load() map[string]manager.Record {
+	f.Helper()
+	records, unreadable, err := f.store().Load(f.Context())
+	f.do(err)
 	if len(unreadable) > 0 {
-		b.Fatal(unreadable)
+		f.Fatal(unreadable)
 	}
 	return records
 }
@@ -75,57 +75,57 @@ func TestStore_unreadable(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newFixture(t)
-			b.up("a", nil)
-			b.up("b", at("10.0.60.9/24"))
-			good, broken := b.read("a.jail.json"), tt.next
+			f := newFixture(t)
+			f.up("a", nil)
+			f.up("b", at("10.0.60.9/24"))
+			good, broken := f.read("a.jail.json"), tt.next
 			if tt.old != "" {
 				broken = strings.Replace(good, tt.old, tt.next, 1)
 			}
-			b.write("a.jail.json", broken)
-			b.start()
-			b.do(b.machine.MarkExited(t.Context(), "keel-a", 1))
-			b.do(b.machine.MarkExited(t.Context(), "keel-b", 1))
-			for _, err := range []error{b.manager.Record(t.Context(), spec("a", nil)), b.manager.RecordDelete(t.Context(), "a")} {
+			f.write("a.jail.json", broken)
+			f.start()
+			f.do(f.machine.MarkExited(t.Context(), "keel-a", 1))
+			f.do(f.machine.MarkExited(t.Context(), "keel-b", 1))
+			for _, err := range []error{f.manager.Record(t.Context(), spec("a", nil)), f.manager.RecordDelete(t.Context(), "a")} {
 				if !errors.Is(err, manager.ErrUnreadable) {
 					t.Errorf("got %v", err)
 				}
 			}
-			b.pass(5 * time.Second)
-			b.fails("a", tt.want)
-			b.running("a", false)
-			b.running("b", true)
-			status := b.manager.Status()[0]
+			f.pass(5 * time.Second)
+			f.fails("a", tt.want)
+			f.running("a", false)
+			f.running("b", true)
+			status := f.manager.Status()[0]
 			if status.Name != "a" || status.Phase != jailapi.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "fix it, or move it away and Keel no longer manages the jail") {
 				t.Errorf("status: %+v, want %s", status, tt.want)
 			}
-			b.equal("record", b.read("a.jail.json"), broken)
+			f.equal("record", f.read("a.jail.json"), broken)
 
-			b.write("a.jail.json", good)
-			b.pass(5 * time.Second)
-			b.ok("a")
-			b.running("a", true)
+			f.write("a.jail.json", good)
+			f.pass(5 * time.Second)
+			f.ok("a")
+			f.running("a", true)
 		})
 	}
 }
 
 func TestStore_movedAway(t *testing.T) {
-	b := newFixture(t)
-	b.up("a", nil)
-	b.write("a.jail.json", "{")
-	b.start()
-	file := filepath.Join(b.dir, "a.jail.json")
-	b.do(os.Remove(file))
-	b.do(os.Symlink("elsewhere.yaml", file))
-	b.pass(5 * time.Second)
-	b.fails("a", "record a.jail.json: is a symlink, and its target is missing")
-	b.do(os.Remove(file))
-	b.pass(5 * time.Second)
-	b.equal("status", len(b.manager.Status()), 0)
-	b.running("a", true)
-	b.do(b.manager.Record(t.Context(), spec("b", nil)))
-	b.pass(0)
-	b.fails("b", "keel-a has the address 10.0.60.5/24, and Keel does not manage that jail")
+	f := newFixture(t)
+	f.up("a", nil)
+	f.write("a.jail.json", "{")
+	f.start()
+	file := filepath.Join(f.dir, "a.jail.json")
+	f.do(os.Remove(file))
+	f.do(os.Symlink("elsewhere.yaml", file))
+	f.pass(5 * time.Second)
+	f.fails("a", "record a.jail.json: is a symlink, and its target is missing")
+	f.do(os.Remove(file))
+	f.pass(5 * time.Second)
+	f.equal("status", len(f.manager.Status()), 0)
+	f.running("a", true)
+	f.do(f.manager.Record(t.Context(), spec("b", nil)))
+	f.pass(0)
+	f.fails("b", "keel-a has the address 10.0.60.5/24, and Keel does not manage that jail")
 }
 
 // After a downgrade, the jail keeps running, and its record, root and volume stay as they are.
@@ -136,32 +136,32 @@ func TestStore_newerRecord(t *testing.T) {
 	}
 	for version, upgrade := range tests {
 		t.Run(version, func(t *testing.T) {
-			runLiveAfter(t, func(b *fixture) {
-				b.up("a", nil)
-				b.write("a.jail.json", upgrade.Replace(b.read("a.jail.json")))
-			}, func(b *live) {
-				before := b.contents()
-				record := b.read("a.jail.json")
-				b.elapse(time.Minute)
+			runLiveAfter(t, func(f *fixture) {
+				f.up("a", nil)
+				f.write("a.jail.json", upgrade.Replace(f.read("a.jail.json")))
+			}, func(l *live) {
+				before := l.contents()
+				record := l.read("a.jail.json")
+				l.elapse(time.Minute)
 
-				_, applyErr := b.manager.Apply(b.Context(), spec("a", nil), true)
-				_, stopErr := b.manager.Stop(b.Context(), "a")
-				_, deleteErr := b.manager.Delete(b.Context(), "a")
-				volumeErr := b.manager.Volumes.Catalog.Delete(b.Context(), "a-data")
-				statusErr := errors.New(b.statusOf("a").LastError)
+				_, applyErr := l.manager.Apply(l.Context(), spec("a", nil), true)
+				_, stopErr := l.manager.Stop(l.Context(), "a")
+				_, deleteErr := l.manager.Delete(l.Context(), "a")
+				volumeErr := l.manager.Volumes.Catalog.Delete(l.Context(), "a-data")
+				statusErr := errors.New(l.statusOf("a").LastError)
 
 				for _, err := range []error{applyErr, stopErr, deleteErr, volumeErr, statusErr} {
 					if !strings.Contains(fmt.Sprint(err), "a.jail.json was written by a newer Keel ("+version) {
-						b.Errorf("got %v", err)
+						l.Errorf("got %v", err)
 					}
 				}
 
-				strays, err := b.manager.Unmanaged(b.Context())
-				b.do(err)
-				b.equal("jails without a record", len(strays), 0)
-				b.equal("host", b.contents(), before)
-				b.equal("record", b.read("a.jail.json"), record)
-				b.running("a", true)
+				strays, err := l.manager.Unmanaged(l.Context())
+				l.do(err)
+				l.equal("jails without a record", len(strays), 0)
+				l.equal("host", l.contents(), before)
+				l.equal("record", l.read("a.jail.json"), record)
+				l.running("a", true)
 			})
 		})
 	}
@@ -170,15 +170,15 @@ func TestStore_newerRecord(t *testing.T) {
 func TestCollect_leavesARootWithANewerMark(t *testing.T) {
 	const mark = `{"formatVersion":2,"root":"old"}`
 
-	b := newFixture(t)
-	b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/old"))
-	b.write("old.retired.json", mark)
-	b.pass(0)
-	b.manager.Collect(t.Context())
+	f := newFixture(t)
+	f.do(f.machine.AddImage(t.Context(), "tank/keel/jails/old"))
+	f.write("old.retired.json", mark)
+	f.pass(0)
+	f.manager.Collect(t.Context())
 
-	b.equal("refused", statefile.IsNewer(b.results["root/old"].Err), true)
-	b.equal("root", b.has("dataset tank/keel/jails/old quota=0"), true)
-	b.equal("mark", b.read("old.retired.json"), mark)
+	f.equal("refused", statefile.IsNewer(f.results["root/old"].Err), true)
+	f.equal("root", f.has("dataset tank/keel/jails/old quota=0"), true)
+	f.equal("mark", f.read("old.retired.json"), mark)
 }
 
 // FuzzRecord: an accepted record is valid, and stays the same when saved and read

@@ -30,27 +30,27 @@ func withVolumes(names ...string) func(*apijail.Spec) {
 	}
 }
 
-func (b *live) applyWith(name string, edit func(*apijail.Spec)) {
-	b.Helper()
+func (l *live) applyWith(name string, edit func(*apijail.Spec)) {
+	l.Helper()
 
-	result, err := b.manager.Apply(b.Context(), spec(name, edit), false)
-	b.do(errors.Join(err, result.Err))
+	result, err := l.manager.Apply(l.Context(), spec(name, edit), false)
+	l.do(errors.Join(err, result.Err))
 }
 
-func (b *live) snapshot(volume string) jailapi.Taken {
-	b.Helper()
+func (l *live) snapshot(volume string) jailapi.Taken {
+	l.Helper()
 
-	taken, err := b.manager.Volumes.Snapshots.Take(b.Context(), volume, time.Minute)
-	b.do(err)
+	taken, err := l.manager.Volumes.Snapshots.Take(l.Context(), volume, time.Minute)
+	l.do(err)
 
 	return taken
 }
 
-func (b *fixture) snapshotNames(volume string) (names []string) {
-	b.Helper()
+func (f *fixture) snapshotNames(volume string) (names []string) {
+	f.Helper()
 
-	snapshots, err := b.manager.Volumes.Snapshots.List(b.Context(), volume)
-	b.do(err)
+	snapshots, err := f.manager.Volumes.Snapshots.List(f.Context(), volume)
+	f.do(err)
 
 	for _, snapshot := range snapshots {
 		names = append(names, snapshot.Name)
@@ -70,107 +70,107 @@ func setContent(machine *memory.Simulator, dataset, text string) error {
 	return os.WriteFile(machine.Driver().Datasets.Path(dataset)+"/rows", []byte(text), 0o600)
 }
 
-func (b *fixture) content(volumes ...string) (texts []string) {
+func (f *fixture) content(volumes ...string) (texts []string) {
 	for _, name := range volumes {
-		texts = append(texts, contentOf(b.machine, volume.Dataset(pool, name)))
+		texts = append(texts, contentOf(f.machine, volume.Dataset(pool, name)))
 	}
 
 	return texts
 }
 
 // writeTo changes volumes, and returns their content.
-func (b *fixture) writeTo(volumes ...string) []string {
+func (f *fixture) writeTo(volumes ...string) []string {
 	for _, volume := range volumes {
-		b.do(setContent(b.machine, pool+"/keel/volumes/"+volume, rand.Text()))
+		f.do(setContent(f.machine, pool+"/keel/volumes/"+volume, rand.Text()))
 	}
 
-	return b.content(volumes...)
+	return f.content(volumes...)
 }
 
-func (b *fixture) is(err, want error) {
-	b.Helper()
+func (f *fixture) is(err, want error) {
+	f.Helper()
 
 	if !errors.Is(err, want) {
-		b.Errorf("got %v, want %v", err, want)
+		f.Errorf("got %v, want %v", err, want)
 	}
 }
 
 func TestRestoreVolume_restoresWhatWasCapturedTogether(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.applyWith("db", withVolumes("data", "wal"))
-		b.applyWith("archiver", withVolumes("wal"))
-		b.applyWith("stopped", withVolumes("wal"))
-		b.applyWith("web", withVolumes("pages"))
+	runLive(t, func(l *live) {
+		l.applyWith("db", withVolumes("data", "wal"))
+		l.applyWith("archiver", withVolumes("wal"))
+		l.applyWith("stopped", withVolumes("wal"))
+		l.applyWith("web", withVolumes("pages"))
 
-		_, err := b.manager.Stop(b.Context(), "stopped")
-		b.do(err)
+		_, err := l.manager.Stop(l.Context(), "stopped")
+		l.do(err)
 
-		good := b.writeTo("data", "wal")
-		taken := b.snapshot("data")
-		b.equal("volumes", taken.Volumes, []string{"data", "wal"})
+		good := l.writeTo("data", "wal")
+		taken := l.snapshot("data")
+		l.equal("volumes", taken.Volumes, []string{"data", "wal"})
 
-		damaged := b.writeTo("data", "wal")
-		web := b.statusOf("web").PID
+		damaged := l.writeTo("data", "wal")
+		web := l.statusOf("web").PID
 
-		restored, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "wal", taken.Name, false)
-		b.do(err)
-		b.equal("content", b.content("data", "wal"), good)
-		b.equal("PID of another jail", b.statusOf("web").PID, web)
-		b.running("db", true)
-		b.running("archiver", true)
-		b.running("stopped", false)
+		restored, err := l.manager.Volumes.Snapshots.Restore(l.Context(), "wal", taken.Name, false)
+		l.do(err)
+		l.equal("content", l.content("data", "wal"), good)
+		l.equal("PID of another jail", l.statusOf("web").PID, web)
+		l.running("db", true)
+		l.running("archiver", true)
+		l.running("stopped", false)
 
-		_, err = b.manager.Volumes.Snapshots.Restore(b.Context(), "data", restored.Kept, true)
-		b.do(err)
-		b.equal("content", b.content("data", "wal"), []string{damaged[0], good[1]})
+		_, err = l.manager.Volumes.Snapshots.Restore(l.Context(), "data", restored.Kept, true)
+		l.do(err)
+		l.equal("content", l.content("data", "wal"), []string{damaged[0], good[1]})
 	})
 }
 
 func TestRestoreVolume_aFailureStartsTheJailAgain(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.applyWith("db", withVolumes("data"))
-		taken := b.snapshot("data")
-		current := b.writeTo("data")
+	runLive(t, func(l *live) {
+		l.applyWith("db", withVolumes("data"))
+		taken := l.snapshot("data")
+		current := l.writeTo("data")
 
-		b.do(b.machine.MarkBusy(b.Context(), pool+"/keel/volumes/data", true))
+		l.do(l.machine.MarkBusy(l.Context(), pool+"/keel/volumes/data", true))
 
-		_, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", taken.Name, false)
-		b.is(err, driver.ErrBusy)
-		b.equal("content", b.content("data"), current)
-		b.running("db", true)
+		_, err := l.manager.Volumes.Snapshots.Restore(l.Context(), "data", taken.Name, false)
+		l.is(err, driver.ErrBusy)
+		l.equal("content", l.content("data"), current)
+		l.running("db", true)
 	})
 }
 
 func TestRestoreVolume_keepsEverythingElseOffTheVolume(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.applyWith("db", withVolumes("data"))
-		taken := b.snapshot("data")
+	runLive(t, func(l *live) {
+		l.applyWith("db", withVolumes("data"))
+		taken := l.snapshot("data")
 
-		b.delay("restore", "")
-		b.begin(func() {
-			_, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", taken.Name, false)
-			b.is(err, nil)
+		l.delay("restore", "")
+		l.begin(func() {
+			_, err := l.manager.Volumes.Snapshots.Restore(l.Context(), "data", taken.Name, false)
+			l.is(err, nil)
 		})
-		b.elapse(5 * time.Second)
+		l.elapse(5 * time.Second)
 
-		b.applyWith("late", withVolumes("data"))
-		_, err := b.manager.Restart(b.Context(), "db")
-		b.do(err)
+		l.applyWith("late", withVolumes("data"))
+		_, err := l.manager.Restart(l.Context(), "db")
+		l.do(err)
 
-		b.elapse(10 * time.Second)
-		b.running("db", false)
-		b.running("late", false)
-		b.equal("message", b.statusOf("db").Message, "a volume is being restored or read")
+		l.elapse(10 * time.Second)
+		l.running("db", false)
+		l.running("late", false)
+		l.equal("message", l.statusOf("db").Message, "a volume is being restored or read")
 
-		_, err = b.manager.Volumes.Snapshots.Take(b.Context(), "data", time.Second)
-		b.is(err, driver.ErrBusy)
+		_, err = l.manager.Volumes.Snapshots.Take(l.Context(), "data", time.Second)
+		l.is(err, driver.ErrBusy)
 
-		_, err = b.manager.Volumes.Snapshots.Delete(b.Context(), "data", taken.Name)
-		b.is(err, driver.ErrBusy)
+		_, err = l.manager.Volumes.Snapshots.Delete(l.Context(), "data", taken.Name)
+		l.is(err, driver.ErrBusy)
 
-		b.elapse(slow)
-		b.running("db", true)
-		b.running("late", true)
+		l.elapse(slow)
+		l.running("db", true)
+		l.running("late", true)
 	})
 }
 
@@ -192,21 +192,21 @@ func (j pausedJails) Exec(context.Context, string, driver.Command, command.Strea
 func TestTakeSnapshot_probesWaitDuringThePause(t *testing.T) {
 	var paused atomic.Bool
 
-	prepare := func(b *fixture) {
-		b.wrap = func(d *driver.Driver) { d.Jails = pausedJails{d.Jails, &paused} }
+	prepare := func(f *fixture) {
+		f.wrap = func(d *driver.Driver) { d.Jails = pausedJails{d.Jails, &paused} }
 	}
 
-	runLiveAfter(t, prepare, func(b *live) {
-		b.applyWith("db", func(s *apijail.Spec) {
+	runLiveAfter(t, prepare, func(l *live) {
+		l.applyWith("db", func(s *apijail.Spec) {
 			withVolumes("data")(s)
 
 			check := &apijail.ExecAction{Command: []string{"/bin/true"}}
 			s.LivenessProbe = &apijail.Probe{Exec: check, PeriodSeconds: 1, FailureThreshold: 1}
 			s.ReadinessProbe = s.LivenessProbe
 		})
-		b.elapse(2500 * time.Millisecond)
+		l.elapse(2500 * time.Millisecond)
 
-		b.machine.InjectFaults(func(op, _ string) memory.Fault {
+		l.machine.InjectFaults(func(op, _ string) memory.Fault {
 			if op != "take snapshot" {
 				return memory.Fault{}
 			}
@@ -216,84 +216,84 @@ func TestTakeSnapshot_probesWaitDuringThePause(t *testing.T) {
 			return memory.Fault{Delay: slow}
 		})
 
-		b.begin(func() { b.equal("pause", b.snapshot("data").PauseSeconds, slow.Seconds()) })
-		b.elapse(slow - time.Millisecond)
-		b.equal("ready", b.statusOf("db").Ready, true)
+		l.begin(func() { l.equal("pause", l.snapshot("data").PauseSeconds, slow.Seconds()) })
+		l.elapse(slow - time.Millisecond)
+		l.equal("ready", l.statusOf("db").Ready, true)
 
 		paused.Store(false)
-		b.elapse(time.Minute)
-		b.equal("restarts", b.statusOf("db").Restarts, 0)
+		l.elapse(time.Minute)
+		l.equal("restarts", l.statusOf("db").Restarts, 0)
 	})
 }
 
 func TestSnapshots_retention(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.applyWith("db", withVolumes("data", "wal"))
-		b.applyWith("web", withVolumes("pages"))
+	runLive(t, func(l *live) {
+		l.applyWith("db", withVolumes("data", "wal"))
+		l.applyWith("web", withVolumes("pages"))
 
-		other := b.snapshot("pages").Name
+		other := l.snapshot("pages").Name
 
 		var manual []string
 		for range volume.DefaultKeepSnapshots + 2 {
-			manual = append(manual, b.snapshot("data").Name)
+			manual = append(manual, l.snapshot("data").Name)
 		}
 
-		b.equal("snapshots", b.snapshotNames("wal"), manual)
+		l.equal("snapshots", l.snapshotNames("wal"), manual)
 
 		// Restores displace neither their source nor what earlier ones have replaced.
 		var kept []string
 		for range volume.DefaultKeepSnapshots + 1 {
-			restored, err := b.manager.Volumes.Snapshots.Restore(b.Context(), "data", manual[0], false)
-			b.do(err)
+			restored, err := l.manager.Volumes.Snapshots.Restore(l.Context(), "data", manual[0], false)
+			l.do(err)
 
 			kept = append(kept, restored.Kept)
 		}
 
-		b.equal("snapshots", b.snapshotNames("data"), append(manual, kept...))
-		b.equal("snapshots of another volume", b.snapshotNames("pages"), []string{other})
+		l.equal("snapshots", l.snapshotNames("data"), append(manual, kept...))
+		l.equal("snapshots of another volume", l.snapshotNames("pages"), []string{other})
 	})
 }
 
 func TestSnapshots_areNewerThanAllOthersAfterTheClockWentBack(t *testing.T) {
-	prepare := func(b *fixture) {
+	prepare := func(f *fixture) {
 		volumes := []string{pool + "/keel/volumes/old"}
 
 		for _, name := range []string{"20990101-000000-manual", "20000101-000000-transfer", "foreign"} {
-			b.do(b.machine.Driver().Snapshots.Take(b.Context(), name, volumes, driver.TakeOptions{}))
+			f.do(f.machine.Driver().Snapshots.Take(f.Context(), name, volumes, driver.TakeOptions{}))
 		}
 	}
 
-	runLiveAfter(t, prepare, func(b *live) {
-		b.elapse(time.Second)
+	runLiveAfter(t, prepare, func(l *live) {
+		l.elapse(time.Second)
 
-		listed, err := b.machine.Driver().Snapshots.List(b.Context())
-		b.do(err)
-		b.equal("snapshots after the interrupted transfer was removed", len(listed), 2)
+		listed, err := l.machine.Driver().Snapshots.List(l.Context())
+		l.do(err)
+		l.equal("snapshots after the interrupted transfer was removed", len(listed), 2)
 
-		b.equal("name", b.snapshot("old").Name, "20990101-000001-manual")
+		l.equal("name", l.snapshot("old").Name, "20990101-000001-manual")
 	})
 }
 
 func TestDeleteVolume_takesItsSnapshotsAlong(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.applyWith("db", withVolumes("data", "wal"))
-		taken := b.snapshot("data")
+	runLive(t, func(l *live) {
+		l.applyWith("db", withVolumes("data", "wal"))
+		taken := l.snapshot("data")
 
-		b.is(b.manager.Volumes.Catalog.Delete(b.Context(), "data"), driver.ErrBusy)
-		b.equal("snapshots", b.snapshotNames("data"), []string{taken.Name})
+		l.is(l.manager.Volumes.Catalog.Delete(l.Context(), "data"), driver.ErrBusy)
+		l.equal("snapshots", l.snapshotNames("data"), []string{taken.Name})
 
-		_, err := b.manager.Delete(b.Context(), "db")
-		b.do(err)
-		b.elapse(time.Minute)
-		b.do(b.manager.Volumes.Catalog.Delete(b.Context(), "data"))
+		_, err := l.manager.Delete(l.Context(), "db")
+		l.do(err)
+		l.elapse(time.Minute)
+		l.do(l.manager.Volumes.Catalog.Delete(l.Context(), "data"))
 
-		_, err = b.manager.Volumes.Snapshots.List(b.Context(), "data")
-		b.is(err, driver.ErrNotFound)
-		b.equal("snapshots of the other volume", b.snapshotNames("wal"), []string{taken.Name})
+		_, err = l.manager.Volumes.Snapshots.List(l.Context(), "data")
+		l.is(err, driver.ErrNotFound)
+		l.equal("snapshots of the other volume", l.snapshotNames("wal"), []string{taken.Name})
 
-		_, err = b.manager.Volumes.Snapshots.Restore(b.Context(), "wal", "../x", false)
+		_, err = l.manager.Volumes.Snapshots.Restore(l.Context(), "wal", "../x", false)
 		if err == nil || !strings.Contains(err.Error(), "keel volume snapshots wal") {
-			b.Errorf("got %v", err)
+			l.Errorf("got %v", err)
 		}
 	})
 }

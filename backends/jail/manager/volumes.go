@@ -36,17 +36,17 @@ func (u volumeUsers) List() (jails []volume.Jail) {
 	return jails
 }
 
-func (s *entry) asVolumeUser(now time.Time) volume.Jail {
-	jail := volume.Jail{Name: s.status.Name, Unreadable: s.readErr}
-	if s.readErr != nil {
+func (e *entry) asVolumeUser(now time.Time) volume.Jail {
+	jail := volume.Jail{Name: e.status.Name, Unreadable: e.readErr}
+	if e.readErr != nil {
 		return jail
 	}
 
-	record := s.record
+	record := e.record
 	jail.Owner = record.owner()
-	jail.Ready = s.statusAt(now, time.Time{}, false).Ready
-	jail.Running = s.status.Running
-	jail.IsDown = !s.status.Running && s.status.Phase != jailapi.Unknown
+	jail.Ready = e.statusAt(now, time.Time{}, false).Ready
+	jail.Running = e.status.Running
+	jail.IsDown = !e.status.Running && e.status.Phase != jailapi.Unknown
 	jail.Volumes = volumesOf(record.withPrevious())
 
 	for _, v := range record.Spec.Spec.Volumes {

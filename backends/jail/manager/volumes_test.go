@@ -15,50 +15,50 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-func (b *fixture) setRepository(location string) {
+func (f *fixture) setRepository(location string) {
 	values := map[string]string{apijail.RepositoryKey: location, apijail.PasswordKey: "hunter2"}
-	b.do(b.manager.RecordSecret(b.Context(), secretDoc(values)))
+	f.do(f.manager.RecordSecret(f.Context(), secretDoc(values)))
 }
 
 func backedUp(s *apijail.Spec) { s.Volumes[0].Backup = apijail.Backup{Secret: "db", Every: "1h"} }
 
 func TestBackups_areDeclaredWhileTheJailUsesTheVolume(t *testing.T) {
-	b := newFixture(t)
-	declared := func() []volume.DeclaredBackup { return b.manager.VolumeOptions().Jails.List()[0].Backups }
+	f := newFixture(t)
+	declared := func() []volume.DeclaredBackup { return f.manager.VolumeOptions().Jails.List()[0].Backups }
 
-	b.setRepository("/etc")
-	b.says(b.manager.Record(t.Context(), spec("web", backedUp)), "--allow-backup-path")
+	f.setRepository("/etc")
+	f.says(f.manager.Record(t.Context(), spec("web", backedUp)), "--allow-backup-path")
 
-	b.setRepository("rest:https://example.org/")
-	b.do(b.manager.Record(t.Context(), spec("web", backedUp)))
-	b.equal("backups before the start", len(declared()), 0)
+	f.setRepository("rest:https://example.org/")
+	f.do(f.manager.Record(t.Context(), spec("web", backedUp)))
+	f.equal("backups before the start", len(declared()), 0)
 
-	b.do(b.manager.Volumes.Admission.PromoteEmpty(t.Context(), "web-data"))
+	f.do(f.manager.Volumes.Admission.PromoteEmpty(t.Context(), "web-data"))
 
 	// Each backup refuses this.
-	b.setRepository("/etc")
-	b.settle()
-	b.equal("repository", string(declared()[0].Values[apijail.RepositoryKey]), "/etc")
+	f.setRepository("/etc")
+	f.settle()
+	f.equal("repository", string(declared()[0].Values[apijail.RepositoryKey]), "/etc")
 
-	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.equal("backups during the deletion", len(declared()), 0)
+	f.do(f.manager.RecordDelete(t.Context(), "web"))
+	f.equal("backups during the deletion", len(declared()), 0)
 }
 
 func TestFence_keepsJailsOffTheVolume(t *testing.T) {
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		move := volume.Move{ID: "1", Volumes: []string{"old", "gone"}}
-		b.do(b.manager.Volumes.Moves.Fence(b.Context(), move))
+		l.do(l.manager.Volumes.Moves.Fence(l.Context(), move))
 
-		b.says(b.manager.Record(b.Context(), spec("db", withVolumes("old"))), "part of a move")
-		b.says(b.manager.CheckDeparture(b.Context(), move), "part of a move")
-		b.applyWith("web", withVolumes("gone"))
+		l.says(l.manager.Record(l.Context(), spec("db", withVolumes("old"))), "part of a move")
+		l.says(l.manager.CheckDeparture(l.Context(), move), "part of a move")
+		l.applyWith("web", withVolumes("gone"))
 
-		b.do(b.manager.Volumes.Moves.Keep(b.Context(), move))
-		b.applyWith("db", withVolumes("old"))
+		l.do(l.manager.Volumes.Moves.Keep(l.Context(), move))
+		l.applyWith("db", withVolumes("old"))
 
-		_, err := b.manager.Stop(b.Context(), "db")
-		b.do(err)
-		b.says(b.manager.CheckDeparture(b.Context(), move), "jail db is stopped")
+		_, err := l.manager.Stop(l.Context(), "db")
+		l.do(err)
+		l.says(l.manager.CheckDeparture(l.Context(), move), "jail db is stopped")
 	})
 }
 
@@ -80,14 +80,14 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			readOnly := map[string]bool{}
 
-			b := newFixture(t)
-			b.wrap = func(d *driver.Driver) { d.Mounts = readOnlyMounts{d.Mounts, readOnly} }
-			b.allowed = func(p *permission.Policy) { p.Devices = []string{"/dev/fuse"} }
-			b.start()
-			b.setRepository("rest:https://example.org/")
-			b.do(b.machine.Driver().Datasets.Create(t.Context(), "tank/keel/volumes/web-data", 0, nil))
+			f := newFixture(t)
+			f.wrap = func(d *driver.Driver) { d.Mounts = readOnlyMounts{d.Mounts, readOnly} }
+			f.allowed = func(p *permission.Policy) { p.Devices = []string{"/dev/fuse"} }
+			f.start()
+			f.setRepository("rest:https://example.org/")
+			f.do(f.machine.Driver().Datasets.Create(t.Context(), "tank/keel/volumes/web-data", 0, nil))
 
-			b.up("web", func(s *apijail.Spec) {
+			f.up("web", func(s *apijail.Spec) {
 				backedUp(s)
 				s.Devices = []apijail.Device{{HostPath: "/dev/fuse"}}
 				s.Volumes = append(s.Volumes, apijail.Volume{Name: "usr", MountPath: "/host", HostPath: "/usr"})
@@ -95,36 +95,36 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 			})
 
 			// A copy with the device would be refused.
-			b.allowed = nil
-			b.start()
+			f.allowed = nil
+			f.start()
 			clear(readOnly)
 
-			before := b.contents()
-			copies := b.manager.VolumeOptions().Copies
+			before := f.contents()
+			copies := f.manager.VolumeOptions().Copies
 
 			temporary, err := copies.Prepare("web")
-			b.do(err)
+			f.do(err)
 
 			var restored []string
-			b.do(temporary.Start(t.Context(), func(name, _ string) error {
+			f.do(temporary.Start(t.Context(), func(name, _ string) error {
 				restored = append(restored, name)
 				return nil
 			}))
 
-			b.equal("restored", restored, []string{"web-data"})
-			b.equal("the host's files are read-only", readOnly["/usr"], true)
-			b.says(temporary.AwaitReady(t.Context(), time.Minute), want)
+			f.equal("restored", restored, []string{"web-data"})
+			f.equal("the host's files are read-only", readOnly["/usr"], true)
+			f.says(temporary.AwaitReady(t.Context(), time.Minute), want)
 
-			withCopy := b.contents()
+			withCopy := f.contents()
 
 			second, err := copies.Prepare("web")
-			b.do(err)
-			b.do(second.Start(t.Context(), func(_, _ string) error { return nil }))
-			b.do(second.Remove(t.Context()))
-			b.equal("host without the second copy", b.contents(), withCopy)
+			f.do(err)
+			f.do(second.Start(t.Context(), func(_, _ string) error { return nil }))
+			f.do(second.Remove(t.Context()))
+			f.equal("host without the second copy", f.contents(), withCopy)
 
-			b.do(copies.RemoveAll(t.Context()))
-			b.equal("host", b.contents(), before)
+			f.do(copies.RemoveAll(t.Context()))
+			f.equal("host", f.contents(), before)
 		})
 	}
 }
@@ -132,10 +132,10 @@ func TestCopies_touchNothingOfTheOriginal(t *testing.T) {
 // withImageVolume returns a host whose jail web has the VOLUME /cache in its root, and has written to that if
 // written says so.
 func withImageVolume(t *testing.T, written func(*fixture) bool, edits ...func(*apijail.Spec)) *fixture {
-	b := newFixture(t)
-	b.wrap = func(d *driver.Driver) {
+	f := newFixture(t)
+	f.wrap = func(d *driver.Driver) {
 		d.FindChanged = func(context.Context, string, string, string, []string) (string, error) {
-			if written(b) {
+			if written(f) {
 				return "/cache/rows", nil
 			}
 
@@ -157,13 +157,13 @@ func withImageVolume(t *testing.T, written func(*fixture) bool, edits ...func(*a
 		edit(&record.Spec.Spec)
 	}
 
-	b.do(b.machine.AddImage(t.Context(), pool+"/keel/"+record.Image.ID()))
-	b.do(b.store().Save(t.Context(), &record))
-	b.start()
-	b.settle()
-	b.running("web", true)
+	f.do(f.machine.AddImage(t.Context(), pool+"/keel/"+record.Image.ID()))
+	f.do(f.store().Save(t.Context(), &record))
+	f.start()
+	f.settle()
+	f.running("web", true)
 
-	return b
+	return f
 }
 
 func TestImageVolume_onlyLeavesTheRootForAVolume(t *testing.T) {
@@ -197,7 +197,7 @@ func TestImageVolume_thatCouldStillBeWrittenPreventsAMove(t *testing.T) {
 }
 
 func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
-	b := withImageVolume(t, func(b *fixture) bool { return !b.has("jail keel-web alive=true") })
+	b := withImageVolume(t, func(f *fixture) bool { return !f.has("jail keel-web alive=true") })
 	root := b.machine.Serial("tank/keel/jails/web")
 
 	b.do(b.manager.RecordRecreate(t.Context(), spec("web", nil)))
@@ -210,7 +210,7 @@ func TestImageVolume_thatIsWrittenDuringTheStopKeepsItsRoot(t *testing.T) {
 
 func TestVolumeBlocked_stopsNothingAndStartsNothing(t *testing.T) {
 	for name, change := range map[string]func(*fixture) error{
-		"a restart": func(b *fixture) error { return b.manager.RecordPhase(b.Context(), "web", manager.Restarting) },
+		"a restart": func(f *fixture) error { return f.manager.RecordPhase(f.Context(), "web", manager.Restarting) },
 		"a new root": func(b *fixture) error {
 			return b.manager.RecordRecreate(b.Context(), spec("web", func(s *apijail.Spec) { s.Volumes[0].MountPath = "/other" }))
 		},
@@ -233,15 +233,15 @@ func TestVolumeBlocked_stopsNothingAndStartsNothing(t *testing.T) {
 }
 
 func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
-	b := newFixture(t)
-	b.setRepository("rest:https://example.org/")
+	f := newFixture(t)
+	f.setRepository("rest:https://example.org/")
 
-	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+	f.says(f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
 		backedUp(s)
 		s.Volumes[0].Backup.Dump = &apijail.Dump{Command: []string{"dump"}, Restore: []string{"load"}}
 	})), "has no readinessProbe")
 
-	b.says(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+	f.says(f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
 		for port := 33000; port < 65535; port += 4000 {
 			s.Ports = append(s.Ports, apijail.Port{ContainerPort: port, HostPort: port})
 		}
@@ -249,14 +249,14 @@ func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
 }
 
 func TestVolume_isCreatedForTwoMounts(t *testing.T) {
-	b := newFixture(t)
-	b.start()
+	f := newFixture(t)
+	f.start()
 
-	b.do(b.manager.RecordRecreate(t.Context(), spec("web", func(s *apijail.Spec) {
+	f.do(f.manager.RecordRecreate(t.Context(), spec("web", func(s *apijail.Spec) {
 		withVolumes("data")(s)
 		s.ExtraMounts = []apijail.ExtraMount{{Name: s.Volumes[0].Name, MountPath: "/again"}}
 	})))
 
-	b.settle()
-	b.running("web", true)
+	f.settle()
+	f.running("web", true)
 }

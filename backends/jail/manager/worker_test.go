@@ -37,39 +37,39 @@ type live struct {
 // then runs the test with a new one.
 func runLiveAfter(t *testing.T, prepare func(*fixture), test func(*live)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &live{fixture: &fixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now)}}
+		l := &live{fixture: &fixture{T: t, dir: t.TempDir(), machine: memory.New(t.TempDir(), time.Now)}}
 		for _, dataset := range []string{image, "base/unused", "volumes/old"} {
-			b.do(b.machine.AddImage(t.Context(), pool+"/keel/"+dataset))
+			l.do(l.machine.AddImage(t.Context(), pool+"/keel/"+dataset))
 		}
 
-		b.now = time.Now()
-		b.start()
-		prepare(b.fixture)
+		l.now = time.Now()
+		l.start()
+		prepare(l.fixture)
 
-		options := b.options()
+		options := l.options()
 		options.Now = time.Now
 		options.Done = func(drift.Result) {}
 		options.Subnet = netip.MustParsePrefix("10.77.0.0/24")
 
 		var err error
 		options.Images, err = jailimage.Open(jailimage.Options{Now: time.Now, Driver: options.Driver, Parent: pool + "/keel", Dir: t.TempDir()})
-		b.do(err)
-		defer func() { b.do(options.Images.Close()) }()
+		l.do(err)
+		defer func() { l.do(options.Images.Close()) }()
 
-		b.manager, err = manager.NewManager(t.Context(), options)
-		b.do(err)
+		l.manager, err = manager.NewManager(t.Context(), options)
+		l.do(err)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
-		running.Go(func() { _ = b.manager.Run(ctx) })
-		b.stop = func() {
+		running.Go(func() { _ = l.manager.Run(ctx) })
+		l.stop = func() {
 			cancel()
 			running.Wait()
 		}
 
-		defer b.requests.Wait()
-		defer b.stop()
-		test(b)
+		defer l.requests.Wait()
+		defer l.stop()
+		test(l)
 	})
 }
 
@@ -78,27 +78,27 @@ func runLive(t *testing.T, test func(*live)) { runLiveAfter(t, func(*fixture) {}
 // assigned lets the agent choose the address.
 func assigned(s *apijail.Spec) { s.Network = apijail.Network{} }
 
-func (b *live) apply(name string) {
-	b.Helper()
-	res, err := b.manager.Apply(b.Context(), spec(name, assigned), false)
-	b.do(errors.Join(err, res.Err))
+func (l *live) apply(name string) {
+	l.Helper()
+	res, err := l.manager.Apply(l.Context(), spec(name, assigned), false)
+	l.do(errors.Join(err, res.Err))
 }
 
 // elapse lets time pass, and waits until the agent is idle or blocked.
-func (b *live) elapse(d time.Duration) {
+func (l *live) elapse(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }
 
 // begin starts a request, and returns when it is blocked or done.
-func (b *live) begin(request func()) {
-	b.requests.Go(request)
+func (l *live) begin(request func()) {
+	l.requests.Go(request)
 	synctest.Wait()
 }
 
 // delay makes one operation slow for every object that contains the text.
-func (b *live) delay(operation, object string) {
-	b.machine.InjectFaults(func(op, name string) memory.Fault {
+func (l *live) delay(operation, object string) {
+	l.machine.InjectFaults(func(op, name string) memory.Fault {
 		if op == operation && strings.Contains(name, object) {
 			return memory.Fault{Delay: slow}
 		}
@@ -106,14 +106,14 @@ func (b *live) delay(operation, object string) {
 	})
 }
 
-func (b *live) statusOf(name string) jailapi.JailStatus {
-	b.Helper()
-	for _, s := range b.manager.Status() {
+func (l *live) statusOf(name string) jailapi.JailStatus {
+	l.Helper()
+	for _, s := range l.manager.Status() {
 		if s.Name == name {
 			return s
 		}
 	}
-	b.Fatalf("%s has no status", name)
+	l.Fatalf("%s has no status", name)
 	return jailapi.JailStatus{}
 }
 
@@ -122,7 +122,7 @@ func TestWorkers_aSlowOperationDelaysNoOtherJail(t *testing.T) {
 		operation, object string
 		request           func(*live)
 	}{
-		{"destroy dataset", "volumes/old", func(b *live) { _ = b.manager.Volumes.Catalog.Delete(b.Context(), "old") }},
+		{"destroy dataset", "volumes/old", func(l *live) { _ = l.manager.Volumes.Catalog.Delete(l.Context(), "old") }},
 		{"destroy dataset", "base/unused", func(b *live) { _ = b.manager.DeleteImage(b.Context(), "base/unused") }},
 		{"destroy dataset", "jails/db", func(b *live) { _, _ = b.manager.Delete(b.Context(), "db") }},
 		{"check dataset", "jails/db", func(b *live) { _, _ = b.manager.Delete(b.Context(), "db") }},
@@ -163,9 +163,9 @@ func TestWorkers_aSlowOperationDelaysNoOtherJail(t *testing.T) {
 }
 
 func TestSubmit_doesNotWaitForASlowRun(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.apply("old")
-		b.machine.InjectFaults(func(op, _ string) memory.Fault {
+	runLive(t, func(l *live) {
+		l.apply("old")
+		l.machine.InjectFaults(func(op, _ string) memory.Fault {
 			if op == "start" || op == "stop" {
 				return memory.Fault{Delay: slow}
 			}
@@ -173,31 +173,31 @@ func TestSubmit_doesNotWaitForASlowRun(t *testing.T) {
 		})
 
 		began := time.Now()
-		b.do(b.manager.SubmitDelete(b.Context(), "old"))
-		b.do(b.manager.Submit(b.Context(), spec("web", assigned), apijail.BoundSecrets{}, false))
-		b.equal("time for both", time.Since(began), 2*time.Second)
+		l.do(l.manager.SubmitDelete(l.Context(), "old"))
+		l.do(l.manager.Submit(l.Context(), spec("web", assigned), apijail.BoundSecrets{}, false))
+		l.equal("time for both", time.Since(began), 2*time.Second)
 
-		b.elapse(time.Minute)
-		b.running("web", true)
-		b.equal("records", b.records(), []string{"web.jail.json"})
+		l.elapse(time.Minute)
+		l.running("web", true)
+		l.equal("records", l.records(), []string{"web.jail.json"})
 	})
 }
 
 func TestStatus_anOldObservationIsNotReady(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.apply("web")
-		b.elapse(time.Minute)
-		b.equal("ready", b.statusOf("web").Ready, true)
+	runLive(t, func(l *live) {
+		l.apply("web")
+		l.elapse(time.Minute)
+		l.equal("ready", l.statusOf("web").Ready, true)
 
-		b.delay("list jails", "")
-		b.elapse(27 * time.Second)
-		if s := b.statusOf("web"); s.Ready || !strings.Contains(s.Message, "not been observed") {
-			b.Errorf("while the host does not respond: %+v", s)
+		l.delay("list jails", "")
+		l.elapse(27 * time.Second)
+		if s := l.statusOf("web"); s.Ready || !strings.Contains(s.Message, "not been observed") {
+			l.Errorf("while the host does not respond: %+v", s)
 		}
 
-		b.machine.InjectFaults(nil)
-		b.elapse(15 * time.Second)
-		b.equal("ready again", b.statusOf("web").Ready, true)
+		l.machine.InjectFaults(nil)
+		l.elapse(15 * time.Second)
+		l.equal("ready again", l.statusOf("web").Ready, true)
 	})
 }
 
@@ -205,24 +205,24 @@ func TestStatus_anOldObservationIsNotReady(t *testing.T) {
 func TestStatus_aRunningJailStaysReadyWhileTheRestOfTheHostIsSlow(t *testing.T) {
 	for _, operation := range []string{"list datasets", "list mounts", "attach"} {
 		t.Run(operation, func(t *testing.T) {
-			runLive(t, func(b *live) {
-				b.apply("web")
-				b.apply("db")
-				b.elapse(time.Minute)
+			runLive(t, func(l *live) {
+				l.apply("web")
+				l.apply("db")
+				l.elapse(time.Minute)
 
-				b.delay(operation, "")
-				b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec("new", assigned), false) })
-				b.elapse(time.Second)
-				b.do(b.machine.MarkExited(b.Context(), "keel-db", 1))
+				l.delay(operation, "")
+				l.begin(func() { _, _ = l.manager.Apply(l.Context(), spec("new", assigned), false) })
+				l.elapse(time.Second)
+				l.do(l.machine.MarkExited(l.Context(), "keel-db", 1))
 
 				for second := range 90 {
-					b.elapse(time.Second)
+					l.elapse(time.Second)
 
-					if s := b.statusOf("web"); !s.Ready {
-						b.Fatalf("after %d seconds: %s", second, s.Message)
+					if s := l.statusOf("web"); !s.Ready {
+						l.Fatalf("after %d seconds: %s", second, s.Message)
 					}
 					if second == 25 {
-						b.equal("the jail that exited is ready", b.statusOf("db").Ready, false)
+						l.equal("the jail that exited is ready", l.statusOf("db").Ready, false)
 					}
 				}
 			})
@@ -239,102 +239,102 @@ func TestStatus_theOldProbeSaysNothingAboutTheNewOne(t *testing.T) {
 		})
 	}
 
-	runLive(t, func(b *live) {
-		b.do(b.manager.Submit(b.Context(), probing(80), apijail.BoundSecrets{}, false))
-		b.elapse(time.Minute)
-		b.equal("ready", b.statusOf("web").Ready, true)
+	runLive(t, func(l *live) {
+		l.do(l.manager.Submit(l.Context(), probing(80), apijail.BoundSecrets{}, false))
+		l.elapse(time.Minute)
+		l.equal("ready", l.statusOf("web").Ready, true)
 
-		b.delay("set limits", "keel-web")
-		b.do(b.manager.Submit(b.Context(), probing(81), apijail.BoundSecrets{}, false))
-		b.equal("before the new probe has run", b.statusOf("web").Message, "waiting for the readiness probe")
+		l.delay("set limits", "keel-web")
+		l.do(l.manager.Submit(l.Context(), probing(81), apijail.BoundSecrets{}, false))
+		l.equal("before the new probe has run", l.statusOf("web").Message, "waiting for the readiness probe")
 
-		b.elapse(time.Minute)
-		b.equal("ready afterwards", b.statusOf("web").Ready, true)
+		l.elapse(time.Minute)
+		l.equal("ready afterwards", l.statusOf("web").Ready, true)
 	})
 }
 
 func TestStatus_aJailIsNotReadyDuringItsSlowRestart(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.apply("web")
-		b.elapse(time.Minute)
+	runLive(t, func(l *live) {
+		l.apply("web")
+		l.elapse(time.Minute)
 
-		b.delay("start", "keel-web")
-		b.do(b.machine.MarkExited(b.Context(), "keel-web", 1))
-		b.elapse(6 * time.Second)
+		l.delay("start", "keel-web")
+		l.do(l.machine.MarkExited(l.Context(), "keel-web", 1))
+		l.elapse(6 * time.Second)
 
-		s := b.statusOf("web")
-		b.equal("running and ready", []bool{s.Running, s.Ready}, []bool{false, false})
+		s := l.statusOf("web")
+		l.equal("running and ready", []bool{s.Running, s.Ready}, []bool{false, false})
 	})
 }
 
 func TestWorkers_nothingStartsToUseWhatIsBeingDeleted(t *testing.T) {
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		withVolume := spec("a", func(s *apijail.Spec) { s.Volumes[0].Name = "old" })
 		withImage := spec("b", func(s *apijail.Spec) {
 			assigned(s)
 			s.Image = "base/unused"
 		})
 
-		b.delay("destroy dataset", "")
-		b.begin(func() { b.equal("delete volume", b.manager.Volumes.Catalog.Delete(b.Context(), "old"), nil) })
-		b.begin(func() { b.equal("delete image", b.manager.DeleteImage(b.Context(), "base/unused"), nil) })
+		l.delay("destroy dataset", "")
+		l.begin(func() { l.equal("delete volume", l.manager.Volumes.Catalog.Delete(l.Context(), "old"), nil) })
+		l.begin(func() { l.equal("delete image", l.manager.DeleteImage(l.Context(), "base/unused"), nil) })
 
 		for _, j := range []*apijail.Jail{withVolume, withImage} {
-			_, err := b.manager.Apply(b.Context(), j, false)
+			_, err := l.manager.Apply(l.Context(), j, false)
 			if !errors.Is(err, driver.ErrBusy) || !strings.Contains(fmt.Sprint(err), "is being deleted") {
-				b.Errorf("apply %s: %v", j.Metadata.Name, err)
+				l.Errorf("apply %s: %v", j.Metadata.Name, err)
 			}
 		}
 
-		b.elapse(time.Minute)
-		res, err := b.manager.Apply(b.Context(), withVolume, false)
-		b.do(errors.Join(err, res.Err))
+		l.elapse(time.Minute)
+		res, err := l.manager.Apply(l.Context(), withVolume, false)
+		l.do(errors.Join(err, res.Err))
 	})
 }
 
 func TestAdmission_concurrentRequestsShareNoAddressOrPort(t *testing.T) {
 	const jails = 20
 
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		// All requests wait for one listing, and then go on together.
-		b.machine.InjectFaults(func(string, string) memory.Fault { return memory.Fault{Delay: time.Millisecond} })
+		l.machine.InjectFaults(func(string, string) memory.Fault { return memory.Fault{Delay: time.Millisecond} })
 		for i := range 2 * jails {
-			b.requests.Go(func() {
-				_, _ = b.manager.Apply(b.Context(), spec(fmt.Sprint("j", i), func(s *apijail.Spec) {
+			l.requests.Go(func() {
+				_, _ = l.manager.Apply(l.Context(), spec(fmt.Sprint("j", i), func(s *apijail.Spec) {
 					assigned(s)
 					s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 8000 + i/2}}
 				}), false)
 			})
 		}
-		b.requests.Wait()
+		l.requests.Wait()
 
 		addresses := map[string]bool{}
-		for _, s := range b.manager.Status() {
+		for _, s := range l.manager.Status() {
 			addresses[s.Address] = true
-			b.running(s.Name, true)
+			l.running(s.Name, true)
 		}
-		b.equal("jails and addresses", []int{len(b.manager.Status()), len(addresses)}, []int{jails, jails})
+		l.equal("jails and addresses", []int{len(l.manager.Status()), len(addresses)}, []int{jails, jails})
 	})
 }
 
 func TestWorkers_passAtRestListsTheHostOnce(t *testing.T) {
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		for i := range 20 {
-			b.apply(fmt.Sprint("j", i))
+			l.apply(fmt.Sprint("j", i))
 		}
-		b.elapse(time.Minute + time.Second)
+		l.elapse(time.Minute + time.Second)
 
 		operations := map[string]int{} // the machine calls the function under its lock
-		b.machine.InjectFaults(func(op, _ string) memory.Fault {
+		l.machine.InjectFaults(func(op, _ string) memory.Fault {
 			operations[op]++
 			return memory.Fault{Delay: time.Millisecond}
 		})
-		b.elapse(50 * time.Second)
-		b.machine.InjectFaults(nil)
+		l.elapse(50 * time.Second)
+		l.machine.InjectFaults(nil)
 
 		// Once a minute, it also looks for unused images.
 		want := map[string]int{"list jails": 10, "list limits": 10, "list datasets": 11, "list mounts": 10, "list network": 10}
-		b.equal("operations in ten passes", operations, want)
+		l.equal("operations in ten passes", operations, want)
 	})
 }
 
@@ -342,9 +342,9 @@ func TestWorkers_passAtRestListsTheHostOnce(t *testing.T) {
 func TestWorkers_startsAreSpreadOut(t *testing.T) {
 	const jails = 24
 
-	runLive(t, func(b *live) {
+	runLive(t, func(l *live) {
 		var starting atomic.Int32
-		b.machine.InjectFaults(func(op, _ string) memory.Fault {
+		l.machine.InjectFaults(func(op, _ string) memory.Fault {
 			if op != "start" {
 				return memory.Fault{}
 			}
@@ -353,12 +353,12 @@ func TestWorkers_startsAreSpreadOut(t *testing.T) {
 		})
 
 		for i := range jails {
-			b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec(fmt.Sprint("j", i), assigned), false) })
+			l.begin(func() { _, _ = l.manager.Apply(l.Context(), spec(fmt.Sprint("j", i), assigned), false) })
 		}
-		b.equal("starts at once", int(starting.Load()), 8)
+		l.equal("starts at once", int(starting.Load()), 8)
 
-		b.elapse(3 * time.Second)
-		b.equal("starts after three seconds", int(starting.Load()), jails)
+		l.elapse(3 * time.Second)
+		l.equal("starts after three seconds", int(starting.Load()), jails)
 	})
 }
 
@@ -374,30 +374,30 @@ func (u uninterruptible) Start(ctx context.Context, name string, c driver.Comman
 func TestManager_runWaitsForItsWorkers(t *testing.T) {
 	wrap := func(d *driver.Driver) { d.Jails = uninterruptible{d.Jails} }
 
-	runLiveAfter(t, func(b *fixture) { b.wrap = wrap }, func(b *live) {
-		b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec("web", nil), false) })
-		b.stop()
-		b.equal("starts", b.machine.Starts("keel-web"), 1)
+	runLiveAfter(t, func(f *fixture) { f.wrap = wrap }, func(l *live) {
+		l.begin(func() { _, _ = l.manager.Apply(l.Context(), spec("web", nil), false) })
+		l.stop()
+		l.equal("starts", l.machine.Starts("keel-web"), 1)
 
-		_, err := b.manager.Stop(b.Context(), "web")
-		b.equal("refused afterwards", errors.Is(err, task.ErrStopped), true)
+		_, err := l.manager.Stop(l.Context(), "web")
+		l.equal("refused afterwards", errors.Is(err, task.ErrStopped), true)
 	})
 }
 
 func TestManager_shutdownDoesNotWaitForASlowJail(t *testing.T) {
-	runLive(t, func(b *live) {
-		b.apply("web")
-		b.delay("start", "keel-db")
-		b.begin(func() { _, _ = b.manager.Apply(b.Context(), spec("db", assigned), false) })
+	runLive(t, func(l *live) {
+		l.apply("web")
+		l.delay("start", "keel-db")
+		l.begin(func() { _, _ = l.manager.Apply(l.Context(), spec("db", assigned), false) })
 
-		b.do(b.manager.Shutdown(b.Context()))
-		b.elapse(time.Second)
-		b.running("web", false)
-		b.equal("db is still to be stopped", b.statusOf("db").Progressing, true)
+		l.do(l.manager.Shutdown(l.Context()))
+		l.elapse(time.Second)
+		l.running("web", false)
+		l.equal("db is still to be stopped", l.statusOf("db").Progressing, true)
 
-		b.elapse(slow)
-		b.running("db", false)
-		b.equal("db is stopped", b.statusOf("db").Progressing, false)
+		l.elapse(slow)
+		l.running("db", false)
+		l.equal("db is stopped", l.statusOf("db").Progressing, false)
 	})
 }
 
@@ -423,19 +423,19 @@ type exclusiveNetwork struct {
 	*exclusive
 }
 
-func (o exclusiveNetwork) List(ctx context.Context) (driver.Net, error) {
-	o.enter()
-	return o.Network.List(ctx)
+func (n exclusiveNetwork) List(ctx context.Context) (driver.Net, error) {
+	n.enter()
+	return n.Network.List(ctx)
 }
 
-func (o exclusiveNetwork) Attach(ctx context.Context, l driver.Link) error {
-	o.enter()
-	return o.Network.Attach(ctx, l)
+func (n exclusiveNetwork) Attach(ctx context.Context, l driver.Link) error {
+	n.enter()
+	return n.Network.Attach(ctx, l)
 }
 
-func (o exclusiveNetwork) Prune(ctx context.Context) error {
-	o.enter()
-	return o.Network.Prune(ctx)
+func (n exclusiveNetwork) Prune(ctx context.Context) error {
+	n.enter()
+	return n.Network.Prune(ctx)
 }
 
 // Prune would remove the gateway of a link that is being attached, and List would report a
@@ -445,16 +445,16 @@ func TestWorkers_areSerializedOnTheNetwork(t *testing.T) {
 		d.Network = exclusiveNetwork{d.Network, &exclusive{t: t, what: "the network", takes: time.Millisecond}}
 	}
 
-	runLiveAfter(t, func(b *fixture) { b.wrap = wrap }, func(b *live) {
+	runLiveAfter(t, func(f *fixture) { f.wrap = wrap }, func(l *live) {
 		for i := range 6 {
-			b.requests.Go(func() {
+			l.requests.Go(func() {
 				name := fmt.Sprint("j", i)
-				_, _ = b.manager.Apply(b.Context(), spec(name, assigned), false)
-				_, _ = b.manager.Delete(b.Context(), name)
+				_, _ = l.manager.Apply(l.Context(), spec(name, assigned), false)
+				_, _ = l.manager.Delete(l.Context(), name)
 			})
 		}
-		b.requests.Wait()
-		b.equal("records", b.records(), []string(nil))
+		l.requests.Wait()
+		l.equal("records", l.records(), []string(nil))
 	})
 }
 
@@ -484,16 +484,16 @@ func TestWorkers_areSerializedOnASharedVolume(t *testing.T) {
 		d.Mounts = exclusiveMounts{d.Mounts, &exclusive{t: t, what: "Mount", takes: time.Second}}
 	}
 
-	runLiveAfter(t, func(b *fixture) { b.wrap = wrap }, func(b *live) {
+	runLiveAfter(t, func(f *fixture) { f.wrap = wrap }, func(l *live) {
 		for _, name := range []string{"a", "b"} {
-			b.begin(func() {
-				res, err := b.manager.Apply(b.Context(), spec(name, func(s *apijail.Spec) {
+			l.begin(func() {
+				res, err := l.manager.Apply(l.Context(), spec(name, func(s *apijail.Spec) {
 					assigned(s)
 					s.Volumes[0].Name = "shared"
 				}), false)
-				b.equal("error", errors.Join(err, res.Err), nil)
+				l.equal("error", errors.Join(err, res.Err), nil)
 			})
 		}
-		b.requests.Wait()
+		l.requests.Wait()
 	})
 }

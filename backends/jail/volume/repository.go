@@ -108,19 +108,19 @@ type repositoryLock struct {
 }
 
 // beginUpload waits for a retention that is running, and keeps off the next. A restore needs that too.
-func (t *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
-	err = t.exclusive.With(ctx, func() error {
-		t.uploads.Add(1)
+func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
+	err = l.exclusive.With(ctx, func() error {
+		l.uploads.Add(1)
 		return nil
 	})
 
-	return func() { t.uploads.Add(-1) }, err
+	return func() { l.uploads.Add(-1) }, err
 }
 
 // alone returns errUploading rather than wait for a backup.
-func (t *repositoryLock) alone(ctx context.Context, work func() error) error {
-	return t.exclusive.With(ctx, func() error {
-		if t.uploads.Load() > 0 {
+func (l *repositoryLock) alone(ctx context.Context, work func() error) error {
+	return l.exclusive.With(ctx, func() error {
+		if l.uploads.Load() > 0 {
 			return errUploading
 		}
 

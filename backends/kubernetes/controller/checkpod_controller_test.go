@@ -28,26 +28,26 @@ type podServer struct {
 	writes    string
 }
 
-func (c *podServer) List(_ context.Context, into client.ObjectList, options ...client.ListOption) error {
+func (s *podServer) List(_ context.Context, into client.ObjectList, options ...client.ListOption) error {
 	namespace := new(client.ListOptions).ApplyOptions(options).Namespace
-	into.(*corev1.PodList).Items = slices.DeleteFunc(slices.Clone(c.pods), func(p corev1.Pod) bool { return p.Namespace != namespace })
+	into.(*corev1.PodList).Items = slices.DeleteFunc(slices.Clone(s.pods), func(p corev1.Pod) bool { return p.Namespace != namespace })
 
 	return nil
 }
 
-func (c *podServer) Create(_ context.Context, pod client.Object, _ ...client.CreateOption) error {
-	c.writes += "create " + pod.(*corev1.Pod).Spec.Containers[0].Image + ";"
-	return c.createErr
+func (s *podServer) Create(_ context.Context, pod client.Object, _ ...client.CreateOption) error {
+	s.writes += "create " + pod.(*corev1.Pod).Spec.Containers[0].Image + ";"
+	return s.createErr
 }
 
-func (c *podServer) Delete(context.Context, client.Object, ...client.DeleteOption) error {
-	c.writes += "delete;"
+func (s *podServer) Delete(context.Context, client.Object, ...client.DeleteOption) error {
+	s.writes += "delete;"
 	return nil
 }
 
-func (c *podServer) Patch(_ context.Context, _ client.Object, patch client.Patch, _ ...client.PatchOption) error {
+func (s *podServer) Patch(_ context.Context, _ client.Object, patch client.Patch, _ ...client.PatchOption) error {
 	data, err := patch.Data(nil)
-	c.writes += string(data)
+	s.writes += string(data)
 
 	return err
 }
@@ -58,9 +58,9 @@ func (noPods) NetworkPolicies(context.Context, string) ([]networkingv1.NetworkPo
 
 func TestCheckPodReconciler(t *testing.T) {
 	nextRequest := func(err error) func(*podServer) {
-		return func(c *podServer) {
-			c.state.Status.CheckPodRequest.ID++
-			c.createErr = err
+		return func(s *podServer) {
+			s.state.Status.CheckPodRequest.ID++
+			s.createErr = err
 		}
 	}
 

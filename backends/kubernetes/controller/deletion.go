@@ -67,29 +67,29 @@ type pruneOptOuts struct {
 const maxPruneOptOuts = 4096
 
 // record is a predicate that lets each deletion through.
-func (d *pruneOptOuts) record(e event.DeleteEvent) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (o *pruneOptOuts) record(e event.DeleteEvent) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 
 	if nc := e.Object.(*v1alpha1.NodeConfig); !rollout.PrunesOnDeletion(nc) {
-		d.uids = append(d.uids, nc.UID)
-		d.uids = d.uids[max(0, len(d.uids)-maxPruneOptOuts):]
+		o.uids = append(o.uids, nc.UID)
+		o.uids = o.uids[max(0, len(o.uids)-maxPruneOptOuts):]
 	}
 
 	return true
 }
 
 // overrule returns rollout.Cluster.Deletions, in which none of these counts as a request to prune.
-func (d *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (o *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 
 	if deletions == nil {
 		deletions = map[types.UID]bool{}
 	}
 
 	for _, p := range prunable {
-		if slices.Contains(d.uids, p.UID) {
+		if slices.Contains(o.uids, p.UID) {
 			deletions[p.UID] = false
 		}
 	}

@@ -47,12 +47,12 @@ type onlyCRD struct{ crd *metav1.ObjectMeta }
 
 func (onlyCRD) List(context.Context, client.ObjectList, ...client.ListOption) error { return nil }
 
-func (s onlyCRD) Get(_ context.Context, key client.ObjectKey, obj client.Object, _ ...client.GetOption) error {
-	if s.crd == nil {
+func (o onlyCRD) Get(_ context.Context, key client.ObjectKey, obj client.Object, _ ...client.GetOption) error {
+	if o.crd == nil {
 		return apierrors.NewNotFound(schema.GroupResource{}, key.Name)
 	}
 
-	obj.(*metav1.PartialObjectMetadata).ObjectMeta = *s.crd
+	obj.(*metav1.PartialObjectMetadata).ObjectMeta = *o.crd
 
 	return nil
 }

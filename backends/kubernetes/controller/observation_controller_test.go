@@ -21,13 +21,13 @@ type oneState struct {
 	patched bool
 }
 
-func (c *oneState) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
-	c.state.DeepCopyInto(into.(*v1alpha1.NodeState))
+func (s *oneState) Get(_ context.Context, _ client.ObjectKey, into client.Object, _ ...client.GetOption) error {
+	s.state.DeepCopyInto(into.(*v1alpha1.NodeState))
 	return nil
 }
 
-func (c *oneState) Patch(context.Context, client.Object, client.Patch, ...client.PatchOption) error {
-	c.patched = true
+func (s *oneState) Patch(context.Context, client.Object, client.Patch, ...client.PatchOption) error {
+	s.patched = true
 	return nil
 }
 
@@ -45,15 +45,15 @@ func TestObservation_isGivenOnceAndOnlyUnderASlot(t *testing.T) {
 		"no slot":  {},
 		"answered": {Slot: slot, Observation: &v1alpha1.Observation{RequestID: 7}},
 	} {
-		c := &oneState{state: v1alpha1.NodeState{Spec: spec, Status: v1alpha1.NodeStateStatus{
+		s := &oneState{state: v1alpha1.NodeState{Spec: spec, Status: v1alpha1.NodeStateStatus{
 			AcceptedSlotID:     1,
 			ObservationRequest: v1alpha1.ObservationRequest{ID: 7},
 			Rollouts:           map[string]v1alpha1.NodeRollout{"a": {Phase: v1alpha1.PhaseUpdating}},
 		}}}
 
-		r := ObservationReconciler{Client: c, Observer: observation.Observer{Pods: noPods{}, Now: time.Now}}
-		if _, err := r.Reconcile(t.Context(), ctrl.Request{}); err != nil || c.patched != (name == "due") {
-			t.Errorf("%s: answered: %t, %v", name, c.patched, err)
+		r := ObservationReconciler{Client: s, Observer: observation.Observer{Pods: noPods{}, Now: time.Now}}
+		if _, err := r.Reconcile(t.Context(), ctrl.Request{}); err != nil || s.patched != (name == "due") {
+			t.Errorf("%s: answered: %t, %v", name, s.patched, err)
 		}
 	}
 }

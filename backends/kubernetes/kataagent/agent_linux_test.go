@@ -38,77 +38,77 @@ func newAPIFixture(t *testing.T, kind string) *apiFixture {
 	t.Helper()
 	s := kubetest.Shared(t)
 	node := strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name()))
-	x := &apiFixture{TB: t, Server: s, fixture: newFixture(t, t.TempDir()), node: node, access: s.Admin()}
-	x.ref = kata.Ref{Namespace: s.Namespace(t, "kata"), Kind: kind, Name: "kata", Key: "kata.toml", RestartService: service}
+	f := &apiFixture{TB: t, Server: s, fixture: newFixture(t, t.TempDir()), node: node, access: s.Admin()}
+	f.ref = kata.Ref{Namespace: s.Namespace(t, "kata"), Kind: kind, Name: "kata", Key: "kata.toml", RestartService: service}
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
-	return x
+	return f
 }
 
-func (x *apiFixture) do(method, path string, content any) {
-	x.Helper()
-	if err := x.Do(x.Context(), x.Admin(), method, path, content, nil); err != nil {
-		x.Fatal(err)
+func (f *apiFixture) do(method, path string, content any) {
+	f.Helper()
+	if err := f.Do(f.Context(), f.Admin(), method, path, content, nil); err != nil {
+		f.Fatal(err)
 	}
 }
 
-func (x *apiFixture) path() string {
-	return "/api/v1/namespaces/" + x.ref.Namespace + "/" + resource(x.ref)
+func (f *apiFixture) path() string {
+	return "/api/v1/namespaces/" + f.ref.Namespace + "/" + resource(f.ref)
 }
 
 // annotate sets the reference like a controller; nil removes it.
-func (x *apiFixture) annotate(value any) {
-	x.Helper()
-	x.do(http.MethodPatch, "/api/v1/nodes/"+x.node, map[string]any{"metadata": map[string]any{
+func (f *apiFixture) annotate(value any) {
+	f.Helper()
+	f.do(http.MethodPatch, "/api/v1/nodes/"+f.node, map[string]any{"metadata": map[string]any{
 		"labels": map[string]any{kata.Label: kata.Enabled}, "annotations": map[string]any{kata.RefAnnotation: value},
 	}})
 }
 
-func (x *apiFixture) keys() map[string]string {
-	x.Helper()
+func (f *apiFixture) keys() map[string]string {
+	f.Helper()
 	var n corev1.Node
-	if err := x.Do(x.Context(), x.Admin(), http.MethodGet, "/api/v1/nodes/"+x.node, nil, &n); err != nil {
-		x.Fatal(err)
+	if err := f.Do(f.Context(), f.Admin(), http.MethodGet, "/api/v1/nodes/"+f.node, nil, &n); err != nil {
+		f.Fatal(err)
 	}
 	return newNode(n.ObjectMeta).keys
 }
 
-func (x *apiFixture) agent(s settings) *agent {
-	x.Helper()
+func (f *apiFixture) agent(s settings) *agent {
+	f.Helper()
 	s.MaxConnections = daemon.DefaultMaxConnections
-	s.NodeName, s.HostRoot, s.Kubeconfig = x.node, filepath.Join(x.dir, "host"), x.Kubeconfig(x, x.access)
-	env := plugin.Env{UID: os.Getuid(), Now: time.Now, Version: "test", Out: x.Output(), Log: slog.New(slog.NewTextHandler(x.Output(), nil))}
-	a, err := newAgent(env, s, x.systemd)
+	s.NodeName, s.HostRoot, s.Kubeconfig = f.node, filepath.Join(f.dir, "host"), f.Kubeconfig(f, f.access)
+	env := plugin.Env{UID: os.Getuid(), Now: time.Now, Version: "test", Out: f.Output(), Log: slog.New(slog.NewTextHandler(f.Output(), nil))}
+	a, err := newAgent(env, s, f.systemd)
 	if err != nil {
-		x.Fatal(err)
+		f.Fatal(err)
 	}
 	return a
 }
 
 // start runs an agent until the test ends or stop is called.
-func (x *apiFixture) start(s settings) (a *agent, stop func()) {
-	x.Helper()
-	a = x.agent(s)
-	ctx, cancel := context.WithCancel(x.Context())
+func (f *apiFixture) start(s settings) (a *agent, stop func()) {
+	f.Helper()
+	a = f.agent(s)
+	ctx, cancel := context.WithCancel(f.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- a.start(ctx) }()
 	stop = func() {
 		if cancel(); ended != nil {
 			if err := <-ended; err != nil {
-				x.Errorf("the agent ended: %v", err)
+				f.Errorf("the agent ended: %v", err)
 			}
 			ended = nil
 		}
 	}
-	x.Cleanup(stop)
+	f.Cleanup(stop)
 	return a, stop
 }
 
 // await waits until the content is on the host and recorded on the Node.
-func (x *apiFixture) await(content string) {
-	x.Helper()
-	await.Until(x, fmt.Sprintf("the host has %q", content), func() bool {
-		text, _ := os.ReadFile(x.fixture.path())
-		rec, err := kata.ParseRestarted(x.keys()[kata.RestartedAnnotation])
+func (f *apiFixture) await(content string) {
+	f.Helper()
+	await.Until(f, fmt.Sprintf("the host has %q", content), func() bool {
+		text, _ := os.ReadFile(f.fixture.path())
+		rec, err := kata.ParseRestarted(f.keys()[kata.RestartedAnnotation])
 		return string(text) == content && err == nil && rec.Hash == kata.Hash([]byte(content)) && rec.State == kata.Done
 	})
 }

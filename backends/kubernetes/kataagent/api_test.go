@@ -101,13 +101,13 @@ func TestCachedAPI_source(t *testing.T) {
 
 // Checking the file makes no requests while the cached source is fresh.
 func TestCachedAPI_checksWithoutRequests(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
-	if res := w.run(t); res.Err != nil {
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
+	if res := fx.run(t); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	var own node
-	w.set(t, func(o *objects) { own = o.node() })
+	fx.set(t, func(o *objects) { own = o.node() })
 	now := time.Now()
 	for name, read := range map[string]*sourceCache{
 		"read":    {ref: ref, content: dropIn("A"), readAt: now.Add(-59 * time.Second)},
@@ -119,8 +119,8 @@ func TestCachedAPI_checksWithoutRequests(t *testing.T) {
 		}
 		r.cachedNode, r.cachedSource = &own, read
 		for _, content := range []string{"A", "B"} {
-			w.write(t, string(dropIn(content)))
-			res := drift.Check(t.Context(), w.target(t, r, w.systemd))
+			fx.write(t, string(dropIn(content)))
+			res := drift.Check(t.Context(), fx.target(t, r, fx.systemd))
 			if res.Err != nil || res.Before.InSync() != (content == "A") {
 				t.Errorf("%s, the file has %s: %+v", name, content, res)
 			}

@@ -21,8 +21,8 @@ import (
 // Invalid references and contents change nothing: the last valid file stays.
 func TestTarget_badInput(t *testing.T) {
 	raw := func(text string) func(*testing.T, fixture) {
-		return func(t *testing.T, w fixture) {
-			w.set(t, func(o *objects) { o.Version++; o.Keys[kata.RefAnnotation] = text })
+		return func(t *testing.T, fx fixture) {
+			fx.set(t, func(o *objects) { o.Version++; o.Keys[kata.RefAnnotation] = text })
 		}
 	}
 	with := func(old, by string) func(*testing.T, fixture) {
@@ -77,15 +77,15 @@ func TestTarget_contents(t *testing.T) {
 		"large":   "a = \"" + strings.Repeat("x", katasource.MaxSize-7) + "\"\n",
 	} {
 		for _, kind := range []string{kata.ConfigMap, kata.Secret} {
-			w := newFixture(t, t.TempDir())
+			fx := newFixture(t, t.TempDir())
 			from := ref
 			from.Kind = kind
-			w.deliver(t, from, []byte(text))
-			if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
+			fx.deliver(t, from, []byte(text))
+			if res := fx.run(t); res.Err != nil || fx.restarts(t) != 1 {
 				t.Fatalf("%s: %v", name, res.Err)
 			}
-			got, err := os.ReadFile(w.path())
-			info, _ := os.Stat(w.path())
+			got, err := os.ReadFile(fx.path())
+			info, _ := os.Stat(fx.path())
 			if err != nil || !bytes.Equal(got, []byte(text)) || info.Mode() != map[string]fs.FileMode{kata.ConfigMap: 0o644, kata.Secret: 0o600}[kind] {
 				t.Errorf("%s of a %s: %d bytes, mode %v, %v", name, kind, len(got), info.Mode(), err)
 			}
@@ -95,7 +95,7 @@ func TestTarget_contents(t *testing.T) {
 
 // Unexpected file types at the destination are neither followed nor replaced.
 func TestTarget_oddHosts(t *testing.T) {
-	victim := func(w fixture) string { return filepath.Join(w.dir, "victim") }
+	victim := func(fx fixture) string { return filepath.Join(fx.dir, "victim") }
 	link := func(t *testing.T, w fixture, path string) {
 		t.Helper()
 		if err := os.RemoveAll(path); err != nil {
@@ -175,9 +175,9 @@ func TestTarget_oddHosts(t *testing.T) {
 }
 
 // mount mounts a file system at /etc/k0s of the host.
-func mount(t *testing.T, w fixture, options string) {
+func mount(t *testing.T, fx fixture, options string) {
 	t.Helper()
-	mountAt(t, filepath.Join(w.dir, "host", directory), options, "tmpfs")
+	mountAt(t, filepath.Join(fx.dir, "host", directory), options, "tmpfs")
 }
 
 // mountAt mounts a tmpfs or a bind mount.
@@ -210,7 +210,7 @@ func TestTarget_oddServices(t *testing.T) {
 		unit  contract.SystemdUnit
 		run   runs
 		want  string
-		fixed func(t *testing.T, w fixture)
+		fixed func(t *testing.T, fx fixture)
 	}{
 		{"missing", contract.SystemdUnit{}, nil, "Unit other.service not found", func(t *testing.T, w fixture) { source("A")(t, w) }},
 		{"fails", contract.SystemdUnit{Type: "simple"}, nil, "unit failed (exit", nil},

@@ -17,13 +17,13 @@ import (
 )
 
 // withJournal returns the fixture's systemd, whose units have all logged one message.
-func (w fixture) withJournal(message string) command.Runner {
+func (fx fixture) withJournal(message string) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if c.Argv[0] == "journalctl" {
 			return fmt.Appendf(nil, `{"MESSAGE":%q}`, message), nil
 		}
 
-		return w.systemd.Run(ctx, c)
+		return fx.systemd.Run(ctx, c)
 	})
 }
 
@@ -35,10 +35,10 @@ func TestTarget_restartFailsUnlessContainerdAnswers(t *testing.T) {
 		source := ref
 		source.Kind = kind
 
-		w := newFixture(t, t.TempDir())
-		w.deliver(t, source, dropIn("A"))
+		fx := newFixture(t, t.TempDir())
+		fx.deliver(t, source, dropIn("A"))
 
-		x := w.target(t, &fakeAPI{fixture: w}, w.withJournal(cause))
+		x := fx.target(t, &fakeAPI{fixture: fx}, fx.withJournal(cause))
 		x.containerd = containerd{
 			reported: func() string { return "containerd://Unknown" },
 			serves:   func(context.Context) error { return errors.New("connection refused") },
@@ -49,7 +49,7 @@ func TestTarget_restartFailsUnlessContainerdAnswers(t *testing.T) {
 			t.Errorf("%s: got the error %s", kind, message)
 		}
 
-		if _, record := w.summary(t); record != "A A:pending" {
+		if _, record := fx.summary(t); record != "A A:pending" {
 			t.Errorf("%s: got the record %s", kind, record)
 		}
 	}
@@ -69,22 +69,22 @@ func TestTarget_refusesADropInForAnotherContainerd(t *testing.T) {
 
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			w := newFixture(t, t.TempDir())
-			w.deliver(t, ref, []byte("version = 2\n"))
+			fx := newFixture(t, t.TempDir())
+			fx.deliver(t, ref, []byte("version = 2\n"))
 
-			generated := filepath.Join(w.dir, "host", directory, "containerd.toml")
+			generated := filepath.Join(fx.dir, "host", directory, "containerd.toml")
 			if err := os.WriteFile(generated, []byte(test.generated), 0o644); err != nil {
 				t.Fatal(err)
 			}
 
-			x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+			x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 			x.containerd = containerd{
 				reported: func() string { return test.reported },
 				serves:   func(context.Context) error { return nil },
 			}
 
 			err := ensure(t, x).Err
-			file, _ := w.summary(t)
+			file, _ := fx.summary(t)
 
 			if written := file != "-"; written != test.wantWrite || (err == nil) != test.wantWrite {
 				t.Errorf("got the file %q and the error %v", file, err)
@@ -99,10 +99,10 @@ func TestTarget_publishesARollback(t *testing.T) {
 		v1alpha1.PhaseWaiting:    "",
 		v1alpha1.PhaseRolledBack: kata.RestartFailed,
 	} {
-		w := newFixture(t, t.TempDir())
-		w.deliver(t, ref, dropIn("A"))
+		fx := newFixture(t, t.TempDir())
+		fx.deliver(t, ref, dropIn("A"))
 
-		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 		x.stage = func(context.Context, node, desiredState) (*staged, error) {
 			return &staged{Selection: update.Selection{Outdated: &update.OutdatedError{Phase: phase, Message: "held"}}}, nil
 		}
@@ -112,9 +112,9 @@ func TestTarget_publishesARollback(t *testing.T) {
 		}
 
 		failure, _ := kata.ParseFailure(x.node.keys[kata.FailureAnnotation])
-		file, _ := w.summary(t)
+		file, _ := fx.summary(t)
 
-		if failure.Reason != wantReason || file != "-" || w.restarts(t) != 0 {
+		if failure.Reason != wantReason || file != "-" || fx.restarts(t) != 0 {
 			t.Errorf("%s: got the failure %+v and the file %q", phase, failure, file)
 		}
 	}
@@ -133,8 +133,8 @@ func TestTarget_withholdsTheLogOfARelease(t *testing.T) {
 func TestWithContainerdError_revealsNoWithheldLog(t *testing.T) {
 	const cause = "containerd: failed to load TOML"
 
-	w := newFixture(t, t.TempDir())
-	x := &target{run: w.withJournal(cause)}
+	fx := newFixture(t, t.TempDir())
+	x := &target{run: fx.withJournal(cause)}
 
 	for _, log := range [][]string{nil, {"giving up"}} {
 		err := x.withContainerdError(t.Context(), &systemd.UnitError{Unit: service, Log: log})

@@ -18,29 +18,29 @@ type hookedEnv struct {
 	hook drift.Hook
 }
 
-func (s hookedEnv) do(ctx context.Context, text string, f func() error) error {
+func (e hookedEnv) do(ctx context.Context, text string, f func() error) error {
 	step := drift.Step{Text: text}
-	if err := s.hook(ctx, 0, step, nil); err != nil {
+	if err := e.hook(ctx, 0, step, nil); err != nil {
 		return err
 	}
 	err := f()
-	return errors.Join(err, s.hook(ctx, 0, step, &drift.Outcome{Err: err}))
+	return errors.Join(err, e.hook(ctx, 0, step, &drift.Outcome{Err: err}))
 }
 
-func (s hookedEnv) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
-	err = s.do(ctx, "patch the Node", func() (err error) {
-		now, err = s.nodeAPI.patch(ctx, n, changes)
+func (e hookedEnv) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
+	err = e.do(ctx, "patch the Node", func() (err error) {
+		now, err = e.nodeAPI.patch(ctx, n, changes)
 		return err
 	})
 	return now, err
 }
 
-func (s hookedEnv) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
+func (e hookedEnv) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	if c.Query {
-		return s.next.Run(ctx, c)
+		return e.next.Run(ctx, c)
 	}
-	err = s.do(ctx, c.String(), func() (err error) {
-		out, err = s.next.Run(ctx, c)
+	err = e.do(ctx, c.String(), func() (err error) {
+		out, err = e.next.Run(ctx, c)
 		return err
 	})
 	return out, err
@@ -61,17 +61,17 @@ func TestTarget_killed(t *testing.T) {
 		t.Run(tt.what, func(t *testing.T) {
 			contract.Crash(t, contract.Crashes{
 				Setup: func(tb testing.TB, dir string) {
-					w := newFixture(tb, dir)
-					source("A")(t, w)
-					if res := w.run(tb); res.Err != nil || w.restarts(tb) != 1 {
+					fx := newFixture(tb, dir)
+					source("A")(t, fx)
+					if res := fx.run(tb); res.Err != nil || fx.restarts(tb) != 1 {
 						tb.Fatalf("the first content: %v", res.Err)
 					}
-					tt.change(t, w)
+					tt.change(t, fx)
 				},
 				Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
 					w := openFixture(dir)
-					s := hookedEnv{&fakeAPI{fixture: w}, w.systemd, hook}
-					return drift.Ensure(ctx, w.target(t, s, s), drift.Options{Hook: func(ctx context.Context, i int, step drift.Step, o *drift.Outcome) error {
+					e := hookedEnv{&fakeAPI{fixture: w}, w.systemd, hook}
+					return drift.Ensure(ctx, w.target(t, e, e), drift.Options{Hook: func(ctx context.Context, i int, step drift.Step, o *drift.Outcome) error {
 						if strings.Contains(step.Text, directory) { // hookedEnv covers the other steps
 							return hook(ctx, i, step, o)
 						}

@@ -108,8 +108,8 @@ func TestAgent_reports(t *testing.T) {
 
 // A dry run logs its plan only when the plan changes.
 func TestAgent_dryRun(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	tree, err := host.OpenDirectory(filepath.Join(w.dir, "host"), directory)
+	fx := newFixture(t, t.TempDir())
+	tree, err := host.OpenDirectory(filepath.Join(fx.dir, "host"), directory)
 	if err != nil {
 		t.Fatal(err)
 	}

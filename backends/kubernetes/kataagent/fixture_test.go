@@ -60,10 +60,10 @@ func openFixture(dir string) fixture {
 }
 
 // change updates the state of the fake API server.
-func (w fixture) change(f func(o *objects)) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	name := filepath.Join(w.dir, "objects.json")
+func (fx fixture) change(f func(o *objects)) error {
+	fx.mu.Lock()
+	defer fx.mu.Unlock()
+	name := filepath.Join(fx.dir, "objects.json")
 	o := objects{Keys: map[string]string{}, Sources: map[string][]byte{}}
 	text, err := os.ReadFile(name)
 	if err == nil {
@@ -82,17 +82,17 @@ func (w fixture) change(f func(o *objects)) error {
 	return err
 }
 
-func (w fixture) set(t testing.TB, f func(o *objects)) {
+func (fx fixture) set(t testing.TB, f func(o *objects)) {
 	t.Helper()
-	if err := w.change(f); err != nil {
+	if err := fx.change(f); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // deliver makes a controller deliver a content; nil: the source does not exist.
-func (w fixture) deliver(t testing.TB, ref kata.Ref, content []byte) {
+func (fx fixture) deliver(t testing.TB, ref kata.Ref, content []byte) {
 	t.Helper()
-	w.set(t, func(o *objects) {
+	fx.set(t, func(o *objects) {
 		o.Version++
 		o.Keys[kata.Label], o.Keys[kata.RefAnnotation] = kata.Enabled, ref.String()
 		if o.Sources[sourceKey(ref)] = content; content == nil {
@@ -102,16 +102,16 @@ func (w fixture) deliver(t testing.TB, ref kata.Ref, content []byte) {
 }
 
 // clear makes the controller remove the reference.
-func (w fixture) clear(t testing.TB) {
+func (fx fixture) clear(t testing.TB) {
 	t.Helper()
-	w.set(t, func(o *objects) { o.Version++; delete(o.Keys, kata.RefAnnotation) })
+	fx.set(t, func(o *objects) { o.Version++; delete(o.Keys, kata.RefAnnotation) })
 }
 
-func (w fixture) path() string { return filepath.Join(w.dir, "host", directory, name) }
+func (fx fixture) path() string { return filepath.Join(fx.dir, "host", directory, name) }
 
-func (w fixture) write(t testing.TB, content string) {
+func (fx fixture) write(t testing.TB, content string) {
 	t.Helper()
-	if err := os.WriteFile(w.path(), []byte(content), 0o644); err != nil {
+	if err := os.WriteFile(fx.path(), []byte(content), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -124,9 +124,9 @@ type fakeAPI struct {
 
 var errUnavailable = errors.New("no response")
 
-func (m *fakeAPI) request(kind string, f func(o *objects)) error {
+func (a *fakeAPI) request(kind string, f func(o *objects)) error {
 	away := false
-	err := m.change(func(o *objects) {
+	err := a.change(func(o *objects) {
 		if away = o.Failing == kind || o.Failing == "all"; away {
 			return
 		}
@@ -145,20 +145,20 @@ func (o *objects) node() node {
 	return node{version: fmt.Sprint(o.Version), keys: maps.Clone(o.Keys)}
 }
 
-func (m *fakeAPI) node(_ context.Context, fresh bool) (n node, err error) {
-	if !fresh && m.known != nil {
-		return *m.known, nil
+func (a *fakeAPI) node(_ context.Context, fresh bool) (n node, err error) {
+	if !fresh && a.known != nil {
+		return *a.known, nil
 	}
-	return n, m.request("node", func(o *objects) { n = o.node() })
+	return n, a.request("node", func(o *objects) { n = o.node() })
 }
 
-func (m *fakeAPI) source(_ context.Context, ref kata.Ref, _ bool) (content []byte, err error) {
-	return content, m.request("source", func(o *objects) { content = o.Sources[sourceKey(ref)] })
+func (a *fakeAPI) source(_ context.Context, ref kata.Ref, _ bool) (content []byte, err error) {
+	return content, a.request("source", func(o *objects) { content = o.Sources[sourceKey(ref)] })
 }
 
-func (m *fakeAPI) patch(_ context.Context, n node, changes map[string]any) (now node, err error) {
+func (a *fakeAPI) patch(_ context.Context, n node, changes map[string]any) (now node, err error) {
 	conflict := false
-	err = m.request("patch", func(o *objects) {
+	err = a.request("patch", func(o *objects) {
 		if conflict = n.version != fmt.Sprint(o.Version); conflict {
 			return
 		}
@@ -180,9 +180,9 @@ func (m *fakeAPI) patch(_ context.Context, n node, changes map[string]any) (now 
 }
 
 // target returns the target of a run by an agent with this server and systemd.
-func (w fixture) target(t testing.TB, s nodeAPI, run command.Runner) *target {
+func (fx fixture) target(t testing.TB, s nodeAPI, run command.Runner) *target {
 	t.Helper()
-	tree, err := host.OpenDirectory(filepath.Join(w.dir, "host"), directory)
+	tree, err := host.OpenDirectory(filepath.Join(fx.dir, "host"), directory)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,9 +194,9 @@ func (w fixture) target(t testing.TB, s nodeAPI, run command.Runner) *target {
 }
 
 // run makes one run as the agent does.
-func (w fixture) run(t testing.TB) drift.Result {
+func (fx fixture) run(t testing.TB) drift.Result {
 	t.Helper()
-	return ensure(t, w.target(t, &fakeAPI{fixture: w}, w.systemd))
+	return ensure(t, fx.target(t, &fakeAPI{fixture: fx}, fx.systemd))
 }
 
 func ensure(t testing.TB, x *target) drift.Result {
@@ -222,9 +222,9 @@ func letter(text string) string {
 }
 
 // summary returns the file, and the annotations applied and restarted.
-func (w fixture) summary(t testing.TB) (file, record string) {
+func (fx fixture) summary(t testing.TB) (file, record string) {
 	t.Helper()
-	content, err := os.ReadFile(w.path())
+	content, err := os.ReadFile(fx.path())
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		file = "-"
@@ -233,7 +233,7 @@ func (w fixture) summary(t testing.TB) (file, record string) {
 	default:
 		file = letter(string(content))
 	}
-	w.set(t, func(o *objects) {
+	fx.set(t, func(o *objects) {
 		keys := []string{}
 		if applied, ok := o.Keys[kata.AppliedAnnotation]; ok {
 			keys = append(keys, letter(applied))
@@ -256,9 +256,9 @@ func (w fixture) summary(t testing.TB) (file, record string) {
 
 // restarts returns the number of restarts since the last call, and fails the test for
 // another command.
-func (w fixture) restarts(t testing.TB) (n int) {
+func (fx fixture) restarts(t testing.TB) (n int) {
 	t.Helper()
-	for _, line := range w.systemd.Log(t) {
+	for _, line := range fx.systemd.Log(t) {
 		if !strings.HasPrefix(line, "restart ") {
 			t.Errorf("systemd was told to %s", line)
 		}

@@ -22,31 +22,31 @@ type tick struct {
 }
 
 func source(letter string) func(*testing.T, fixture) {
-	return func(t *testing.T, w fixture) { w.deliver(t, ref, dropIn(letter)) }
+	return func(t *testing.T, fx fixture) { fx.deliver(t, ref, dropIn(letter)) }
 }
 
-func noSource(t *testing.T, w fixture) { w.deliver(t, ref, nil) }
+func noSource(t *testing.T, fx fixture) { fx.deliver(t, ref, nil) }
 
-func noRef(t *testing.T, w fixture) { w.clear(t) }
+func noRef(t *testing.T, fx fixture) { fx.clear(t) }
 
 func manualEdit(letter string) func(*testing.T, fixture) {
-	return func(t *testing.T, w fixture) { w.write(t, string(dropIn(letter))) }
+	return func(t *testing.T, fx fixture) { fx.write(t, string(dropIn(letter))) }
 }
 
-func manualRemoval(t *testing.T, w fixture) {
-	if err := os.Remove(w.path()); err != nil {
+func manualRemoval(t *testing.T, fx fixture) {
+	if err := os.Remove(fx.path()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func both(f, g func(*testing.T, fixture)) func(*testing.T, fixture) {
-	return func(t *testing.T, w fixture) { f(t, w); g(t, w) }
+	return func(t *testing.T, fx fixture) { f(t, fx); g(t, fx) }
 }
 
 // recorded sets the annotations as 5-Spot's agent writes them, or Keel's if more are given.
 func recorded(applied string, restarted ...string) func(*testing.T, fixture) {
-	return func(t *testing.T, w fixture) {
-		w.set(t, func(o *objects) {
+	return func(t *testing.T, fx fixture) {
+		fx.set(t, func(o *objects) {
 			o.Version++
 			o.Keys[kata.AppliedAnnotation] = applied
 			for _, text := range restarted {
@@ -58,8 +58,8 @@ func recorded(applied string, restarted ...string) func(*testing.T, fixture) {
 
 // begun sets the record of a first write.
 func begun(hash string) func(*testing.T, fixture) {
-	return func(t *testing.T, w fixture) {
-		w.set(t, func(o *objects) {
+	return func(t *testing.T, fx fixture) {
+		fx.set(t, func(o *objects) {
 			o.Version++
 			o.Keys[kata.RestartedAnnotation] = kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String()
 		})
@@ -80,8 +80,8 @@ func TestTarget_restarts(t *testing.T) {
 			provision, inSync,
 			{"edited by hand", manualEdit("B"), "A", "A A:done", 0, 0},
 			{"removed by hand", manualRemoval, "A", "A A:done", 0, 0},
-			{"other mode", func(t *testing.T, w fixture) {
-				if err := os.Chmod(w.path(), 0o666); err != nil {
+			{"other mode", func(t *testing.T, fx fixture) {
+				if err := os.Chmod(fx.path(), 0o666); err != nil {
 					t.Fatal(err)
 				}
 			}, "A", "A A:done", 0, 0},

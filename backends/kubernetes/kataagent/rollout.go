@@ -303,4 +303,4 @@ func (nodeOnly) Absent(string) bool { return false }
 
 func (nodeOnly) Err() error { return nil }
 
-func (c nodeOnly) NodeUID() types.UID { return c.api.nodeReference().UID }
+func (n nodeOnly) NodeUID() types.UID { return n.api.nodeReference().UID }

@@ -37,51 +37,51 @@ func TestTarget_crashInWindow(t *testing.T) {
 
 // A service that exits successfully inside the window stays an error until it is corrected.
 func TestTarget_exitInWindow(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	w.deliver(t, ref, dropIn("A"))
+	fx := newFixture(t, t.TempDir())
+	fx.deliver(t, ref, dropIn("A"))
 	for run := range 2 {
-		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 		x.verifier = systemd.Verifier{Window: time.Minute, Interrupt: func() error {
-			w.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "inactive" })
+			fx.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "inactive" })
 			return nil
 		}}
-		if err := ensure(t, x).Err; err == nil || w.restarts(t) != 1 {
+		if err := ensure(t, x).Err; err == nil || fx.restarts(t) != 1 {
 			t.Fatalf("run %d: got %v, want an error and one restart", run, err)
 		}
 	}
-	w.deliver(t, ref, dropIn("B"))
-	if err := w.run(t).Err; err != nil || w.restarts(t) != 1 {
+	fx.deliver(t, ref, dropIn("B"))
+	if err := fx.run(t).Err; err != nil || fx.restarts(t) != 1 {
 		t.Errorf("got %v, want the correction to start the service", err)
 	}
 }
 
-func (w fixture) crash(t *testing.T) {
-	w.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "failed" })
+func (fx fixture) crash(t *testing.T) {
+	fx.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "failed" })
 }
 
 func TestTarget_laterCrashIsReportedWithoutRestart(t *testing.T) {
-	w := newFixture(t, t.TempDir())
+	fx := newFixture(t, t.TempDir())
 	for _, content := range []string{"A", "B"} {
-		w.deliver(t, ref, dropIn(content))
-		if err := w.run(t).Err; err != nil || w.restarts(t) != 1 {
+		fx.deliver(t, ref, dropIn(content))
+		if err := fx.run(t).Err; err != nil || fx.restarts(t) != 1 {
 			t.Fatalf("deliver %s: %v, want one restart", content, err)
 		}
-		w.crash(t)
-		if err := w.run(t).Err; !errors.As(err, new(*systemd.UnitError)) || w.restarts(t) != 0 {
+		fx.crash(t)
+		if err := fx.run(t).Err; !errors.As(err, new(*systemd.UnitError)) || fx.restarts(t) != 0 {
 			t.Errorf("got %v, want a unit error and no restart", err)
 		}
 	}
 }
 
 func TestTarget_correctionInterruptsWindow(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	w.deliver(t, ref, dropIn("A"))
-	x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
-	x.verifier = systemd.Verifier{Window: 20 * time.Second, Interrupt: func() error { w.deliver(t, ref, dropIn("B")); return nil }}
+	fx := newFixture(t, t.TempDir())
+	fx.deliver(t, ref, dropIn("A"))
+	x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
+	x.verifier = systemd.Verifier{Window: 20 * time.Second, Interrupt: func() error { fx.deliver(t, ref, dropIn("B")); return nil }}
 	if err := ensure(t, x).Err; !errors.As(err, new(*drift.Wait)) {
 		t.Fatalf("got %v, want a deferred run", err)
 	}
-	if err := w.run(t).Err; err != nil || w.restarts(t) != 2 {
+	if err := fx.run(t).Err; err != nil || fx.restarts(t) != 2 {
 		t.Errorf("got %v, want one restart per version", err)
 	}
 }

@@ -24,27 +24,27 @@ func TestTarget_apiServerStops(t *testing.T) {
 		t.Run(tt.what, func(t *testing.T) {
 			failed := 0
 			for responses := 1; failed == responses-1; responses++ {
-				w := newFixture(t, t.TempDir())
-				source("A")(t, w)
-				w.run(t)
-				w.restarts(t)
-				tt.change(t, w)
-				w.set(t, func(o *objects) { o.Stops = responses })
-				recorded := runner{w.systemd, func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error) {
-					if _, record := w.summary(t); !c.Query && !strings.Contains(record, ":pending") {
+				fx := newFixture(t, t.TempDir())
+				source("A")(t, fx)
+				fx.run(t)
+				fx.restarts(t)
+				tt.change(t, fx)
+				fx.set(t, func(o *objects) { o.Stops = responses })
+				recorded := runner{fx.systemd, func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error) {
+					if _, record := fx.summary(t); !c.Query && !strings.Contains(record, ":pending") {
 						t.Errorf("after %d responses: %s, and the record is %s", responses, c, record)
 					}
 					return next.Run(ctx, c)
 				}}
-				if res := ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded)); res.Err != nil {
+				if res := ensure(t, fx.target(t, &fakeAPI{fixture: fx}, recorded)); res.Err != nil {
 					failed++
 				}
-				ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded))
-				w.set(t, func(o *objects) { o.Stops, o.Failing = 0, "" })
-				if res := ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded)); res.Err != nil {
+				ensure(t, fx.target(t, &fakeAPI{fixture: fx}, recorded))
+				fx.set(t, func(o *objects) { o.Stops, o.Failing = 0, "" })
+				if res := ensure(t, fx.target(t, &fakeAPI{fixture: fx}, recorded)); res.Err != nil {
 					t.Errorf("after %d responses, and an outage: %v", responses, res.Err)
 				}
-				if file, record := w.summary(t); w.restarts(t) != 1 || file != tt.file || record != tt.record {
+				if file, record := fx.summary(t); fx.restarts(t) != 1 || file != tt.file || record != tt.record {
 					t.Errorf("after %d responses: file %s, record %s, want %s, %s, and one restart", responses, file, record, tt.file, tt.record)
 				}
 			}
@@ -58,17 +58,17 @@ func TestTarget_apiServerStops(t *testing.T) {
 // k0s restarts containerd for every inotify event in the directory, so a write must cause
 // only one.
 func TestTarget_causesOneEvent(t *testing.T) {
-	w := newFixture(t, t.TempDir())
+	fx := newFixture(t, t.TempDir())
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Close(fd) }()
-	if _, err := unix.InotifyAddWatch(fd, filepath.Dir(w.path()), unix.IN_CREATE|unix.IN_MODIFY|unix.IN_MOVE|unix.IN_DELETE); err != nil {
+	if _, err := unix.InotifyAddWatch(fd, filepath.Dir(fx.path()), unix.IN_CREATE|unix.IN_MODIFY|unix.IN_MOVE|unix.IN_DELETE); err != nil {
 		t.Fatal(err)
 	}
-	source("A")(t, w)
-	if res := w.run(t); res.Err != nil {
+	source("A")(t, fx)
+	if res := fx.run(t); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	buf := make([]byte, 4096)
@@ -90,18 +90,18 @@ func TestTarget_causesOneEvent(t *testing.T) {
 // A changed owner is corrected without a restart.
 func TestTarget_owner(t *testing.T) {
 	parts.Need(t, "root")
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
-	w.run(t)
-	w.restarts(t)
-	if err := os.Chown(w.path(), 1, 1); err != nil {
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
+	fx.run(t)
+	fx.restarts(t)
+	if err := os.Chown(fx.path(), 1, 1); err != nil {
 		t.Fatal(err)
 	}
-	if res := w.run(t); res.Err != nil || !res.Changed || w.restarts(t) != 0 {
+	if res := fx.run(t); res.Err != nil || !res.Changed || fx.restarts(t) != 0 {
 		t.Errorf("%+v, want a change without a restart", res)
 	}
 	var info unix.Stat_t
-	if err := unix.Stat(w.path(), &info); err != nil || info.Uid != 0 || info.Gid != 0 {
+	if err := unix.Stat(fx.path(), &info); err != nil || info.Uid != 0 || info.Gid != 0 {
 		t.Errorf("the file belongs to %d:%d, %v", info.Uid, info.Gid, err)
 	}
 }
@@ -109,13 +109,13 @@ func TestTarget_owner(t *testing.T) {
 // Agents on one node exclude each other, and the lock holder removes stale temporary
 // files.
 func TestAgent_lock(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	leftover := filepath.Join(w.dir, "host", directory, ".keel-0123456789abcdef.tmp")
+	fx := newFixture(t, t.TempDir())
+	leftover := filepath.Join(fx.dir, "host", directory, ".keel-0123456789abcdef.tmp")
 	if err := os.WriteFile(leftover, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	newAgent := func() *agent {
-		return &agent{log: slog.New(slog.DiscardHandler), settings: settings{DryRun: true}, tree: w.target(t, nil, nil).tree}
+		return &agent{log: slog.New(slog.DiscardHandler), settings: settings{DryRun: true}, tree: fx.target(t, nil, nil).tree}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		unlock, err := newAgent().lock(t.Context())

@@ -50,11 +50,11 @@ func TestAnnotations_storedFormat(t *testing.T) {
 func TestTarget_leavesNewerRecordsAlone(t *testing.T) {
 	for _, key := range []string{kata.RestartedAnnotation, kata.FailureAnnotation} {
 		t.Run(key, func(t *testing.T) {
-			w := newFixture(t, t.TempDir())
-			source("A")(t, w)
-			w.set(t, func(o *objects) { o.Keys[key] = statetest.Newer })
+			fx := newFixture(t, t.TempDir())
+			source("A")(t, fx)
+			fx.set(t, func(o *objects) { o.Keys[key] = statetest.Newer })
 
-			target := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+			target := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 			result := ensure(t, target)
 			statetest.ExpectNewer(t, result.Err)
 
@@ -62,13 +62,13 @@ func TestTarget_leavesNewerRecordsAlone(t *testing.T) {
 				t.Error(err)
 			}
 
-			w.set(t, func(o *objects) {
+			fx.set(t, func(o *objects) {
 				if len(o.Log) > 0 {
 					t.Errorf("the Node was patched: %v", o.Log)
 				}
 			})
 
-			if _, err := os.Stat(w.path()); err == nil || w.restarts(t) > 0 {
+			if _, err := os.Stat(fx.path()); err == nil || fx.restarts(t) > 0 {
 				t.Error("the host was changed")
 			}
 		})

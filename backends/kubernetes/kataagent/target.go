@@ -87,11 +87,11 @@ type desiredState struct {
 }
 
 // hash returns the value of kata.AppliedAnnotation for this state.
-func (w desiredState) hash() string {
-	if w.content == nil {
+func (s desiredState) hash() string {
+	if s.content == nil {
 		return kata.Absent
 	}
-	return kata.Hash(w.content)
+	return kata.Hash(s.content)
 }
 
 // Fields of the target's state.

@@ -16,24 +16,24 @@ import (
 )
 
 func TestTarget_contract(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
-	ensured := w.run(t)
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
+	ensured := fx.run(t)
 	if ensured.Err != nil {
 		t.Fatal(ensured.Err)
 	}
-	w.write(t, "other")
+	fx.write(t, "other")
 	contract.Target(t, contract.Targets{
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			return []drift.Target{w.target(t, &fakeAPI{fixture: w}, run)}
+			return []drift.Target{fx.target(t, &fakeAPI{fixture: fx}, run)}
 		},
-		Root: filepath.Join(w.dir, "host"),
+		Root: filepath.Join(fx.dir, "host"),
 		Drifted: func(t testing.TB) (drift.Planner, func()) {
-			x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
-			return x, func() { w.run(t) }
+			x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
+			return x, func() { fx.run(t) }
 		},
 		State: func() (record string) {
-			_, record = w.summary(t)
+			_, record = fx.summary(t)
 			return record
 		},
 	})
@@ -56,22 +56,22 @@ func TestTarget_apiServerUnreachable(t *testing.T) {
 		{"patch, no reference", noRef, "patch", "-"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newFixture(t, t.TempDir())
-			source("A")(t, w)
-			w.run(t)
-			w.restarts(t)
-			tt.change(t, w)
-			w.set(t, func(o *objects) { o.Failing = tt.away })
+			fx := newFixture(t, t.TempDir())
+			source("A")(t, fx)
+			fx.run(t)
+			fx.restarts(t)
+			tt.change(t, fx)
+			fx.set(t, func(o *objects) { o.Failing = tt.away })
 			for range 2 {
-				if res := w.run(t); res.Err == nil || !strings.Contains(res.Err.Error(), errUnavailable.Error()) {
+				if res := fx.run(t); res.Err == nil || !strings.Contains(res.Err.Error(), errUnavailable.Error()) {
 					t.Errorf("error %v, want %v", res.Err, errUnavailable)
 				}
 			}
-			if file, _ := w.summary(t); w.restarts(t) != 0 || file != tt.file {
+			if file, _ := fx.summary(t); fx.restarts(t) != 0 || file != tt.file {
 				t.Errorf("file %s, want %s, and no restart", file, tt.file)
 			}
-			w.set(t, func(o *objects) { o.Failing = "" })
-			if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
+			fx.set(t, func(o *objects) { o.Failing = "" })
+			if res := fx.run(t); res.Err != nil || fx.restarts(t) != 1 {
 				t.Errorf("afterwards: %v, want one restart", res.Err)
 			}
 		})
@@ -79,12 +79,12 @@ func TestTarget_apiServerUnreachable(t *testing.T) {
 }
 
 func TestTarget_recordsEachBootWithoutRestarting(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
 	for i, boot := range []string{"first", "second"} {
-		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 		x.bootID = boot
-		if res := ensure(t, x); res.Err != nil || w.restarts(t) != 1-i || x.node.keys[kata.BootAnnotation] != boot {
+		if res := ensure(t, x); res.Err != nil || fx.restarts(t) != 1-i || x.node.keys[kata.BootAnnotation] != boot {
 			t.Errorf("%s boot: %v, Node %v", boot, res.Err, x.node)
 		}
 	}
@@ -92,28 +92,28 @@ func TestTarget_recordsEachBootWithoutRestarting(t *testing.T) {
 
 // A stale watch must not trigger a restart.
 func TestTarget_actsOnNoOldNode(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
-	old := &fakeAPI{fixture: w}
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
+	old := &fakeAPI{fixture: fx}
 	before, err := old.node(t.Context(), true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.run(t)
-	w.restarts(t)
+	fx.run(t)
+	fx.restarts(t)
 	old.known = &before
-	if res := ensure(t, w.target(t, old, w.systemd)); res.Err != nil || res.Changed || w.restarts(t) != 0 {
+	if res := ensure(t, fx.target(t, old, fx.systemd)); res.Err != nil || res.Changed || fx.restarts(t) != 0 {
 		t.Errorf("acted on an old Node: %+v", res)
 	}
 }
 
 // Concurrent agents on one node restart the service once.
 func TestTarget_twoAgents(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
 	var agents sync.WaitGroup
 	for range 4 {
-		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x := fx.target(t, &fakeAPI{fixture: fx}, fx.systemd)
 		agents.Go(func() {
 			if res := ensure(t, x); res.Err != nil {
 				t.Error(res.Err)
@@ -121,7 +121,7 @@ func TestTarget_twoAgents(t *testing.T) {
 		})
 	}
 	agents.Wait()
-	if n := w.restarts(t); n != 1 {
+	if n := fx.restarts(t); n != 1 {
 		t.Errorf("%d restarts", n)
 	}
 }
@@ -146,39 +146,39 @@ func (b *busyNode) patch(ctx context.Context, n node, changes map[string]any) (n
 }
 
 func TestTarget_nodeThatOthersChange(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	source("A")(t, w)
-	if res := ensure(t, w.target(t, &busyNode{fakeAPI: &fakeAPI{fixture: w}}, w.systemd)); res.Err != nil || w.restarts(t) != 1 {
+	fx := newFixture(t, t.TempDir())
+	source("A")(t, fx)
+	if res := ensure(t, fx.target(t, &busyNode{fakeAPI: &fakeAPI{fixture: fx}}, fx.systemd)); res.Err != nil || fx.restarts(t) != 1 {
 		t.Errorf("changed by the kubelet: %v", res.Err)
 	}
-	source("B")(t, w)
-	otherWriter := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
-	if res := ensure(t, w.target(t, otherWriter, w.systemd)); !errors.Is(res.Err, errConflict) || w.restarts(t) != 0 {
+	source("B")(t, fx)
+	otherWriter := &busyNode{&fakeAPI{fixture: fx}, func() { noRef(t, fx) }}
+	if res := ensure(t, fx.target(t, otherWriter, fx.systemd)); !errors.Is(res.Err, errConflict) || fx.restarts(t) != 0 {
 		t.Errorf("the reference goes: %v, want that nothing is restarted", res.Err)
 	}
-	if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
+	if res := fx.run(t); res.Err != nil || fx.restarts(t) != 1 {
 		t.Errorf("the next run: %v", res.Err)
 	}
-	if file, record := w.summary(t); file != "-" || record != "no label" {
+	if file, record := fx.summary(t); file != "-" || record != "no label" {
 		t.Errorf("file %s, record %s", file, record)
 	}
 }
 
 // A missing directory is created, and nothing is left beside it.
 func TestTarget_createsOneName(t *testing.T) {
-	w := newFixture(t, t.TempDir())
-	if err := os.Remove(filepath.Dir(w.path())); err != nil {
+	fx := newFixture(t, t.TempDir())
+	if err := os.Remove(filepath.Dir(fx.path())); err != nil {
 		t.Fatal(err)
 	}
-	source("A")(t, w)
-	if res := w.run(t); res.Err != nil {
+	source("A")(t, fx)
+	if res := fx.run(t); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	info, err := os.Stat(filepath.Dir(w.path()))
+	info, err := os.Stat(filepath.Dir(fx.path()))
 	if err != nil || info.Mode().Perm() != 0o755 {
 		t.Errorf("the missing directory: %v, %v", info, err)
 	}
-	entries, err := os.ReadDir(filepath.Join(w.dir, "host", directory))
+	entries, err := os.ReadDir(filepath.Join(fx.dir, "host", directory))
 	if err != nil || len(entries) != 1 {
 		t.Errorf("%s has %v, %v", directory, entries, err)
 	}
@@ -198,16 +198,16 @@ func TestCachedAPI_outage(t *testing.T) {
 
 // A tear-down does not wait for a service that does not exist.
 func TestTarget_releasesAfterMisspeltService(t *testing.T) {
-	w := newFixture(t, t.TempDir())
+	fx := newFixture(t, t.TempDir())
 	misspelt := ref
 	misspelt.RestartService = "k0swoker.service"
-	w.deliver(t, misspelt, dropIn("A"))
-	if res := w.run(t); res.Err == nil {
+	fx.deliver(t, misspelt, dropIn("A"))
+	if res := fx.run(t); res.Err == nil {
 		t.Fatal("a service that does not exist is no error")
 	}
-	w.clear(t)
-	res := w.run(t)
-	if file, record := w.summary(t); res.Err != nil || file != "-" || record != "no label" {
+	fx.clear(t)
+	res := fx.run(t)
+	if file, record := fx.summary(t); res.Err != nil || file != "-" || record != "no label" {
 		t.Errorf("error %v, file %s, record %q, want that the Node is released", res.Err, file, record)
 	}
 }
@@ -215,18 +215,18 @@ func TestTarget_releasesAfterMisspeltService(t *testing.T) {
 // The reference is removed while the agent records that a stopped service needs no
 // restart.
 func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
-	w := newFixture(t, t.TempDir())
+	fx := newFixture(t, t.TempDir())
 	hash := kata.Hash(dropIn("A"))
-	both(source("A"), both(manualEdit("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, w)
-	w.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
-	otherWriter := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
-	if res := ensure(t, w.target(t, otherWriter, w.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
+	both(source("A"), both(manualEdit("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, fx)
+	fx.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
+	otherWriter := &busyNode{&fakeAPI{fixture: fx}, func() { noRef(t, fx) }}
+	if res := ensure(t, fx.target(t, otherWriter, fx.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
 		t.Errorf("%v, want only %v", res.Err, errConflict)
 	}
-	if res := w.run(t); res.Err != nil {
+	if res := fx.run(t); res.Err != nil {
 		t.Error(res.Err)
 	}
-	if file, record := w.summary(t); file != "-" || record != "no label" {
+	if file, record := fx.summary(t); file != "-" || record != "no label" {
 		t.Errorf("file %s, record %s", file, record)
 	}
 }
@@ -242,10 +242,10 @@ func TestTarget_advice(t *testing.T) {
 		{"no systemd", func(d *contract.SystemdState) { d.Chroot = true }, "run the agent in a privileged pod with hostPID"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newFixture(t, t.TempDir())
-			source("A")(t, w)
-			w.systemd.Change(t, tt.change)
-			res := w.run(t)
+			fx := newFixture(t, t.TempDir())
+			source("A")(t, fx)
+			fx.systemd.Change(t, tt.change)
+			res := fx.run(t)
 			if res.Err == nil || !strings.Contains(res.Err.Error(), tt.want) {
 				t.Fatalf("error %v, want %s", res.Err, tt.want)
 			}

@@ -16,10 +16,10 @@ import (
 )
 
 func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 7", 1))
-	w.pass(t)
-	digest := w.status(t, "a").TriggerDigest
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 7", 1))
+	f.pass(t)
+	digest := f.status(t, "a").TriggerDigest
 	if !strings.HasPrefix(digest, "sha256:") || len(digest) != 71 {
 		t.Errorf("digest %q", digest)
 	}
@@ -35,122 +35,122 @@ func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
   "triggerDigest": %q
 }
 `, digest)
-	got, err := os.ReadFile(filepath.Join(w.settings.StateDir, "a.json"))
+	got, err := os.ReadFile(filepath.Join(f.settings.StateDir, "a.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, string(got)); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
-	before := contract.Snapshot(t, w.settings.StateDir)
-	w.later(t, time.Hour)
-	w.stop(t)
-	w.pass(t)
-	before.Unchanged(t, w.settings.StateDir, "an hour of nothing to do, and a new agent")
+	before := contract.Snapshot(t, f.settings.StateDir)
+	f.later(t, time.Hour)
+	f.stop(t)
+	f.pass(t)
+	before.Unchanged(t, f.settings.StateDir, "an hour of nothing to do, and a new agent")
 
-	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 8", 1))
-	w.later(t, pollInterval)
-	if s := w.status(t, "a"); s.ObservedGeneration != 8 || s.Changed || s.Message != "configuration in place" {
+	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 8", 1))
+	f.later(t, pollInterval)
+	if s := f.status(t, "a"); s.ObservedGeneration != 8 || s.Changed || s.Message != "configuration in place" {
 		t.Errorf("status of a new generation: %+v", s)
 	}
 }
 
 func TestAgent_prunesStatuses(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	w.pass(t)
-	foreign := filepath.Join(w.settings.StateDir, "foreign.json")
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	f.pass(t)
+	foreign := filepath.Join(f.settings.StateDir, "foreign.json")
 	if err := os.WriteFile(foreign, []byte(`{"name":"no status"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w.remove(t, "b.yaml")
-	w.later(t, pollInterval)
-	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, w.states(t)); diff != "" {
+	f.remove(t, "b.yaml")
+	f.later(t, pollInterval)
+	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, f.states(t)); diff != "" {
 		t.Errorf("statuses (-want +got):\n%s", diff)
 	}
-	if w.content(t, "b") != "one" {
+	if f.content(t, "b") != "one" {
 		t.Error("what the NodeConfig did was undone")
 	}
-	w.stop(t)
-	w.remove(t, "a.yaml")
-	w.write(t, "broken.yaml", "a: [")
-	w.pass(t)
-	w.later(t, pollInterval)
-	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, w.states(t)); diff != "" {
+	f.stop(t)
+	f.remove(t, "a.yaml")
+	f.write(t, "broken.yaml", "a: [")
+	f.pass(t)
+	f.later(t, pollInterval)
+	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, f.states(t)); diff != "" {
 		t.Errorf("statuses while a file is broken, which may hold a (-want +got):\n%s", diff)
 	}
-	w.remove(t, "broken.yaml")
-	w.later(t, pollInterval)
-	if diff := cmp.Diff([]string{"foreign.json"}, w.states(t)); diff != "" {
+	f.remove(t, "broken.yaml")
+	f.later(t, pollInterval)
+	if diff := cmp.Diff([]string{"foreign.json"}, f.states(t)); diff != "" {
 		t.Errorf("statuses (-want +got):\n%s", diff)
 	}
 }
 
 func TestAgent_brokenStatusIsSetAside(t *testing.T) {
 	for _, content := range []string{"", "{", `{"formatVersion":1,"lastResult":"success"}`, "null", `{"formatVersion":1,"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"fine"}`} {
-		w := newDirFixture(t)
-		w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-		if err := os.MkdirAll(w.settings.StateDir, 0o700); err != nil {
+		f := newDirFixture(t)
+		f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+		if err := os.MkdirAll(f.settings.StateDir, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(w.settings.StateDir, "a.json"), []byte(content), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(f.settings.StateDir, "a.json"), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		w.pass(t)
-		if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
+		f.pass(t)
+		if s := f.status(t, "a"); s.LastResult != v1alpha1.Success {
 			t.Errorf("status %+v", s)
 		}
-		aside, err := os.ReadFile(filepath.Join(w.settings.StateDir, "a.json.broken"))
+		aside, err := os.ReadFile(filepath.Join(f.settings.StateDir, "a.json.broken"))
 		if err != nil || string(aside) != content {
 			t.Errorf("set aside: %q, %v; want %q", aside, err, content)
 		}
-		if !strings.Contains(w.log.String(), "a.json.broken") {
-			t.Errorf("it was not logged:\n%s", &w.log)
+		if !strings.Contains(f.log.String(), "a.json.broken") {
+			t.Errorf("it was not logged:\n%s", &f.log)
 		}
 	}
 }
 
 // If the directory of statuses is removed, the next run creates it again.
 func TestAgent_statusesAreRemoved(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
 	for name, makeAgain := range map[string]bool{"gone": false, "another in its place": true} {
-		if err := os.RemoveAll(filepath.Dir(w.settings.StateDir)); err != nil {
+		if err := os.RemoveAll(filepath.Dir(f.settings.StateDir)); err != nil {
 			t.Fatal(err)
 		}
 		if makeAgain {
-			if err := os.MkdirAll(w.settings.StateDir, 0o700); err != nil {
+			if err := os.MkdirAll(f.settings.StateDir, 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}
-		w.later(t, 10*time.Minute)
-		if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
+		f.later(t, 10*time.Minute)
+		if s := f.status(t, "a"); s.LastResult != v1alpha1.Success {
 			t.Errorf("%s: status %+v", name, s)
 		}
-		if info, err := os.Stat(w.settings.StateDir); err != nil || info.Mode().Perm() != 0o700 {
+		if info, err := os.Stat(f.settings.StateDir); err != nil || info.Mode().Perm() != 0o700 {
 			t.Errorf("%s: directory %v, %v", name, info.Mode(), err)
 		}
 	}
-	if strings.Contains(w.log.String(), "ERROR") {
-		t.Errorf("log:\n%s", &w.log)
+	if strings.Contains(f.log.String(), "ERROR") {
+		t.Errorf("log:\n%s", &f.log)
 	}
 }
 
 // Errors name a status by its path on this host.
 func TestAgent_statusThatCannotBeWritten(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	file := filepath.Join(w.settings.StateDir, "a.json")
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	file := filepath.Join(f.settings.StateDir, "a.json")
 	if err := os.MkdirAll(file, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w.pass(t)
-	if got := w.log.String(); !strings.Contains(got, `"failed to write status" target=a err="write `+file+": ") {
+	f.pass(t)
+	if got := f.log.String(); !strings.Contains(got, `"failed to write status" target=a err="write `+file+": ") {
 		t.Errorf("log:\n%s", got)
 	}
-	if w.content(t, "a") != "one" {
+	if f.content(t, "a") != "one" {
 		t.Error("the NodeConfig was not applied")
 	}
 }
@@ -158,24 +158,24 @@ func TestAgent_statusThatCannotBeWritten(t *testing.T) {
 // A NodeConfig can be edited between its change and its restart, while others run. The
 // status must not claim that the edit was applied.
 func TestAgent_editedBeforeItsRestart(t *testing.T) {
-	w := newDirFixture(t)
+	f := newDirFixture(t)
 	doc := strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1)
-	w.write(t, "a.yaml", doc)
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	*w.Handler.Hold = func() {
-		if w.Handler.Calls.Load() == 2 {
-			w.write(t, "a.yaml", strings.Replace(doc, "one", "two", 1))
-			w.clock = w.clock.Add(pollInterval)
+	f.write(t, "a.yaml", doc)
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	*f.Handler.Hold = func() {
+		if f.Handler.Calls.Load() == 2 {
+			f.write(t, "a.yaml", strings.Replace(doc, "one", "two", 1))
+			f.clock = f.clock.Add(pollInterval)
 		}
 	}
-	w.write(t, "c.yaml", nodetest.Doc("c", "one"))
-	w.pass(t)
-	first := w.status(t, "a")
-	if got := w.content(t, "a"); got != "one" {
+	f.write(t, "c.yaml", nodetest.Doc("c", "one"))
+	f.pass(t)
+	first := f.status(t, "a")
+	if got := f.content(t, "a"); got != "one" {
 		t.Fatalf("the file holds %q before the run of the edit", got)
 	}
-	w.pass(t)
-	if second := w.status(t, "a"); w.content(t, "a") != "two" || second.TriggerDigest == first.TriggerDigest {
-		t.Errorf("the file holds %q; the status of the edit, %+v, was there before: %+v", w.content(t, "a"), second, first)
+	f.pass(t)
+	if second := f.status(t, "a"); f.content(t, "a") != "two" || second.TriggerDigest == first.TriggerDigest {
+		t.Errorf("the file holds %q; the status of the edit, %+v, was there before: %+v", f.content(t, "a"), second, first)
 	}
 }

@@ -75,7 +75,7 @@ func (loud) Observe(context.Context, handler.Request) (declared, observed drift.
 // A NodeConfig that the API server rejects never reaches an agent.
 func TestCluster_refusedByTheServer(t *testing.T) {
 	s := kubetest.Shared(t)
-	w := newKubeFixture(t, s)
+	f := newKubeFixture(t, s)
 	for want, spec := range map[string]body{
 		"spec.services[0]":  {"type": "setting", "services": []string{"a b.service"}},
 		"spec.interval":     {"type": "setting", "interval": "5s"},
@@ -84,7 +84,7 @@ func TestCluster_refusedByTheServer(t *testing.T) {
 		"spec.configMaps":   {"type": "setting", "configMaps": []body{{"namespace": "default", "name": "a", "as": "not-a-name"}}},
 	} {
 		err := s.Do(t.Context(), s.Admin(), http.MethodPost, nodeConfigs, body{
-			"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": body{"name": w.node}, "spec": spec,
+			"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": body{"name": f.node}, "spec": spec,
 		}, nil)
 		if refused := (*kubetest.StatusError)(nil); !errors.As(err, &refused) || refused.Code != 422 || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v, want one about %s", spec, err, want)

@@ -327,28 +327,28 @@ type refIndex struct {
 	modified bool
 }
 
-func (x *refIndex) set(name string, keys []string) {
-	if slices.Equal(x.keys[name], keys) {
+func (i *refIndex) set(name string, keys []string) {
+	if slices.Equal(i.keys[name], keys) {
 		return
 	}
 
-	x.modified = true
+	i.modified = true
 
-	for _, key := range x.keys[name] {
-		delete(x.users[key], name)
-		if len(x.users[key]) == 0 {
-			delete(x.users, key)
+	for _, key := range i.keys[name] {
+		delete(i.users[key], name)
+		if len(i.users[key]) == 0 {
+			delete(i.users, key)
 		}
 	}
 
-	delete(x.keys, name)
+	delete(i.keys, name)
 
 	for _, key := range keys {
-		if x.users[key] == nil {
-			x.users[key] = map[string]bool{}
+		if i.users[key] == nil {
+			i.users[key] = map[string]bool{}
 		}
 
-		x.users[key][name] = true
-		x.keys[name] = keys
+		i.users[key][name] = true
+		i.keys[name] = keys
 	}
 }

@@ -19,27 +19,27 @@ import (
 )
 
 func TestAgent_dryRunWritesNothing(t *testing.T) {
-	w := newDirFixture(t)
-	w.settings.DryRun, w.settings.Once = true, true
-	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
-	orphan := filepath.Join(w.Env.Root, nodeconfig.JournalDir, "gone.json")
+	f := newDirFixture(t)
+	f.settings.DryRun, f.settings.Once = true, true
+	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
+	orphan := filepath.Join(f.Env.Root, nodeconfig.JournalDir, "gone.json")
 	if err := os.MkdirAll(filepath.Dir(orphan), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(orphan, []byte(`{"formatVersion":1,"phase":"ensuring","units":{"b.service":""}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	root, state := contract.Snapshot(t, w.Env.Root), contract.Snapshot(t, filepath.Dir(w.settings.ConfigDir))
-	if err := w.run(t); err != nil {
+	root, state := contract.Snapshot(t, f.Env.Root), contract.Snapshot(t, filepath.Dir(f.settings.ConfigDir))
+	if err := f.run(t); err != nil {
 		t.Error(err)
 	}
-	root.Unchanged(t, w.Env.Root, "a dry run")
-	state.Unchanged(t, filepath.Dir(w.settings.ConfigDir), "a dry run")
-	w.Restarts(t)
+	root.Unchanged(t, f.Env.Root, "a dry run")
+	state.Unchanged(t, filepath.Dir(f.settings.ConfigDir), "a dry run")
+	f.Restarts(t)
 	want := "would change restart/gone\n  would restart b.service\n" +
 		"would change a\n  would record that a.service may need a restart\n  would ensure /etc/a (value) [cannot be undone]\n" +
 		"  would record what must be restarted\n  would restart a.service\n"
-	if diff := cmp.Diff(want, w.out.String()); diff != "" {
+	if diff := cmp.Diff(want, f.out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)
 	}
 }
@@ -47,7 +47,7 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 func TestCommand_once(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		arrange func(w *dirFixture)
+		arrange func(f *dirFixture)
 		out     string
 		code    int
 	}{
@@ -129,45 +129,45 @@ func (full) Write([]byte) (int, error) { return 0, errors.New("no space left") }
 
 // Lost output does not stop a run; the program reports it at the end.
 func TestCommand_onceWithoutOutput(t *testing.T) {
-	w := newDirFixture(t)
-	w.settings.Once, w.Env.Out = true, full{}
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	if err := w.run(t); err != nil {
+	f := newDirFixture(t)
+	f.settings.Once, f.Env.Out = true, full{}
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	if err := f.run(t); err != nil {
 		t.Error(err)
 	}
-	if w.content(t, "a") != "one" || w.content(t, "b") != "one" {
+	if f.content(t, "a") != "one" || f.content(t, "b") != "one" {
 		t.Error("not everything ran")
 	}
 }
 
 // seed writes a value to the file of a NodeConfig.
-func (w *dirFixture) seed(name, value string) {
-	_ = os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755)
-	_ = os.WriteFile(filepath.Join(w.Env.Root, "etc", name), []byte(value), 0o644)
+func (f *dirFixture) seed(name, value string) {
+	_ = os.MkdirAll(filepath.Join(f.Env.Root, "etc"), 0o755)
+	_ = os.WriteFile(filepath.Join(f.Env.Root, "etc", name), []byte(value), 0o644)
 }
 
 // After a signal the current step completes; the next agent does the rest.
 func TestAgent_signalLetsAStepFinish(t *testing.T) {
-	w := newDirFixture(t)
-	w.Env.Now = time.Now
-	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
+	f := newDirFixture(t)
+	f.Env.Now = time.Now
+	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
 	ctx, cancel := context.WithCancel(t.Context())
-	*w.Handler.Hold = cancel
-	if err := Command().Run(ctx, w.Env, &w.settings); err != nil {
+	*f.Handler.Hold = cancel
+	if err := Command().Run(ctx, f.Env, &f.settings); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.content(t, "a"); got != "one" {
+	if got := f.content(t, "a"); got != "one" {
 		t.Errorf("content %q", got)
 	}
-	w.Restarts(t)
-	if got := w.states(t); len(got) != 0 {
+	f.Restarts(t)
+	if got := f.states(t); len(got) != 0 {
 		t.Errorf("a run that was called off wrote %v", got)
 	}
-	if log := w.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent stopped") {
+	if log := f.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent stopped") {
 		t.Errorf("log:\n%s", log)
 	}
-	m, err := nodeconfig.OpenApplier(w.Env)
+	m, err := nodeconfig.OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,22 +175,22 @@ func TestAgent_signalLetsAStepFinish(t *testing.T) {
 	if err != nil || !open || rec.Phase != restart.Ensuring {
 		t.Errorf("journal %+v, open %v, %v", rec, open, err)
 	}
-	*w.Handler.Hold = nil
-	w.settings.Once = true
-	if err := w.run(t); err != nil {
+	*f.Handler.Hold = nil
+	f.settings.Once = true
+	if err := f.run(t); err != nil {
 		t.Fatal(err)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service")
+	f.Restarts(t, "daemon-reload", "restart a.service")
 }
 
 func TestAgent_dryRunLogsTheSteps(t *testing.T) {
-	w := newDirFixture(t)
-	w.settings.DryRun = true
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.settings.DryRun = true
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
 	for _, want := range []string{`msg="run would change the host" target=a `, `msg="planned step" target=a `, `step="ensure /etc/a (value)"`} {
-		if !strings.Contains(w.log.String(), want) {
-			t.Errorf("the log does not hold %s:\n%s", want, w.log.String())
+		if !strings.Contains(f.log.String(), want) {
+			t.Errorf("the log does not hold %s:\n%s", want, f.log.String())
 		}
 	}
 }
@@ -202,21 +202,21 @@ func TestCommand_onceInterrupted(t *testing.T) {
 		{"between its steps", "services: [a.service], ",
 			"error     a: record what must be restarted: not started: context canceled\nnot started b\nnot started c\n"},
 	} {
-		w := newDirFixture(t)
-		w.settings.Once = true
+		f := newDirFixture(t)
+		f.settings.Once = true
 		for _, name := range []string{"a", "b", "c"} {
-			w.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "spec: {", "spec: {"+tt.services, 1))
+			f.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "spec: {", "spec: {"+tt.services, 1))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		*w.Handler.Hold = cancel
-		if err := Command().Run(ctx, w.Env, &w.settings); !errors.Is(err, context.Canceled) {
+		*f.Handler.Hold = cancel
+		if err := Command().Run(ctx, f.Env, &f.settings); !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: error %v", tt.name, err)
 		}
-		if diff := cmp.Diff(tt.want, w.out.String()); diff != "" {
+		if diff := cmp.Diff(tt.want, f.out.String()); diff != "" {
 			t.Errorf("%s: output (-want +got):\n%s", tt.name, diff)
 		}
-		if w.content(t, "a") != "one" || w.content(t, "b") != "" {
-			t.Errorf("%s: a holds %q, b %q", tt.name, w.content(t, "a"), w.content(t, "b"))
+		if f.content(t, "a") != "one" || f.content(t, "b") != "" {
+			t.Errorf("%s: a holds %q, b %q", tt.name, f.content(t, "a"), f.content(t, "b"))
 		}
 	}
 }

@@ -23,24 +23,24 @@ type scripted struct {
 	reads int
 }
 
-func (g *scripted) Changes(context.Context) (c source.Changes, err error) {
-	g.reads++
-	c, g.fresh = g.fresh, c
+func (s *scripted) Changes(context.Context) (c source.Changes, err error) {
+	s.reads++
+	c, s.fresh = s.fresh, c
 	return c, nil
 }
 
 // useScriptedSource replaces the source of a new agent.
-func (w *dirFixture) useScriptedSource(t *testing.T) *scripted {
+func (f *dirFixture) useScriptedSource(t *testing.T) *scripted {
 	t.Helper()
-	w.pass(t)
-	g := &scripted{Source: w.agent.catalog.source}
-	w.agent.catalog.source = g
-	return g
+	f.pass(t)
+	s := &scripted{Source: f.agent.catalog.source}
+	f.agent.catalog.source = s
+	return s
 }
 
 // declared returns a NodeConfig for a file with that value.
-func (w *dirFixture) declared(name, value string) *nodeconfig.Config {
-	return nodeconfig.New(name, nodetest.Read(nodetest.Doc(name, value)), w.Env.Handlers)
+func (f *dirFixture) declared(name, value string) *nodeconfig.Config {
+	return nodeconfig.New(name, nodetest.Read(nodetest.Doc(name, value)), f.Env.Handlers)
 }
 
 // After a change of one NodeConfig only that one runs. The cost of a refresh does not
@@ -49,7 +49,7 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	const perRun = 2 // a dry run observes the host, and the draft of it
 
 	// cost returns the allocations of a pass after a change, and the runs in it.
-	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) source.Changes) (allocations float64, runs int64) {
+	cost := func(t *testing.T, others int, change func(f *dirFixture, i int) source.Changes) (allocations float64, runs int64) {
 		w := newDirFixture(t)
 		w.settings.DryRun = true
 		g := w.useScriptedSource(t)
@@ -119,16 +119,16 @@ func (h recordingHandler) Observe(ctx context.Context, l handler.Request) (decla
 // The source is read between two runs, and never during one: all observations of a run
 // are for the same content.
 func TestAgent_readsTheSourceBetweenRuns(t *testing.T) {
-	w := newDirFixture(t)
-	g := w.useScriptedSource(t)
-	h := recordingHandler{w.Handler, g, map[string][]int{}}
-	w.Env.Handlers.Register("witness", h)
-	*w.Handler.Hold = func() { w.clock = w.clock.Add(2 * pollInterval) } // the next read is overdue
+	f := newDirFixture(t)
+	g := f.useScriptedSource(t)
+	h := recordingHandler{f.Handler, g, map[string][]int{}}
+	f.Env.Handlers.Register("witness", h)
+	*f.Handler.Hold = func() { f.clock = f.clock.Add(2 * pollInterval) } // the next read is overdue
 	for _, name := range []string{"a", "b", "c"} {
 		text := strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: witness", 1)
-		g.fresh.Updated = append(g.fresh.Updated, nodeconfig.New(name, nodetest.Read(text), w.Env.Handlers))
+		g.fresh.Updated = append(g.fresh.Updated, nodeconfig.New(name, nodetest.Read(text), f.Env.Handlers))
 	}
-	w.pass(t)
+	f.pass(t)
 	if diff := cmp.Diff(map[string][]int{"/etc/a": {1, 1, 1}, "/etc/b": {2, 2, 2}, "/etc/c": {3, 3, 3}}, h.saw); diff != "" {
 		t.Errorf("reads of the source at each observation (-want +got):\n%s", diff)
 	}

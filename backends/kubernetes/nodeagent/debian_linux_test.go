@@ -23,17 +23,17 @@ import (
 // newDebianFixture returns an agent for a real Debian, reached through chroot.
 func newDebianFixture(t *testing.T) *dirFixture {
 	parts.Need(t, "root", "debian-root")
-	w := newDirFixture(t)
-	w.Env.Root = parts.Debian(t)
-	w.settings.HostRoot, w.settings.Once = w.Env.Root, true
-	run, err := command.At(w.Env.Root, command.Chroot)
+	f := newDirFixture(t)
+	f.Env.Root = parts.Debian(t)
+	f.settings.HostRoot, f.settings.Once = f.Env.Root, true
+	run, err := command.At(f.Env.Root, command.Chroot)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Env.Run = run
-	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("file", filehandler.New())
-	return w
+	f.Env.Run = run
+	f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	f.Env.Handlers.Register("file", filehandler.New())
+	return f
 }
 
 // In a chroot the real systemctl ignores commands and exits with 0. The change is made,

@@ -10,34 +10,34 @@ import (
 )
 
 func TestRepair_backsOffAndRecovers(t *testing.T) {
-	w := newDirFixture(t)
-	w.pass(t)
-	w.agent.files.enable(w.Env.Log, func() {})
-	t.Cleanup(w.agent.files.watch.Close)
-	w.write(t, "one.yaml", strings.Replace(nodetest.Doc("one", "declared"), "spec: {", "spec: {services: [a.service], interval: 24h, ", 1))
-	w.later(t, time.Minute)
-	w.Restarts(t, "daemon-reload", "restart a.service")
+	f := newDirFixture(t)
+	f.pass(t)
+	f.agent.files.enable(f.Env.Log, func() {})
+	t.Cleanup(f.agent.files.watch.Close)
+	f.write(t, "one.yaml", strings.Replace(nodetest.Doc("one", "declared"), "spec: {", "spec: {services: [a.service], interval: 24h, ", 1))
+	f.later(t, time.Minute)
+	f.Restarts(t, "daemon-reload", "restart a.service")
 	edit := func() {
-		w.edit(t, "one", "rival")
-		w.agent.files.fired.Store(true) // inotify may take a moment
-		w.pass(t)
+		f.edit(t, "one", "rival")
+		f.agent.files.fired.Store(true) // inotify may take a moment
+		f.pass(t)
 	}
 	for range maxRepairs {
 		edit()
-		w.Restarts(t, "daemon-reload", "restart a.service")
+		f.Restarts(t, "daemon-reload", "restart a.service")
 	}
 	for _, backoff := range []time.Duration{minRepairBackoff, 2 * minRepairBackoff} {
 		edit()
-		w.later(t, backoff-pollInterval)
-		if w.Restarts(t); w.status(t, "one").Reason != v1alpha1.ReasonConflict || w.content(t, "one") != "rival" {
-			t.Fatalf("want no repair for %s, got %+v", backoff, w.status(t, "one"))
+		f.later(t, backoff-pollInterval)
+		if f.Restarts(t); f.status(t, "one").Reason != v1alpha1.ReasonConflict || f.content(t, "one") != "rival" {
+			t.Fatalf("want no repair for %s, got %+v", backoff, f.status(t, "one"))
 		}
-		w.later(t, pollInterval)
-		w.Restarts(t, "daemon-reload", "restart a.service")
+		f.later(t, pollInterval)
+		f.Restarts(t, "daemon-reload", "restart a.service")
 	}
-	w.later(t, repairWindow+pollInterval)
+	f.later(t, repairWindow+pollInterval)
 	for range 2 { // the count starts again
 		edit()
-		w.Restarts(t, "daemon-reload", "restart a.service")
+		f.Restarts(t, "daemon-reload", "restart a.service")
 	}
 }

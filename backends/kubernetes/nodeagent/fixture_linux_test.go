@@ -24,17 +24,17 @@ const sentinel = "zz-lastly"
 // newDebugFixture returns a kubeFixture whose agent logs every run.
 func newDebugFixture(t *testing.T, s *kubetest.Server) *kubeFixture {
 	t.Helper()
-	w := newKubeFixture(t, s)
-	w.Env.Log = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	w.settings.DefaultInterval = 10 * time.Hour
-	w.apply(t, sentinel, body{"type": "setting", "params": body{"path": "relative"}})
-	return w
+	f := newKubeFixture(t, s)
+	f.Env.Log = slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	f.settings.DefaultInterval = 10 * time.Hour
+	f.apply(t, sentinel, body{"type": "setting", "params": body{"path": "relative"}})
+	return f
 }
 
 // runs returns how often the agent ran a NodeConfig.
-func (w *kubeFixture) runs(name string) int {
+func (f *kubeFixture) runs(name string) int {
 	n := 0
-	for line := range strings.Lines(w.log.String()) {
+	for line := range strings.Lines(f.log.String()) {
 		if strings.Contains(line, " target="+name+" handler=") && strings.Contains(line, " took=") {
 			n++
 		}
@@ -43,39 +43,39 @@ func (w *kubeFixture) runs(name string) int {
 }
 
 // hasMetric reports whether /metrics has a line.
-func (w *kubeFixture) hasMetric(t *testing.T, line string) bool {
+func (f *kubeFixture) hasMetric(t *testing.T, line string) bool {
 	response := httptest.NewRecorder()
-	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	f.agent.metrics.Handler(f.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	return strings.Contains(response.Body.String(), "\n"+line+"\n")
 }
 
 // pass waits until the agent has received the current NodeConfigs and has run what was
 // due then.
-func (w *kubeFixture) pass(t *testing.T) {
+func (f *kubeFixture) pass(t *testing.T) {
 	t.Helper()
-	before := w.runs(sentinel)
+	before := f.runs(sentinel)
 	value := fmt.Sprint(time.Now().UnixNano())
-	w.do(t, http.MethodPatch, nodeConfigs+"/"+sentinel, body{"spec": body{"params": body{"value": value}}})
-	w.until(t, "a pass", func() bool { return w.runs(sentinel) > before })
+	f.do(t, http.MethodPatch, nodeConfigs+"/"+sentinel, body{"spec": body{"params": body{"value": value}}})
+	f.until(t, "a pass", func() bool { return f.runs(sentinel) > before })
 }
 
 // after advances the agent's clock and waits for two passes, because deferred steps are
 // reported after the sentinel.
-func (w *kubeFixture) after(t *testing.T, d time.Duration) {
+func (f *kubeFixture) after(t *testing.T, d time.Duration) {
 	t.Helper()
-	w.ahead.Add(int64(d))
-	w.pass(t)
-	w.pass(t)
+	f.ahead.Add(int64(d))
+	f.pass(t)
+	f.pass(t)
 }
 
 // cache returns the agent's view of the API server.
-func (w *kubeFixture) cache() *kubesource.Cache {
-	return w.agent.backend.source.(*kubesource.Source).Cache
+func (f *kubeFixture) cache() *kubesource.Cache {
+	return f.agent.backend.source.(*kubesource.Source).Cache
 }
 
 // object creates or replaces a ConfigMap or Secret, such as "configmaps/app", for the
 // duration of the test. It waits until the agent has it, if the agent watches it.
-func (w *kubeFixture) object(t *testing.T, path string, content body) {
+func (f *kubeFixture) object(t *testing.T, path string, content body) {
 	t.Helper()
 	kind, name, _ := strings.Cut(path, "/")
 	all := "/api/v1/namespaces/default/" + kind
@@ -87,27 +87,27 @@ func (w *kubeFixture) object(t *testing.T, path string, content body) {
 		Metadata struct{ ResourceVersion string }
 	}
 	method, at := http.MethodPatch, all+"/"+name
-	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, at, nil, nil); err != nil {
+	if err := f.server.Do(t.Context(), f.server.Admin(), http.MethodGet, at, nil, nil); err != nil {
 		method, at = http.MethodPost, all
-		t.Cleanup(func() { w.remove(t, path) })
+		t.Cleanup(func() { f.remove(t, path) })
 	}
-	if err := w.server.Do(t.Context(), w.server.Admin(), method, at, object, &stored); err != nil {
+	if err := f.server.Do(t.Context(), f.server.Admin(), method, at, object, &stored); err != nil {
 		t.Fatal(err)
 	}
-	w.until(t, "the watch of "+path, func() bool {
-		data, err := w.find(path)
+	f.until(t, "the watch of "+path, func() bool {
+		data, err := f.find(path)
 		return err != nil || data == stored.Metadata.ResourceVersion
 	})
 }
 
 // find returns the agent's version of a ConfigMap or Secret.
-func (w *kubeFixture) find(path string) (version string, err error) {
+func (f *kubeFixture) find(path string) (version string, err error) {
 	kind, name, _ := strings.Cut(path, "/")
 	key := map[string]string{"configmaps": "ConfigMap", "secrets": "Secret"}[kind] + " default/" + name
-	if w.agent == nil {
+	if f.agent == nil {
 		return "", source.ErrNotSynced
 	}
-	data, err := w.cache().Data(key)
+	data, err := f.cache().Data(key)
 	if err != nil || data == nil {
 		return "", err
 	}
@@ -115,25 +115,25 @@ func (w *kubeFixture) find(path string) (version string, err error) {
 }
 
 // remove deletes a ConfigMap or Secret and waits until the agent knows.
-func (w *kubeFixture) remove(t *testing.T, path string) {
+func (f *kubeFixture) remove(t *testing.T, path string) {
 	t.Helper()
-	_ = w.server.Do(context.WithoutCancel(t.Context()), w.server.Admin(), http.MethodDelete, "/api/v1/namespaces/default/"+path, nil, nil)
+	_ = f.server.Do(context.WithoutCancel(t.Context()), f.server.Admin(), http.MethodDelete, "/api/v1/namespaces/default/"+path, nil, nil)
 	if t.Context().Err() == nil {
-		w.until(t, "the end of "+path, func() bool { v, _ := w.find(path); return v == "" })
+		f.until(t, "the end of "+path, func() bool { v, _ := f.find(path); return v == "" })
 	}
 }
 
 // patchNode changes the Node and waits until the agent has it.
-func (w *kubeFixture) patchNode(t *testing.T, subresource string, patch body) {
+func (f *kubeFixture) patchNode(t *testing.T, subresource string, patch body) {
 	t.Helper()
-	before := w.cache().FactsVersion()
-	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node+subresource, patch)
-	w.until(t, "the watch of the Node", func() bool { return w.cache().FactsVersion() > before })
+	before := f.cache().FactsVersion()
+	f.do(t, http.MethodPatch, "/api/v1/nodes/"+f.node+subresource, patch)
+	f.until(t, "the watch of the Node", func() bool { return f.cache().FactsVersion() > before })
 }
 
 // last returns the log line of a NodeConfig's last run.
-func (w *kubeFixture) last(name string) (last string) {
-	for line := range strings.Lines(w.log.String()) {
+func (f *kubeFixture) last(name string) (last string) {
+	for line := range strings.Lines(f.log.String()) {
 		if strings.Contains(line, " target="+name+" handler=") {
 			last = line
 		}
@@ -142,9 +142,9 @@ func (w *kubeFixture) last(name string) (last string) {
 }
 
 // writeHostFile edits a file behind the agent's back.
-func (w *kubeFixture) writeHostFile(t *testing.T, name, content string) {
+func (f *kubeFixture) writeHostFile(t *testing.T, name, content string) {
 	t.Helper()
-	path := filepath.Join(w.Env.Root, name)
+	path := filepath.Join(f.Env.Root, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -158,19 +158,19 @@ func readVerbs() []string { return []string{"get", "list", "watch"} }
 
 // account runs the agent with its own ServiceAccount, which has all permissions of an
 // agent except reading ConfigMaps and Secrets.
-func (w *kubeFixture) account(t *testing.T) {
+func (f *kubeFixture) account(t *testing.T) {
 	t.Helper()
-	w.grant(t, "clusterroles",
+	f.grant(t, "clusterroles",
 		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readVerbs()},
 		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs/status"}, "verbs": []string{"patch"}},
 		body{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readVerbs()},
 		body{"apiGroups": []string{""}, "resources": []string{"events"}, "verbs": []string{"create", "patch"}})
-	w.server.ServiceAccount(t, "default", w.node)
-	w.settings.Kubeconfig = w.server.Kubeconfig(t, w.server.WithToken(w.server.NodeToken(t, "default", w.node, w.node)))
+	f.server.ServiceAccount(t, "default", f.node)
+	f.settings.Kubeconfig = f.server.Kubeconfig(t, f.server.WithToken(f.server.NodeToken(t, "default", f.node, f.node)))
 }
 
 // grant grants permissions to the agent's ServiceAccount, in the cluster or a namespace.
-func (w *kubeFixture) grant(t *testing.T, roles string, rules ...body) {
+func (f *kubeFixture) grant(t *testing.T, roles string, rules ...body) {
 	t.Helper()
 	const api = "/apis/rbac.authorization.k8s.io/v1/"
 	kind := "Role"
@@ -180,12 +180,12 @@ func (w *kubeFixture) grant(t *testing.T, roles string, rules ...body) {
 	bindings := api + strings.TrimSuffix(roles, "s") + "bindings"
 	t.Cleanup(func() {
 		for _, path := range []string{api + roles, bindings, "/api/v1/namespaces/default/serviceaccounts"} {
-			_ = w.server.Do(context.WithoutCancel(t.Context()), w.server.Admin(), http.MethodDelete, path+"/"+w.node, nil, nil)
+			_ = f.server.Do(context.WithoutCancel(t.Context()), f.server.Admin(), http.MethodDelete, path+"/"+f.node, nil, nil)
 		}
 	})
-	w.do(t, http.MethodPost, api+roles, body{"metadata": body{"name": w.node}, "rules": rules})
-	w.do(t, http.MethodPost, bindings, body{
-		"metadata": body{"name": w.node}, "roleRef": body{"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": w.node},
-		"subjects": []body{{"kind": "ServiceAccount", "namespace": "default", "name": w.node}},
+	f.do(t, http.MethodPost, api+roles, body{"metadata": body{"name": f.node}, "rules": rules})
+	f.do(t, http.MethodPost, bindings, body{
+		"metadata": body{"name": f.node}, "roleRef": body{"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": f.node},
+		"subjects": []body{{"kind": "ServiceAccount", "namespace": "default", "name": f.node}},
 	})
 }

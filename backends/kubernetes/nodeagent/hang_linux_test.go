@@ -15,22 +15,22 @@ import (
 func TestAgent_exitsWhileAFileHangs(t *testing.T) {
 	for _, name := range []string{"a.yaml", "facts"} {
 		t.Run(name, func(t *testing.T) {
-			w := newDirFixture(t)
-			w.Env.Now = time.Now
-			w.settings.Facts = filepath.Join(t.TempDir(), "facts")
-			if err := os.WriteFile(w.settings.Facts, []byte("node: {name: n1}\n"), 0o600); err != nil {
+			f := newDirFixture(t)
+			f.Env.Now = time.Now
+			f.settings.Facts = filepath.Join(t.TempDir(), "facts")
+			if err := os.WriteFile(f.settings.Facts, []byte("node: {name: n1}\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-			path := w.settings.Facts
+			f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+			path := f.settings.Facts
 			if name != "facts" {
-				path = filepath.Join(w.settings.ConfigDir, name)
+				path = filepath.Join(f.settings.ConfigDir, name)
 			}
 			waits := nodetest.Hold(t, path)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			exited := make(chan error, 1)
-			go func() { exited <- Command().Run(ctx, w.Env, &w.settings) }()
+			go func() { exited <- Command().Run(ctx, f.Env, &f.settings) }()
 			late := time.After(30 * time.Second) // the kernel breaks the lease after 45 s
 			select {
 			case <-waits:

@@ -60,16 +60,16 @@ func used(t *testing.T) time.Duration {
 // With ten thousand NodeConfigs an agent starts quickly, is idle at rest, needs little
 // memory, and applies one edit.
 func TestCluster_tenThousandNodeConfigs(t *testing.T) {
-	w := newKubeFixture(t, kubetest.Start(t, kubetest.Options{}))
+	f := newKubeFixture(t, kubetest.Start(t, kubetest.Options{}))
 	number, mine := 10_000, 100
 	if raced() {
 		number = 2_000
 	}
-	c := counter{w.Handler, new(atomic.Int64), new(atomic.Value)}
-	w.Env.Handlers.Register("counter", c)
-	w.settings.DefaultInterval = 10 * time.Hour
+	c := counter{f.Handler, new(atomic.Int64), new(atomic.Value)}
+	f.Env.Handlers.Register("counter", c)
+	f.settings.DefaultInterval = 10 * time.Hour
 	start := time.Now()
-	w.fill(t, number, func(i int) body {
+	f.fill(t, number, func(i int) body {
 		spec := body{"type": "counter", "params": body{"value": "x"}}
 		if i >= mine {
 			spec["nodeSelector"] = body{"matchLabels": body{"role": "db"}}
@@ -78,10 +78,10 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 	})
 	t.Logf("%d NodeConfigs created in %s", number, time.Since(start).Round(time.Millisecond))
 	memory, start := heap(), time.Now()
-	w.start(t)
+	f.start(t)
 	took := func(what string, most time.Duration, ok func() bool) {
 		t.Helper()
-		w.until(t, what, ok)
+		f.until(t, what, ok)
 		passed := time.Since(start)
 		t.Logf("%s: after %s", what, passed.Round(time.Millisecond))
 		if passed > most {
@@ -105,23 +105,23 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 	}
 
 	start = time.Now()
-	w.do(t, http.MethodPatch, nodeConfigs+"/many-7", body{"spec": body{"interval": "10s", "params": body{"value": "edited"}}})
+	f.do(t, http.MethodPatch, nodeConfigs+"/many-7", body{"spec": body{"interval": "10s", "params": body{"value": "edited"}}})
 	took("an edit, which is spread over a second", 15*time.Second, func() bool { return c.newest.Load() == "edited" })
 
 	before := c.runs.Load()
 	start = time.Now()
-	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node, body{"metadata": body{"labels": body{"role": "db"}}})
+	f.do(t, http.MethodPatch, "/api/v1/nodes/"+f.node, body{"metadata": body{"labels": body{"role": "db"}}})
 	took("the first runs of all, by a label", time.Minute, func() bool { return c.runs.Load()-before >= int64(number-mine) })
 	t.Logf("with all of them: %.1f MiB", float64(heap()-memory)/(1<<20))
 	// Sending ten thousand statuses takes minutes, so the agent is stopped first.
-	if err := w.stop(); err != nil && !strings.Contains(err.Error(), "not sent") {
+	if err := f.stop(); err != nil && !strings.Contains(err.Error(), "not sent") {
 		t.Error(err)
 	}
-	w.stop = func() error { return nil }
+	f.stop = func() error { return nil }
 }
 
 // fill creates many NodeConfigs at once, on a server for this test alone.
-func (w *kubeFixture) fill(t *testing.T, number int, spec func(i int) body) {
+func (f *kubeFixture) fill(t *testing.T, number int, spec func(i int) body) {
 	t.Helper()
 	var making sync.WaitGroup
 	numbers := make(chan int)
@@ -130,7 +130,7 @@ func (w *kubeFixture) fill(t *testing.T, number int, spec func(i int) body) {
 		making.Go(func() {
 			var failed error
 			for i := range numbers {
-				failed = errors.Join(failed, w.server.Do(t.Context(), w.server.Admin(), http.MethodPost, nodeConfigs, body{
+				failed = errors.Join(failed, f.server.Do(t.Context(), f.server.Admin(), http.MethodPost, nodeConfigs, body{
 					"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": body{"name": fmt.Sprintf("many-%d", i)}, "spec": spec(i),
 				}, nil))
 			}

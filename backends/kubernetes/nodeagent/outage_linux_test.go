@@ -290,10 +290,10 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 
 // rewritten reports whether the NodeState's statuses differ from those of the first
 // runs, which changed something.
-func (w *kubeFixture) rewritten(t *testing.T) bool {
+func (f *kubeFixture) rewritten(t *testing.T) bool {
 	t.Helper()
 	var state v1alpha1.NodeState
-	w.httpGet(t, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+w.node, &state)
+	f.httpGet(t, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+f.node, &state)
 	for name, s := range state.Status.Configs {
 		if name != sentinel && !s.Changed {
 			return true

@@ -28,37 +28,37 @@ import (
 )
 
 // starts returns how often a unit was started.
-func (w *kubeFixture) starts(t *testing.T, unit string) (n int) {
+func (f *kubeFixture) starts(t *testing.T, unit string) (n int) {
 	t.Helper()
-	w.Systemd.Change(t, func(u *contract.SystemdState) { n = u.Units[unit].Starts })
+	f.Systemd.Change(t, func(u *contract.SystemdState) { n = u.Units[unit].Starts })
 	return n
 }
 
 // fails makes the next n starts of a unit fail. It returns how often the unit was started
 // before.
-func (w *kubeFixture) fails(t *testing.T, unit string, n int) (starts int) {
+func (f *kubeFixture) fails(t *testing.T, unit string, n int) (starts int) {
 	t.Helper()
-	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units[unit].Fails, starts = n, u.Units[unit].Starts })
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units[unit].Fails, starts = n, u.Units[unit].Starts })
 	return starts
 }
 
 // journaled reports whether a NodeConfig has a restart journal on the host.
-func (w *kubeFixture) journaled(name string) bool {
-	_, err := os.Stat(w.Env.Root + nodeconfig.JournalDir + "/" + name + nodeconfig.Suffix)
+func (f *kubeFixture) journaled(name string) bool {
+	_, err := os.Stat(f.Env.Root + nodeconfig.JournalDir + "/" + name + nodeconfig.Suffix)
 	return err == nil
 }
 
 // writeJournal writes a journal as a killed agent would leave it.
-func (w *kubeFixture) writeJournal(t *testing.T, name string, phase string, unit string) {
+func (f *kubeFixture) writeJournal(t *testing.T, name string, phase string, unit string) {
 	t.Helper()
-	m, err := nodeconfig.OpenApplier(w.Env)
+	m, err := nodeconfig.OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = m.Tree.Close() }()
 	rec := restart.Record{Phase: phase, Units: map[string]string{unit: ""}}
 	if phase == restart.Restarting {
-		rec.Units[unit] = fmt.Sprintf("%032x", w.starts(t, unit))
+		rec.Units[unit] = fmt.Sprintf("%032x", f.starts(t, unit))
 	}
 	if err := m.Journal(nodeconfig.FileName(name)).Save(t.Context(), rec); err != nil {
 		t.Fatal(err)
@@ -66,10 +66,10 @@ func (w *kubeFixture) writeJournal(t *testing.T, name string, phase string, unit
 }
 
 // metric returns the value of a series, given with its labels.
-func (w *kubeFixture) metric(t *testing.T, series string) string {
+func (f *kubeFixture) metric(t *testing.T, series string) string {
 	t.Helper()
 	response := httptest.NewRecorder()
-	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	f.agent.metrics.Handler(f.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	m := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(series) + ` (\S+)$`).FindStringSubmatch(response.Body.String())
 	if m == nil {
 		return ""
@@ -78,10 +78,10 @@ func (w *kubeFixture) metric(t *testing.T, series string) string {
 }
 
 // events returns the Events of a NodeConfig, such as "Warning Failed".
-func (w *kubeFixture) events(t *testing.T, name string) map[string]string {
+func (f *kubeFixture) events(t *testing.T, name string) map[string]string {
 	t.Helper()
 	var list corev1.EventList
-	w.httpGet(t, "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name="+name, &list)
+	f.httpGet(t, "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name="+name, &list)
 	output := map[string]string{}
 	for _, e := range list.Items {
 		output[e.Type+" "+e.Reason] = e.Message
@@ -89,9 +89,9 @@ func (w *kubeFixture) events(t *testing.T, name string) map[string]string {
 	return output
 }
 
-func (w *kubeFixture) httpGet(t *testing.T, path string, into any) {
+func (f *kubeFixture) httpGet(t *testing.T, path string, into any) {
 	t.Helper()
-	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, path, nil, into); err != nil {
+	if err := f.server.Do(t.Context(), f.server.Admin(), http.MethodGet, path, nil, into); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -126,7 +126,7 @@ func TestCluster_restartPending(t *testing.T) {
 // Pending restarts stay required after a NodeConfig is deleted, or edited so that it is
 // no longer managed.
 func TestCluster_orphanJournals(t *testing.T) {
-	for name, change := range map[string]func(w *kubeFixture, t *testing.T, path string){
+	for name, change := range map[string]func(f *kubeFixture, t *testing.T, path string){
 		"deleted": func(w *kubeFixture, t *testing.T, path string) { w.do(t, http.MethodDelete, path, nil) },
 		"invalid": func(w *kubeFixture, t *testing.T, path string) {
 			w.do(t, http.MethodPatch, path, body{"spec": body{"params": body{"path": "etc"}}})
@@ -262,15 +262,15 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 
 // The restarts of a completed change do not wait for referenced data.
 func TestAgent_orphansBeforeSync(t *testing.T) {
-	w := &kubeFixture{Fixture: nodetest.NewFixture(t)}
-	w.Env.Log = nodetest.Log(t)
-	w.writeJournal(t, "made", restart.Restarting, "a.service")
-	w.writeJournal(t, "making", restart.Ensuring, "b.service")
-	w.writeJournal(t, "broken", restart.Restarting, "b.service")
-	if err := os.WriteFile(w.Env.Root+nodeconfig.JournalDir+"/broken.json", []byte("{"), 0o600); err != nil {
+	f := &kubeFixture{Fixture: nodetest.NewFixture(t)}
+	f.Env.Log = nodetest.Log(t)
+	f.writeJournal(t, "made", restart.Restarting, "a.service")
+	f.writeJournal(t, "making", restart.Ensuring, "b.service")
+	f.writeJournal(t, "broken", restart.Restarting, "b.service")
+	if err := os.WriteFile(f.Env.Root+nodeconfig.JournalDir+"/broken.json", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m, err := nodeconfig.OpenApplier(w.Env)
+	m, err := nodeconfig.OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -287,8 +287,8 @@ func TestAgent_orphansBeforeSync(t *testing.T) {
 		{"it is kept", true, nil, ""},
 		{"it cannot be kept", true, errors.New("an error"), "broken made making"},
 	} {
-		w.Env.Now = func() time.Time { return now }
-		a := &agent{env: w.Env, runner: &runner{host: m}, catalog: newCatalog(w.Env, nil, 0), scheduler: newScheduleFixture().scheduler}
+		f.Env.Now = func() time.Time { return now }
+		a := &agent{env: f.Env, runner: &runner{host: m}, catalog: newCatalog(f.Env, nil, 0), scheduler: newScheduleFixture().scheduler}
 		a.catalog.synced, a.catalog.facts.current = tt.ready, new(facts.Facts)
 		for _, name := range []string{"broken", "made", "making"} {
 			c := &nodeconfig.Config{Name: name, Err: tt.err}

@@ -20,43 +20,43 @@ func withFields(doc, fields string) string {
 
 func pruningDoc(name string) string { return withFields(nodetest.Doc(name, "one"), "prune: true") }
 
-func (w *dirFixture) expectFiles(t *testing.T, want map[string]bool) {
+func (f *dirFixture) expectFiles(t *testing.T, want map[string]bool) {
 	t.Helper()
 
 	for name, exists := range want {
-		if _, err := os.Stat(w.Env.Root + "/etc/" + name); (err == nil) != exists {
-			t.Fatalf("/etc/%s: got %v, want it to exist: %t\n%s", name, err, exists, &w.log)
+		if _, err := os.Stat(f.Env.Root + "/etc/" + name); (err == nil) != exists {
+			t.Fatalf("/etc/%s: got %v, want it to exist: %t\n%s", name, err, exists, &f.log)
 		}
 	}
 }
 
 func TestAgent_prunesADeletedNodeConfig(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", pruningDoc("a"))
-	w.write(t, "b.yaml", pruningDoc("b"))
-	w.write(t, "c.yaml", nodetest.Doc("c", "one"))
-	w.write(t, "d.yaml", nodetest.Doc("d", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.write(t, "b.yaml", pruningDoc("b"))
+	f.write(t, "c.yaml", nodetest.Doc("c", "one"))
+	f.write(t, "d.yaml", nodetest.Doc("d", "one"))
+	f.pass(t)
 
-	w.remove(t, "a.yaml")
-	w.remove(t, "c.yaml")
-	w.later(t, 20*time.Second)
-	w.expectFiles(t, map[string]bool{"a": true})
+	f.remove(t, "a.yaml")
+	f.remove(t, "c.yaml")
+	f.later(t, 20*time.Second)
+	f.expectFiles(t, map[string]bool{"a": true})
 
-	w.later(t, time.Minute)
-	w.expectFiles(t, map[string]bool{"a": false, "b": true, "c": true})
+	f.later(t, time.Minute)
+	f.expectFiles(t, map[string]bool{"a": false, "b": true, "c": true})
 
-	if log := w.log.String(); !strings.Contains(log, `has orphaned objects" target=c objects=[/etc/c]`) {
+	if log := f.log.String(); !strings.Contains(log, `has orphaned objects" target=c objects=[/etc/c]`) {
 		t.Errorf("got\n%s", log)
 	}
 
 	// The deletion happens while no agent runs.
-	w.stop(t)
-	w.remove(t, "b.yaml")
-	w.later(t, time.Minute)
-	w.expectFiles(t, map[string]bool{"b": false, "d": true})
+	f.stop(t)
+	f.remove(t, "b.yaml")
+	f.later(t, time.Minute)
+	f.expectFiles(t, map[string]bool{"b": false, "d": true})
 
-	if got := strings.Join(w.states(t), " "); strings.Contains(got, "a.json") || strings.Contains(got, "b.json") {
+	if got := strings.Join(f.states(t), " "); strings.Contains(got, "a.json") || strings.Contains(got, "b.json") {
 		t.Errorf("statuses: %s", got)
 	}
 }
@@ -70,50 +70,50 @@ func stopping(t *testing.T) context.Context {
 }
 
 func TestAgent_leavesADeletionToTheNextAgentWhenItStops(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
 
-	lists, err := w.agent.runner.host.Inventories()
+	lists, err := f.agent.runner.host.Inventories()
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	w.remove(t, "a.yaml")
-	w.agent.release(stopping(t), lists[0])
-	w.stop(t)
+	f.remove(t, "a.yaml")
+	f.agent.release(stopping(t), lists[0])
+	f.stop(t)
 
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	w.later(t, time.Minute)
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	f.later(t, time.Minute)
 
-	log := w.log.String()
+	log := f.log.String()
 	if strings.Contains(log, "level=ERROR") || strings.Count(log, "has orphaned objects") != 1 {
 		t.Errorf("want one report and no error, got\n%s", log)
 	}
 }
 
 func TestAgent_recordsTheEndOfPruningWhenItStops(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", pruningDoc("a"))
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	f.pass(t)
 
-	withoutPruning := *w.agent.catalog.entries["b"].config
+	withoutPruning := *f.agent.catalog.entries["b"].config
 	withoutPruning.Name = "a"
 
-	w.agent.recordPruneSettings(stopping(t), &withoutPruning)
-	w.stop(t)
+	f.agent.recordPruneSettings(stopping(t), &withoutPruning)
+	f.stop(t)
 
-	w.remove(t, "a.yaml")
-	w.later(t, 2*time.Minute)
-	w.expectFiles(t, map[string]bool{"a": true})
+	f.remove(t, "a.yaml")
+	f.later(t, 2*time.Minute)
+	f.expectFiles(t, map[string]bool{"a": true})
 }
 
 func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
 	for name, accident := range map[string]func(*dirFixture){
-		"an empty directory": func(w *dirFixture) {
-			w.remove(t, "a.yaml")
-			w.remove(t, "b.yaml")
+		"an empty directory": func(f *dirFixture) {
+			f.remove(t, "a.yaml")
+			f.remove(t, "b.yaml")
 		},
 		"an empty file":  func(w *dirFixture) { w.write(t, "a.yaml", "") },
 		"a broken file":  func(w *dirFixture) { w.write(t, "a.yaml", "{") },
@@ -148,62 +148,62 @@ func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
 func TestAgent_leavesTheSelector(t *testing.T) {
 	const elsewhere = "nodeSelector: {matchLabels: {role: other}}"
 
-	w := newDirFixture(t)
-	w.settings.Facts = t.TempDir() + "/facts.yaml"
+	f := newDirFixture(t)
+	f.settings.Facts = t.TempDir() + "/facts.yaml"
 
-	if err := os.WriteFile(w.settings.Facts, []byte("node: {labels: {role: this}}"), 0o600); err != nil {
+	if err := os.WriteFile(f.settings.Facts, []byte("node: {labels: {role: this}}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	w.write(t, "a.yaml", pruningDoc("a"))
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	w.pass(t)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	f.pass(t)
 
-	w.write(t, "a.yaml", withFields(pruningDoc("a"), elsewhere))
-	w.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), elsewhere))
-	w.later(t, time.Minute)
-	w.expectFiles(t, map[string]bool{"a": false, "b": true})
+	f.write(t, "a.yaml", withFields(pruningDoc("a"), elsewhere))
+	f.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), elsewhere))
+	f.later(t, time.Minute)
+	f.expectFiles(t, map[string]bool{"a": false, "b": true})
 
-	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "; orphaned: /etc/b") {
+	if s := f.status(t, "b"); !strings.HasSuffix(s.Message, "; orphaned: /etc/b") {
 		t.Errorf("got %+v", s)
 	}
 }
 
 func TestAgent_Deleted_needsAllDocuments(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", pruningDoc("a"))
-	w.later(t, time.Minute)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.later(t, time.Minute)
 
-	if w.agent.Deleted("a") || !w.agent.Deleted("b") {
+	if f.agent.Deleted("a") || !f.agent.Deleted("b") {
 		t.Error("want only b to count as deleted")
 	}
 
-	w.write(t, "b.yaml", "{")
-	w.later(t, time.Minute)
+	f.write(t, "b.yaml", "{")
+	f.later(t, time.Minute)
 
-	if w.agent.Deleted("b") {
+	if f.agent.Deleted("b") {
 		t.Error("b may be in the broken file")
 	}
 }
 
 func TestAgent_forgetsAnInventoryOnlyAfterItsTombstoneHasConverged(t *testing.T) {
 	for _, obstacle := range []string{"none", "it exists", "it has failed", "another has run"} {
-		w := newDirFixture(t)
-		w.write(t, "a.yaml", pruningDoc("a"))
-		w.pass(t)
+		f := newDirFixture(t)
+		f.write(t, "a.yaml", pruningDoc("a"))
+		f.pass(t)
 
 		o := outcome{converged: obstacle != "it has failed"}
 		o.Target = "a"
-		o.config = w.agent.catalog.entries["a"].config
+		o.config = f.agent.catalog.entries["a"].config
 		o.config.Deleted = obstacle != "it exists"
 
 		if obstacle == "another has run" {
 			o.config = new(*o.config)
 		}
 
-		w.agent.removeTombstone(t.Context(), o)
+		f.agent.removeTombstone(t.Context(), o)
 
-		if lists, err := w.agent.runner.host.Inventories(); err != nil || (len(lists) == 0) != (obstacle == "none") {
+		if lists, err := f.agent.runner.host.Inventories(); err != nil || (len(lists) == 0) != (obstacle == "none") {
 			t.Errorf("%s: got %v, %v", obstacle, lists, err)
 		}
 	}
@@ -236,26 +236,26 @@ func (p *publishedLeftovers) SetOrphanedByDeletion(all map[string]v1alpha1.Objec
 }
 
 func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
-	w := newDirFixture(t)
+	f := newDirFixture(t)
 	edit := func(path, content string) {
-		if err := os.WriteFile(w.Env.Root+path, []byte(content), 0o644); err != nil {
+		if err := os.WriteFile(f.Env.Root+path, []byte(content), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	w.write(t, "b.yaml", pruningDoc("b"))
-	w.pass(t)
+	f.write(t, "b.yaml", pruningDoc("b"))
+	f.pass(t)
 
-	w.write(t, "a.yaml", pruningDoc("a"))
-	w.later(t, time.Minute)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.later(t, time.Minute)
 
 	published := new(publishedLeftovers)
-	w.agent.backend.leftovers = published
+	f.agent.backend.leftovers = published
 
-	w.remove(t, "a.yaml")
-	w.later(t, 20*time.Second)
+	f.remove(t, "a.yaml")
+	f.later(t, 20*time.Second)
 	edit("/etc/a", "theirs")
-	w.later(t, time.Minute)
+	f.later(t, time.Minute)
 
 	for _, step := range []struct {
 		change func()
@@ -263,31 +263,31 @@ func TestAgent_publishesWhatPruningHasKeptOfADeletedNodeConfig(t *testing.T) {
 	}{
 		{func() {}, "map[a:/etc/a]"},
 		{func() { edit(inventory.ListPath("a.json"), "{") }, "map[a:/etc/a]"},
-		{func() { _ = os.Remove(w.Env.Root + inventory.ListPath("a.json")) }, "map[]"},
+		{func() { _ = os.Remove(f.Env.Root + inventory.ListPath("a.json")) }, "map[]"},
 	} {
 		step.change()
-		w.later(t, 2*orphansInterval)
+		f.later(t, 2*orphansInterval)
 
 		if got := fmt.Sprint(published.orphans); got != step.want {
-			t.Fatalf("got %s, want %s\n%s", got, step.want, &w.log)
+			t.Fatalf("got %s, want %s\n%s", got, step.want, &f.log)
 		}
 	}
 }
 
 func TestAgent_acceptsOrphansOnRequest(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
 
 	moved := strings.Replace(nodetest.Doc("a", "one"), "/etc/a", "/etc/b", 1)
 	keeping := strings.Replace(moved, "metadata: {", "metadata: {annotations: {"+v1alpha1.KeepAnnotation+": now}, ", 1)
 
 	for i, doc := range []string{moved, keeping, withFields(moved, "prune: true")} {
-		w.write(t, "a.yaml", doc)
-		w.later(t, time.Minute)
-		w.expectFiles(t, map[string]bool{"a": true, "b": true})
+		f.write(t, "a.yaml", doc)
+		f.later(t, time.Minute)
+		f.expectFiles(t, map[string]bool{"a": true, "b": true})
 
-		if s := w.status(t, "a"); strings.Contains(s.Message, "orphaned") != (i == 0) {
+		if s := f.status(t, "a"); strings.Contains(s.Message, "orphaned") != (i == 0) {
 			t.Errorf("step %d: got %+v", i, s)
 		}
 	}

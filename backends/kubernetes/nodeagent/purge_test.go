@@ -16,25 +16,25 @@ import (
 
 // purger returns a fixture with the directory handler and unowned files in /etc/jobs.
 func purger(t *testing.T, names ...string) *dirFixture {
-	w := newDirFixture(t)
-	w.Env.Handlers.Register("directory", filehandler.NewDirectory(
+	f := newDirFixture(t)
+	f.Env.Handlers.Register("directory", filehandler.NewDirectory(
 		func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
-	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc/jobs"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(f.Env.Root, "etc/jobs"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		w.edit(t, "jobs/"+name, "by hand")
+		f.edit(t, "jobs/"+name, "by hand")
 	}
-	return w
+	return f
 }
 
 func purge(name string) string {
 	return strings.NewReplacer("type: setting", "type: directory", "/etc/"+name, "/etc/jobs", "value", "purge", "x", `"true"`).Replace(nodetest.Doc(name, "x"))
 }
 
-func (w *dirFixture) jobs(t *testing.T) (names string) {
+func (f *dirFixture) jobs(t *testing.T) (names string) {
 	t.Helper()
-	entries, err := os.ReadDir(filepath.Join(w.Env.Root, "etc/jobs"))
+	entries, err := os.ReadDir(filepath.Join(f.Env.Root, "etc/jobs"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,23 +115,23 @@ func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
 		"no path":         strings.Replace(same("a"), "path:", "pth:", 1),
 	} {
 		t.Run(why, func(t *testing.T) {
-			w := newDirFixture(t)
-			w.write(t, "a.yaml", same("a"))
-			w.write(t, "b.yaml", same("b"))
-			w.pass(t)
+			f := newDirFixture(t)
+			f.write(t, "a.yaml", same("a"))
+			f.write(t, "b.yaml", same("b"))
+			f.pass(t)
 			for range 2 {
-				w.stop(t)
-				w.write(t, "a.yaml", text)
-				w.pass(t)
-				w.later(t, time.Minute)
-				if got := w.content(t, "same"); got != "a" {
+				f.stop(t)
+				f.write(t, "a.yaml", text)
+				f.pass(t)
+				f.later(t, time.Minute)
+				if got := f.content(t, "same"); got != "a" {
 					t.Errorf("content %q, want that of the older NodeConfig", got)
 				}
-				w.fails(t, "b", "/etc/same belongs to the older NodeConfig a")
+				f.fails(t, "b", "/etc/same belongs to the older NodeConfig a")
 			}
-			w.remove(t, "a.yaml")
-			w.later(t, 2*pollInterval)
-			if got := w.content(t, "same"); got != "b" {
+			f.remove(t, "a.yaml")
+			f.later(t, 2*pollInterval)
+			if got := f.content(t, "same"); got != "b" {
 				t.Errorf("content %q after the older NodeConfig was deleted", got)
 			}
 		})

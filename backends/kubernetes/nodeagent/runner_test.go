@@ -15,64 +15,64 @@ import (
 // The agent manages what is at the root's path now, such as a disk that was mounted
 // late or a replaced image.
 func TestAgent_anotherRoot(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "spec: {", "spec: {services: [b.service], ", 1))
-	w.pass(t)
-	w.Systemd.Log(t)
-	if err := os.Rename(w.Env.Root, w.Env.Root+".old"); err != nil {
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "spec: {", "spec: {services: [b.service], ", 1))
+	f.pass(t)
+	f.Systemd.Log(t)
+	if err := os.Rename(f.Env.Root, f.Env.Root+".old"); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(w.Env.Root, 0o755); err != nil {
+	if err := os.Mkdir(f.Env.Root, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	w.clock = w.clock.Add(time.Minute)
-	w.pass(t)
-	if w.content(t, "a") != "one" || w.content(t, "b") != "one" {
+	f.clock = f.clock.Add(time.Minute)
+	f.pass(t)
+	if f.content(t, "a") != "one" || f.content(t, "b") != "one" {
 		t.Error("the new root is not kept")
 	}
-	w.Restarts(t, "daemon-reload", "restart b.service")
-	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success || !s.Changed || !s.LastRunTime.Time.Equal(w.clock) {
+	f.Restarts(t, "daemon-reload", "restart b.service")
+	if s := f.status(t, "a"); s.LastResult != v1alpha1.Success || !s.Changed || !s.LastRunTime.Time.Equal(f.clock) {
 		t.Errorf("status %+v", s)
 	}
-	if files, err := os.ReadDir(filepath.Join(w.Env.Root, nodeconfig.JournalDir)); err != nil || len(files) > 0 {
+	if files, err := os.ReadDir(filepath.Join(f.Env.Root, nodeconfig.JournalDir)); err != nil || len(files) > 0 {
 		t.Errorf("journals of the new root: %v, %v", files, err)
 	}
-	if n := strings.Count(w.log.String(), "host root was replaced"); n != 1 {
-		t.Errorf("logged %d times:\n%s", n, &w.log)
+	if n := strings.Count(f.log.String(), "host root was replaced"); n != 1 {
+		t.Errorf("logged %d times:\n%s", n, &f.log)
 	}
-	w.observations()
-	w.later(t, time.Minute)
-	if n := w.observations(); n != 0 {
+	f.observations()
+	f.later(t, time.Minute)
+	if n := f.observations(); n != 0 {
 		t.Errorf("%d observations at a root that stayed", n)
 	}
 }
 
 // A missing root is an error, never a success.
 func TestAgent_noRoot(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
-	if err := os.Rename(w.Env.Root, w.Env.Root+".old"); err != nil {
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
+	if err := os.Rename(f.Env.Root, f.Env.Root+".old"); err != nil {
 		t.Fatal(err)
 	}
-	w.later(t, pollInterval)
-	s := w.status(t, "a")
-	if s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, w.Env.Root) || s.RestartPending {
+	f.later(t, pollInterval)
+	s := f.status(t, "a")
+	if s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, f.Env.Root) || s.RestartPending {
 		t.Errorf("status %+v", s)
 	}
-	w.later(t, 10*time.Minute)
-	if _, err := os.Stat(w.Env.Root); err == nil {
+	f.later(t, 10*time.Minute)
+	if _, err := os.Stat(f.Env.Root); err == nil {
 		t.Error("the root was made")
 	}
-	if n := strings.Count(w.log.String(), "failed to open host root"); n != 1 {
-		t.Errorf("logged %d times:\n%s", n, &w.log)
+	if n := strings.Count(f.log.String(), "failed to open host root"); n != 1 {
+		t.Errorf("logged %d times:\n%s", n, &f.log)
 	}
-	if err := os.Rename(w.Env.Root+".old", w.Env.Root); err != nil {
+	if err := os.Rename(f.Env.Root+".old", f.Env.Root); err != nil {
 		t.Fatal(err)
 	}
-	w.later(t, pollInterval)
-	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
+	f.later(t, pollInterval)
+	if s := f.status(t, "a"); s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)
 	}
 }

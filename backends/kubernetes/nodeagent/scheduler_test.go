@@ -233,19 +233,19 @@ func TestSchedule_unknownData(t *testing.T) {
 
 // A handler learns which files are unclaimed only while the source is complete.
 func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
-	w.pass(t)
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
+	f.pass(t)
 	free := func() string {
-		return fmt.Sprint(w.agent.runner.host.Claims.Unclaimed([]string{"/etc/a", "/etc/b", "/etc/x"}))
+		return fmt.Sprint(f.agent.runner.host.Claims.Unclaimed([]string{"/etc/a", "/etc/b", "/etc/x"}))
 	}
 	if got, want := free(), "[/etc/x] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	w.write(t, "c.yaml", "{")
-	w.later(t, 5*time.Second)
-	if got, want := free(), "[/etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
+	f.write(t, "c.yaml", "{")
+	f.later(t, 5*time.Second)
+	if got, want := free(), "[/etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+f.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
 		t.Errorf("beside a file that cannot be read: got %s, want %s", got, want)
 	}
 }

@@ -61,29 +61,29 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "fails to observe", "panics while observing", "observes unknown"} {
 		for i := range 4 {
 			dry, marked := i%2 == 1, i > 1
-			w := newDirFixture(t)
-			w.osRelease(t, "ID=debian\n")
-			w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-			w.Env.Handlers.Register("file", leakingHandler{w.Handler, how})
-			w.settings.DryRun = dry
-			if err := os.WriteFile(filepath.Join(w.Env.Root, "etc/a"), []byte("password=old-hunter2\n"), 0o600); err != nil {
+			f := newDirFixture(t)
+			f.osRelease(t, "ID=debian\n")
+			f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+			f.Env.Handlers.Register("file", leakingHandler{f.Handler, how})
+			f.settings.DryRun = dry
+			if err := os.WriteFile(filepath.Join(f.Env.Root, "etc/a"), []byte("password=old-hunter2\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			w.write(t, "a.yaml", strings.Replace(secretConfig, "content:", "value:", 1))
+			f.write(t, "a.yaml", strings.Replace(secretConfig, "content:", "value:", 1))
 			if marked {
-				w.write(t, "a.yaml", markedConfig)
+				f.write(t, "a.yaml", markedConfig)
 			}
-			w.write(t, "db.yaml", secretDoc(pass))
-			w.pass(t)
-			if got := w.content(t, "a"); how == "works" && !dry && got != "password="+pass+"\n" {
+			f.write(t, "db.yaml", secretDoc(pass))
+			f.pass(t)
+			if got := f.content(t, "a"); how == "works" && !dry && got != "password="+pass+"\n" {
 				t.Errorf("content %q", got)
 			}
-			if output := w.agent.reporter.history["a"].lastErr; strings.Contains(output, "hunter2") || output == "" && how != "works" && !dry {
+			if output := f.agent.reporter.history["a"].lastErr; strings.Contains(output, "hunter2") || output == "" && how != "works" && !dry {
 				t.Errorf("%s: reported %q", how, output)
 			}
 			if !dry && how != "waits" {
-				w.grep(t)
-			} else if output := w.log.String() + w.out.String(); strings.Contains(output, "hunter2") {
+				f.grep(t)
+			} else if output := f.log.String() + f.out.String(); strings.Contains(output, "hunter2") {
 				t.Errorf("%s: the log shows it:\n%s", how, output)
 			}
 		}
@@ -92,24 +92,24 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 
 // The annotation applies at once, also to content that did not change.
 func TestAgent_markedAsSensitive(t *testing.T) {
-	w := newDirFixture(t)
-	w.osRelease(t, "ID=debian\n")
-	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("file", fileplugin.New())
+	f := newDirFixture(t)
+	f.osRelease(t, "ID=debian\n")
+	f.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	f.Env.Handlers.Register("file", fileplugin.New())
 	plain := strings.Replace(strings.Replace(markedConfig, "sensitive: 'true'", "other: 'true'", 1), "value:", "content:", 1)
 	for _, step := range []struct {
 		doc  string
 		mode os.FileMode
 	}{{plain, 0o644}, {strings.Replace(markedConfig, "value:", "content:", 1), 0o600}} {
-		w.write(t, "a.yaml", step.doc)
-		w.later(t, pollInterval)
-		info, err := os.Stat(filepath.Join(w.Env.Root, "etc/a"))
+		f.write(t, "a.yaml", step.doc)
+		f.later(t, pollInterval)
+		info, err := os.Stat(filepath.Join(f.Env.Root, "etc/a"))
 		if err != nil || info.Mode().Perm() != step.mode {
 			t.Errorf("%v, %v; want mode %v", info, err, step.mode)
 		}
 	}
-	w.write(t, "a.yaml", strings.Replace(markedConfig, "'true'", "'yes'", 1))
-	w.later(t, pollInterval)
-	w.fails(t, "a", `must be "true"`)
-	w.grep(t)
+	f.write(t, "a.yaml", strings.Replace(markedConfig, "'true'", "'yes'", 1))
+	f.later(t, pollInterval)
+	f.fails(t, "a", `must be "true"`)
+	f.grep(t)
 }

@@ -18,8 +18,8 @@ type validatingHandler struct {
 
 func (validatingHandler) Name() string { return "validating" }
 
-func (j validatingHandler) Validate(map[string]string) error {
-	j.validated()
+func (h validatingHandler) Validate(map[string]string) error {
+	h.validated()
 	return nil
 }
 
@@ -41,43 +41,43 @@ func TestAgent_signalInterruptsReading(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newDirFixture(t)
+			f := newDirFixture(t)
 			ctx, signal := context.WithCancel(t.Context())
 			validated, end := 0, 0
-			w.Env.Handlers.Register("validating", validatingHandler{w.Handler, func() {
+			f.Env.Handlers.Register("validating", validatingHandler{f.Handler, func() {
 				if validated++; validated == end {
 					signal()
 				}
 			}})
 			write := func() {
 				for i, text := range tt.files {
-					w.write(t, fmt.Sprint(i, ".yaml"), text)
+					f.write(t, fmt.Sprint(i, ".yaml"), text)
 				}
 			}
 			write()
-			w.pass(t)
+			f.pass(t)
 			all := validated
-			if len(w.agent.scheduler.states) != 4 {
-				t.Fatalf("%d entries", len(w.agent.scheduler.states))
+			if len(f.agent.scheduler.states) != 4 {
+				t.Fatalf("%d entries", len(f.agent.scheduler.states))
 			}
 
 			for i := range tt.files {
 				tt.files[i] = strings.ReplaceAll(tt.files[i], "value: x", "value: other")
 			}
 			write()
-			observed := w.observations()
+			observed := f.observations()
 			validated, end = 0, 1
-			if err := w.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
+			if err := f.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
 				t.Errorf("refresh exited with %v", err)
 			}
-			w.loop.Pass(ctx)
-			if validated >= all/2 || w.observations() != 0 || observed == 0 {
-				t.Errorf("after the signal it validated %d of %d times and observed %d times", validated, all, w.observations())
+			f.loop.Pass(ctx)
+			if validated >= all/2 || f.observations() != 0 || observed == 0 {
+				t.Errorf("after the signal it validated %d of %d times and observed %d times", validated, all, f.observations())
 			}
-			if n := len(w.agent.scheduler.states); n != 4 {
+			if n := len(f.agent.scheduler.states); n != 4 {
 				t.Errorf("%d entries, want all that were there", n)
 			}
-			if log := w.log.String(); strings.Contains(log, "deleted") || strings.Contains(log, "cannot read") {
+			if log := f.log.String(); strings.Contains(log, "deleted") || strings.Contains(log, "cannot read") {
 				t.Errorf("log:\n%s", log)
 			}
 		})

@@ -22,7 +22,7 @@ func TestAgent_invalidFileShowsInMetricsAfterARestart(t *testing.T) {
 	)
 	tests := []struct {
 		name  string
-		then  func(w *dirFixture) // the fix
+		then  func(f *dirFixture) // the fix
 		shown string              // the expected series afterwards, if any
 	}{
 		{"and is fixed", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, `keel_nodeconfig_success{nodeconfig="a"} 1`},
@@ -74,10 +74,10 @@ func TestAgent_sourceErrors(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newDirFixture(t)
-			w.write(t, "x.yaml", tt.file)
-			w.pass(t)
-			if got := w.metrics(t); !strings.Contains(got, tt.want+"\n") {
+			f := newDirFixture(t)
+			f.write(t, "x.yaml", tt.file)
+			f.pass(t)
+			if got := f.metrics(t); !strings.Contains(got, tt.want+"\n") {
 				t.Errorf("want %s:\n%s", tt.want, got)
 			}
 		})
@@ -101,24 +101,24 @@ func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newDirFixture(t)
-			w.write(t, "data.yaml", valid)
-			w.write(t, "x.yaml", reads)
-			w.pass(t)
-			w.write(t, "data.yaml", tt.file)
-			w.write(t, "x.yaml", strings.Replace(reads, "it.k }}", "it.k }}!", 1))
-			w.later(t, 5*time.Second)
-			if got := w.log.String(); !strings.Contains(got, tt.used) || w.content(t, "x") != "v!" {
-				t.Errorf("the file holds %q; log:\n%s", w.content(t, "x"), got)
+			f := newDirFixture(t)
+			f.write(t, "data.yaml", valid)
+			f.write(t, "x.yaml", reads)
+			f.pass(t)
+			f.write(t, "data.yaml", tt.file)
+			f.write(t, "x.yaml", strings.Replace(reads, "it.k }}", "it.k }}!", 1))
+			f.later(t, 5*time.Second)
+			if got := f.log.String(); !strings.Contains(got, tt.used) || f.content(t, "x") != "v!" {
+				t.Errorf("the file holds %q; log:\n%s", f.content(t, "x"), got)
 			}
-			w.stop(t)
-			w.log.Reset()
-			w.pass(t)
-			if got := w.log.String(); !strings.Contains(got, tt.after) {
+			f.stop(t)
+			f.log.Reset()
+			f.pass(t)
+			if got := f.log.String(); !strings.Contains(got, tt.after) {
 				t.Errorf("after a restart, log:\n%s", got)
 			}
-			if got := w.metrics(t); !strings.Contains(got, "keel_source_errors 1\n") || w.status(t, "x").LastResult != v1alpha1.Error {
-				t.Errorf("after a restart, status %+v and:\n%s", w.status(t, "x"), got)
+			if got := f.metrics(t); !strings.Contains(got, "keel_source_errors 1\n") || f.status(t, "x").LastResult != v1alpha1.Error {
+				t.Errorf("after a restart, status %+v and:\n%s", f.status(t, "x"), got)
 			}
 		})
 	}
@@ -126,17 +126,17 @@ func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 
 // A NodeConfig that applied only to other hosts is not shown as failed.
 func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
-	w := newDirFixture(t)
-	w.factsFile(t, "node: {labels: {role: web}}\n")
-	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "type:", `nodeSelector: {matchLabels: {role: other}}, type:`, 1))
-	w.pass(t)
-	if s := w.status(t, "a"); !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
+	f := newDirFixture(t)
+	f.factsFile(t, "node: {labels: {role: web}}\n")
+	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "type:", `nodeSelector: {matchLabels: {role: other}}, type:`, 1))
+	f.pass(t)
+	if s := f.status(t, "a"); !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
 		t.Fatalf("status %+v", s)
 	}
-	w.write(t, "a.yaml", "{")
-	w.stop(t)
-	w.pass(t)
-	if got := w.metrics(t); strings.Contains(got, `nodeconfig="a"`) {
+	f.write(t, "a.yaml", "{")
+	f.stop(t)
+	f.pass(t)
+	if got := f.metrics(t); strings.Contains(got, `nodeconfig="a"`) {
 		t.Errorf("it is shown:\n%s", got)
 	}
 }
@@ -145,7 +145,7 @@ func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 // yet. It does not count as missing until all files are known.
 func TestAgent_dataMayBeInAnUnreadableFile(t *testing.T) {
 	data := strings.Replace(configMap, "VALUE", "x", 1)
-	for name, begin := range map[string]func(w *dirFixture){
+	for name, begin := range map[string]func(f *dirFixture){
 		"new": func(w *dirFixture) {
 			w.write(t, "data.yaml", data)
 			if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "data.yaml"), w.clock, w.clock); err != nil {
@@ -185,19 +185,19 @@ func TestAgent_dataMayBeInAnUnreadableFile(t *testing.T) {
 
 // Startup waits for a recently written file, which may win a conflict.
 func TestAgent_startWaitsForNewFiles(t *testing.T) {
-	w := newDirFixture(t)
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("a", "two"), "name: a", "name: b", 1)) // the same path
-	if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "a.yaml"), w.clock, w.clock); err != nil {
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.write(t, "b.yaml", strings.Replace(nodetest.Doc("a", "two"), "name: a", "name: b", 1)) // the same path
+	if err := os.Chtimes(filepath.Join(f.settings.ConfigDir, "a.yaml"), f.clock, f.clock); err != nil {
 		t.Fatal(err)
 	}
-	w.pass(t)
-	if got := w.content(t, "a"); got != "" {
+	f.pass(t)
+	if got := f.content(t, "a"); got != "" {
 		t.Errorf("before all files were read: %q", got)
 	}
-	w.later(t, 6*time.Second)
-	if got := w.content(t, "a"); got != "one" {
+	f.later(t, 6*time.Second)
+	if got := f.content(t, "a"); got != "one" {
 		t.Errorf("after that: %q", got)
 	}
-	w.fails(t, "b", "belongs to the older NodeConfig a")
+	f.fails(t, "b", "belongs to the older NodeConfig a")
 }

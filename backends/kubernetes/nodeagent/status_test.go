@@ -61,18 +61,18 @@ func TestAgent_errorReasons(t *testing.T) {
 		{command.Diagnosed(nil, "bad option", "check failed"), v1alpha1.ReasonFailed, "^bad option", `success{nodeconfig="a"} 0`, true},
 		{&command.ExitError{Cmd: command.Cmd{Argv: slices.Repeat([]string{"word"}, 99)}, Stderr: "the cause"}, v1alpha1.ReasonFailed, "the cause", `success{nodeconfig="a"} 0`, true},
 	} {
-		w := newDirFixture(t)
-		*w.Handler.Fail = tt.err
-		w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-		w.pass(t)
-		if s := w.status(t, "a"); s.Reason != tt.reason || s.LastResult != v1alpha1.Error || !regexp.MustCompile(tt.message).MatchString(s.Message) || !strings.Contains(w.metrics(t), tt.metric) {
+		f := newDirFixture(t)
+		*f.Handler.Fail = tt.err
+		f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+		f.pass(t)
+		if s := f.status(t, "a"); s.Reason != tt.reason || s.LastResult != v1alpha1.Error || !regexp.MustCompile(tt.message).MatchString(s.Message) || !strings.Contains(f.metrics(t), tt.metric) {
 			t.Errorf("%v: status %+v, want also the metric %s", tt.err, s, tt.metric)
 		}
-		w.observations()
-		if w.later(t, time.Minute); (w.observations() > 0) != tt.retries {
+		f.observations()
+		if f.later(t, time.Minute); (f.observations() > 0) != tt.retries {
 			t.Errorf("%v: want retries: %t", tt.err, tt.retries)
 		}
-		if w.later(t, 10*time.Minute); strings.Contains(w.metrics(t), tt.metric) {
+		if f.later(t, 10*time.Minute); strings.Contains(f.metrics(t), tt.metric) {
 			t.Errorf("%s remains after recovery", tt.metric)
 		}
 	}
@@ -80,23 +80,23 @@ func TestAgent_errorReasons(t *testing.T) {
 
 // A service that crashes after its stability window is noticed long before the interval.
 func TestAgent_rechecksAfterRestart(t *testing.T) {
-	w := newDirFixture(t)
-	w.settings.StabilityWindow = time.Millisecond
-	if err := os.MkdirAll(w.Env.Root+"/run/systemd/system", 0o755); err != nil {
+	f := newDirFixture(t)
+	f.settings.StabilityWindow = time.Millisecond
+	if err := os.MkdirAll(f.Env.Root+"/run/systemd/system", 0o755); err != nil {
 		t.Fatal(err)
 	}
-	w.write(t, "a.yaml", with("a", "one", "  services: [a.service]\n"))
-	w.pass(t)
-	w.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = "failed" })
-	w.later(t, 5*time.Minute)
-	if s := w.status(t, "a"); s.Reason != v1alpha1.ReasonUnitFailed {
+	f.write(t, "a.yaml", with("a", "one", "  services: [a.service]\n"))
+	f.pass(t)
+	f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = "failed" })
+	f.later(t, 5*time.Minute)
+	if s := f.status(t, "a"); s.Reason != v1alpha1.ReasonUnitFailed {
 		t.Errorf("status %+v", s)
 	}
-	w.Restarts(t, "daemon-reload", "restart a.service")
+	f.Restarts(t, "daemon-reload", "restart a.service")
 
-	w.write(t, "b.yaml", with("b", "fix", "  services: [a.service]\n"))
-	w.later(t, 2*pollInterval)
-	if s := w.status(t, "a"); s.Reason != v1alpha1.ReasonApplied {
+	f.write(t, "b.yaml", with("b", "fix", "  services: [a.service]\n"))
+	f.later(t, 2*pollInterval)
+	if s := f.status(t, "a"); s.Reason != v1alpha1.ReasonApplied {
 		t.Errorf("after another NodeConfig repaired the unit: %+v", s)
 	}
 }

@@ -41,11 +41,11 @@ func TestAgent_storedFormats(t *testing.T) {
 }
 
 func TestAgent_opensAStoredStateDirectory(t *testing.T) {
-	w := newDirFixture(t)
-	statetest.Install(t, "node-agent", w.Env.Root)
-	w.settings.StateDir = w.Env.Root + nodeconfig.AgentState
+	f := newDirFixture(t)
+	statetest.Install(t, "node-agent", f.Env.Root)
+	f.settings.StateDir = f.Env.Root + nodeconfig.AgentState
 
-	a, err := newAgent(t.Context(), w.Env, w.settings)
+	a, err := newAgent(t.Context(), f.Env, f.settings)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestAgent_opensAStoredStateDirectory(t *testing.T) {
 		t.Error("the claim is lost")
 	}
 
-	if log := w.log.String(); strings.Contains(log, "ERROR") || strings.Contains(log, "WARN") {
+	if log := f.log.String(); strings.Contains(log, "ERROR") || strings.Contains(log, "WARN") {
 		t.Errorf("the agent logged:\n%s", log)
 	}
 }
@@ -71,14 +71,14 @@ func TestAgent_opensAStoredStateDirectory(t *testing.T) {
 func TestAgent_doesNotStartOnNewerState(t *testing.T) {
 	for _, path := range []string{claims.File, watchdog.Dir + "/a/state"} {
 		t.Run(path, func(t *testing.T) {
-			w := newDirFixture(t)
-			w.settings.Once = true
-			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-			statetest.PutNewer(t, w.Env.Root+path)
+			f := newDirFixture(t)
+			f.settings.Once = true
+			f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+			statetest.PutNewer(t, f.Env.Root+path)
 
-			statetest.ExpectNewer(t, w.run(t))
+			statetest.ExpectNewer(t, f.run(t))
 
-			if _, err := os.Stat(w.Env.Root + "/etc/a"); err == nil {
+			if _, err := os.Stat(f.Env.Root + "/etc/a"); err == nil {
 				t.Error("the agent changed the host")
 			}
 		})
@@ -87,20 +87,20 @@ func TestAgent_doesNotStartOnNewerState(t *testing.T) {
 
 // These records only serve reports, so the agent works on without them.
 func TestAgent_leavesNewerReportsAlone(t *testing.T) {
-	w := newDirFixture(t)
-	statetest.PutNewer(t, w.settings.StateDir+"/a.json")
-	statetest.PutNewer(t, w.Env.Root+markPath("a"))
+	f := newDirFixture(t)
+	statetest.PutNewer(t, f.settings.StateDir+"/a.json")
+	statetest.PutNewer(t, f.Env.Root+markPath("a"))
 
-	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.pass(t)
-	w.remove(t, "a.yaml")
-	w.later(t, time.Minute)
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	f.pass(t)
+	f.remove(t, "a.yaml")
+	f.later(t, time.Minute)
 
-	if log := w.log.String(); !strings.Contains(log, "state/a.json was written by a newer Keel") {
+	if log := f.log.String(); !strings.Contains(log, "state/a.json was written by a newer Keel") {
 		t.Errorf("the agent logged:\n%s", log)
 	}
 
-	if files := w.states(t); len(files) != 1 {
+	if files := f.states(t); len(files) != 1 {
 		t.Errorf("the status was treated as corrupt: %v", files)
 	}
 }

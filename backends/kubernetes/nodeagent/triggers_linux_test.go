@@ -135,16 +135,16 @@ type validated struct {
 
 func (validated) Name() string { return "validated" }
 
-func (h validated) Validate(map[string]string) error {
-	h.times.Add(1)
+func (v validated) Validate(map[string]string) error {
+	v.times.Add(1)
 	return nil
 }
 
 // A change of a ConfigMap does not affect NodeConfigs that do not reference it.
 func TestCluster_dataOfOthers(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
-	h := validated{w.Handler, new(atomic.Int64)}
-	w.Env.Handlers.Register("validated", h)
+	v := validated{w.Handler, new(atomic.Int64)}
+	w.Env.Handlers.Register("validated", v)
 	w.object(t, "configmaps/others", body{"data": body{"text": "one"}})
 	w.apply(t, "others-a", body{"type": "validated", "params": body{"path": "/etc/a", "value": "{{ .Node.Name }}"}})
 	w.apply(t, "others-b", body{
@@ -154,16 +154,16 @@ func TestCluster_dataOfOthers(t *testing.T) {
 	w.start(t)
 	w.until(t, "the file", func() bool { return w.content("others") == "one" })
 	w.pass(t)
-	before := h.times.Load()
+	before := v.times.Load()
 	w.object(t, "configmaps/others", body{"data": body{"text": "two"}})
 	w.pass(t)
 	w.after(t, maxSpread)
-	if n := h.times.Load() - before; n != 0 || w.content("others") != "two" {
+	if n := v.times.Load() - before; n != 0 || w.content("others") != "two" {
 		t.Errorf("what reads nothing was filled %d times; what does holds %q", n, w.content("others"))
 	}
 	w.patchNode(t, "", body{"metadata": body{"labels": body{"role": "db"}}})
 	w.pass(t)
-	if h.times.Load() == before {
+	if v.times.Load() == before {
 		t.Error("another fact did not fill it again")
 	}
 }

@@ -77,7 +77,7 @@ const honestNodes = 6
 
 func newLiarWithSlot(seed uint64) *liarWithSlot {
 	random := rand.New(rand.NewPCG(seed, 0))
-	g := &liarWithSlot{
+	s := &liarWithSlot{
 		random:   random,
 		revision: []string{"good", "bad"}[seed%2],
 		limit:    1 + random.IntN(3),
@@ -86,72 +86,72 @@ func newLiarWithSlot(seed uint64) *liarWithSlot {
 		harmless: random.IntN(2) == 0,
 	}
 
-	if !g.harmless {
-		g.phases = append(g.phases, v1alpha1.PhaseUpdating, v1alpha1.PhaseFailed, v1alpha1.PhaseRolledBack)
+	if !s.harmless {
+		s.phases = append(s.phases, v1alpha1.PhaseUpdating, v1alpha1.PhaseFailed, v1alpha1.PhaseRolledBack)
 	} else if random.IntN(2) == 0 {
-		g.phases = g.phases[:1]
+		s.phases = s.phases[:1]
 	}
 
 	disruption := []v1alpha1.Disruption{"", v1alpha1.DisruptionDrain}[random.IntN(2)]
 
-	g.world = newWorld(honestNodes+1, fmt.Sprint(g.limit))
-	g.apply("a", g.revision, v1alpha1.Rollout{Disruption: disruption})
+	s.world = newWorld(honestNodes+1, fmt.Sprint(s.limit))
+	s.apply("a", s.revision, v1alpha1.Rollout{Disruption: disruption})
 
-	return g
+	return s
 }
 
-func (g *liarWithSlot) play() error {
+func (s *liarWithSlot) play() error {
 	for range 30 {
-		g.now = g.now.Add(reportTimeout)
+		s.now = s.now.Add(reportTimeout)
 
-		if err := g.runAgents(g.step()); err != nil {
+		if err := s.runAgents(s.step()); err != nil {
 			return err
 		}
 
-		g.lie()
+		s.lie()
 	}
 
 	const secondWave = 2
 
 	switch {
-	case g.revision == "bad" && g.updates > secondWave:
-		return fmt.Errorf("the bad revision reached %d honest nodes", g.updates)
-	case g.revision == "good" && g.harmless && g.updates != honestNodes:
-		return fmt.Errorf("only %d honest nodes had a slot: %s", g.updates, g.progress("a"))
+	case s.revision == "bad" && s.updates > secondWave:
+		return fmt.Errorf("the bad revision reached %d honest nodes", s.updates)
+	case s.revision == "good" && s.harmless && s.updates != honestNodes:
+		return fmt.Errorf("only %d honest nodes had a slot: %s", s.updates, s.progress("a"))
 	}
 
 	return nil
 }
 
-func (g *liarWithSlot) runAgents(assigned []int) error {
-	if len(assigned) > g.limit {
-		return fmt.Errorf("the slots of %v exceed the budget of %d", assigned, g.limit)
+func (s *liarWithSlot) runAgents(assigned []int) error {
+	if len(assigned) > s.limit {
+		return fmt.Errorf("the slots of %v exceed the budget of %d", assigned, s.limit)
 	}
 
 	for _, i := range assigned {
-		if g.accept(i) && i != g.liar {
-			g.finish(i, false)
-			g.updates++
+		if s.accept(i) && i != s.liar {
+			s.finish(i, false)
+			s.updates++
 		}
 	}
 
 	return nil
 }
 
-func (g *liarWithSlot) lie() {
-	if g.states[g.liar].AcceptedSlot("a").ID == 0 {
+func (s *liarWithSlot) lie() {
+	if s.states[s.liar].AcceptedSlot("a").ID == 0 {
 		return
 	}
 
-	g.editReport(g.liar, "a", func(r *v1alpha1.NodeRollout) {
-		r.Phase = g.phases[g.random.IntN(len(g.phases))]
-		r.SlotID = g.random.Int64N(2) * 1000
-		r.FailedBefore = g.random.IntN(2) == 0
+	s.editReport(s.liar, "a", func(r *v1alpha1.NodeRollout) {
+		r.Phase = s.phases[s.random.IntN(len(s.phases))]
+		r.SlotID = s.random.Int64N(2) * 1000
+		r.FailedBefore = s.random.IntN(2) == 0
 
-		if !g.harmless {
-			r.UpdateRevision = []string{g.revision, "invented"}[g.random.IntN(2)]
-			r.FirstRevision = []string{"", g.revision, "invented"}[g.random.IntN(3)]
-			r.Error = []string{"", "invented"}[g.random.IntN(2)]
+		if !s.harmless {
+			r.UpdateRevision = []string{s.revision, "invented"}[s.random.IntN(2)]
+			r.FirstRevision = []string{"", s.revision, "invented"}[s.random.IntN(3)]
+			r.Error = []string{"", "invented"}[s.random.IntN(2)]
 		}
 	})
 }

@@ -80,8 +80,8 @@ func (c *compiler) check(n parse.Node, place []string) {
 }
 
 // checkPath rejects paths that cannot exist on any node.
-func (d *root) checkPath(path []string) error {
-	var at any = d
+func (r *root) checkPath(path []string) error {
+	var at any = r
 	for _, name := range path {
 		in, ok := at.(container)
 		if _, leaf := at.(*object); leaf || !ok {

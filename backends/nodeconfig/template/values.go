@@ -155,28 +155,28 @@ func kind(v any) string {
 // root is the initial dot of templates.
 type root struct{ run *Run }
 
-func (d *root) get(name string) (any, error) {
+func (r *root) get(name string) (any, error) {
 	switch name {
 	case "Node", "OS", "Kernel", "Cluster":
-		return section{&d.run.data.Facts, name}, nil
+		return section{&r.run.data.Facts, name}, nil
 	case "Item":
-		if d.run.data.Item == nil {
+		if r.run.data.Item == nil {
 			return nil, errors.New("there is no .Item: list items in the resource")
 		}
 
-		return *d.run.data.Item, nil
+		return *r.run.data.Item, nil
 	case "ConfigMaps":
-		return group{name: name, list: "spec.configMaps", objects: d.run.data.ConfigMaps}, nil
+		return group{name: name, list: "spec.configMaps", objects: r.run.data.ConfigMaps}, nil
 	case "Secrets":
-		d.run.secret = true
-		return group{name: name, list: "spec.secrets", objects: d.run.data.Secrets}, nil
+		r.run.secret = true
+		return group{name: name, list: "spec.secrets", objects: r.run.data.Secrets}, nil
 	}
 
 	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets", name)
 }
 
-func (d *root) has(name string) (bool, error) {
-	_, err := d.get(name)
+func (r *root) has(name string) (bool, error) {
+	_, err := r.get(name)
 	return err == nil, nil
 }
 

@@ -59,20 +59,20 @@ type LoginPolicy struct {
 }
 
 // Level returns the access that an account certainly has, according to the host's files.
-func (h LoginPolicy) Level(a Account) Level {
+func (p LoginPolicy) Level(a Account) Level {
 	groups := a.AllGroups()
-	sshd := h.sshd.ForGroups(groups)
+	sshd := p.sshd.ForGroups(groups)
 
 	confined, _ := sshd.Confines(a.Name)
 	lacksFactor := !a.Usable && !sshd.AcceptsKeyAlone(a.Name)
-	denied := sshd.CheckLogin(a.Name, a.UID, groups) != nil || a.Lapsed(h.now)
-	authenticates := h.isEnabled(a) && h.hasCredentials(a) && !lacksFactor
+	denied := sshd.CheckLogin(a.Name, a.UID, groups) != nil || a.Lapsed(p.now)
+	authenticates := p.isEnabled(a) && p.hasCredentials(a) && !lacksFactor
 
 	if !authenticates || confined || denied {
 		return None
 	}
 
-	if _, certainly := h.becomesRoot(a); certainly {
+	if _, certainly := p.becomesRoot(a); certainly {
 		return Admin
 	}
 
@@ -80,22 +80,22 @@ func (h LoginPolicy) Level(a Account) Level {
 }
 
 // possibleLevel is like Level, but assumes the best where the files leave a doubt.
-func (h LoginPolicy) possibleLevel(a Account) Level {
+func (p LoginPolicy) possibleLevel(a Account) Level {
 	groups := a.AllGroups()
-	sshd := h.sshd.ForGroups(groups)
+	sshd := p.sshd.ForGroups(groups)
 	conditional := sshd.DependsOnConnection(a.Name)
 
 	_, confined := sshd.Confines(a.Name)
 	denied := sshd.CheckLogin(a.Name, a.UID, groups) != nil && !conditional
 
-	keysAreUnknown := sshd.HasKeysCommand(a.Name) || (conditional && h.keyFiles(a) == nil)
-	mayHaveCredentials := keysAreUnknown || h.hasCredentials(a)
+	keysAreUnknown := sshd.HasKeysCommand(a.Name) || (conditional && p.keyFiles(a) == nil)
+	mayHaveCredentials := keysAreUnknown || p.hasCredentials(a)
 
-	if !h.isEnabled(a) || !mayHaveCredentials || confined || denied {
+	if !p.isEnabled(a) || !mayHaveCredentials || confined || denied {
 		return None
 	}
 
-	if possibly, _ := h.becomesRoot(a); possibly {
+	if possibly, _ := p.becomesRoot(a); possibly {
 		return Admin
 	}
 
@@ -103,27 +103,27 @@ func (h LoginPolicy) possibleLevel(a Account) Level {
 }
 
 // isEnabled reports whether an account has a shell, and has neither expired nor been locked.
-func (h LoginPolicy) isEnabled(a Account) bool {
-	if h.lost[SSHDProgram] || h.lacks(a.Shell) || (h.onlyRoot && a.UID != 0) {
+func (p LoginPolicy) isEnabled(a Account) bool {
+	if p.lost[SSHDProgram] || p.lacks(a.Shell) || (p.onlyRoot && a.UID != 0) {
 		return false
 	}
 
-	if !h.sshd.ForGroups(a.AllGroups()).AllowsSessions(a.Name) {
+	if !p.sshd.ForGroups(a.AllGroups()).AllowsSessions(a.Name) {
 		return false
 	}
 
-	return accounts.IsShell(a.Shell) && h.sshd.CheckAccount(a.Name, a.Password, h.now) == nil
+	return accounts.IsShell(a.Shell) && p.sshd.CheckAccount(a.Name, a.Password, p.now) == nil
 }
 
 // hasCredentials reports whether an account has a key or password that leads to its shell.
-func (h LoginPolicy) hasCredentials(a Account) bool {
-	hasPassword := a.Usable && h.sshd.ForGroups(a.AllGroups()).AcceptsPassword(a.Name, a.UID)
-	return hasPassword || slices.ContainsFunc(a.Keys, h.opensShell)
+func (p LoginPolicy) hasCredentials(a Account) bool {
+	hasPassword := a.Usable && p.sshd.ForGroups(a.AllGroups()).AcceptsPassword(a.Name, a.UID)
+	return hasPassword || slices.ContainsFunc(a.Keys, p.opensShell)
 }
 
 // keyFiles returns where sshd looks for the keys of an account, or nil if nowhere or if that is unknown.
-func (h LoginPolicy) keyFiles(a Account) []string {
-	files, _ := h.sshd.ForGroups(a.AllGroups()).KeyFiles(a.Name, a.Home, a.UID)
+func (p LoginPolicy) keyFiles(a Account) []string {
+	files, _ := p.sshd.ForGroups(a.AllGroups()).KeyFiles(a.Name, a.Home, a.UID)
 	return files
 }
 
@@ -133,48 +133,48 @@ var (
 )
 
 // opensShell reports whether a line of authorized_keys gives a shell to another machine.
-func (h LoginPolicy) opensShell(line string) bool {
+func (p LoginPolicy) opensShell(line string) bool {
 	key, ok := accounts.ParseKey(line)
 	if !ok || strings.Contains(strings.ToLower(key.Options), `command="`) || onlyLoopback.MatchString(key.Options) {
 		return false
 	}
 
 	expiry := expiryDate.FindStringSubmatch(key.Options)
-	return expiry == nil || expiry[1] > h.now.Format("20060102")
+	return expiry == nil || expiry[1] > p.now.Format("20060102")
 }
 
 // CheckChange returns an error if changing an account would remove a level of access that no other account has.
-func (h LoginPolicy) CheckChange(after Account) error {
-	before, exists := h.Accounts[after.Name]
-	if exists && !slices.Equal(h.keyFiles(before), h.keyFiles(after)) {
+func (p LoginPolicy) CheckChange(after Account) error {
+	before, exists := p.Accounts[after.Name]
+	if exists && !slices.Equal(p.keyFiles(before), p.keyFiles(after)) {
 		after.Keys = nil // for its new groups, sshd looks elsewhere
 	}
 
 	lost := None
-	if exists && h.Level(after) < h.Level(before) {
-		lost = h.Level(before)
+	if exists && p.Level(after) < p.Level(before) {
+		lost = p.Level(before)
 	}
-	if exists && h.possibleLevel(after) < h.possibleLevel(before) {
-		lost = h.possibleLevel(before)
+	if exists && p.possibleLevel(after) < p.possibleLevel(before) {
+		lost = p.possibleLevel(before)
 	}
 
-	changed := h.with(after)
+	changed := p.with(after)
 
 	// Accounts with the same home directory lose their keys together.
-	if exists && changed.best() < h.best() {
-		lost = max(lost, h.best())
+	if exists && changed.best() < p.best() {
+		lost = max(lost, p.best())
 	}
 
 	switch {
 	case changed.best() >= lost:
 		return nil
-	case lost > h.possibleLevel(before):
+	case lost > p.possibleLevel(before):
 		return fmt.Errorf("%s shares its keys with the last account that can administer this host over SSH: "+
 			"give it a home directory of its own", after.Name)
 	case lost == Admin:
 		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that: declare another one",
 			after.Name)
-	case h.sshd.HasKeysCommand(after.Name):
+	case p.sshd.HasKeysCommand(after.Name):
 		return nil // it may supply keys
 	}
 
@@ -183,31 +183,31 @@ func (h LoginPolicy) CheckChange(after Account) error {
 }
 
 // with returns the host after an account is replaced.
-func (h LoginPolicy) with(after Account) LoginPolicy {
-	keysChange := !slices.Equal(h.Accounts[after.Name].Keys, after.Keys)
-	files := h.keyFiles(after)
+func (p LoginPolicy) with(after Account) LoginPolicy {
+	keysChange := !slices.Equal(p.Accounts[after.Name].Keys, after.Keys)
+	files := p.keyFiles(after)
 
-	h.Accounts = maps.Clone(h.Accounts)
-	h.Accounts[after.Name] = after
+	p.Accounts = maps.Clone(p.Accounts)
+	p.Accounts[after.Name] = after
 
-	for name, other := range h.Accounts {
-		if keysChange && other.Home == after.Home && slices.Equal(h.keyFiles(other), files) {
+	for name, other := range p.Accounts {
+		if keysChange && other.Home == after.Home && slices.Equal(p.keyFiles(other), files) {
 			other.Keys = after.Keys
-			h.Accounts[name] = other
+			p.Accounts[name] = other
 		}
 	}
 
-	return h
+	return p
 }
 
 // best returns the highest Level of all accounts.
-func (h LoginPolicy) best() (level Level) {
-	for _, account := range h.Accounts {
-		level = max(level, h.Level(account))
+func (p LoginPolicy) best() (level Level) {
+	for _, account := range p.Accounts {
+		level = max(level, p.Level(account))
 	}
 
 	return level
 }
 
 // RejectsLocked reports whether sshd turns away a new account, whose password is locked.
-func (h LoginPolicy) RejectsLocked() bool { return h.sshd.RejectsLocked() }
+func (p LoginPolicy) RejectsLocked() bool { return p.sshd.RejectsLocked() }

@@ -14,8 +14,8 @@ type LockoutError struct{ Reason string }
 func (e *LockoutError) Error() string { return e.Reason }
 
 // adminLevel is the level that it takes to administer the host. With a password for root, the su of Linux will do.
-func (h LoginPolicy) adminLevel() Level {
-	if !h.isFreeBSD && h.best() == Login && h.Accounts["root"].Usable {
+func (p LoginPolicy) adminLevel() Level {
+	if !p.isFreeBSD && p.best() == Login && p.Accounts["root"].Usable {
 		return Login
 	}
 
@@ -23,11 +23,11 @@ func (h LoginPolicy) adminLevel() Level {
 }
 
 // Administrators returns the accounts that can log in and become root, or may be able to, by name.
-func (h LoginPolicy) Administrators() (all []Account) {
-	needed := h.adminLevel()
+func (p LoginPolicy) Administrators() (all []Account) {
+	needed := p.adminLevel()
 
-	for _, name := range slices.Sorted(maps.Keys(h.Accounts)) {
-		if a := h.Accounts[name]; max(h.Level(a), h.possibleLevel(a)) >= needed {
+	for _, name := range slices.Sorted(maps.Keys(p.Accounts)) {
+		if a := p.Accounts[name]; max(p.Level(a), p.possibleLevel(a)) >= needed {
 			all = append(all, a)
 		}
 	}
@@ -37,24 +37,24 @@ func (h LoginPolicy) Administrators() (all []Account) {
 
 // CheckTransition returns a *LockoutError if an administrator loses access in a later state of the host, and no
 // other is certain to have it.
-func (h LoginPolicy) CheckTransition(after LoginPolicy) error {
+func (p LoginPolicy) CheckTransition(after LoginPolicy) error {
 	after.lost = map[string]bool{}
 	for name, works := range after.programs {
-		after.lost[name] = h.programs[name] && !works
+		after.lost[name] = p.programs[name] && !works
 	}
 
-	if h.sshd.ListensRemotely() && !after.sshd.ListensRemotely() && len(h.Administrators()) > 0 {
+	if p.sshd.ListensRemotely() && !after.sshd.ListensRemotely() && len(p.Administrators()) > 0 {
 		return &LockoutError{"no administrator could log in, because sshd would listen only on loopback"}
 	}
 
-	needed := h.adminLevel()
+	needed := p.adminLevel()
 	if after.best() >= needed {
 		return nil
 	}
 
-	for _, before := range h.Administrators() {
+	for _, before := range p.Administrators() {
 		now, exists := after.Accounts[before.Name]
-		if !exists || h.Level(before) >= needed || after.possibleLevel(now) < needed {
+		if !exists || p.Level(before) >= needed || after.possibleLevel(now) < needed {
 			return &LockoutError{before.Name +
 				" is the last administrator who can log in over SSH, and would lose that: declare another one first"}
 		}
@@ -64,13 +64,13 @@ func (h LoginPolicy) CheckTransition(after LoginPolicy) error {
 }
 
 // CheckFiles reads the later state from files, and then acts like CheckTransition.
-func (h LoginPolicy) CheckFiles(files Files) error {
-	after, err := Read(Source{Files: files, OnlyLogins: true, Now: h.now})
+func (p LoginPolicy) CheckFiles(files Files) error {
+	after, err := Read(Source{Files: files, OnlyLogins: true, Now: p.now})
 
 	switch {
 	case err == nil:
-		return h.CheckTransition(after)
-	case len(h.Administrators()) > 0:
+		return p.CheckTransition(after)
+	case len(p.Administrators()) > 0:
 		return &LockoutError{"it would be unknown whether an administrator can log in: " + err.Error()}
 	default:
 		return nil

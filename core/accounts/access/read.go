@@ -111,27 +111,27 @@ func Read(from Source) (h LoginPolicy, err error) {
 // SSHDProgram is what every login needs, besides its shell.
 const SSHDProgram = "/usr/sbin/sshd"
 
-func (h *LoginPolicy) readPrograms(files Files) {
+func (p *LoginPolicy) readPrograms(files Files) {
 	required := map[string]fs.FileMode{SSHDProgram: 0o100}
-	if h.isFreeBSD {
+	if p.isFreeBSD {
 		required[suProgram] = fs.ModeSetuid
 	}
 
-	for program := range h.rootRules {
+	for program := range p.rootRules {
 		required[program] = fs.ModeSetuid
 	}
 
-	for _, a := range h.Accounts {
+	for _, a := range p.Accounts {
 		if path.IsAbs(a.Shell) {
 			required[a.Shell] = 0o001
 		}
 	}
 
-	h.programs = map[string]bool{}
+	p.programs = map[string]bool{}
 
 	for name, mode := range required {
 		info, err := files.Stat(name)
-		h.programs[name] = err == nil && info.Mode()&mode != 0
+		p.programs[name] = err == nil && info.Mode()&mode != 0
 	}
 }
 

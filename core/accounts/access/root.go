@@ -43,9 +43,9 @@ func ProgramOf(files accounts.Files, pkg string) string {
 }
 
 // readRootRules returns the rules of each program that runs commands as root.
-func (h LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
+func (p LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, error) {
 	sudo, sudoErr := accounts.LoadSudoers(sudoFiles{files})
-	if !h.isFreeBSD {
+	if !p.isFreeBSD {
 		return map[string]accounts.Sudoers{SudoProgram: sudo}, sudoErr
 	}
 
@@ -55,24 +55,24 @@ func (h LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, er
 }
 
 // lacks reports whether a program cannot run. FreeBSD comes without sudo and bash, so there it must be seen.
-func (h LoginPolicy) lacks(program string) bool {
-	works, isKnown := h.programs[program]
+func (p LoginPolicy) lacks(program string) bool {
+	works, isKnown := p.programs[program]
 
-	return h.lost[program] || (h.isFreeBSD && h.programs[SSHDProgram] && isKnown && !works)
+	return p.lost[program] || (p.isFreeBSD && p.programs[SSHDProgram] && isKnown && !works)
 }
 
 // becomesRoot reports whether an account that has logged in may be able to act as root, and whether it certainly is.
-func (h LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
-	if a.UID == 0 || h.maySu(a) {
+func (p LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
+	if a.UID == 0 || p.maySu(a) {
 		return true, true
 	}
 
-	for program, rules := range h.rootRules {
-		if h.lacks(program) {
+	for program, rules := range p.rootRules {
+		if p.lacks(program) {
 			continue
 		}
 
-		allowed, needsPassword := rules.Allows(a.Name, a.AllGroups(), h.Name)
+		allowed, needsPassword := rules.Allows(a.Name, a.AllGroups(), p.Name)
 
 		possibly = possibly || rules.MayAllow(a.Name, a.AllGroups())
 		certainly = certainly || (allowed && (a.Usable || !needsPassword))
@@ -82,23 +82,23 @@ func (h LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 }
 
 // maySu follows FreeBSD's /etc/pam.d/su, which takes a member of wheel, and root's password if there is one.
-func (h LoginPolicy) maySu(a Account) bool {
-	root := h.Accounts["root"]
+func (p LoginPolicy) maySu(a Account) bool {
+	root := p.Accounts["root"]
 
-	hasShell := accounts.IsShell(root.Shell) && !h.lacks(root.Shell)
-	isOpen := (root.Usable || root.Empty) && !root.Expired(h.now) && hasShell
+	hasShell := accounts.IsShell(root.Shell) && !p.lacks(root.Shell)
+	isOpen := (root.Usable || root.Empty) && !root.Expired(p.now) && hasShell
 
-	return h.isFreeBSD && isOpen && !h.lacks(suProgram) && slices.Contains(a.AllGroups(), "wheel")
+	return p.isFreeBSD && isOpen && !p.lacks(suProgram) && slices.Contains(a.AllGroups(), "wheel")
 }
 
 // NeedsSudo reports whether an administrator depends on sudo, and returns its path.
-func (h LoginPolicy) NeedsSudo(a Account) (program string, needed bool) {
-	if !h.isFreeBSD {
+func (p LoginPolicy) NeedsSudo(a Account) (program string, needed bool) {
+	if !p.isFreeBSD {
 		return SudoProgram, a.UID != 0
 	}
 
-	h.lost = map[string]bool{localSudoProgram: true}
-	_, hasOtherWay := h.becomesRoot(a)
+	p.lost = map[string]bool{localSudoProgram: true}
+	_, hasOtherWay := p.becomesRoot(a)
 
 	return localSudoProgram, !hasOtherWay
 }

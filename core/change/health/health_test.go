@@ -30,9 +30,9 @@ func answering(name string, results ...error) Check {
 
 type healthyBeats int
 
-func (n *healthyBeats) Heartbeat(_ context.Context, failure error) error {
+func (b *healthyBeats) Heartbeat(_ context.Context, failure error) error {
 	if failure == nil {
-		*n++
+		*b++
 	}
 
 	return nil
@@ -185,8 +185,8 @@ func TestBaseline_PassedScripts(t *testing.T) {
 // lastHeartbeat is a Watchdog.
 type lastHeartbeat struct{ failure error }
 
-func (w *lastHeartbeat) Heartbeat(_ context.Context, failure error) error {
-	w.failure = failure
+func (h *lastHeartbeat) Heartbeat(_ context.Context, failure error) error {
+	h.failure = failure
 	return nil
 }
 

@@ -51,9 +51,9 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 		return drift.Ensure(ctx, target, options) // for its bookkeeping
 	}
 
-	r := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}
+	a := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}
 
-	res.Err = r.checkAllowed()
+	res.Err = a.checkAllowed()
 
 	switch {
 	case res.Err != nil && !t.DryRun:
@@ -64,7 +64,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 
 		return planned
 	default:
-		return r.run(ctx, res)
+		return a.run(ctx, res)
 	}
 }
 
@@ -78,53 +78,53 @@ type checkedApply struct {
 	listed []string // the units that must stay up, if they run before or after the change
 }
 
-func (r *checkedApply) checkAllowed() error {
-	switch spec := r.change.HealthChecks; {
+func (a *checkedApply) checkAllowed() error {
+	switch spec := a.change.HealthChecks; {
 	case spec.Paused:
 		return errors.New("the change is blocked by spec.rollout.paused: remove that, or use --skip-rollout")
-	case spec.Drains && Live(r.env, &r.tree.View):
+	case spec.Drains && Live(a.env, &a.tree.View):
 		return report.Invalid(errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --skip-rollout"))
 	default:
 		return nil
 	}
 }
 
-func (r *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
-	unlock, err := r.env.Lock(ctx, r.tree, watchdog.ApplyLockHolder)
+func (a *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
+	unlock, err := a.env.Lock(ctx, a.tree, watchdog.ApplyLockHolder)
 	if err != nil {
 		res.Err = err
 		return res
 	}
 	defer unlock()
 
-	drift.Forget(r.target)
+	drift.Forget(a.target)
 
-	res.Err = r.prepare(ctx)
+	res.Err = a.prepare(ctx)
 	if res.Err != nil {
 		return res
 	}
-	defer r.watchWith(nil)
+	defer a.watchWith(nil)
 
-	res = r.apply(ctx)
+	res = a.apply(ctx)
 
 	cause := res.Err
 	if cause == nil || handler.OnlyNeedsReboot(res) {
-		cause = r.verify(ctx)
+		cause = a.verify(ctx)
 	}
 
-	if r.change.Watchdog == watchdog.Apply {
-		r.change.Watchdog = ""
+	if a.change.Watchdog == watchdog.Apply {
+		a.change.Watchdog = ""
 	}
 
 	if cause == nil {
 		return res
 	}
 
-	res.Err = r.abortAndRollBack(context.WithoutCancel(ctx), unlock, cause)
-	r.change.Error = report.OneLine(res.Err)
-	drift.Forget(r.target)
+	res.Err = a.abortAndRollBack(context.WithoutCancel(ctx), unlock, cause)
+	a.change.Error = report.OneLine(res.Err)
+	drift.Forget(a.target)
 
-	if r.change.Result == history.RolledBack {
+	if a.change.Result == history.RolledBack {
 		res.MarkUndone()
 	}
 
@@ -132,35 +132,35 @@ func (r *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
 }
 
 // prepare finds the checks that count, and arms the watchdog.
-func (r *checkedApply) prepare(ctx context.Context) (err error) {
-	if err := r.CheckIdle(); err != nil {
+func (a *checkedApply) prepare(ctx context.Context) (err error) {
+	if err := a.CheckIdle(); err != nil {
 		return err
 	}
 
-	c := r.change
+	c := a.change
 	spec := c.HealthChecks
 	c.withChecks = true
 
-	if !Live(r.env, &r.tree.View) {
+	if !Live(a.env, &a.tree.View) {
 		spec.MinReady = 0
 		spec.Checks = nil
 
 		return nil // an image has no health, but a failure is rolled back
 	}
 
-	if !Booted(&r.tree.View) {
+	if !Booted(&a.tree.View) {
 		return errors.New("the rollback watchdog needs systemd: remove spec.rollout, or use --skip-rollout")
 	}
 
-	r.takeBaseline(ctx)
-	r.listed = spec.Required
+	a.takeBaseline(ctx)
+	a.listed = spec.Required
 
-	spec.Required, err = health.ActiveUnits(ctx, r.env.Run, r.listed)
+	spec.Required, err = health.ActiveUnits(ctx, a.env.Run, a.listed)
 	if err != nil {
 		return err
 	}
 
-	w := watchdog.Open(r.tree, r.env, watchdog.Apply)
+	w := watchdog.Open(a.tree, a.env, watchdog.Apply)
 	update := watchdog.Update{
 		UnhealthyTimeout: spec.UnhealthyTimeout,
 		Deadline:         spec.Deadline,
@@ -173,7 +173,7 @@ func (r *checkedApply) prepare(ctx context.Context) (err error) {
 		return fmt.Errorf("nothing was changed, because the rollback could not be armed: %w", err)
 	}
 
-	r.watchWith(w)
+	a.watchWith(w)
 
 	if c.Watchdog == "" {
 		c.Watchdog = watchdog.Apply
@@ -183,26 +183,26 @@ func (r *checkedApply) prepare(ctx context.Context) (err error) {
 }
 
 // takeBaseline runs the checks before the change. The history gets those that pass: they must after an undo too.
-func (r *checkedApply) takeBaseline(ctx context.Context) {
-	spec := r.change.HealthChecks
-	scripts := health.Scripts(r.env.Run, spec.Checks, r.change.HidesOutput())
+func (a *checkedApply) takeBaseline(ctx context.Context) {
+	spec := a.change.HealthChecks
+	scripts := health.Scripts(a.env.Run, spec.Checks, a.change.HidesOutput())
 
-	before := health.TakeBaseline(ctx, scripts, nil, r.env.Log.With("target", r.change.Name))
+	before := health.TakeBaseline(ctx, scripts, nil, a.env.Log.With("target", a.change.Name))
 	if len(before.Skipped) > 0 {
-		r.env.Note(r.change.Name, "skipped checks that failed before the change: "+strings.Join(before.Skipped, ", "))
+		a.env.Note(a.change.Name, "skipped checks that failed before the change: "+strings.Join(before.Skipped, ", "))
 	}
 
-	r.checks = before.Select(scripts)
+	a.checks = before.Select(scripts)
 	spec.Checks = before.PassedScripts(spec.Checks)
 }
 
 // interrupted returns an error once the change must not continue.
-func (r *checkedApply) interrupted(ctx context.Context) error {
-	if r.Watchdog == nil || ctx.Err() != nil {
+func (a *checkedApply) interrupted(ctx context.Context) error {
+	if a.Watchdog == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 
-	phase, err := r.Watchdog.Check(ctx)
+	phase, err := a.Watchdog.Check(ctx)
 	if err == nil && phase != watchdog.Pending {
 		return errors.New("the change was aborted")
 	}
@@ -210,103 +210,103 @@ func (r *checkedApply) interrupted(ctx context.Context) error {
 	return err
 }
 
-func (r *checkedApply) pause(ctx context.Context) error {
+func (a *checkedApply) pause(ctx context.Context) error {
 	_ = wait.Sleep(ctx, health.Interval) // interrupted checks ctx
-	return r.interrupted(ctx)
+	return a.interrupted(ctx)
 }
 
 // apply changes the host while the checks run in the background.
-func (r *checkedApply) apply(ctx context.Context) drift.Result {
-	if w := r.Watchdog; w != nil {
+func (a *checkedApply) apply(ctx context.Context) drift.Result {
+	if w := a.Watchdog; w != nil {
 		stop := every(ctx, health.Interval, func(ctx context.Context) {
-			_, _ = health.Probe(ctx, w, r.checks, false) // the watchdog gets the result
+			_, _ = health.Probe(ctx, w, a.checks, false) // the watchdog gets the result
 		})
 		defer stop()
 	}
 
 	options := drift.Options{
-		Supervisor: r.Transaction,
-		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+		Supervisor: a.Transaction,
+		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return a.interrupted(ctx) },
 	}
 
 	for {
-		res := drift.Ensure(ctx, r.target, options)
+		res := drift.Ensure(ctx, a.target, options)
 
-		mustWait := errors.As(res.Err, new(*drift.Wait)) && r.Watchdog != nil // which has a deadline
-		if !mustWait || r.pause(ctx) != nil {
+		mustWait := errors.As(res.Err, new(*drift.Wait)) && a.Watchdog != nil // which has a deadline
+		if !mustWait || a.pause(ctx) != nil {
 			return res
 		}
 
-		drift.Forget(r.target)
+		drift.Forget(a.target)
 	}
 }
 
 // verify waits until the change has passed its health checks, and commits it.
-func (r *checkedApply) verify(ctx context.Context) error {
-	if r.Watchdog == nil {
+func (a *checkedApply) verify(ctx context.Context) error {
+	if a.Watchdog == nil {
 		return nil
 	}
 
-	spec := r.change.HealthChecks
+	spec := a.change.HealthChecks
 
-	units, err := health.ActiveUnits(ctx, r.env.Run, r.listed)
+	units, err := health.ActiveUnits(ctx, a.env.Run, a.listed)
 	if err != nil {
 		return err
 	}
 
-	checks := health.Units(r.env.Run, slices.Concat(units, spec.Required), verifier(r.change.HidesOutput()))
-	checks = append(checks, r.checks...)
+	checks := health.Units(a.env.Run, slices.Concat(units, spec.Required), verifier(a.change.HidesOutput()))
+	checks = append(checks, a.checks...)
 
 	if len(checks) > 0 {
-		r.env.Log.Info("checking the change", "target", r.change.Name, "for", spec.MinReady)
+		a.env.Log.Info("checking the change", "target", a.change.Name, "for", spec.MinReady)
 
-		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", r.change.Name, spec.MinReady))()
+		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", a.change.Name, spec.MinReady))()
 
-		watch := health.Watch{Watchdog: r.Watchdog, MinReady: spec.MinReady, Now: r.env.Now, Pause: r.pause}
+		watch := health.Watch{Watchdog: a.Watchdog, MinReady: spec.MinReady, Now: a.env.Now, Pause: a.pause}
 		if err := watch.Until(ctx, checks); err != nil {
 			return err
 		}
 	}
 
-	if err := r.Watchdog.Commit(); err != nil {
+	if err := a.Watchdog.Commit(); err != nil {
 		return err
 	}
 
-	if err := disarm(ctx, r.Watchdog); err != nil {
-		r.env.Note(r.change.Name, "failed to remove the watchdog: "+report.OneLine(err))
+	if err := disarm(ctx, a.Watchdog); err != nil {
+		a.env.Note(a.change.Name, "failed to remove the watchdog: "+report.OneLine(err))
 	}
 
 	return nil
 }
 
 // abortAndRollBack rolls the change back, and returns the error to report. unlock releases the host lock.
-func (r *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), cause error) error {
-	c := r.change
+func (a *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), cause error) error {
+	c := a.change
 
 	switch {
-	case len(c.described) == 0 && r.Watchdog != nil:
-		return errors.Join(cause, disarm(ctx, r.Watchdog))
+	case len(c.described) == 0 && a.Watchdog != nil:
+		return errors.Join(cause, disarm(ctx, a.Watchdog))
 	case len(c.described) == 0, c.Result == history.RolledBack, c.Result == history.PartlyUndone:
 		return cause
-	case r.Watchdog == nil:
-		_, err := r.rollBack(ctx, c, nil, cause)
+	case a.Watchdog == nil:
+		_, err := a.rollBack(ctx, c, nil, cause)
 		return err
 	}
 
 	defer wait.Announce(ctx, "the rollback of "+c.Name)()
 
 	unlock()
-	r.guard.forget()
+	a.guard.forget()
 
 	c.Result = history.PartlyUndone
 
-	result, err := abort(ctx, r.Watchdog, health.Describe(cause))
+	result, err := abort(ctx, a.Watchdog, health.Describe(cause))
 	if err != nil {
 		return fmt.Errorf("rollback incomplete (%w) after: %w", err, cause)
 	}
 
 	if len(result.Problems) == 0 {
-		if err := health.AwaitRecovery(ctx, r.checks, c.HealthChecks.Deadline, r.env.Now, func(context.Context) {}); err != nil {
+		if err := health.AwaitRecovery(ctx, a.checks, c.HealthChecks.Deadline, a.env.Now, func(context.Context) {}); err != nil {
 			result.Problems = []string{"still failing: " + report.OneLine(err)}
 		}
 	}

@@ -35,12 +35,12 @@ type stepping struct {
 	next command.Runner
 }
 
-func (r stepping) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
+func (s stepping) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	if c.Query {
-		return r.next.Run(ctx, c)
+		return s.next.Run(ctx, c)
 	}
-	err = r.do(ctx, c.String(), func() (err error) {
-		out, err = r.next.Run(ctx, c)
+	err = s.do(ctx, c.String(), func() (err error) {
+		out, err = s.next.Run(ctx, c)
 		return err
 	})
 	return out, err
@@ -52,12 +52,12 @@ type writing struct {
 	restart.Journal
 }
 
-func (j writing) Save(ctx context.Context, r restart.Record) error {
-	return j.do(ctx, "save "+r.Phase, func() error { return j.Journal.Save(ctx, r) })
+func (w writing) Save(ctx context.Context, r restart.Record) error {
+	return w.do(ctx, "save "+r.Phase, func() error { return w.Journal.Save(ctx, r) })
 }
 
-func (j writing) Clear(ctx context.Context) error {
-	return j.do(ctx, "clear", func() error { return j.Journal.Clear(ctx) })
+func (w writing) Clear(ctx context.Context) error {
+	return w.do(ctx, "clear", func() error { return w.Journal.Clear(ctx) })
 }
 
 // crashRun changes a configuration once and completes its restarts.
@@ -69,8 +69,8 @@ func crashRun(ctx context.Context, dir string, hook drift.Hook) (res drift.Resul
 	defer func() { res.Err = errors.Join(res.Err, tree.Close()) }()
 	systemd := contract.Systemd{Dir: dir}
 	at := steps{hook}
-	j := writing{at, restart.NewFile(tree, journal)}
-	_, pending, err := j.Load(ctx)
+	w := writing{at, restart.NewFile(tree, journal)}
+	_, pending, err := w.Load(ctx)
 	if err != nil {
 		return drift.Result{Err: err}
 	}
@@ -78,7 +78,7 @@ func crashRun(ctx context.Context, dir string, hook drift.Hook) (res drift.Resul
 	if absent := errors.Is(err, fs.ErrNotExist); absent {
 		units := map[string]string{"a.service": "", "b-forgotten.service": "", "c-oneshot.service": "", "d.service": "", "e.service": ""}
 		rec := restart.Record{Phase: restart.Ensuring, Units: units, Reload: true, ReloadUnits: map[string]string{"e.service": ""}}
-		if err := j.Save(ctx, rec); err != nil {
+		if err := w.Save(ctx, rec); err != nil {
 			return drift.Result{Err: err}
 		}
 		err := at.do(ctx, "change", func() error {
@@ -91,7 +91,7 @@ func crashRun(ctx context.Context, dir string, hook drift.Hook) (res drift.Resul
 	} else if !pending {
 		return drift.Result{Err: err}
 	}
-	return drift.Result{Changed: true, Err: restart.Pending{Journal: j, Run: stepping{at, systemd}}.Verify(ctx)}
+	return drift.Result{Changed: true, Err: restart.Pending{Journal: w, Run: stepping{at, systemd}}.Verify(ctx)}
 }
 
 func TestVerify_killedBetweenEveryTwoSteps(t *testing.T) {

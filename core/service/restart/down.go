@@ -22,45 +22,45 @@ func (r *Record) setDown(name string, down bool) {
 
 // recordDown saves whether a unit, now in state s, is down after its restart or reload. A
 // crash-looping unit is not: it becomes inactive only if an operator stops it.
-func (p *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
+func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
 	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
 	down := failed || (inactive && !s.HasJob && !s.Succeeded())
-	if !down && !p.rec.IsDown(name) {
+	if !down && !r.rec.IsDown(name) {
 		return nil
 	}
 	if down {
-		p.rec.Units[name] = s.InvocationID
+		r.rec.Units[name] = s.InvocationID
 	}
 
 	// Failed units count because reset-failed makes them look stopped. A Plain journal
 	// cannot store that along with the InvocationID.
-	p.rec.setDown(name, down && (!failed || !p.Plain))
-	return p.save(ctx)
+	r.rec.setDown(name, down && (!failed || !r.Plain))
+	return r.save(ctx)
 }
 
 // checkDown calls recordDown with the unit's current state.
-func (p *restarter) checkDown(ctx context.Context, name string) error {
-	s, err := p.manager().State(ctx, name)
+func (r *restarter) checkDown(ctx context.Context, name string) error {
+	s, err := r.manager().State(ctx, name)
 	if err != nil {
 		return err
 	}
 
-	return p.recordDown(ctx, name, s)
+	return r.recordDown(ctx, name, s)
 }
 
 // unloaded handles a unit that systemd has unloaded right after its restart, which discards
 // the result. Unless a condition may have prevented the start, the unit has exited.
-func (p *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
-	if !p.Plain {
-		conditional, err := p.manager().HasConditions(ctx, name)
+func (r *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
+	if !r.Plain {
+		conditional, err := r.manager().HasConditions(ctx, name)
 		if err != nil {
 			return err
 		}
 		if !conditional {
-			return p.track(ctx, name, s, nil)
+			return r.track(ctx, name, s, nil)
 		}
 	}
 
-	return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+	return r.drop(ctx, name, skipReason(inactiveAfterRestart))
 }

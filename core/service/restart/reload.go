@@ -14,23 +14,23 @@ import (
 
 // reload makes systemd read its unit files, once for each record. It reports whether it
 // did so now.
-func (p *restarter) reload(ctx context.Context) (bool, error) {
-	if !p.rec.Reload {
+func (r *restarter) reload(ctx context.Context) (bool, error) {
+	if !r.rec.Reload {
 		return false, nil
 	}
 
-	if err := p.readUnits(ctx); err != nil {
+	if err := r.readUnits(ctx); err != nil {
 		what := "restarts postponed because daemon-reload failed"
-		if len(p.rec.Units) == 0 {
+		if len(r.rec.Units) == 0 {
 			what = "daemon-reload failed"
 		}
 
 		return false, &fatalError{fmt.Errorf("%s: %w", what, err)}
 	}
 
-	p.rec.Reload = false
-	p.rec.Loaded = ""
-	return true, p.save(ctx)
+	r.rec.Reload = false
+	r.rec.Loaded = ""
+	return true, r.save(ctx)
 }
 
 // readUnits runs a daemon-reload and verifies that it happened. It does nothing if
@@ -39,20 +39,20 @@ func (p *restarter) reload(ctx context.Context) (bool, error) {
 //
 // NeedDaemonReload is not reliable: systemd 252 reports "no" after a unit's first drop-in
 // was added.
-func (p *restarter) readUnits(ctx context.Context) error {
-	before, err := p.manager().UnitsLoadedAt(ctx)
+func (r *restarter) readUnits(ctx context.Context) error {
+	before, err := r.manager().UnitsLoadedAt(ctx)
 	if err != nil {
 		return err
 	}
-	if before != "" && p.rec.Loaded != "" && before != p.rec.Loaded {
+	if before != "" && r.rec.Loaded != "" && before != r.rec.Loaded {
 		return nil
 	}
 
-	if err := p.manager().DaemonReload(ctx); err != nil {
+	if err := r.manager().DaemonReload(ctx); err != nil {
 		return err
 	}
 
-	after, err := p.manager().UnitsLoadedAt(ctx)
+	after, err := r.manager().UnitsLoadedAt(ctx)
 	if err == nil && before != "" && after == before {
 		err = errors.New("systemctl daemon-reload exited with 0 but had no effect: see journalctl -b -u init.scope")
 	}

@@ -59,9 +59,9 @@ func TestVerify_reload(t *testing.T) {
 }
 
 // boot makes the machine look booted with systemd, see sd_booted(3).
-func (s *fixture) boot(t *testing.T) {
+func (f *fixture) boot(t *testing.T) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Join(s.Env.Root, "run/systemd/system"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(f.Env.Root, "run/systemd/system"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -89,24 +89,24 @@ func TestAfter_unitFile(t *testing.T) {
 		"/opt/etc/systemd/system/a.service":                    false,
 	} {
 		t.Run(path, func(t *testing.T) {
-			s := newFixture(t)
-			s.boot(t)
-			if err := os.MkdirAll(filepath.Join(s.Env.Root, "etc/systemd/system"), 0o755); err != nil {
+			f := newFixture(t)
+			f.boot(t)
+			if err := os.MkdirAll(filepath.Join(f.Env.Root, "etc/systemd/system"), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.Symlink("etc/systemd/system", filepath.Join(s.Env.Root, "units")); err != nil {
+			if err := os.Symlink("etc/systemd/system", filepath.Join(f.Env.Root, "units")); err != nil {
 				t.Fatal(err)
 			}
 			for range 2 {
-				target := s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{}, []string{path})
+				target := f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{}, []string{path})
 				if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Err != nil {
 					t.Fatal(res.Err)
 				}
 			}
-			if got := len(s.Systemd.Log(t)) == 1; got != want {
+			if got := len(f.Systemd.Log(t)) == 1; got != want {
 				t.Errorf("one daemon-reload: %t, want %t", got, want)
 			}
-			if _, open, err := s.journal.Load(t.Context()); err != nil || open {
+			if _, open, err := f.journal.Load(t.Context()); err != nil || open {
 				t.Errorf("journal open: %t, %v", open, err)
 			}
 		})
@@ -117,20 +117,20 @@ func TestAfter_unitFile(t *testing.T) {
 // and a pending reload is dropped.
 func TestAfter_withoutSystemd(t *testing.T) {
 	for _, phase := range []string{"", restart.Ensuring, restart.Restarting} {
-		s := newFixture(t)
+		f := newFixture(t)
 		if phase != "" {
-			if err := s.journal.Save(t.Context(), restart.Record{Phase: phase, Reload: true}); err != nil {
+			if err := f.journal.Save(t.Context(), restart.Record{Phase: phase, Reload: true}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		target := s.pending(nil).After(change{&s.value, s.write}, restart.Units{}, []string{"/etc/systemd/system/a.service"})
+		target := f.pending(nil).After(change{&f.value, f.write}, restart.Units{}, []string{"/etc/systemd/system/a.service"})
 		if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Err != nil || !res.Changed {
 			t.Errorf("phase %q: changed %t, error %v", phase, res.Changed, res.Err)
 		}
-		if len(s.notes) != 1 || !strings.Contains(s.notes[0], "skipped daemon-reload because systemd is not running on this root") {
-			t.Errorf("phase %q: notes %q", phase, s.notes)
+		if len(f.notes) != 1 || !strings.Contains(f.notes[0], "skipped daemon-reload because systemd is not running on this root") {
+			t.Errorf("phase %q: notes %q", phase, f.notes)
 		}
-		if _, open, err := s.journal.Load(t.Context()); err != nil || open {
+		if _, open, err := f.journal.Load(t.Context()); err != nil || open {
 			t.Errorf("phase %q: journal open: %t, %v", phase, open, err)
 		}
 	}

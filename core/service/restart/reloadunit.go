@@ -52,49 +52,49 @@ func (p Pending) check(ctx context.Context, units Units) error {
 // reloadUnit reloads a unit, unless it was started or reloaded since the change: by a
 // killed run, for another record of the same pass, or by hand. A failed reload stays
 // pending.
-func (p *restarter) reloadUnit(ctx context.Context, name string) error {
+func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 
-	s, err := p.manager().State(ctx, name)
+	s, err := r.manager().State(ctx, name)
 	if err != nil {
 		return err
 	}
 	if s.Down() {
-		return p.drop(ctx, name, skipReason(notRunning(true)))
+		return r.drop(ctx, name, skipReason(notRunning(true)))
 	}
 
-	before := p.rec.ReloadUnits[name]
-	started := s.StartedSince(p.rec.Units[name])
+	before := r.rec.ReloadUnits[name]
+	started := s.StartedSince(r.rec.Units[name])
 	reloaded := before != "" && before != s.ActiveSince && s.ReloadResult == "success"
 	if s.ActiveSince != "" && (started || reloaded) {
 		return nil
 	}
 
-	needsRestart, err := systemd.DiesOnReload(ctx, p.manager(), s)
+	needsRestart, err := systemd.DiesOnReload(ctx, r.manager(), s)
 	if err != nil {
 		return err
 	}
 	if needsRestart {
-		return p.restart(ctx, name)
+		return r.restart(ctx, name)
 	}
 
-	if _, err := p.reload(ctx); err != nil {
+	if _, err := r.reload(ctx); err != nil {
 		return err
 	}
 
-	err = p.Verifier.Do(ctx, p.manager(), "reload", name)
+	err = r.Verifier.Do(ctx, r.manager(), "reload", name)
 	if why := refused(err); why != "" {
-		return p.withDropHint(errors.New(why + ", or remove it from reload"))
+		return r.withDropHint(errors.New(why + ", or remove it from reload"))
 	}
 
 	if errors.As(err, new(*command.ExitError)) {
-		return errors.Join(p.Verifier.ExplainReload(ctx, p.manager(), name, err), p.checkDown(ctx, name))
+		return errors.Join(r.Verifier.ExplainReload(ctx, r.manager(), name, err), r.checkDown(ctx, name))
 	}
 	if err != nil {
 		return err
 	}
 
-	p.started = append(p.started, p.Verifier.Track(name, s))
-	return p.drop(ctx, name, nil)
+	r.started = append(r.started, r.Verifier.Track(name, s))
+	return r.drop(ctx, name, nil)
 }

@@ -138,38 +138,38 @@ func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err err
 }
 
 // finish waits for the stability window, starts stopped dependents and clears the journal.
-func (p *restarter) finish(ctx context.Context) error {
-	err := p.Verifier.Await(ctx, p.manager(), p.started...)
-	if err == nil && p.Confirm != nil && len(p.started) > 0 {
-		err = p.Confirm(ctx)
+func (r *restarter) finish(ctx context.Context) error {
+	err := r.Verifier.Await(ctx, r.manager(), r.started...)
+	if err == nil && r.Confirm != nil && len(r.started) > 0 {
+		err = r.Confirm(ctx)
 	}
 
 	if err == nil {
-		return p.close(ctx, p.startDependents(ctx))
+		return r.close(ctx, r.startDependents(ctx))
 	}
 
 	failure, failed := errors.AsType[*systemd.UnitError](err)
 	if failed {
 		verb := "reload"
-		if _, pending := p.rec.Units[failure.Unit]; pending {
+		if _, pending := r.rec.Units[failure.Unit]; pending {
 			verb = "restart"
 		}
 
-		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, p.recordFailure(ctx, failure))
-		for _, other := range p.started {
+		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, r.recordFailure(ctx, failure))
+		for _, other := range r.started {
 			if other.Unit != failure.Unit {
-				err = errors.Join(err, p.checkDown(ctx, other.Unit))
+				err = errors.Join(err, r.checkDown(ctx, other.Unit))
 			}
 		}
 	}
 
-	return p.close(ctx, err)
+	return r.close(ctx, err)
 }
 
 // close clears the journal unless something is left to retry after err.
-func (p *restarter) close(ctx context.Context, err error) error {
-	if err == nil || p.rec.empty() {
-		return errors.Join(err, p.Journal.Clear(ctx))
+func (r *restarter) close(ctx context.Context, err error) error {
+	if err == nil || r.rec.empty() {
+		return errors.Join(err, r.Journal.Clear(ctx))
 	}
 	return err
 }

@@ -59,75 +59,75 @@ func newFixture(t *testing.T) *fixture {
 	return &fixture{Fixture: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
 }
 
-// pending returns the restarts that changes of s require, with commands going to run.
-func (s *fixture) pending(run command.Runner) restart.Pending {
+// pending returns the restarts that changes of f require, with commands going to run.
+func (f *fixture) pending(run command.Runner) restart.Pending {
 	return restart.Pending{
 		Query: run,
-		Name:  "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
-		OnVerified: func(units int) { s.verified += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
+		Name:  "one", Journal: f.journal, Run: run, View: &f.tree.View, Forget: func() {},
+		OnVerified: func(units int) { f.verified += units }, Note: func(sentence string) { f.notes = append(f.notes, sentence) },
 	}
 }
 
-func (s *fixture) write() (bool, error) {
-	changed := s.value != "new"
-	s.value = "new"
+func (f *fixture) write() (bool, error) {
+	changed := f.value != "new"
+	f.value = "new"
 	return changed, nil
 }
 
 // ensure runs once: a change made by do, then restarts of units.
-func (s *fixture) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
+func (f *fixture) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
 	t.Helper()
-	return drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
+	return drift.Ensure(t.Context(), f.pending(f.Systemd).After(change{&f.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
 }
 
 func TestPending_contract(t *testing.T) {
-	s := newFixture(t)
-	if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "1"}}); err != nil {
+	f := newFixture(t)
+	if err := f.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "1"}}); err != nil {
 		t.Fatal(err)
 	}
 	contract.Target(t, contract.Targets{
 		New: func(_ testing.TB, run command.Runner) []drift.Target {
-			p := s.pending(run)
-			return []drift.Target{p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), p.Leftover("gone")}
+			p := f.pending(run)
+			return []drift.Target{p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), p.Leftover("gone")}
 		},
-		Run:  s.Systemd,
-		Root: s.Env.Root,
+		Run:  f.Systemd,
+		Root: f.Env.Root,
 	})
 }
 
 // Two targets share one record: after one has verified the restarts, the other has
 // nothing to do.
 func TestPending_verifiesOnce(t *testing.T) {
-	s := newFixture(t)
-	if res := s.ensure(t, s.write, "a.service", "b.service"); res.Err != nil || !res.Changed {
+	f := newFixture(t)
+	if res := f.ensure(t, f.write, "a.service", "b.service"); res.Err != nil || !res.Changed {
 		t.Fatalf("changed %t, error %v", res.Changed, res.Err)
 	}
-	s.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
-	if s.verified != 2 {
-		t.Errorf("%d restarts verified, want 2", s.verified)
+	f.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
+	if f.verified != 2 {
+		t.Errorf("%d restarts verified, want 2", f.verified)
 	}
-	if res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{}); res.Err != nil || res.Changed {
+	if res := drift.Ensure(t.Context(), f.pending(f.Systemd).Leftover("gone"), drift.Options{}); res.Err != nil || res.Changed {
 		t.Errorf("leftover: changed %t, error %v", res.Changed, res.Err)
 	}
-	s.Restarts(t)
+	f.Restarts(t)
 }
 
 // A leftover record drops units that systemd does not know, unless systemd cannot be
 // reached.
 func TestLeftover_misspelt(t *testing.T) {
 	for name, reached := range map[string]bool{"systemd responds": true, "systemd cannot be reached": false} {
-		s := newFixture(t)
-		if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": fmt.Sprintf("%032x", 1), "shd": ""}}); err != nil {
+		f := newFixture(t)
+		if err := f.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": fmt.Sprintf("%032x", 1), "shd": ""}}); err != nil {
 			t.Fatal(err)
 		}
-		s.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = !reached })
-		res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{})
-		_, open, err := s.journal.Load(t.Context())
+		f.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = !reached })
+		res := drift.Ensure(t.Context(), f.pending(f.Systemd).Leftover("gone"), drift.Options{})
+		_, open, err := f.journal.Load(t.Context())
 		if err != nil || (res.Err == nil) != reached || open == reached {
 			t.Errorf("%s: error %v, journal open: %t, %v", name, res.Err, open, err)
 		}
 		if reached {
-			s.Restarts(t, "restart a.service")
+			f.Restarts(t, "restart a.service")
 		}
 	}
 }
@@ -151,28 +151,28 @@ func TestAfter_maskedUnit(t *testing.T) {
 			{"no longer listed", masks(true), restart.Units{}, nil},
 		} {
 			t.Run(units.String()+" "+tt.name, func(t *testing.T) {
-				s := newFixture(t)
-				s.boot(t)
-				s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Reloads = true })
-				s.Systemd.Change(t, masks(true))
+				f := newFixture(t)
+				f.boot(t)
+				f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Reloads = true })
+				f.Systemd.Change(t, masks(true))
 				ensure := func(units restart.Units) error {
-					p := s.pending(s.Systemd)
-					p.Query = s.Systemd
-					return drift.Ensure(t.Context(), p.After(change{&s.value, s.write}, units, nil), drift.Options{}).Err
+					p := f.pending(f.Systemd)
+					p.Query = f.Systemd
+					return drift.Ensure(t.Context(), p.After(change{&f.value, f.write}, units, nil), drift.Options{}).Err
 				}
 				for range 3 {
 					if err := ensure(units); err == nil || !strings.Contains(err.Error(), "it is masked and runs with its previous configuration: unmask or stop it") {
 						t.Errorf("got %v", err)
 					}
 				}
-				s.Restarts(t, "daemon-reload")
-				s.Systemd.Change(t, tt.settle)
+				f.Restarts(t, "daemon-reload")
+				f.Systemd.Change(t, tt.settle)
 				for range 2 {
 					if err := ensure(tt.units); err != nil {
 						t.Error(err)
 					}
 				}
-				s.Restarts(t, tt.log...)
+				f.Restarts(t, tt.log...)
 			})
 		}
 	}
@@ -181,19 +181,19 @@ func TestAfter_maskedUnit(t *testing.T) {
 // Another target of the pass may stop the unit between the change and its restart. It stays
 // stopped.
 func TestAfter_stoppedBeforeItsRestart(t *testing.T) {
-	s := newFixture(t)
-	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
-	s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" })
+	f := newFixture(t)
+	run := drift.Begin(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" })
 	if res := run.Finish(t.Context()); res.Err != nil || !res.Changed {
 		t.Errorf("changed %t, error %v", res.Changed, res.Err)
 	}
-	if diff := cmp.Diff([]string{"a.service is not running, so it is not restarted"}, s.notes); diff != "" {
+	if diff := cmp.Diff([]string{"a.service is not running, so it is not restarted"}, f.notes); diff != "" {
 		t.Error(diff)
 	}
-	if res := s.ensure(t, s.write, "a.service"); res.Err != nil || res.Changed {
+	if res := f.ensure(t, f.write, "a.service"); res.Err != nil || res.Changed {
 		t.Errorf("the next run: changed %t, error %v", res.Changed, res.Err)
 	}
-	s.Restarts(t, "daemon-reload")
+	f.Restarts(t, "daemon-reload")
 }
 
 // A dry run fails if systemd cannot be reached, and notes stopped and missing units.
@@ -219,17 +219,17 @@ func TestAfter_dryRun(t *testing.T) {
 		{"no systemd for a restart", []string{"a.service"}, nil, contract.SystemdState{Chroot: true}, nil, true},
 		{"no systemd for a reload", nil, []string{"/etc/systemd/system/a.service"}, contract.SystemdState{Chroot: true}, nil, true},
 	} {
-		s := newFixture(t)
-		s.boot(t)
-		s.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
-		res := drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
+		f := newFixture(t)
+		f.boot(t)
+		f.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
+		res := drift.Ensure(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
 		if (res.Err != nil) != tt.fails || tt.fails && !strings.Contains(res.Err.Error(), "keel node restarts drop one") {
 			t.Errorf("%s: error %v", tt.name, res.Err)
 		}
-		if diff := cmp.Diff(tt.notes, s.notes); diff != "" {
+		if diff := cmp.Diff(tt.notes, f.notes); diff != "" {
 			t.Errorf("%s: notes (-want +got):\n%s", tt.name, diff)
 		}
-		s.Restarts(t)
+		f.Restarts(t)
 	}
 }
 
@@ -254,21 +254,21 @@ func TestAfter_wait(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newFixture(t)
+			f := newFixture(t)
 			if tt.before != nil {
-				if err := s.journal.Save(t.Context(), *tt.before); err != nil {
+				if err := f.journal.Save(t.Context(), *tt.before); err != nil {
 					t.Fatal(err)
 				}
 			}
-			res := s.ensure(t, func() (bool, error) {
+			res := f.ensure(t, func() (bool, error) {
 				return tt.changed, &drift.Wait{Reason: "another program holds the lock", Until: time.Unix(1, 0)}
 			}, "a.service")
 			if wait := new(drift.Wait); !errors.As(res.Err, &wait) {
 				t.Errorf("error %v, want the Wait", res.Err)
 			}
-			s.Restarts(t)
+			f.Restarts(t)
 			var got *restart.Record
-			if rec, open, err := s.journal.Load(t.Context()); err != nil {
+			if rec, open, err := f.journal.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			} else if open {
 				got = &rec
@@ -283,12 +283,12 @@ func TestAfter_wait(t *testing.T) {
 // If the journal cannot be restored, the result is an error, not a Wait: the record
 // stays.
 func TestAfter_waitWithoutRestoring(t *testing.T) {
-	s := newFixture(t)
+	f := newFixture(t)
 	full := errors.New("no space left on device")
-	p := s.pending(s.Systemd)
+	p := f.pending(f.Systemd)
 	j := &memory{}
 	p.Journal = j
-	res := drift.Ensure(t.Context(), p.After(change{&s.value, func() (bool, error) {
+	res := drift.Ensure(t.Context(), p.After(change{&f.value, func() (bool, error) {
 		j.err = full
 		return false, &drift.Wait{Reason: "another program holds the lock"}
 	}}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
@@ -300,14 +300,14 @@ func TestAfter_waitWithoutRestoring(t *testing.T) {
 // The lock is released between a restart and its verification. A change that another process
 // records in between must not be cleared.
 func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
-	s := newFixture(t)
-	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	f := newFixture(t)
+	run := drift.Begin(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
 	run.RunDeferred(t.Context())
-	if err := s.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {
+	if err := f.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {
 		t.Fatal(err)
 	}
 	res := run.Finish(t.Context())
-	if _, open, _ := s.journal.Load(t.Context()); res.Err == nil || !open {
+	if _, open, _ := f.journal.Load(t.Context()); res.Err == nil || !open {
 		t.Errorf("error %v, restart pending: %t", res.Err, open)
 	}
 }
@@ -339,26 +339,26 @@ func (j *flakyJournal) Save(ctx context.Context, r restart.Record) error {
 
 func TestAfter_changesNothingWithoutItsJournal(t *testing.T) {
 	for failingCall, want := range map[int]string{0: "new", 1: "old", 2: "old", 3: "old"} { // none, Observe, Plan, Save
-		s := newFixture(t)
-		p := s.pending(s.Systemd)
-		p.Journal = &flakyJournal{Journal: s.journal, callsLeft: failingCall}
-		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		f := newFixture(t)
+		p := f.pending(f.Systemd)
+		p.Journal = &flakyJournal{Journal: f.journal, callsLeft: failingCall}
+		target := p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 
-		if res := drift.Ensure(t.Context(), target, drift.Options{}); s.value != want || (res.Err == nil) != (want == "new") {
-			t.Errorf("call %d fails: got %s, %v", failingCall, s.value, res.Err)
+		if res := drift.Ensure(t.Context(), target, drift.Options{}); f.value != want || (res.Err == nil) != (want == "new") {
+			t.Errorf("call %d fails: got %s, %v", failingCall, f.value, res.Err)
 		}
 	}
 }
 
 func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
 	for _, verdict := range []error{nil, io.EOF} {
-		s := newFixture(t)
-		p := s.pending(s.Systemd)
+		f := newFixture(t)
+		p := f.pending(f.Systemd)
 		p.Confirm = func(context.Context) error { return verdict }
-		target := p.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		target := p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 
 		res := drift.Ensure(t.Context(), target, drift.Options{})
-		if _, open, _ := s.journal.Load(t.Context()); !errors.Is(res.Err, verdict) || open != (verdict != nil) {
+		if _, open, _ := f.journal.Load(t.Context()); !errors.Is(res.Err, verdict) || open != (verdict != nil) {
 			t.Errorf("after %v: open is %t, with the error %v", verdict, open, res.Err)
 		}
 	}
@@ -366,16 +366,16 @@ func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
 
 func TestPending_leavesDownWhatTheChangeHasStopped(t *testing.T) {
 	for state, wantRestarts := range map[string]int{"active": 1, "failed": 0} {
-		s := newFixture(t)
-		contract.Files("run/systemd/system/a", "")(t, s.Env.Root)
-		s.Systemd.Change(t, func(all *contract.SystemdState) { all.Units["a.service"].Active = state })
+		f := newFixture(t)
+		contract.Files("run/systemd/system/a", "")(t, f.Env.Root)
+		f.Systemd.Change(t, func(all *contract.SystemdState) { all.Units["a.service"].Active = state })
 
-		p := s.pending(s.Systemd)
+		p := f.pending(f.Systemd)
 		p.Stops = []string{"a.service"}
 
-		res := drift.Ensure(t.Context(), p.After(change{&s.value, s.write}, restart.Units{Restart: p.Stops}, nil), drift.Options{})
-		if res.Err != nil || s.verified != wantRestarts {
-			t.Errorf("%s: %d restarts, %v", state, s.verified, res.Err)
+		res := drift.Ensure(t.Context(), p.After(change{&f.value, f.write}, restart.Units{Restart: p.Stops}, nil), drift.Options{})
+		if res.Err != nil || f.verified != wantRestarts {
+			t.Errorf("%s: %d restarts, %v", state, f.verified, res.Err)
 		}
 	}
 }
@@ -401,17 +401,17 @@ func TestAfter_dryRunRefusesAUnitThatNoStepBrings(t *testing.T) {
 		"installed later": {installs: true},
 		"pruned":          {final: true},
 	} {
-		s := newFixture(t)
-		s.boot(t)
-		s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units = tt.units })
+		f := newFixture(t)
+		f.boot(t)
+		f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units = tt.units })
 
 		later := &laterDocument{}
 
-		pending := s.pending(s.Systemd)
+		pending := f.pending(f.Systemd)
 		pending.Forecast = later
 		pending.Final = tt.final
 
-		target := pending.After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		target := pending.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 		run := drift.Begin(t.Context(), target, drift.Options{DryRun: true})
 		later.installs = tt.installs
 

@@ -21,7 +21,7 @@ const unitTimeout = 90 * time.Second
 // fatalError is an error after which Verify tries no other unit.
 type fatalError struct{ error }
 
-func (s *fatalError) Unwrap() error { return s.error }
+func (e *fatalError) Unwrap() error { return e.error }
 
 // isFatal reports whether err affects all units, so that trying the next is pointless.
 func isFatal(err error) bool {
@@ -31,7 +31,7 @@ func isFatal(err error) bool {
 // skipReason is the reason why a unit was not restarted, which is not a failure.
 type skipReason string
 
-func (i skipReason) Error() string { return string(i) }
+func (r skipReason) Error() string { return string(r) }
 
 // notRunning is the reason for a unit that is stopped.
 func notRunning(reload bool) string {
@@ -55,30 +55,30 @@ type restarter struct {
 }
 
 // unit verifies the restart of one unit, and restarts it if that is still required.
-func (p *restarter) unit(ctx context.Context, name string) error {
+func (r *restarter) unit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 
-	s, err := p.manager().State(ctx, name)
+	s, err := r.manager().State(ctx, name)
 
 	// A killed run may have queued the restart already. Wait for that job, so that the unit
 	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
 	awaitsRestart := func(s systemd.State) bool {
-		return s.HasJob && !s.StartedSince(p.rec.Units[name]) && s.ActiveState != "activating"
+		return s.HasJob && !s.StartedSince(r.rec.Units[name]) && s.ActiveState != "activating"
 	}
 	for err == nil && awaitsRestart(s) {
-		if err := p.Verifier.Pause(ctx); err != nil {
+		if err := r.Verifier.Pause(ctx); err != nil {
 			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", err)
 		}
 
-		s, err = p.manager().State(ctx, name)
+		s, err = r.manager().State(ctx, name)
 	}
 
-	if p.rec.Reload && s.Restarts > 0 {
-		p.rec.Units[name] = s.InvocationID // an automatic restart may have used the old unit files
+	if r.rec.Reload && s.Restarts > 0 {
+		r.rec.Units[name] = s.InvocationID // an automatic restart may have used the old unit files
 	}
-	if p.outOfOrder(s) {
-		p.rec.Units[name] = s.InvocationID
+	if r.outOfOrder(s) {
+		r.rec.Units[name] = s.InvocationID
 	}
 
 	exited := s.ActiveState == "inactive" && !s.Succeeded()
@@ -86,86 +86,86 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 	switch {
 	case err != nil:
 		return err
-	case p.Final && s.LoadState == "not-found":
-		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
-	case s.Stopped() && !p.restartsInTwoSteps(name) && !p.rec.IsDown(name):
-		return p.drop(ctx, name, skipReason(notRunning(false)))
-	case !s.StartedSince(p.rec.Units[name]) || exited:
-		if err := p.recordDependents(ctx, s); err != nil {
+	case r.Final && s.LoadState == "not-found":
+		return r.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
+	case s.Stopped() && !r.restartsInTwoSteps(name) && !r.rec.IsDown(name):
+		return r.drop(ctx, name, skipReason(notRunning(false)))
+	case !s.StartedSince(r.rec.Units[name]) || exited:
+		if err := r.recordDependents(ctx, s); err != nil {
 			return err
 		}
-		return p.restart(ctx, name)
+		return r.restart(ctx, name)
 	case s.Active(): // it may have recovered
-		if err := p.recordDown(ctx, name, s); err != nil {
+		if err := r.recordDown(ctx, name, s); err != nil {
 			return err
 		}
 	}
 
-	return p.track(ctx, name, s, nil)
+	return r.track(ctx, name, s, nil)
 }
 
 // outOfOrder reports whether a unit was last started before its predecessor in the record.
 // That is unavoidable if systemd restarts the predecessor along with it.
-func (p *restarter) outOfOrder(s systemd.State) bool {
-	startedEarlier := 0 < s.StartedAt && s.StartedAt < p.previousAt
-	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(p.previous))
+func (r *restarter) outOfOrder(s systemd.State) bool {
+	startedEarlier := 0 < s.StartedAt && s.StartedAt < r.previousAt
+	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(r.previous))
 
-	return p.ordered && s.Active() && startedEarlier && !restartsPrevious
+	return r.ordered && s.Active() && startedEarlier && !restartsPrevious
 }
 
 // restart restarts a unit and verifies it.
-func (p *restarter) restart(ctx context.Context, name string) error {
-	reloaded, err := p.reload(ctx)
+func (r *restarter) restart(ctx context.Context, name string) error {
+	reloaded, err := r.reload(ctx)
 	if err != nil {
 		return err
 	}
 
-	if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
+	if reloaded && r.rec.Units[name] == "" && !r.rec.IsDown(name) {
 		// The change may have created the unit. Keel does not start it.
-		s, err := p.manager().State(ctx, name)
+		s, err := r.manager().State(ctx, name)
 		if err != nil || s.Stopped() {
-			dropErr := p.drop(ctx, name, skipReason(notRunning(false)))
+			dropErr := r.drop(ctx, name, skipReason(notRunning(false)))
 			return cmp.Or(err, dropErr)
 		}
 	}
 
-	service, err := p.activated(ctx, name)
+	service, err := r.activated(ctx, name)
 	if err != nil {
 		return err
 	}
 
-	failed := p.requestRestart(ctx, name, service)
+	failed := r.requestRestart(ctx, name, service)
 	if failed != nil && !errors.As(failed, new(*command.ExitError)) {
 		return failed // the next check shows whether it was restarted
 	}
 
-	s, err := p.manager().State(ctx, name)
+	s, err := r.manager().State(ctx, name)
 	if err != nil {
 		return errors.Join(failed, err)
 	}
 
 	if failed != nil {
-		return p.afterFailedRestart(ctx, name, service, s, failed)
+		return r.afterFailedRestart(ctx, name, service, s, failed)
 	}
-	return p.afterRestart(ctx, name, s)
+	return r.afterRestart(ctx, name, s)
 }
 
 // afterRestart checks a unit whose restart systemctl has reported as a success.
-func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.State) error {
-	old := p.rec.Units[name]
+func (r *restarter) afterRestart(ctx context.Context, name string, s systemd.State) error {
+	old := r.rec.Units[name]
 
 	switch {
 	case s.StartedSince(old):
-		return p.track(ctx, name, s, nil)
+		return r.track(ctx, name, s, nil)
 	case s.InvocationID == "" && s.Succeeded(), s.SubState == rcd.NoProcess, s.SubState == rcd.NoStatus:
 		// No InvocationID will verify it to the next Verify, so drop it now.
-		return p.drop(ctx, name, nil)
+		return r.drop(ctx, name, nil)
 	case s.Skipped():
-		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+		return r.drop(ctx, name, skipReason(inactiveAfterRestart))
 	case s.InvocationID == "" && s.ActiveState == "inactive":
-		return p.unloaded(ctx, name, s)
-	case p.usesRC():
-		return p.withDropHint(fmt.Errorf(
+		return r.unloaded(ctx, name, s)
+	case r.usesRC():
+		return r.withDropHint(fmt.Errorf(
 			"its script reported success, but a process from before the restart still runs (PID %s): "+
 				"stop the service and start it again",
 			strings.Join(s.LeftOver(old), ", ")))
@@ -177,27 +177,27 @@ func (p *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 
 // afterFailedRestart explains why systemctl failed, and records what is left to do. service
 // is the unit that had to be stopped for the restart, if any.
-func (p *restarter) afterFailedRestart(ctx context.Context, name, service string, s systemd.State, failed error) error {
-	started := s.StartedSince(p.rec.Units[name])
+func (r *restarter) afterFailedRestart(ctx context.Context, name, service string, s systemd.State, failed error) error {
+	started := s.StartedSince(r.rec.Units[name])
 	refusal := refused(failed)
 
 	switch {
 	case started && service != "" && s.ActiveState == "active":
-		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
-		if err := p.save(ctx); err != nil {
+		r.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
+		if err := r.save(ctx); err != nil {
 			return err
 		}
 
 		return fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w",
 			service, failed)
 	case s.Stopped() && refusal == "": // for example, a dependency failed
-		if err := p.recordDown(ctx, name, s); err != nil {
+		if err := r.recordDown(ctx, name, s); err != nil {
 			return err
 		}
 
 		return failed
 	case started:
-		return p.track(ctx, name, s, failed)
+		return r.track(ctx, name, s, failed)
 	case refusal == "" && s.Result == "start-limit-hit":
 		return fmt.Errorf("the unit hit its start limit and is stopped: the next attempt restarts it; "+
 			"to start it now, run systemctl reset-failed -- %[1]s and systemctl start -- %[1]s: %[2]w",
@@ -205,26 +205,26 @@ func (p *restarter) afterFailedRestart(ctx context.Context, name, service string
 	case refusal == "":
 		return failed
 	case s.ActiveState == "inactive" || s.ActiveState == "failed":
-		return p.drop(ctx, name, skipReason(notRunning(false)))
+		return r.drop(ctx, name, skipReason(notRunning(false)))
 	}
 
-	return p.withDropHint(errors.New(refusal + ", or " + p.removeHint()))
+	return r.withDropHint(errors.New(refusal + ", or " + r.removeHint()))
 }
 
 // requestRestart makes systemd restart a unit. It resets the unit's start count first, unless Plain
 // is set: systemd stops a unit that hit its start limit, and does not start it again.
-func (p *restarter) requestRestart(ctx context.Context, name, service string) error {
-	if !p.Plain {
-		if err := p.manager().ResetFailed(ctx, name); err != nil {
+func (r *restarter) requestRestart(ctx context.Context, name, service string) error {
+	if !r.Plain {
+		if err := r.manager().ResetFailed(ctx, name); err != nil {
 			return err
 		}
 	}
 
 	if service == "" {
-		return p.Verifier.Do(ctx, p.manager(), "restart", name)
+		return r.Verifier.Do(ctx, r.manager(), "restart", name)
 	}
 
-	_, err := p.Run.Run(ctx, command.Cmd{
+	_, err := r.Run.Run(ctx, command.Cmd{
 		Argv:    systemd.RestartSocketArgv(name, service),
 		Timeout: unitTimeout,
 		Finish:  true,
@@ -236,24 +236,24 @@ func (p *restarter) requestRestart(ctx context.Context, name, service string) er
 
 // activated returns the service that a socket activates, if it runs or failed. It may have
 // failed at the last restart of both.
-func (p *restarter) activated(ctx context.Context, name string) (service string, err error) {
+func (r *restarter) activated(ctx context.Context, name string) (service string, err error) {
 	if !strings.HasSuffix(name, ".socket") {
 		return "", nil
 	}
 
-	service, err = p.manager().SocketService(ctx, name)
+	service, err = r.manager().SocketService(ctx, name)
 	if service == "" {
 		return "", err
 	}
 
-	s, err := p.manager().State(ctx, service)
+	s, err := r.manager().State(ctx, service)
 	switch {
 	case err != nil || s.ActiveState == "inactive":
 		return "", err
 	case s.LoadState == "masked" && s.ActiveState == "failed":
 		return "", nil
 	case s.LoadState == "masked": // it could be stopped, but not started again
-		return "", p.withDropHint(fmt.Errorf(
+		return "", r.withDropHint(fmt.Errorf(
 			"its service %s, which must be restarted with it, runs although it is masked: unmask or stop it, or remove the socket from services",
 			service))
 	}
@@ -262,23 +262,23 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 }
 
 // track starts the stability window of a restarted unit. jobErr is the error of its restart.
-func (p *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
+func (r *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
 	if s.Skipped() && !s.Succeeded() {
-		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+		return r.drop(ctx, name, skipReason(inactiveAfterRestart))
 	}
 
 	exited := s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob
-	crashLooping := jobErr != nil && p.Verifier.CrashLooping(s)
+	crashLooping := jobErr != nil && r.Verifier.CrashLooping(s)
 	if s.ActiveState == "failed" || exited || crashLooping {
-		failure := p.Verifier.Diagnose(ctx, p.manager(), name, s)
-		return p.recordFailure(ctx, failure)
+		failure := r.Verifier.Diagnose(ctx, r.manager(), name, s)
+		return r.recordFailure(ctx, failure)
 	}
 
-	p.started = append(p.started, p.Verifier.Track(name, s))
+	r.started = append(r.started, r.Verifier.Track(name, s))
 
 	if s.Restarts == 0 { // later units must not follow a crash loop
-		p.previous = name
-		p.previousAt = max(p.previousAt, s.StartedAt)
+		r.previous = name
+		r.previousAt = max(r.previousAt, s.StartedAt)
 	}
 
 	return nil
@@ -286,10 +286,10 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 
 // recordFailure decides what the next run does with a unit that did not stay up. It restarts
 // a unit that is down, but only observes one that systemd is restarting anyway.
-func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
+func (r *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
 	s := failure.State
 	if s.ActiveState != "inactive" || s.HasJob {
-		if err := p.recordDown(ctx, failure.Unit, s); err != nil {
+		if err := r.recordDown(ctx, failure.Unit, s); err != nil {
 			return err
 		}
 
@@ -297,15 +297,15 @@ func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitErro
 	}
 
 	failure.Cause = "exited and is inactive"
-	if p.Final {
-		return p.drop(ctx, failure.Unit, failure)
+	if r.Final {
+		return r.drop(ctx, failure.Unit, failure)
 	}
 
-	if err := p.recordDown(ctx, failure.Unit, s); err != nil {
+	if err := r.recordDown(ctx, failure.Unit, s); err != nil {
 		return err
 	}
 
-	return fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint())
+	return fmt.Errorf("%w; if it is meant to exit, %s", failure, r.removeHint())
 }
 
 // refused returns the reason why systemd restarts or reloads a running unit only after an operator
@@ -327,22 +327,22 @@ func refused(failed error) string {
 }
 
 // drop removes a unit from the record. It returns err, or the error of saving.
-func (p *restarter) drop(ctx context.Context, name string, err error) error {
-	delete(p.rec.Units, name)
-	delete(p.rec.ReloadUnits, name)
-	p.rec.setDown(name, false)
+func (r *restarter) drop(ctx context.Context, name string, err error) error {
+	delete(r.rec.Units, name)
+	delete(r.rec.ReloadUnits, name)
+	r.rec.setDown(name, false)
 
-	if saveErr := p.save(ctx); saveErr != nil {
+	if saveErr := r.save(ctx); saveErr != nil {
 		return saveErr
 	}
 
 	return err
 }
 
-func (p *restarter) save(ctx context.Context) error {
-	rec := *p.rec
+func (r *restarter) save(ctx context.Context) error {
+	rec := *r.rec
 	rec.Units = maps.Clone(rec.Units) // the journal may retain it
-	if err := p.Journal.Save(ctx, rec); err != nil {
+	if err := r.Journal.Save(ctx, rec); err != nil {
 		return &fatalError{err}
 	}
 

@@ -14,7 +14,7 @@ const interfacesFile = "/etc/network/interfaces"
 // loadStanzas returns the stanzas of /etc/network/interfaces, with each source statement replaced by the stanzas of the
 // included files. A missing file is treated as empty. If any file is unreadable, loadStanzas returns only a problem.
 func loadStanzas(h observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
-	r := interfacesReader{h: h}
+	r := interfacesReader{inspector: h}
 	if problem := r.file(interfacesFile, 0); problem != nil {
 		return nil, problem
 	}
@@ -23,13 +23,13 @@ func loadStanzas(h observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
 }
 
 type interfacesReader struct {
-	h          observe.Inspector
+	inspector  observe.Inspector
 	files      int
 	statements []conf.Stanza
 }
 
 func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
-	file := r.h.ReadFile(name)
+	file := r.inspector.ReadFile(name)
 	switch {
 	case file.Absent():
 		return nil
@@ -71,7 +71,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 		pattern = path.Join(dir, pattern)
 	}
 
-	names, problem := r.h.Glob(pattern)
+	names, problem := r.inspector.Glob(pattern)
 	if problem != nil {
 		return problem
 	}
@@ -84,7 +84,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 	}
 
 	for _, name := range names {
-		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
+		if info, err := r.inspector.Files.Stat(name); err == nil && info.IsDir() {
 			continue // ifupdown also skips directories
 		}
 		if problem := r.file(name, depth+1); problem != nil {
@@ -98,7 +98,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 // filesIn returns the files that source-directory reads in the directories.
 func (r *interfacesReader) filesIn(dirs []string) (files []string, problem *drift.Unknown) {
 	for _, dir := range dirs {
-		names, problem := r.h.List(dir)
+		names, problem := r.inspector.List(dir)
 		if problem != nil {
 			return nil, problem
 		}

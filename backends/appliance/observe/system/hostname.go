@@ -161,25 +161,25 @@ type hostsMatch struct {
 
 // fqdn returns the canonical name if that name is fully qualified, and "" otherwise. If no line lists the short name,
 // fqdn falls back to a qualified name that starts with the short name, such as web.example.org for web.
-func (e hostsMatch) fqdn() string {
+func (m hostsMatch) fqdn() string {
 	switch {
-	case e.line == 0:
-		return e.full
-	case qualified(e.canonical):
-		return e.canonical
+	case m.line == 0:
+		return m.full
+	case qualified(m.canonical):
+		return m.canonical
 	}
 
 	return ""
 }
 
 // whyUnqualified explains why the lookup of name in hosts gave no fully qualified name.
-func (e hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
+func (m hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
 	switch {
 	case hosts.Absent():
 		return hosts.Problem.Reason
-	case e.full != "":
+	case m.full != "":
 		return fmt.Sprintf("%s has no fully qualified name for %s: line %d resolves it to %s, before %s",
-			hosts.Source, name, e.line, e.canonical, e.full)
+			hosts.Source, name, m.line, m.canonical, m.full)
 	}
 
 	return fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name)

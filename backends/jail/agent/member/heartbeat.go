@@ -130,37 +130,37 @@ func (m *Member) renewCertificate(ctx context.Context) {
 
 // pause returns the time until the next heartbeat. Each step of a rolling update waits for one, so they come early from
 // the start of a new replica until the old one has stopped.
-func (c *heartbeatState) pause() time.Duration {
+func (s *heartbeatState) pause() time.Duration {
 	const speedUp = 4
 
-	if c.acknowledged != nil {
-		for _, jail := range c.acknowledged.Jails {
+	if s.acknowledged != nil {
+		for _, jail := range s.acknowledged.Jails {
 			if jail.Status.Monitoring {
-				c.hurried = 4 * speedUp
+				s.hurried = 4 * speedUp
 			}
 		}
 	}
 
-	if c.hurried == 0 {
-		return c.interval
+	if s.hurried == 0 {
+		return s.interval
 	}
 
-	c.hurried--
+	s.hurried--
 
-	return c.interval / speedUp
+	return s.interval / speedUp
 }
 
 // attach adds as much of a report to a heartbeat as the control plane lacks.
-func (c *heartbeatState) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
+func (s *heartbeatState) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
 	data, _ := json.Marshal(observed) // plain data
 	beat.ReportHash = pki.Fingerprint(data)
 
 	switch {
-	case c.acknowledged == nil:
+	case s.acknowledged == nil:
 		beat.Report = observed
-	case beat.ReportHash != c.acknowledgedHash:
-		beat.Report = observed.Since(c.acknowledged)
-		beat.ReportBase = c.acknowledgedHash
+	case beat.ReportHash != s.acknowledgedHash:
+		beat.Report = observed.Since(s.acknowledged)
+		beat.ReportBase = s.acknowledgedHash
 	}
 }
 

@@ -69,41 +69,41 @@ func (d *dataModel) run(seconds int) {
 }
 
 // act is one pass of an agent.
-func (d *dataModel) act(h *mover) {
-	if h.machine.agentDown {
-		h.sync()
+func (d *dataModel) act(m *mover) {
+	if m.machine.agentDown {
+		m.sync()
 		return
 	}
 
-	l, had := d.labels[h.name]
-	assigned := h.received.Volumes[dbVolume]
+	l, had := d.labels[m.name]
+	assigned := m.received.Volumes[dbVolume]
 
 	if had {
-		l = l.Following(assigned, h.name, h.fences[dbVolume] != "")
+		l = l.Following(assigned, m.name, m.fences[dbVolume] != "")
 	}
 
 	isWrong := assigned.Identity.ID != "" && assigned.Identity != l.VolumeIdentity
-	isUnusable := isWrong || l.CheckCurrent(dbVolume) != nil || l.Pending || h.fences[dbVolume] != ""
+	isUnusable := isWrong || l.CheckCurrent(dbVolume) != nil || l.Pending || m.fences[dbVolume] != ""
 	isRefused := (had && isUnusable) || (!had && len(d.backups) > 0)
 
-	jails := h.received.Jails
+	jails := m.received.Jails
 	if _, isAssigned := jails["db-0"]; isAssigned && isRefused {
-		h.received.Jails = map[string]clusterapi.Assignment{"db-0": {Withheld: "refused"}}
+		m.received.Jails = map[string]clusterapi.Assignment{"db-0": {Withheld: "refused"}}
 	}
 
-	d.work(h)
-	h.received.Jails = jails
+	d.work(m)
+	m.received.Jails = jails
 
-	h.report.Disk = jailapi.Disk{Size: 1 << 40, Free: 1 << 39}
-	if h.full {
-		h.report.Disk.Free = 0
+	m.report.Disk = jailapi.Disk{Size: 1 << 40, Free: 1 << 39}
+	if m.full {
+		m.report.Disk.Free = 0
 	}
 
-	transfer, hasArrived := h.received.Transfers[h.fences[dbVolume]]
+	transfer, hasArrived := m.received.Transfers[m.fences[dbVolume]]
 
 	switch {
-	case !h.machine.volumes[dbVolume]:
-		delete(d.labels, h.name)
+	case !m.machine.volumes[dbVolume]:
+		delete(d.labels, m.name)
 		return
 	case had:
 	case hasArrived:
@@ -114,11 +114,11 @@ func (d *dataModel) act(h *mover) {
 		l.Owner = jailapi.ClusterOwner
 	}
 
-	d.labels[h.name] = l
+	d.labels[m.name] = l
 
-	reported := jailapi.Volume{Name: dbVolume, VolumeCopy: l.Describe(dbVolume), Jails: state.SortedKeys(h.machine.processes)}
-	reported.Fenced = h.fences[dbVolume] != ""
-	h.report.Volumes = []jailapi.Volume{reported}
+	reported := jailapi.Volume{Name: dbVolume, VolumeCopy: l.Describe(dbVolume), Jails: state.SortedKeys(m.machine.processes)}
+	reported.Fenced = m.fences[dbVolume] != ""
+	m.report.Volumes = []jailapi.Volume{reported}
 }
 
 // until repeats a command, as an operator would.
@@ -206,18 +206,18 @@ func (d *dataModel) RestoreSnapshot(name string) { d.home().rows[dbVolume] = mus
 
 func (d *dataModel) BackUp() string { return d.backUp(d.home(), restic.Backup{Manual: true}) }
 
-func (d *dataModel) backUp(h *mover, b restic.Backup) string {
-	l := d.labels[h.name]
+func (d *dataModel) backUp(m *mover, b restic.Backup) string {
+	l := d.labels[m.name]
 
 	d.made++
 	b.ID = fmt.Sprintf("%08x", d.made)
 	b.Series = l.ID
 	b.Epoch = l.Epoch
-	b.Host = h.name
-	b.Writer = h.name
+	b.Host = m.name
+	b.Writer = m.name
 	b.Created = l.History.DateAfter(d.clock)
 	b.Trusted = strings.Join(l.History.Trusted, " ")
-	b.Data = int64(h.rows[dbVolume])
+	b.Data = int64(m.rows[dbVolume])
 
 	l.History.Add(b.Writer, b.Created)
 	d.backups = append(d.backups, b)
@@ -229,7 +229,7 @@ func (d *dataModel) backUp(h *mover, b restic.Backup) string {
 		d.backups = slices.DeleteFunc(d.backups, func(b restic.Backup) bool { return slices.Contains(expired, b) })
 	}
 
-	d.labels[h.name] = l
+	d.labels[m.name] = l
 
 	return b.ID
 }
@@ -260,11 +260,11 @@ func (d *dataModel) RestoreBackup(id string) {
 	}
 }
 
-func (d *dataModel) remove(h *mover) {
-	clear(h.machine.volumes)
-	clear(h.rows)
-	clear(h.fences)
-	delete(d.labels, h.name)
+func (d *dataModel) remove(m *mover) {
+	clear(m.machine.volumes)
+	clear(m.rows)
+	clear(m.fences)
+	delete(d.labels, m.name)
 }
 
 func (d *dataModel) Move(to string) {

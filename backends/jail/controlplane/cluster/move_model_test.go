@@ -77,79 +77,79 @@ func (s *moveSimulation) run(seconds int) {
 	}
 }
 
-func (s *moveSimulation) work(h *mover) {
-	if h.machine.agentDown {
-		h.sync()
+func (s *moveSimulation) work(m *mover) {
+	if m.machine.agentDown {
+		m.sync()
 		return
 	}
 
 	states := map[string]clusterapi.TransferState{}
-	for id, transfer := range h.received.Transfers {
-		states[id] = s.perform(h, id, transfer)
+	for id, transfer := range m.received.Transfers {
+		states[id] = s.perform(m, id, transfer)
 	}
 
-	h.states = states
-	h.sync()
-	h.report.Transfers = states
+	m.states = states
+	m.sync()
+	m.report.Transfers = states
 }
 
-func (s *moveSimulation) perform(h *mover, id string, transfer clusterapi.Transfer) clusterapi.TransferState {
-	if earlier := h.states[id]; earlier.Step == transfer.Step && (earlier.Done || earlier.Error != "") {
+func (s *moveSimulation) perform(m *mover, id string, transfer clusterapi.Transfer) clusterapi.TransferState {
+	if earlier := m.states[id]; earlier.Step == transfer.Step && (earlier.Done || earlier.Error != "") {
 		return earlier
 	}
 
 	result := clusterapi.TransferState{Step: transfer.Step, Done: transfer.Step != clusterapi.Send}
 
 	for _, volume := range transfer.Volumes {
-		isFenced := h.fences[volume] == id
+		isFenced := m.fences[volume] == id
 
 		switch {
 		case transfer.Step == clusterapi.Receive:
-			return s.receive(h, id, transfer)
-		case transfer.Step == clusterapi.Finish && h.uses(volume):
+			return s.receive(m, id, transfer)
+		case transfer.Step == clusterapi.Finish && m.uses(volume):
 			result.Done = false
 		case transfer.Step == clusterapi.Finish:
-			h.fences[volume] = id
+			m.fences[volume] = id
 		case transfer.Step == clusterapi.Keep && isFenced:
-			delete(h.fences, volume)
+			delete(m.fences, volume)
 		case transfer.Step == clusterapi.Discard && isFenced:
-			delete(h.fences, volume)
-			delete(h.rows, volume)
-			delete(h.machine.volumes, volume)
+			delete(m.fences, volume)
+			delete(m.rows, volume)
+			delete(m.machine.volumes, volume)
 		}
 	}
 
 	return result
 }
 
-func (h *mover) uses(volume string) bool {
-	return h.machine.processes[volume[:strings.LastIndex(volume, "-")]] != nil
+func (m *mover) uses(volume string) bool {
+	return m.machine.processes[volume[:strings.LastIndex(volume, "-")]] != nil
 }
 
 // receive completes one volume a second.
-func (s *moveSimulation) receive(h *mover, id string, transfer clusterapi.Transfer) clusterapi.TransferState {
+func (s *moveSimulation) receive(m *mover, id string, transfer clusterapi.Transfer) clusterapi.TransferState {
 	source := s.movers[transfer.Peer.Name]
 	result := clusterapi.TransferState{Step: clusterapi.Receive}
 
-	missing := slices.IndexFunc(transfer.Volumes, func(volume string) bool { return h.fences[volume] != id })
+	missing := slices.IndexFunc(transfer.Volumes, func(volume string) bool { return m.fences[volume] != id })
 	permission := source.received.Transfers[id]
-	isConnected := permission.Peer.Name == h.name && !source.machine.agentDown
+	isConnected := permission.Peer.Name == m.name && !source.machine.agentDown
 
 	switch {
 	case missing < 0:
 		result.CaughtUp = true
 		result.Done = true
-	case h.full || h.machine.volumes[transfer.Volumes[missing]]:
+	case m.full || m.machine.volumes[transfer.Volumes[missing]]:
 		result.Error = "the volume cannot be created"
-	case !isConnected && h.states[id].CaughtUp:
+	case !isConnected && m.states[id].CaughtUp:
 		result.Error = "the transfer has broken off"
 	case isConnected:
 		result.CaughtUp = true
 
 		if volume := transfer.Volumes[missing]; source.fences[volume] == id {
-			h.fences[volume] = id
-			h.rows[volume] = source.rows[volume]
-			h.machine.volumes[volume] = true
+			m.fences[volume] = id
+			m.rows[volume] = source.rows[volume]
+			m.machine.volumes[volume] = true
 		}
 	}
 
@@ -179,18 +179,18 @@ func (s *moveSimulation) observe() {
 	}
 }
 
-func (s *moveSimulation) write(h *mover, replica string) {
+func (s *moveSimulation) write(m *mover, replica string) {
 	for _, volume := range volumesOfReplica(replica) {
 		switch {
-		case h.machine.created[volume] > 1:
-			s.violate("%s has started empty on %s", replica, h.name)
-		case h.fences[volume] != "":
-			s.violate("%s uses a fenced copy on %s", replica, h.name)
-		case !h.machine.volumes[volume] || h.rows[volume] != s.acknowledged[volume]:
-			s.violate("%s has %d of %d rows on %s", volume, h.rows[volume], s.acknowledged[volume], h.name)
+		case m.machine.created[volume] > 1:
+			s.violate("%s has started empty on %s", replica, m.name)
+		case m.fences[volume] != "":
+			s.violate("%s uses a fenced copy on %s", replica, m.name)
+		case !m.machine.volumes[volume] || m.rows[volume] != s.acknowledged[volume]:
+			s.violate("%s has %d of %d rows on %s", volume, m.rows[volume], s.acknowledged[volume], m.name)
 		}
 
-		h.rows[volume]++
+		m.rows[volume]++
 		s.acknowledged[volume]++
 	}
 }

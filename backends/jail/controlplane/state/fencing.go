@@ -24,21 +24,21 @@ type FencedSubnets struct {
 }
 
 // Add records the subnet of a node. Call it before the node is revoked, removed or declared lost.
-func (c *FencedSubnets) Add(node *Node) {
-	for _, other := range c.state.Nodes {
+func (s *FencedSubnets) Add(node *Node) {
+	for _, other := range s.state.Nodes {
 		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval
 
-		if mayBeHeld && !slices.Contains(c.record.Subnets, node.Subnet) {
-			c.record.Subnets = append(c.record.Subnets, node.Subnet)
-			c.state.journal.Put(FencedKey, c.record)
+		if mayBeHeld && !slices.Contains(s.record.Subnets, node.Subnet) {
+			s.record.Subnets = append(s.record.Subnets, node.Subnet)
+			s.state.journal.Put(FencedKey, s.record)
 		}
 	}
 }
 
 // Subnets returns the subnets that are still fenced, in a new slice.
-func (c *FencedSubnets) Subnets() []netip.Prefix {
-	return slices.DeleteFunc(slices.Clone(c.record.Subnets), func(subnet netip.Prefix) bool {
-		node := c.state.subnets[subnet]
+func (s *FencedSubnets) Subnets() []netip.Prefix {
+	return slices.DeleteFunc(slices.Clone(s.record.Subnets), func(subnet netip.Prefix) bool {
+		node := s.state.subnets[subnet]
 
 		return node != nil && !node.Fenced()
 	})

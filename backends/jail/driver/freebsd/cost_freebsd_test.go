@@ -20,24 +20,24 @@ type tally struct {
 	bytes    int
 }
 
-func (c *tally) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
+func (counts *tally) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
 	out, err := command.Exec{}.Run(ctx, cmd)
 	if cmd.Argv[0] == zfsPath || cmd.Argv[0] == mountPath {
-		c.commands++
-		c.bytes += len(out)
+		counts.commands++
+		counts.bytes += len(out)
 	}
 
 	return out, err
 }
 
-func (c *tally) Attach(ctx context.Context, cmd command.Cmd, s command.Streams) (int, error) {
+func (counts *tally) Attach(ctx context.Context, cmd command.Cmd, s command.Streams) (int, error) {
 	var out strings.Builder
 
 	s.Out = io.MultiWriter(s.Out, &out)
 	status, err := command.Exec{}.Attach(ctx, cmd, s)
 
-	c.commands++
-	c.bytes += out.Len()
+	counts.commands++
+	counts.bytes += out.Len()
 
 	return status, err
 }

@@ -222,8 +222,8 @@ func (d datasets) createParent(ctx context.Context, name string) error {
 
 // hideParent keeps the host's users out of a root or volume, where the jail's root user could
 // leave a setuid program for them.
-func (m *system) hideParent(dir string) error {
-	return os.Chmod(path.Join(m.Root, path.Dir(dir)), 0o700)
+func (s *system) hideParent(dir string) error {
+	return os.Chmod(path.Join(s.Root, path.Dir(dir)), 0o700)
 }
 
 func (d datasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
@@ -273,6 +273,6 @@ func (d datasets) Mount(ctx context.Context, name string) error {
 }
 
 // mountDataset takes the Path of a dataset.
-func (m *system) mountDataset(ctx context.Context, path string) error {
-	return pool{m}.mount(ctx, strings.TrimPrefix(path, "/"))
+func (s *system) mountDataset(ctx context.Context, path string) error {
+	return pool{s}.mount(ctx, strings.TrimPrefix(path, "/"))
 }

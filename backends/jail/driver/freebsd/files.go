@@ -17,7 +17,7 @@ import (
 )
 
 // jailDir returns the private directory for a jail's files and process specs.
-func (m *system) jailDir(name string) string { return m.Dir + "/jails/" + name }
+func (s *system) jailDir(name string) string { return s.Dir + "/jails/" + name }
 
 // stateFormat is the format of the driver's own files: processSpec and anchorState.
 func stateFormat() statefile.Format {
@@ -121,27 +121,27 @@ func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error
 
 // unmountRuntime unmounts /dev, /proc, the tmpfs and the files of a removed jail, which jail(8) leaves
 // mounted.
-func (m *system) unmountRuntime(ctx context.Context, root string) error {
-	list, err := mounts{m}.List(ctx)
+func (s *system) unmountRuntime(ctx context.Context, root string) error {
+	list, err := mounts{s}.List(ctx)
 	for _, one := range slices.Backward(list) {
-		if !m.isRuntimeMount(one, root) {
+		if !s.isRuntimeMount(one, root) {
 			continue
 		}
 
-		err := (mounts{m}).Unmount(ctx, one.Target)
+		err := (mounts{s}).Unmount(ctx, one.Target)
 		if err != nil && !errors.Is(err, driver.ErrNotMounted) {
 			return err
 		}
 
-		m.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
+		s.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
 	}
 
 	return err
 }
 
 // isRuntimeMount includes what an operator has mounted below /dev, which would keep that busy.
-func (m *system) isRuntimeMount(mount storage.Mount, root string) bool {
-	isFile := strings.HasPrefix(mount.Source, m.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
+func (s *system) isRuntimeMount(mount storage.Mount, root string) bool {
+	isFile := strings.HasPrefix(mount.Source, s.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
 	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")
 	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // a volume has a path
 	isTmpfs := mount.Source == driver.Tmpfs && strings.HasPrefix(mount.Target, root+"/")
@@ -150,8 +150,8 @@ func (m *system) isRuntimeMount(mount storage.Mount, root string) bool {
 }
 
 // removePlaceholder is best effort, because a damaged root must not prevent a stop.
-func (m *system) removePlaceholder(root, file string) {
-	_ = m.inRoot(root, func(tree *host.Tree) error {
+func (s *system) removePlaceholder(root, file string) {
+	_ = s.inRoot(root, func(tree *host.Tree) error {
 		_, content, err := tree.Load(file, false, int64(len(placeholder)))
 		if string(content) == placeholder {
 			_, err = tree.Remove(file)

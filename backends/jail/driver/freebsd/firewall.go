@@ -159,7 +159,7 @@ func (f firewall) list(ctx context.Context, net *driver.Net) error {
 
 // isolate fails if pf would not protect the jails, so that none starts. One can always be removed.
 func (f firewall) isolate(ctx context.Context, change func(*isolation.Policy)) error {
-	err := f.update(ctx, func(r *anchorState) { change(&r.Filter.Policy) })
+	err := f.update(ctx, func(s *anchorState) { change(&s.Filter.Policy) })
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (f firewall) isolate(ctx context.Context, change func(*isolation.Policy)) e
 }
 
 func (f firewall) requireTunnel(ctx context.Context, ranges []netip.Prefix) error {
-	err := f.update(ctx, func(r *anchorState) { r.Filter.Encrypted = ranges })
+	err := f.update(ctx, func(s *anchorState) { s.Filter.Encrypted = ranges })
 	if err != nil || len(ranges) == 0 {
 		return err
 	}
@@ -194,8 +194,8 @@ func (f firewall) setCluster(ctx context.Context, c driver.Cluster) error {
 		}
 	}
 
-	return f.update(ctx, func(r *anchorState) {
-		r.Filter.Cluster = pf.Cluster{Jails: c.Jails, Services: c.Services, Subnet: c.Subnet, Peers: peers, Frontends: c.Frontends}
+	return f.update(ctx, func(s *anchorState) {
+		s.Filter.Cluster = pf.Cluster{Jails: c.Jails, Services: c.Services, Subnet: c.Subnet, Peers: peers, Frontends: c.Frontends}
 	})
 }
 
@@ -206,10 +206,10 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 		}
 	}
 
-	return firewall(n).update(ctx, func(r *anchorState) {
-		delete(r.Links, l.Name)
+	return firewall(n).update(ctx, func(s *anchorState) {
+		delete(s.Links, l.Name)
 		if len(ports) > 0 {
-			r.Links[l.Name] = newRedirect(l, ports)
+			s.Links[l.Name] = newRedirect(l, ports)
 		}
 	})
 }

@@ -138,14 +138,14 @@ const devfsRuleset = "4"
 const timeout = 30 * time.Second
 
 // query runs a query.
-func (m *system) query(ctx context.Context, argv ...string) (string, error) {
-	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
+func (s *system) query(ctx context.Context, argv ...string) (string, error) {
+	out, err := s.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
 	return string(out), err
 }
 
 // do runs a command that changes something, and returns its output.
-func (m *system) do(ctx context.Context, argv ...string) (string, error) {
-	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: timeout})
+func (s *system) do(ctx context.Context, argv ...string) (string, error) {
+	out, err := s.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: timeout})
 	return string(out), err
 }
 
@@ -182,13 +182,13 @@ func classify(err, meaning error, texts ...string) error {
 }
 
 // tree opens a directory of the host. Symlinks in it do not lead out.
-func (m *system) tree(dir string) (*host.Tree, error) {
-	return host.OpenTree(filepath.Join(m.Root, dir))
+func (s *system) tree(dir string) (*host.Tree, error) {
+	return host.OpenTree(filepath.Join(s.Root, dir))
 }
 
 // inRoot calls f with the root of a jail.
-func (m *system) inRoot(root string, f func(*host.Tree) error) error {
-	tree, err := m.tree(root)
+func (s *system) inRoot(root string, f func(*host.Tree) error) error {
+	tree, err := s.tree(root)
 	if err != nil {
 		if host.IsMissing(err) {
 			err = fmt.Errorf("%w: %w", driver.ErrNotFound, err)
@@ -201,10 +201,10 @@ func (m *system) inRoot(root string, f func(*host.Tree) error) error {
 }
 
 // waitFor polls f until it returns true, and returns ErrBusy after the timeout.
-func (m *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
-	err := wait.Poll{Interval: m.waitTimeout / 100, Timeout: m.waitTimeout}.Until(ctx, f)
+func (s *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
+	err := wait.Poll{Interval: s.waitTimeout / 100, Timeout: s.waitTimeout}.Until(ctx, f)
 	if errors.Is(err, wait.ErrTimeout) {
-		return fmt.Errorf("%s, %v later: %w", what, m.waitTimeout, driver.ErrBusy)
+		return fmt.Errorf("%s, %v later: %w", what, s.waitTimeout, driver.ErrBusy)
 	}
 
 	return err

@@ -28,12 +28,12 @@ type jailInfo struct {
 }
 
 // listJails lists the jails by name.
-func (m *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
-	if err := (pool{m}).checkState(); err != nil {
+func (s *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
+	if err := (pool{s}).checkState(); err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}
 
-	out, err := m.query(ctx, jlsCommand()...)
+	out, err := s.query(ctx, jlsCommand()...)
 	if err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}

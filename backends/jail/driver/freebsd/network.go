@@ -209,8 +209,8 @@ func (n network) Prune(ctx context.Context) error {
 		}
 	}
 
-	return firewall(n).update(ctx, func(r *anchorState) {
-		maps.DeleteFunc(r.Links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
+	return firewall(n).update(ctx, func(s *anchorState) {
+		maps.DeleteFunc(s.Links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
 	})
 }
 

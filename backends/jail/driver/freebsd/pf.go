@@ -51,28 +51,28 @@ const localTag = "keel-local"
 
 // rules returns the anchor in the syntax of pf.conf(5). It lets no stranger in: the operator's filter
 // rules decide who reaches a published port.
-func (r anchorState) rules() []byte {
-	filter := r.Filter.Compile()
-	text := append([]byte(filter.Head), frontendRules(r.Filter.Cluster)...)
+func (s anchorState) rules() []byte {
+	filter := s.Filter.Compile()
+	text := append([]byte(filter.Head), frontendRules(s.Filter.Cluster)...)
 
-	if len(r.Links) > 0 {
-		text = r.appendPorts(text)
+	if len(s.Links) > 0 {
+		text = s.appendPorts(text)
 	}
 
 	return append(text, filter.Tail...)
 }
 
-func (r anchorState) appendPorts(text []byte) []byte {
+func (s anchorState) appendPorts(text []byte) []byte {
 	text = append(text, "no rdr inet from any to 127.0.0.0/8\n"...)
 
 	// (self) includes the virtual IPs, whose services may have the same port.
-	if services := r.Filter.Cluster.Services; services.IsValid() {
+	if services := s.Filter.Cluster.Services; services.IsValid() {
 		text = fmt.Appendf(text, "no rdr inet from any to %s\n", services)
 	}
 
-	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
-		for _, port := range r.Links[link].Ports {
-			text = appendRedirect(text, port, r.Links[link])
+	for _, link := range slices.Sorted(maps.Keys(s.Links)) {
+		for _, port := range s.Links[link].Ports {
+			text = appendRedirect(text, port, s.Links[link])
 		}
 	}
 
@@ -107,15 +107,15 @@ func appendHairpin(text []byte, protocol string, jail netip.AddrPort) []byte {
 }
 
 // fingerprint changes with the rules in the kernel, and with those that Keel would load.
-func (r anchorState) fingerprint(loaded string) string {
-	return fmt.Sprintf("%x", sha256.Sum256(append(r.rules(), loaded...)))
+func (s anchorState) fingerprint(loaded string) string {
+	return fmt.Sprintf("%x", sha256.Sum256(append(s.rules(), loaded...)))
 }
 
-func (r anchorState) isEmpty() bool { return len(r.Links) == 0 && reflect.ValueOf(r.Filter).IsZero() }
+func (s anchorState) isEmpty() bool { return len(s.Links) == 0 && reflect.ValueOf(s.Filter).IsZero() }
 
 // equals compares what would be stored, where an empty map is the same as none.
-func (r anchorState) equals(other anchorState) bool {
-	mine, _ := json.Marshal(r) // plain data
+func (s anchorState) equals(other anchorState) bool {
+	mine, _ := json.Marshal(s) // plain data
 	its, _ := json.Marshal(other)
 
 	return bytes.Equal(mine, its)

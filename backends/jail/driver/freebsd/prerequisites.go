@@ -23,42 +23,42 @@ const supportedRelease = 15
 
 // Prerequisites returns the checks for a host, in the order in which an operator sets it up.
 func Prerequisites(o Options) []driver.Prerequisite {
-	m := &system{Options: o}
+	s := &system{Options: o}
 	return []driver.Prerequisite{
-		{Name: "FreeBSD release", Check: m.release},
-		{Name: "programs", Check: m.programs},
+		{Name: "FreeBSD release", Check: s.release},
+		{Name: "programs", Check: s.programs},
 		{
 			Name:  "network stacks for jails",
-			Check: m.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE"),
+			Check: s.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE"),
 		},
-		{Name: "module if_bridge", Check: m.module("if_bridge")},
-		{Name: "module if_epair", Check: m.module("if_epair")},
+		{Name: "module if_bridge", Check: s.module("if_bridge")},
+		{Name: "module if_epair", Check: s.module("if_epair")},
 		{
 			Name:  "resource limits in the kernel",
-			Check: m.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL"),
+			Check: s.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL"),
 		},
 		{
 			Name:  "resource limits enabled",
-			Check: m.isSet("kern.racct.enable", enableLimits),
+			Check: s.isSet("kern.racct.enable", enableLimits),
 		},
-		{Name: "device rules for jails", Check: m.deviceRules},
-		{Name: "pool", Check: m.pool},
-		{Name: "dataset", Check: m.dataset},
-		{Name: "forwarding", Check: m.forwarding},
-		{Name: "firewall", Check: firewall{m}.remedy},
-		{Name: "published ports from the host", Check: m.loopback, Optional: true},
+		{Name: "device rules for jails", Check: s.deviceRules},
+		{Name: "pool", Check: s.pool},
+		{Name: "dataset", Check: s.dataset},
+		{Name: "forwarding", Check: s.forwarding},
+		{Name: "firewall", Check: firewall{s}.remedy},
+		{Name: "published ports from the host", Check: s.loopback, Optional: true},
 	}
 }
 
 // sysctl returns a value of the kernel, or "" if the kernel does not have it.
-func (m *system) sysctl(ctx context.Context, name string) (string, error) {
-	out, err := m.query(ctx, sysctlPath, "-n", name)
+func (s *system) sysctl(ctx context.Context, name string) (string, error) {
+	out, err := s.query(ctx, sysctlPath, "-n", name)
 	return strings.TrimSpace(out), unless(err, "unknown oid")
 }
 
-func (m *system) isSet(name, do string) driver.Check {
+func (s *system) isSet(name, do string) driver.Check {
 	return func(ctx context.Context) (string, error) {
-		value, err := m.sysctl(ctx, name)
+		value, err := s.sysctl(ctx, name)
 		if err != nil || value == "1" {
 			return "", err
 		}
@@ -67,8 +67,8 @@ func (m *system) isSet(name, do string) driver.Check {
 	}
 }
 
-func (m *system) release(ctx context.Context) (string, error) {
-	value, err := m.sysctl(ctx, "kern.osreldate")
+func (s *system) release(ctx context.Context) (string, error) {
+	value, err := s.sysctl(ctx, "kern.osreldate")
 	if err != nil {
 		return "", err
 	}
@@ -88,8 +88,8 @@ func (m *system) release(ctx context.Context) (string, error) {
 
 // programs checks the programs that the driver runs. A host installed from packages may
 // lack some.
-func (m *system) programs(context.Context) (string, error) {
-	view, err := host.OpenView(m.Root)
+func (s *system) programs(context.Context) (string, error) {
+	view, err := host.OpenView(s.Root)
 	if err != nil {
 		return "", err
 	}
@@ -117,9 +117,9 @@ func (m *system) programs(context.Context) (string, error) {
 	return "run pkg install FreeBSD-set-base, which has " + strings.Join(absent, ", "), nil
 }
 
-func (m *system) module(name string) driver.Check {
+func (s *system) module(name string) driver.Check {
 	return func(ctx context.Context) (string, error) {
-		_, err := m.query(ctx, kldstatPath, "-m", name)
+		_, err := s.query(ctx, kldstatPath, "-m", name)
 		if failed(err, "can't find module") {
 			return fmt.Sprintf(`add %s_load="YES" to /boot/loader.conf, and run kldload %[1]s`, name), nil
 		}
@@ -130,8 +130,8 @@ func (m *system) module(name string) driver.Check {
 
 // deviceRules checks the ruleset of /dev in jails. An empty one would show the disks of the
 // host.
-func (m *system) deviceRules(ctx context.Context) (string, error) {
-	out, err := m.query(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
+func (s *system) deviceRules(ctx context.Context) (string, error) {
+	out, err := s.query(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
 	if err != nil || regexp.MustCompile(`(?m)^\d+ include 1$`).MatchString(out) {
 		return "", err
 	}
@@ -139,10 +139,10 @@ func (m *system) deviceRules(ctx context.Context) (string, error) {
 	return "run sysrc devfs_load_rulesets=YES && service devfs restart", nil
 }
 
-func (m *system) pool(ctx context.Context) (string, error) {
-	_, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "type", m.Pool)
+func (s *system) pool(ctx context.Context) (string, error) {
+	_, err := s.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "type", s.Pool)
 	if failed(err, noDataset) {
-		return fmt.Sprintf("run zpool import %s, or name another pool with --pool", m.Pool), nil
+		return fmt.Sprintf("run zpool import %s, or name another pool with --pool", s.Pool), nil
 	}
 
 	return "", err
@@ -150,9 +150,9 @@ func (m *system) pool(ctx context.Context) (string, error) {
 
 // dataset checks the parent of all datasets of Keel, whose path must be that of its name.
 // Pools often have none, and their datasets inherit that.
-func (m *system) dataset(ctx context.Context) (string, error) {
-	name := m.Pool + "/keel"
-	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted,exec", name)
+func (s *system) dataset(ctx context.Context) (string, error) {
+	name := s.Pool + "/keel"
+	out, err := s.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted,exec", name)
 	if failed(err, noDataset) {
 		return "run " + createTop(name), nil
 	}
@@ -188,8 +188,8 @@ func mountpointRemedy(dataset, mountpoint string) string {
 }
 
 // loopback checks that pf sees the host's own connections. Jails and other machines do not need that.
-func (m *system) loopback(ctx context.Context) (string, error) {
-	rules, _ := firewall{m}.ruleset(ctx) // the check of the firewall reports the error
+func (s *system) loopback(ctx context.Context) (string, error) {
+	rules, _ := firewall{s}.ruleset(ctx) // the check of the firewall reports the error
 	if rules == nil {
 		return "they need the firewall", nil
 	}
@@ -211,13 +211,13 @@ func newImage(image, _ string) string {
 }
 
 // forwarding checks it for now and for the next boot.
-func (m *system) forwarding(ctx context.Context) (string, error) {
-	now, err := m.sysctl(ctx, "net.inet.ip.forwarding")
+func (s *system) forwarding(ctx context.Context) (string, error) {
+	now, err := s.sysctl(ctx, "net.inet.ip.forwarding")
 	if err != nil {
 		return "", err
 	}
 
-	boot, err := m.query(ctx, sysrcPath, "-n", "gateway_enable")
+	boot, err := s.query(ctx, sysrcPath, "-n", "gateway_enable")
 	if err != nil {
 		return "", err
 	}

@@ -28,10 +28,10 @@ type jailState struct {
 }
 
 // end terminates the command.
-func (c *jailState) end(status int) {
-	c.Alive = false
-	c.PID = 0
-	c.Exit = &status
+func (s *jailState) end(status int) {
+	s.Alive = false
+	s.PID = 0
+	s.Exit = &status
 }
 
 // exits parses the command that exits by itself:

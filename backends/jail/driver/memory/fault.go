@@ -21,29 +21,29 @@ const operationTimeout = 30 * time.Second
 // An operation is named by the first words of its errors, such as "start". "list jails", "list
 // limits", "list datasets", "list mounts" and "list network" have no object. Nil disables
 // faults.
-func (m *Simulator) InjectFaults(f func(op, object string) Fault) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.faults = f
+func (sim *Simulator) InjectFaults(f func(op, object string) Fault) {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	sim.faults = f
 }
 
 // Fail makes an operation fail until it is called with a nil error. See InjectFaults for its
 // name.
-func (m *Simulator) Fail(op, object string, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.failed[[2]string{op, object}] = err
+func (sim *Simulator) Fail(op, object string, err error) {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	sim.failed[[2]string{op, object}] = err
 }
 
-func (m *Simulator) fault(op, object string) Fault {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) fault(op, object string) Fault {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
-	if err := m.failed[[2]string{op, object}]; err != nil || m.faults == nil {
+	if err := sim.failed[[2]string{op, object}]; err != nil || sim.faults == nil {
 		return Fault{Err: err}
 	}
 
-	return m.faults(op, object)
+	return sim.faults(op, object)
 }
 
 // wait waits for the delay. The error is that of a command that took too long or was

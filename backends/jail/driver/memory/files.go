@@ -28,15 +28,17 @@ const (
 
 func isVolume(dataset string) bool { return strings.Contains(dataset, "/keel/volumes/") }
 
-func (m *Simulator) volumePath(dataset string) string {
-	return m.dir + volumesDir + strings.ReplaceAll(dataset, "/", "+")
+func (sim *Simulator) volumePath(dataset string) string {
+	return sim.dir + volumesDir + strings.ReplaceAll(dataset, "/", "+")
 }
 
-func (m *Simulator) contentPath(serial int) string { return m.dir + contentDir + strconv.Itoa(serial) }
+func (sim *Simulator) contentPath(serial int) string {
+	return sim.dir + contentDir + strconv.Itoa(serial)
+}
 
 // storedPath returns the form of a path in the state, which does not depend on the directory of the Host.
-func (m *Simulator) storedPath(path string) string {
-	if name, ok := strings.CutPrefix(path, m.dir+volumesDir); ok {
+func (sim *Simulator) storedPath(path string) string {
+	if name, ok := strings.CutPrefix(path, sim.dir+volumesDir); ok {
 		return "/" + strings.ReplaceAll(name, "+", "/")
 	}
 
@@ -44,17 +46,17 @@ func (m *Simulator) storedPath(path string) string {
 }
 
 // realPath undoes storedPath.
-func (m *Simulator) realPath(stored string) string {
+func (sim *Simulator) realPath(stored string) string {
 	if isVolume(stored) {
-		return m.volumePath(strings.TrimPrefix(stored, "/"))
+		return sim.volumePath(strings.TrimPrefix(stored, "/"))
 	}
 
 	return stored
 }
 
 // stage calls fill, which may be nil, and then use with a temporary directory.
-func (m *Simulator) stage(fill, use func(dir string) error) error {
-	dir := m.dir + stagingDir + rand.Text()
+func (sim *Simulator) stage(fill, use func(dir string) error) error {
+	dir := sim.dir + stagingDir + rand.Text()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -69,19 +71,19 @@ func (m *Simulator) stage(fill, use func(dir string) error) error {
 	return use(dir)
 }
 
-// adopt gives a staged directory the next serial number. It is called with m.mu held, like the rest of this file.
-func (m *Simulator) adopt(dir string) (serial int, err error) {
-	if err := os.MkdirAll(m.dir+contentDir, 0o700); err != nil {
+// adopt gives a staged directory the next serial number. It is called with sim.mu held, like the rest of this file.
+func (sim *Simulator) adopt(dir string) (serial int, err error) {
+	if err := os.MkdirAll(sim.dir+contentDir, 0o700); err != nil {
 		return 0, err
 	}
 
-	m.state.Serial++
+	sim.state.Serial++
 
-	return m.state.Serial, os.Rename(dir, m.contentPath(m.state.Serial))
+	return sim.state.Serial, os.Rename(dir, sim.contentPath(sim.state.Serial))
 }
 
 // duplicate returns the serial number of a new copy of a directory.
-func (m *Simulator) duplicate(ctx context.Context, from string) (serial int, err error) {
+func (sim *Simulator) duplicate(ctx context.Context, from string) (serial int, err error) {
 	fill := func(dir string) error {
 		archive, writer := io.Pipe()
 		defer archive.Close() //nolint:errcheck // it never fails
@@ -91,8 +93,8 @@ func (m *Simulator) duplicate(ctx context.Context, from string) (serial int, err
 		return volumefs.Import(ctx, archive, dir, math.MaxInt64)
 	}
 
-	err = m.stage(fill, func(dir string) (err error) {
-		serial, err = m.adopt(dir)
+	err = sim.stage(fill, func(dir string) (err error) {
+		serial, err = sim.adopt(dir)
 		return err
 	})
 
@@ -100,9 +102,9 @@ func (m *Simulator) duplicate(ctx context.Context, from string) (serial int, err
 }
 
 // settle makes the directories match the saved state.
-func (m *Simulator) settle() error {
-	volumes, volumesErr := m.listFiles(volumesDir)
-	unused, contentErr := m.listFiles(contentDir)
+func (sim *Simulator) settle() error {
+	volumes, volumesErr := sim.listFiles(volumesDir)
+	unused, contentErr := sim.listFiles(contentDir)
 
 	if err := errors.Join(volumesErr, contentErr); err != nil {
 		return err
@@ -110,13 +112,13 @@ func (m *Simulator) settle() error {
 
 	maps.Copy(unused, volumes)
 
-	for name, set := range m.state.Datasets {
+	for name, set := range sim.state.Datasets {
 		if !isVolume(name) {
 			continue
 		}
 
-		path := m.volumePath(name)
-		content := m.contentPath(set.Serial)
+		path := sim.volumePath(name)
+		content := sim.contentPath(set.Serial)
 
 		var err error
 
@@ -134,9 +136,9 @@ func (m *Simulator) settle() error {
 		delete(unused, path)
 	}
 
-	for _, serials := range m.state.Snapshots {
+	for _, serials := range sim.state.Snapshots {
 		for _, serial := range serials {
-			delete(unused, m.contentPath(serial))
+			delete(unused, sim.contentPath(serial))
 		}
 	}
 
@@ -150,16 +152,16 @@ func (m *Simulator) settle() error {
 }
 
 // listFiles returns the set of paths in one of the Host's directories, which it creates if necessary.
-func (m *Simulator) listFiles(dir string) (map[string]bool, error) {
-	if err := os.MkdirAll(m.dir+dir, 0o700); err != nil {
+func (sim *Simulator) listFiles(dir string) (map[string]bool, error) {
+	if err := os.MkdirAll(sim.dir+dir, 0o700); err != nil {
 		return nil, err
 	}
 
-	entries, err := os.ReadDir(m.dir + dir)
+	entries, err := os.ReadDir(sim.dir + dir)
 
 	paths := map[string]bool{}
 	for _, entry := range entries {
-		paths[m.dir+dir+entry.Name()] = true
+		paths[sim.dir+dir+entry.Name()] = true
 	}
 
 	return paths, err

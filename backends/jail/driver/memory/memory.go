@@ -88,22 +88,22 @@ func New(dir string, now func() time.Time) *Simulator {
 }
 
 // Driver returns the facilities of the machine.
-func (m *Simulator) Driver() driver.Driver {
+func (sim *Simulator) Driver() driver.Driver {
 	return driver.Driver{
-		Jails:            jails{m},
-		Datasets:         datasets{m},
-		Mounts:           mounts{m},
-		Network:          network{m},
-		Snapshots:        snapshots{m},
-		Quarantine:       quarantine{m},
-		Isolate:          network{m}.isolate,
+		Jails:            jails{sim},
+		Datasets:         datasets{sim},
+		Mounts:           mounts{sim},
+		Network:          network{sim},
+		Snapshots:        snapshots{sim},
+		Quarantine:       quarantine{sim},
+		Isolate:          network{sim}.isolate,
 		Dial:             dialJail,
 		CheckPort:        func(apijail.Port) error { return nil },                         // it publishes none on the real machine
 		CopyDirectory:    func(_ context.Context, _, _, _, _ string) error { return nil }, // images and roots are empty
 		FindChanged:      func(context.Context, string, string, string, []string) (string, error) { return "", nil },
 		NoIngress:        "the memory driver cannot run nginx: use a Linux or FreeBSD node",
-		Sockets:          network{m},
-		ConfigureCluster: network{m}.configureCluster,
+		Sockets:          network{sim},
+		ConfigureCluster: network{sim}.configureCluster,
 		NewImage: func(image, _ string) string {
 			return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
 		},
@@ -111,16 +111,16 @@ func (m *Simulator) Driver() driver.Driver {
 }
 
 // read runs f for an operation that changes nothing.
-func (m *Simulator) read(ctx context.Context, op string, f func(*state) error) error {
-	return m.do(ctx, op, "", f)
+func (sim *Simulator) read(ctx context.Context, op string, f func(*state) error) error {
+	return sim.do(ctx, op, "", f)
 }
 
 // change runs f and saves the state, even after an error: that may leave a partial
 // change.
-func (m *Simulator) change(ctx context.Context, op, object string, f func(*state) error) error {
-	return m.do(ctx, op, object, func(s *state) error {
+func (sim *Simulator) change(ctx context.Context, op, object string, f func(*state) error) error {
+	return sim.do(ctx, op, object, func(s *state) error {
 		err := f(s)
-		if failed := m.disk.save(ctx, s); failed != nil {
+		if failed := sim.disk.save(ctx, s); failed != nil {
 			return failed
 		}
 
@@ -129,23 +129,23 @@ func (m *Simulator) change(ctx context.Context, op, object string, f func(*state
 }
 
 // changeFiles is change for an operation that may concern volumes or snapshots.
-func (m *Simulator) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
-	return m.do(ctx, op, object, func(s *state) error {
+func (sim *Simulator) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
+	return sim.do(ctx, op, object, func(s *state) error {
 		err := f(s)
-		if failed := m.disk.save(ctx, s); failed != nil {
+		if failed := sim.disk.save(ctx, s); failed != nil {
 			return failed
 		}
 
-		return errors.Join(err, m.settle())
+		return errors.Join(err, sim.settle())
 	})
 }
 
 // do runs one operation under the lock, with its faults.
-func (m *Simulator) do(ctx context.Context, op, object string, f func(*state) error) error {
-	fault := m.fault(op, object)
+func (sim *Simulator) do(ctx context.Context, op, object string, f func(*state) error) error {
+	fault := sim.fault(op, object)
 	err := fault.wait(ctx)
 	if err == nil && (fault.Err == nil || fault.Lost) {
-		err = m.locked(ctx, f)
+		err = sim.locked(ctx, f)
 	}
 	if err == nil {
 		err = fault.Err
@@ -158,51 +158,51 @@ func (m *Simulator) do(ctx context.Context, op, object string, f func(*state) er
 }
 
 // locked runs f after everything that happened by itself until now.
-func (m *Simulator) locked(ctx context.Context, f func(*state) error) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) locked(ctx context.Context, f func(*state) error) error {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
-	happened, err := m.disk.events(&m.state)
+	happened, err := sim.disk.events(&sim.state)
 	if err != nil {
 		return err
 	}
 
-	for name, c := range m.state.Jails {
-		if c.Alive && !c.Ends.IsZero() && !m.now().Before(c.Ends) {
+	for name, c := range sim.state.Jails {
+		if c.Alive && !c.Ends.IsZero() && !sim.now().Before(c.Ends) {
 			c.end(c.Status)
-			m.disk.print(name, fmt.Sprintf("it exited with status %d", c.Status))
+			sim.disk.print(name, fmt.Sprintf("it exited with status %d", c.Status))
 			happened = true
 		}
 	}
 
 	if happened {
-		if err := m.disk.save(ctx, &m.state); err != nil {
+		if err := sim.disk.save(ctx, &sim.state); err != nil {
 			return err
 		}
 	}
 
-	return f(&m.state)
+	return f(&sim.state)
 }
 
 // AddImage adds an image.
-func (m *Simulator) AddImage(ctx context.Context, name string) error {
-	return m.changeFiles(ctx, "add image", name, func(s *state) error {
+func (sim *Simulator) AddImage(ctx context.Context, name string) error {
+	return sim.changeFiles(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
 		return nil
 	})
 }
 
 // AddForeignLink adds a link that is not Keel's.
-func (m *Simulator) AddForeignLink(ctx context.Context, name string) error {
-	return m.change(ctx, "add link", name, func(s *state) error {
+func (sim *Simulator) AddForeignLink(ctx context.Context, name string) error {
+	return sim.change(ctx, "add link", name, func(s *state) error {
 		s.Foreign = append(s.Foreign, name)
 		return nil
 	})
 }
 
 // MarkExited makes the process of a jail exit with a status.
-func (m *Simulator) MarkExited(ctx context.Context, name string, status int) error {
-	return m.change(ctx, "mark exited", name, func(s *state) error {
+func (sim *Simulator) MarkExited(ctx context.Context, name string, status int) error {
+	return sim.change(ctx, "mark exited", name, func(s *state) error {
 		c, ok := s.Jails[name]
 		if !ok {
 			return driver.ErrNotFound
@@ -214,8 +214,8 @@ func (m *Simulator) MarkExited(ctx context.Context, name string, status int) err
 }
 
 // MarkBusy sets whether a process of the host uses a dataset.
-func (m *Simulator) MarkBusy(ctx context.Context, name string, busy bool) error {
-	return m.change(ctx, "mark busy", name, func(s *state) error {
+func (sim *Simulator) MarkBusy(ctx context.Context, name string, busy bool) error {
+	return sim.change(ctx, "mark busy", name, func(s *state) error {
 		d, ok := s.Datasets[name]
 		if !ok {
 			return driver.ErrNotFound
@@ -227,8 +227,8 @@ func (m *Simulator) MarkBusy(ctx context.Context, name string, busy bool) error 
 }
 
 // WithoutLimits makes the machine a host that cannot limit jails, and reports why.
-func (m *Simulator) WithoutLimits(ctx context.Context, why string) error {
-	return m.change(ctx, "disable", "limits", func(s *state) error {
+func (sim *Simulator) WithoutLimits(ctx context.Context, why string) error {
+	return sim.change(ctx, "disable", "limits", func(s *state) error {
 		s.Unlimited = why
 		clear(s.Limits)
 		return nil
@@ -236,24 +236,24 @@ func (m *Simulator) WithoutLimits(ctx context.Context, why string) error {
 }
 
 // SetDyingTime sets how long a destroyed jail holds its root, as on FreeBSD.
-func (m *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
-	return m.change(ctx, "set", "dying time", func(s *state) error {
+func (sim *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
+	return sim.change(ctx, "set", "dying time", func(s *state) error {
 		s.Dying = d
 		return nil
 	})
 }
 
 // AddInterface adds an interface of the host itself.
-func (m *Simulator) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
-	return m.change(ctx, "add interface", name, func(s *state) error {
+func (sim *Simulator) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
+	return sim.change(ctx, "add interface", name, func(s *state) error {
 		s.Host[name] = []netip.Prefix{address}
 		return nil
 	})
 }
 
 // SetSpace sets the free space in bytes.
-func (m *Simulator) SetSpace(ctx context.Context, free int64) error {
-	return m.change(ctx, "set", "space", func(s *state) error {
+func (sim *Simulator) SetSpace(ctx context.Context, free int64) error {
+	return sim.change(ctx, "set", "space", func(s *state) error {
 		s.Space = free
 		return nil
 	})
@@ -261,8 +261,8 @@ func (m *Simulator) SetSpace(ctx context.Context, free int64) error {
 
 // ForgetExits simulates the death of the processes that waited for the commands: their
 // exit status is lost.
-func (m *Simulator) ForgetExits(ctx context.Context) error {
-	return m.change(ctx, "forget", "exits", func(s *state) error {
+func (sim *Simulator) ForgetExits(ctx context.Context) error {
+	return sim.change(ctx, "forget", "exits", func(s *state) error {
 		for _, c := range s.Jails {
 			c.Exit = nil
 		}
@@ -271,8 +271,8 @@ func (m *Simulator) ForgetExits(ctx context.Context) error {
 }
 
 // Reboot restarts the host: only its datasets survive.
-func (m *Simulator) Reboot(ctx context.Context) error {
-	return m.change(ctx, "reboot", "host", func(s *state) error {
+func (sim *Simulator) Reboot(ctx context.Context) error {
+	return sim.change(ctx, "reboot", "host", func(s *state) error {
 		clear(s.Jails)
 		clear(s.Limits)
 		clear(s.Bridges)
@@ -293,11 +293,11 @@ func (m *Simulator) Reboot(ctx context.Context) error {
 
 // Serial returns a number that differs for a later dataset with the same name; 0: no
 // such dataset.
-func (m *Simulator) Serial(name string) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) Serial(name string) int {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
-	if d, ok := m.state.Datasets[name]; ok {
+	if d, ok := sim.state.Datasets[name]; ok {
 		return d.Serial
 	}
 
@@ -305,11 +305,11 @@ func (m *Simulator) Serial(name string) int {
 }
 
 // Starts returns how often a command was started in a jail since its creation.
-func (m *Simulator) Starts(name string) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) Starts(name string) int {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
-	if c, ok := m.state.Jails[name]; ok {
+	if c, ok := sim.state.Jails[name]; ok {
 		return c.Starts
 	}
 
@@ -318,37 +318,37 @@ func (m *Simulator) Starts(name string) int {
 
 // Contents lists everything on the machine, one sorted line for each object. Tests use
 // it to find leftovers.
-func (m *Simulator) Contents() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) Contents() []string {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
 	var lines []string
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
-	for name, c := range m.state.Jails {
+	for name, c := range sim.state.Jails {
 		add("jail %s alive=%v", name, c.Alive)
 	}
 
-	for name, l := range m.state.Limits {
+	for name, l := range sim.state.Limits {
 		add("limits %s cpu=%d memory=%d", name, l.CPU, l.Memory)
 	}
 
-	for name, d := range m.state.Datasets {
+	for name, d := range sim.state.Datasets {
 		add("dataset %s quota=%d", name, d.Quota)
 	}
 
-	for _, mounted := range m.state.Mounts {
+	for _, mounted := range sim.state.Mounts {
 		add("mount %s on %s", mounted.Source, mounted.Target)
 	}
 
-	for name, l := range m.state.Links {
+	for name, l := range sim.state.Links {
 		add("link %s of %s on %s address=%s", name, l.Jail, l.Bridge, l.Address)
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(m.state.Bridges)) {
-		add("bridge %s %v", name, m.state.Bridges[name])
+	for _, name := range slices.Sorted(maps.Keys(sim.state.Bridges)) {
+		add("bridge %s %v", name, sim.state.Bridges[name])
 	}
 
-	for link, ports := range m.state.Ports {
+	for link, ports := range sim.state.Ports {
 		add("ports %v of %s", ports, link)
 	}
 

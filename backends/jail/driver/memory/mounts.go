@@ -12,11 +12,11 @@ import (
 
 type mounts struct{ m *Simulator }
 
-func (n mounts) List(ctx context.Context) (list []storage.Mount, err error) {
-	err = n.m.read(ctx, "list mounts", func(s *state) error {
+func (ms mounts) List(ctx context.Context) (list []storage.Mount, err error) {
+	err = ms.m.read(ctx, "list mounts", func(s *state) error {
 		list = slices.Clone(s.Mounts)
 		for i := range list {
-			list[i].Source = n.m.realPath(list[i].Source)
+			list[i].Source = ms.m.realPath(list[i].Source)
 		}
 
 		return nil
@@ -26,13 +26,13 @@ func (n mounts) List(ctx context.Context) (list []storage.Mount, err error) {
 }
 
 // Place knows no symlinks: the file systems are empty.
-func (n mounts) Place(root, path string) (string, error) { return root + path, nil }
+func (ms mounts) Place(root, path string) (string, error) { return root + path, nil }
 
-func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) error {
-	source = n.m.storedPath(source)
+func (ms mounts) Mount(ctx context.Context, source, root, path string, _ bool) error {
+	source = ms.m.storedPath(source)
 	target := root + path
 
-	return n.m.change(ctx, "mount", target, func(s *state) error {
+	return ms.m.change(ctx, "mount", target, func(s *state) error {
 		for _, there := range s.Mounts {
 			switch {
 			case there.Target != target:
@@ -60,8 +60,8 @@ func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) er
 	})
 }
 
-func (n mounts) Unmount(ctx context.Context, target string) error {
-	return n.m.change(ctx, "unmount", target, func(s *state) error {
+func (ms mounts) Unmount(ctx context.Context, target string) error {
+	return ms.m.change(ctx, "unmount", target, func(s *state) error {
 		i := slices.IndexFunc(s.Mounts, func(m storage.Mount) bool { return m.Target == target })
 		switch {
 		case i < 0:

@@ -9,11 +9,11 @@ import (
 type quarantine struct{ m *Simulator }
 
 // Isolated reports whether a jail is in quarantine.
-func (m *Simulator) Isolated(name string) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (sim *Simulator) Isolated(name string) bool {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
 
-	jail := m.state.Jails[name]
+	jail := sim.state.Jails[name]
 
 	return jail != nil && jail.Isolated
 }

@@ -11,10 +11,10 @@ import (
 
 type snapshots struct{ m *Simulator }
 
-func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
+func (snap snapshots) List(ctx context.Context) (map[string][]string, error) {
 	list := map[string][]string{}
 
-	err := d.m.read(ctx, "list snapshots", func(s *state) error {
+	err := snap.m.read(ctx, "list snapshots", func(s *state) error {
 		for name, volumes := range s.Snapshots {
 			list[name] = slices.Sorted(maps.Keys(volumes))
 		}
@@ -26,9 +26,9 @@ func (d snapshots) List(ctx context.Context) (map[string][]string, error) {
 }
 
 // Take pauses like the Linux driver, but suspends nothing.
-func (d snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) error {
+func (snap snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) error {
 	capture := func([]string) error {
-		return d.m.changeFiles(ctx, "take snapshot", "", func(s *state) error { return d.capture(ctx, s, name, volumes) })
+		return snap.m.changeFiles(ctx, "take snapshot", "", func(s *state) error { return snap.capture(ctx, s, name, volumes) })
 	}
 
 	if options.Hold == nil {
@@ -38,7 +38,7 @@ func (d snapshots) Take(ctx context.Context, name string, volumes []string, opti
 	return options.Hold(ctx, capture)
 }
 
-func (d snapshots) capture(ctx context.Context, s *state, name string, volumes []string) (err error) {
+func (snap snapshots) capture(ctx context.Context, s *state, name string, volumes []string) (err error) {
 	if s.Snapshots[name] != nil {
 		return driver.ErrExists
 	}
@@ -49,7 +49,7 @@ func (d snapshots) capture(ctx context.Context, s *state, name string, volumes [
 			return driver.ErrNotFound
 		}
 
-		serials[volume], err = d.m.duplicate(ctx, d.m.volumePath(volume))
+		serials[volume], err = snap.m.duplicate(ctx, snap.m.volumePath(volume))
 		if err != nil {
 			return err
 		}
@@ -60,14 +60,14 @@ func (d snapshots) capture(ctx context.Context, s *state, name string, volumes [
 	return nil
 }
 
-func (d snapshots) Add(ctx context.Context, name, volume string, fill func(string) error) error {
-	return d.m.stage(fill, func(dir string) error {
-		return d.m.changeFiles(ctx, "add snapshot", volume, func(s *state) error {
+func (snap snapshots) Add(ctx context.Context, name, volume string, fill func(string) error) error {
+	return snap.m.stage(fill, func(dir string) error {
+		return snap.m.changeFiles(ctx, "add snapshot", volume, func(s *state) error {
 			if s.Snapshots[name] != nil {
 				return driver.ErrExists
 			}
 
-			serial, err := d.m.adopt(dir)
+			serial, err := snap.m.adopt(dir)
 			if err == nil {
 				s.Snapshots[name] = map[string]int{volume: serial}
 			}
@@ -77,10 +77,10 @@ func (d snapshots) Add(ctx context.Context, name, volume string, fill func(strin
 	})
 }
 
-func (d snapshots) Read(ctx context.Context, name, volume string, read func(string) error) error {
+func (snap snapshots) Read(ctx context.Context, name, volume string, read func(string) error) error {
 	var serial int
 
-	err := d.m.do(ctx, "read snapshot", volume, func(s *state) error {
+	err := snap.m.do(ctx, "read snapshot", volume, func(s *state) error {
 		serial = s.Snapshots[name][volume]
 		if serial == 0 {
 			return driver.ErrNotFound
@@ -92,11 +92,11 @@ func (d snapshots) Read(ctx context.Context, name, volume string, read func(stri
 		return err
 	}
 
-	return read(d.m.contentPath(serial))
+	return read(snap.m.contentPath(serial))
 }
 
-func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
-	err := d.m.read(ctx, "prepare restore", func(s *state) error { return s.checkRestoration(r) })
+func (snap snapshots) Restore(ctx context.Context, r driver.Restoration) error {
+	err := snap.m.read(ctx, "prepare restore", func(s *state) error { return s.checkRestoration(r) })
 	if err == nil && r.Unmount != nil {
 		err = r.Unmount(ctx)
 	}
@@ -105,7 +105,7 @@ func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
 		return err
 	}
 
-	return d.m.changeFiles(ctx, "restore", "", func(s *state) error {
+	return snap.m.changeFiles(ctx, "restore", "", func(s *state) error {
 		if err := s.checkRestoration(r); err != nil {
 			return err
 		}
@@ -118,13 +118,13 @@ func (d snapshots) Restore(ctx context.Context, r driver.Restoration) error {
 
 		restored := map[string]int{}
 		for _, volume := range r.Volumes {
-			restored[volume], err = d.m.duplicate(ctx, d.m.contentPath(s.Snapshots[r.Snapshot][volume]))
+			restored[volume], err = snap.m.duplicate(ctx, snap.m.contentPath(s.Snapshots[r.Snapshot][volume]))
 			if err != nil {
 				return err
 			}
 		}
 
-		if err := d.capture(ctx, s, r.Keep, r.Volumes); err != nil {
+		if err := snap.capture(ctx, s, r.Keep, r.Volumes); err != nil {
 			return err
 		}
 
@@ -153,8 +153,8 @@ func (s *state) checkRestoration(r driver.Restoration) error {
 // Recover has nothing to do, because Open completes an interrupted restore.
 func (snapshots) Recover(context.Context) error { return nil }
 
-func (d snapshots) Destroy(ctx context.Context, name, volume string) error {
-	return d.m.changeFiles(ctx, "destroy snapshot", "", func(s *state) error {
+func (snap snapshots) Destroy(ctx context.Context, name, volume string) error {
+	return snap.m.changeFiles(ctx, "destroy snapshot", "", func(s *state) error {
 		if s.Snapshots[name][volume] == 0 {
 			return driver.ErrNotFound
 		}

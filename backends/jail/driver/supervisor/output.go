@@ -16,12 +16,12 @@ import (
 func logOf(name string) string { return "/" + name + "/output" }
 
 // Print adds a line to the output of a jail.
-func (r *Supervisor) Print(name, line string) error {
-	if _, err := r.files.Mkdir("/"+name, 0o700); err != nil {
+func (sup *Supervisor) Print(name, line string) error {
+	if _, err := sup.files.Mkdir("/"+name, 0o700); err != nil {
 		return err
 	}
 
-	log := logfile.NewWriter(r.path+logOf(name), time.Now) //nolint:forbidigo // like that of real commands
+	log := logfile.NewWriter(sup.path+logOf(name), time.Now) //nolint:forbidigo // like that of real commands
 	defer log.Close()
 
 	_, err := log.Write([]byte(line + "\n"))
@@ -41,8 +41,8 @@ const followInterval = 100 * time.Millisecond
 
 // CopyOutput writes the output of a jail to w, the oldest first. With Follow it continues until ctx is
 // done, which is no error. If w is so slow that output is rotated away meanwhile, a line says so.
-func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, s Selection) error {
-	log := &logReader{files: r.files, path: logOf(name)}
+func (sup *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, s Selection) error {
+	log := &logReader{files: sup.files, path: logOf(name)}
 	defer log.close()
 
 	if err := log.openBoth(); err != nil {
@@ -125,19 +125,19 @@ func (p *linePrinter) print(record logfile.Record) error {
 }
 
 // LastLines returns the end of a jail's output on one short line, or "" if it is unreadable.
-func (r *Supervisor) LastLines(name string) string {
+func (sup *Supervisor) LastLines(name string) string {
 	const (
 		maxLines = 3
 		maxBytes = 400
 		window   = 32 << 10 // holds the longest record
 	)
 
-	info, err := r.files.Lstat(logOf(name))
+	info, err := sup.files.Lstat(logOf(name))
 	if err != nil {
 		return ""
 	}
 
-	data, _, _ := r.files.Tail(logOf(name), max(0, info.Size()-window), window)
+	data, _, _ := sup.files.Tail(logOf(name), max(0, info.Size()-window), window)
 	if info.Size() > window {
 		_, data, _ = bytes.Cut(data, []byte("\n")) // the first record is incomplete
 	}

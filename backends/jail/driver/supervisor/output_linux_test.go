@@ -21,28 +21,28 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-func (s fixture) selected(name string, selection supervisor.Selection) string {
-	s.Helper()
+func (fx fixture) selected(name string, selection supervisor.Selection) string {
+	fx.Helper()
 
 	var out bytes.Buffer
-	s.must(s.CopyOutput(s.Context(), name, &out, selection))
+	fx.must(fx.CopyOutput(fx.Context(), name, &out, selection))
 
 	return out.String()
 }
 
 // follow returns the lines of a jail, from the first one. The copy waits while they are not read.
-func (s fixture) follow(name string) *bufio.Scanner {
-	ctx, cancel := context.WithTimeout(s.Context(), 2*time.Minute)
+func (fx fixture) follow(name string) *bufio.Scanner {
+	ctx, cancel := context.WithTimeout(fx.Context(), 2*time.Minute)
 	in, out := io.Pipe()
 	done := make(chan struct{})
 
 	go func() {
 		defer close(done)
 
-		_ = out.CloseWithError(s.CopyOutput(ctx, name, out, supervisor.Selection{Tail: -1, Follow: true}))
+		_ = out.CloseWithError(fx.CopyOutput(ctx, name, out, supervisor.Selection{Tail: -1, Follow: true}))
 	}()
 
-	s.Cleanup(func() {
+	fx.Cleanup(func() {
 		cancel()
 		_ = in.Close()
 		<-done
@@ -66,11 +66,11 @@ func numberOf(line string) int {
 }
 
 // waitFor returns a script that waits until the test calls proceed.
-func (s fixture) waitFor(event string) string {
-	return fmt.Sprintf("until [ -d %s/%s ]; do sleep 0.01; done", s.dir, event)
+func (fx fixture) waitFor(event string) string {
+	return fmt.Sprintf("until [ -d %s/%s ]; do sleep 0.01; done", fx.dir, event)
 }
 
-func (s fixture) proceed(event string) { s.must(os.Mkdir(filepath.Join(s.dir, event), 0o700)) }
+func (fx fixture) proceed(event string) { fx.must(os.Mkdir(filepath.Join(fx.dir, event), 0o700)) }
 
 func TestOutput_isUnchanged(t *testing.T) {
 	s := open(t, t.TempDir())

@@ -79,14 +79,14 @@ func checkLayout(ctx context.Context, file string) error {
 }
 
 // jails returns the names of the jails that have a directory.
-func (r *Supervisor) jails() ([]string, error) {
-	names, err := r.files.List("/")
+func (sup *Supervisor) jails() ([]string, error) {
+	names, err := sup.files.List("/")
 
 	return slices.DeleteFunc(names, func(name string) bool { return name == layoutFile }), err
 }
 
 // Close closes the directory. The commands go on.
-func (r *Supervisor) Close() error { return r.files.Close() }
+func (sup *Supervisor) Close() error { return sup.files.Close() }
 
 // A Run is the state of the command that a jail started last: its process ID, its start time and its exit status.
 type Run struct {
@@ -98,15 +98,15 @@ type Run struct {
 }
 
 // List returns the last command of each jail that had one.
-func (r *Supervisor) List() (map[string]Run, error) {
-	names, err := r.jails()
+func (sup *Supervisor) List() (map[string]Run, error) {
+	names, err := sup.jails()
 	if err != nil {
 		return nil, err
 	}
 
 	runs := make(map[string]Run, len(names))
 	for _, name := range names {
-		run, err := r.Last(name)
+		run, err := sup.Last(name)
 		run.Err = err
 		if err != nil || !run.Started.IsZero() {
 			runs[name] = run
@@ -117,8 +117,8 @@ func (r *Supervisor) List() (map[string]Run, error) {
 }
 
 // Last returns the last command of a jail, or the zero Run.
-func (r *Supervisor) Last(name string) (run Run, err error) {
-	exit, there, err := r.number(name, "exit")
+func (sup *Supervisor) Last(name string) (run Run, err error) {
+	exit, there, err := sup.number(name, "exit")
 	if err != nil {
 		return run, err
 	}
@@ -126,7 +126,7 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 		run.Exit = &exit
 	}
 
-	run.PID, there, err = r.number(name, "pid")
+	run.PID, there, err = sup.number(name, "pid")
 	if err != nil || !there {
 		return run, err
 	}
@@ -135,7 +135,7 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 		return Run{}, nil
 	}
 
-	info, err := r.files.Lstat(pathOf(name, "pid"))
+	info, err := sup.files.Lstat(pathOf(name, "pid"))
 	if errors.Is(err, fs.ErrNotExist) { // removed just now
 		return Run{}, nil
 	}
@@ -144,15 +144,15 @@ func (r *Supervisor) Last(name string) (run Run, err error) {
 	}
 
 	run.Started = info.ModTime()
-	run.Parent, _, err = r.number(name, "parent")
+	run.Parent, _, err = sup.number(name, "parent")
 	return run, err
 }
 
 func pathOf(name, file string) string { return "/" + name + "/last/" + file }
 
 // number returns the number that is the text of a symlink.
-func (r *Supervisor) number(name, file string) (n int, there bool, err error) {
-	text, err := r.files.Readlink(pathOf(name, file))
+func (sup *Supervisor) number(name, file string) (n int, there bool, err error) {
+	text, err := sup.files.Readlink(pathOf(name, file))
 	if host.IsMissing(err) {
 		return 0, false, nil
 	}
@@ -170,47 +170,47 @@ const startTimeout = 30 * time.Second
 // must have exited; its record is removed. A start that was interrupted before its process
 // ID was recorded has no effect any more. A command that does not exist has the exit status
 // 127 and a message in its output.
-func (r *Supervisor) Start(ctx context.Context, name string, argv []string, detach Detach) error {
-	return r.start(ctx, name, r.self, argv, detach)
+func (sup *Supervisor) Start(ctx context.Context, name string, argv []string, detach Detach) error {
+	return sup.start(ctx, name, sup.self, argv, detach)
 }
 
 // StartRuntime is Start for a command that may exit once it has started the actual process, as runc run --detach does.
 // The exit status is that of the process whose ID it writes to pidFile. It needs Linux.
-func (r *Supervisor) StartRuntime(ctx context.Context, name, pidFile string, argv []string, detach Detach) error {
-	monitor := []string{"env", "GOMAXPROCS=1", r.self, logfile.MonitorArgument, r.path + "/" + name + "/output", pidFile}
+func (sup *Supervisor) StartRuntime(ctx context.Context, name, pidFile string, argv []string, detach Detach) error {
+	monitor := []string{"env", "GOMAXPROCS=1", sup.self, logfile.MonitorArgument, sup.path + "/" + name + "/output", pidFile}
 
-	return r.start(ctx, name, "", append(monitor, argv...), detach)
+	return sup.start(ctx, name, "", append(monitor, argv...), detach)
 }
 
 // Detach runs a command in the background, in a session of its own: daemon -f on FreeBSD, setsid -f on Linux.
 type Detach = func(ctx context.Context, argv []string) error
 
-func (r *Supervisor) start(ctx context.Context, name, writer string, argv []string, detach Detach) error {
-	if err := r.Clear(name); err != nil {
+func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []string, detach Detach) error {
+	if err := sup.Clear(name); err != nil {
 		return err
 	}
 
-	if _, err := r.files.Mkdir("/"+name+"/last", 0o700); err != nil {
+	if _, err := sup.files.Mkdir("/"+name+"/last", 0o700); err != nil {
 		return err
 	}
 
 	start := rand.Text()
-	if err := syscall.Mkfifo(r.path+pathOf(name, start), 0o600); err != nil {
+	if err := syscall.Mkfifo(sup.path+pathOf(name, start), 0o600); err != nil {
 		return fmt.Errorf("create the pipe for its output: %w", err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start, writer}
+	parent := []string{"/bin/sh", "-c", supervise, "keel-run", sup.path + "/" + name + "/last", start, writer}
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
 	}
 
 	err := wait.Poll{Interval: 5 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		run, err := r.Last(name)
+		run, err := sup.Last(name)
 		if err == nil && run.PID == 0 && run.Exit != nil {
-			err = fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", r.path, name)
+			err = fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", sup.path, name)
 		}
 
 		return run.PID != 0, err
@@ -227,12 +227,12 @@ const noProcess = 0
 
 // CancelStart keeps an interrupted Start from running its command later. If the command has begun, nothing
 // changes. So what Last returns afterwards is the only command that the caller has to end.
-func (r *Supervisor) CancelStart(name string) error {
+func (sup *Supervisor) CancelStart(name string) error {
 	// The script runs the command only if it can create this link itself. Its failure then is no exit status.
-	linkErr := syscall.Symlink(strconv.Itoa(noProcess), r.path+pathOf(name, "pid"))
+	linkErr := syscall.Symlink(strconv.Itoa(noProcess), sup.path+pathOf(name, "pid"))
 
 	// It also needs its pipe. That stops it if there was no space for the link, or once Clear has removed it.
-	pipeErr := r.removePipe(name)
+	pipeErr := sup.removePipe(name)
 
 	for _, err := range []error{linkErr, pipeErr} {
 		switch {
@@ -247,15 +247,15 @@ func (r *Supervisor) CancelStart(name string) error {
 }
 
 // removePipe removes the FIFO of the last Start. A command that has begun keeps it open.
-func (r *Supervisor) removePipe(name string) error {
-	entries, err := os.ReadDir(r.path + pathOf(name, ""))
+func (sup *Supervisor) removePipe(name string) error {
+	entries, err := os.ReadDir(sup.path + pathOf(name, ""))
 	if err != nil {
 		return err
 	}
 
 	for _, entry := range entries {
 		if entry.Type() == fs.ModeNamedPipe {
-			_, err := r.files.Remove(pathOf(name, entry.Name()))
+			_, err := sup.files.Remove(pathOf(name, entry.Name()))
 
 			return err
 		}
@@ -265,21 +265,21 @@ func (r *Supervisor) removePipe(name string) error {
 }
 
 // Clear removes the record of the last command, but not its output.
-func (r *Supervisor) Clear(name string) error { return r.remove("/" + name + "/last") }
+func (sup *Supervisor) Clear(name string) error { return sup.remove("/" + name + "/last") }
 
 // Forget removes everything of a jail whose command has exited.
-func (r *Supervisor) Forget(name string) error { return r.remove("/" + name) }
+func (sup *Supervisor) Forget(name string) error { return sup.remove("/" + name) }
 
 // remove removes a directory with its content. A supervisor may still add its three
 // records, each of which can make one attempt fail.
-func (r *Supervisor) remove(dir string) (err error) {
+func (sup *Supervisor) remove(dir string) (err error) {
 	for range 4 {
-		err = r.empty(dir)
+		err = sup.empty(dir)
 		if host.IsMissing(err) {
 			return nil
 		}
 		if err == nil {
-			_, err = r.files.Remove(dir)
+			_, err = sup.files.Remove(dir)
 		}
 		if err == nil {
 			return nil
@@ -290,23 +290,23 @@ func (r *Supervisor) remove(dir string) (err error) {
 }
 
 // empty removes the content of a directory.
-func (r *Supervisor) empty(dir string) error {
-	names, err := r.files.List(dir)
+func (sup *Supervisor) empty(dir string) error {
+	names, err := sup.files.List(dir)
 	if err != nil {
 		return err
 	}
 
 	for _, name := range names {
 		path := dir + "/" + name
-		info, err := r.files.Lstat(path)
+		info, err := sup.files.Lstat(path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			return err
 		case info.IsDir():
-			err = r.remove(path)
+			err = sup.remove(path)
 		default:
-			_, err = r.files.Remove(path)
+			_, err = sup.files.Remove(path)
 		}
 
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -34,7 +34,7 @@ func open(t testing.TB, dir string) fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := fixture{t, r, dir}
+	fx := fixture{t, r, dir}
 	t.Cleanup(func() {
 		all, err := r.List()
 		for _, run := range all {
@@ -42,14 +42,14 @@ func open(t testing.TB, dir string) fixture {
 				_ = syscall.Kill(run.PID, syscall.SIGKILL)
 			}
 		}
-		s.must(err)
+		fx.must(err)
 		for name := range all {
-			s.exited(name)
+			fx.exited(name)
 		}
-		s.until("without processes", func() bool { return len(parents(t, dir)) == 0 })
-		s.must(r.Close())
+		fx.until("without processes", func() bool { return len(parents(t, dir)) == 0 })
+		fx.must(r.Close())
 	})
-	return s
+	return fx
 }
 
 // detach fails if a command holds the pipes of its starter.
@@ -66,50 +66,50 @@ func (w writer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (s fixture) must(err error) {
-	s.Helper()
+func (fx fixture) must(err error) {
+	fx.Helper()
 	if err != nil {
-		s.Fatal(err)
+		fx.Fatal(err)
 	}
 }
 
-func (s fixture) start(name, script string) (pid int) {
-	s.Helper()
-	s.must(s.Start(s.Context(), name, []string{"/bin/sh", "-c", script}, detach))
-	return s.run(name).PID
+func (fx fixture) start(name, script string) (pid int) {
+	fx.Helper()
+	fx.must(fx.Start(fx.Context(), name, []string{"/bin/sh", "-c", script}, detach))
+	return fx.run(name).PID
 }
 
-func (s fixture) run(name string) supervisor.Run {
-	s.Helper()
-	all, err := s.List()
-	s.must(err)
+func (fx fixture) run(name string) supervisor.Run {
+	fx.Helper()
+	all, err := fx.List()
+	fx.must(err)
 	return all[name]
 }
 
-func (s fixture) until(what string, f func() bool) {
-	s.Helper()
+func (fx fixture) until(what string, f func() bool) {
+	fx.Helper()
 	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
 	defer poll.Stop()
 	for !f() {
 		select {
 		case <-late.C:
-			s.Fatalf("after a minute: not %s", what)
+			fx.Fatalf("after a minute: not %s", what)
 		case <-poll.C:
 		}
 	}
 }
 
 // exited waits for the exit status.
-func (s fixture) exited(name string) int {
-	s.Helper()
-	s.until(name+" has ended", func() bool { return s.run(name).Exit != nil })
-	return *s.run(name).Exit
+func (fx fixture) exited(name string) int {
+	fx.Helper()
+	fx.until(name+" has ended", func() bool { return fx.run(name).Exit != nil })
+	return *fx.run(name).Exit
 }
 
-func (s fixture) output(name string) string {
-	s.Helper()
-	return s.selected(name, supervisor.Selection{Tail: -1})
+func (fx fixture) output(name string) string {
+	fx.Helper()
+	return fx.selected(name, supervisor.Selection{Tail: -1})
 }
 
 func TestRuns_exitStatus(t *testing.T) {
@@ -342,30 +342,30 @@ func TestCancelStart(t *testing.T) {
 
 // stallStart interrupts a start whose supervisor stalls just before it records the process ID.
 // resume lets that finish, and reports whether the command has run.
-func (s fixture) stallStart(name string) (resume func() (ran bool)) {
+func (fx fixture) stallStart(name string) (resume func() (ran bool)) {
 	const stallingLn = `#!/bin/sh
 		[ "$3" != pid ] || { : >"$0.stalled"; read -r _ <&9; }
 		PATH=${PATH#*:} exec ln "$@"`
 
-	dir := s.TempDir()
-	s.must(os.WriteFile(dir+"/ln", []byte(stallingLn), 0o700))
+	dir := fx.TempDir()
+	fx.must(os.WriteFile(dir+"/ln", []byte(stallingLn), 0o700))
 
 	stall, release, err := os.Pipe()
-	s.must(err)
-	s.Cleanup(func() { _, _ = stall.Close(), release.Close() })
+	fx.must(err)
+	fx.Cleanup(func() { _, _ = stall.Close(), release.Close() })
 
 	var late *exec.Cmd
 
-	err = s.Start(s.Context(), name, []string{"touch", dir + "/trace"}, func(_ context.Context, argv []string) error {
-		late = exec.CommandContext(s.Context(), argv[0], argv[1:]...)
+	err = fx.Start(fx.Context(), name, []string{"touch", dir + "/trace"}, func(_ context.Context, argv []string) error {
+		late = exec.CommandContext(fx.Context(), argv[0], argv[1:]...)
 		late.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
 		late.ExtraFiles = []*os.File{9 - 3: stall}
-		s.must(late.Start())
+		fx.must(late.Start())
 
 		return context.Canceled
 	})
 	if !errors.Is(err, context.Canceled) {
-		s.Fatal(err)
+		fx.Fatal(err)
 	}
 
 	exists := func(file string) bool {
@@ -373,11 +373,11 @@ func (s fixture) stallStart(name string) (resume func() (ran bool)) {
 		return err == nil
 	}
 
-	s.until("stalled", func() bool { return exists("/ln.stalled") })
+	fx.until("stalled", func() bool { return exists("/ln.stalled") })
 
 	return func() bool {
-		s.must(release.Close())
-		s.must(late.Wait())
+		fx.must(release.Close())
+		fx.must(late.Wait())
 
 		return exists("/trace")
 	}

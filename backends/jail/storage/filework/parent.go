@@ -182,9 +182,9 @@ func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
 // onSignal is an output that calls a function for each signal.
 type onSignal func()
 
-func (f onSignal) Write(p []byte) (int, error) {
+func (s onSignal) Write(p []byte) (int, error) {
 	for range p {
-		f()
+		s()
 	}
 
 	return len(p), nil

@@ -55,7 +55,7 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	f := &dumpProcess{pipe: []*os.File{reading, writing}, cancel: cancel, ended: make(chan error, 1)}
+	p := &dumpProcess{pipe: []*os.File{reading, writing}, cancel: cancel, ended: make(chan error, 1)}
 
 	go func() {
 		counted := &countingWriter{to: writing}
@@ -66,11 +66,11 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess
 		}
 
 		if ctx.Err() != nil {
-			f.ended <- nil // restic has ended first, and says why
+			p.ended <- nil // restic has ended first, and says why
 			return
 		}
 
-		f.ended <- err
+		p.ended <- err
 
 		if err != nil {
 			_ = lifeline.Close()
@@ -81,18 +81,18 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess
 		_ = writing.Close()
 	}()
 
-	return f, nil
+	return p, nil
 }
 
 // end is called after restic, and returns the failure of the dump.
-func (f *dumpProcess) end() error {
-	f.cancel()
+func (p *dumpProcess) end() error {
+	p.cancel()
 
-	for _, file := range f.pipe {
+	for _, file := range p.pipe {
 		_ = file.Close() // it may be closed already
 	}
 
-	return <-f.ended
+	return <-p.ended
 }
 
 type countingWriter struct {

@@ -172,8 +172,8 @@ func TestReadTags_restoresTheSeriesAndTheOwner(t *testing.T) {
 // timedOut reports the cancellation of its context as a timeout.
 type timedOut struct{ context.Context }
 
-func (c timedOut) Err() error {
-	if c.Context.Err() != nil {
+func (o timedOut) Err() error {
+	if o.Context.Err() != nil {
 		return context.DeadlineExceeded
 	}
 
@@ -183,8 +183,8 @@ func (c timedOut) Err() error {
 // onOutput is a writer that calls a function.
 type onOutput func()
 
-func (f onOutput) Write(p []byte) (int, error) {
-	f()
+func (o onOutput) Write(p []byte) (int, error) {
+	o()
 	return len(p), nil
 }
 

@@ -62,21 +62,21 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 		return nil
 	}
 
-	x := &Index{Dir: dir, Seed: rand.Text(), Files: map[uint64]uint64{}, Began: fileClock()}
+	i := &Index{Dir: dir, Seed: rand.Text(), Files: map[uint64]uint64{}, Began: fileClock()}
 	if previous != nil {
-		x.Seed = previous.Seed
+		i.Seed = previous.Seed
 	}
 
-	return x.count(ctx, func(_, current uint64) uint64 { return current })
+	return i.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes an index once the snapshot has been taken. Like x, the result may be nil.
-func (x *Index) End(ctx context.Context) *Index {
-	if x == nil {
+// End completes an index once the snapshot has been taken. Like i, the result may be nil.
+func (i *Index) End(ctx context.Context) *Index {
+	if i == nil {
 		return nil
 	}
 
-	return x.count(ctx, func(before, current uint64) uint64 {
+	return i.count(ctx, func(before, current uint64) uint64 {
 		if before != current {
 			return unsettled
 		}
@@ -85,20 +85,20 @@ func (x *Index) End(ctx context.Context) *Index {
 	})
 }
 
-// count sets the entry of each file to what merge returns. It returns x, or nil after an error.
-func (x *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
-	earliest := x.Began.Add(-settleTime).UnixNano()
+// count sets the entry of each file to what merge returns. It returns i, or nil after an error.
+func (i *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
+	earliest := i.Began.Add(-settleTime).UnixNano()
 
-	err := walkFiles(ctx, x.Dir, func(seen visible, unseen hidden) error {
-		if len(x.Files) > maxIndexedFiles {
+	err := walkFiles(ctx, i.Dir, func(seen visible, unseen hidden) error {
+		if len(i.Files) > maxIndexedFiles {
 			return errUncertain
 		}
 
-		key := x.hash(seen)
-		x.Files[key] = merge(x.Files[key], x.hash(unseen))
+		key := i.hash(seen)
+		i.Files[key] = merge(i.Files[key], i.hash(unseen))
 
 		if seen.modified >= earliest && seen.modified <= fileClock().Add(settleTime).UnixNano() {
-			x.Files[key] = unsettled // it may be written again within the same tick
+			i.Files[key] = unsettled // it may be written again within the same tick
 		}
 
 		return nil
@@ -107,25 +107,25 @@ func (x *Index) count(ctx context.Context, merge func(before, current uint64) ui
 		return nil
 	}
 
-	return x
+	return i
 }
 
 // hash has a seed, so that a jail cannot make two files collide.
-func (x *Index) hash(value any) uint64 {
-	sum := sha256.Sum256(fmt.Append([]byte(x.Seed), value))
+func (i *Index) hash(value any) uint64 {
+	sum := sha256.Sum256(fmt.Append([]byte(i.Seed), value))
 
 	return binary.BigEndian.Uint64(sum[:])
 }
 
 // RevealsChanges reports whether each file that differs between the snapshots of two indexes has another size or
 // modification time. Both may be nil.
-func (x *Index) RevealsChanges(next *Index) bool {
-	if x == nil || next == nil || x.Seed != next.Seed {
+func (i *Index) RevealsChanges(next *Index) bool {
+	if i == nil || next == nil || i.Seed != next.Seed {
 		return false
 	}
 
 	for key, after := range next.Files {
-		before, looksTheSame := x.Files[key]
+		before, looksTheSame := i.Files[key]
 		if looksTheSame && (before == unsettled || before != after) {
 			return false
 		}

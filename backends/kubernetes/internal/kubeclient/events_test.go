@@ -27,26 +27,26 @@ type fixture struct {
 }
 
 // after advances the clock and returns the requests in that time.
-func (d *fixture) after(t time.Duration) []string {
+func (f *fixture) after(t time.Duration) []string {
 	synctest.Wait()
 	<-time.After(t)
 	synctest.Wait()
-	return d.api.Requests()
+	return f.api.Requests()
 }
 
 // newEvents starts a recorder for node n1 against a fake server.
 func newEvents(t *testing.T, respond func(string) kubetest.Response) (*EventRecorder, *fixture) {
-	d := &fixture{api: kubetest.NewFake(respond), writes: map[Outcome]int{}}
-	d.api.Ready = true
+	f := &fixture{api: kubetest.NewFake(respond), writes: map[Outcome]int{}}
+	f.api.Ready = true
 	source := corev1.EventSource{Component: "keel-test", Host: "n1"}
-	e := NewEventRecorder(clientOf(t, d.api, options("", &d.log)), source, func(o Outcome) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.writes[o]++
+	e := NewEventRecorder(clientOf(t, f.api, options("", &f.log)), source, func(o Outcome) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.writes[o]++
 	})
 	e.backoff.Jitter = 0
 	kubetest.Run(t, e.Run)
-	return e, d
+	return e, f
 }
 
 // about returns a reference to a NodeConfig.

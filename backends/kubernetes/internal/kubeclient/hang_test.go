@@ -15,8 +15,8 @@ import (
 // hangingServer accepts requests and never responds.
 type hangingServer struct{ requests int }
 
-func (m *hangingServer) RoundTrip(*http.Request) (*http.Response, error) {
-	m.requests++
+func (s *hangingServer) RoundTrip(*http.Request) (*http.Response, error) {
+	s.requests++
 	return nil, os.ErrDeadlineExceeded
 }
 

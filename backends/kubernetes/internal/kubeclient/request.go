@@ -167,8 +167,8 @@ func (c *Client) Dial(ctx context.Context) error {
 // overloaded server.
 type noRetry struct{ http.RoundTripper }
 
-func (t noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := t.RoundTripper.RoundTrip(req)
+func (r noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := r.RoundTripper.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

@@ -86,13 +86,13 @@ const (
 
 // Baseline describes the node before an update. formerPorts are the PodPorts from before a drain, which those pods
 // will need when they return.
-func (g Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (Baseline, error) {
-	node, err := g.node(ctx)
+func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (Baseline, error) {
+	node, err := checker.node(ctx)
 	if err != nil {
 		return Baseline{}, err
 	}
 
-	b := Baseline{Allocatable: map[string]int64{}, Boot: process.Boot(g.Root)}
+	b := Baseline{Allocatable: map[string]int64{}, Boot: process.Boot(checker.Root)}
 	for _, name := range essentialResources() {
 		b.Allocatable[string(name)] = allocatable(node, name)
 	}
@@ -103,50 +103,50 @@ func (g Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (
 		}
 	}
 
-	if err := b.readFiles(g.Root, spec.Rollout); err != nil {
+	if err := b.readFiles(checker.Root, spec.Rollout); err != nil {
 		return b, err
 	}
 
 	if !spec.Skips(v1alpha1.CheckStaticPods) {
-		b.StaticPods, err = g.staticWatch(StaticPods{}, spec.Rollout).survey(ctx, manifestDir(g.Root))
+		b.StaticPods, err = checker.staticWatch(StaticPods{}, spec.Rollout).survey(ctx, manifestDir(checker.Root))
 		if err != nil {
 			return b, err
 		}
 	}
 
-	g.survey(ctx, &b, spec, MergePorts(g.PodPorts(ctx), formerPorts), readiness(node))
+	checker.survey(ctx, &b, spec, MergePorts(checker.PodPorts(ctx), formerPorts), readiness(node))
 
 	return b, ctx.Err()
 }
 
 // survey finds out what works. Whatever fails here is not required later. notReady is the problem of the Node, if any.
-func (g Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
+func (checker Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 
 	var probes sync.WaitGroup
 
-	probes.Go(func() { b.Connectivity.NameServers = g.resolvers().survey(ctx) })
+	probes.Go(func() { b.Connectivity.NameServers = checker.resolvers().survey(ctx) })
 	probes.Go(func() {
-		b.Connectivity.Pods = g.network(PodNetwork{Ports: ports}, spec).survey(ctx, notReady)
-		b.Observation, _ = g.outside(nil, b.Connectivity.Pods.DNS).observe(ctx)
+		b.Connectivity.Pods = checker.network(PodNetwork{Ports: ports}, spec).survey(ctx, notReady)
+		b.Observation, _ = checker.outside(nil, b.Connectivity.Pods.DNS).observe(ctx)
 	})
 
 	if !spec.Skips(v1alpha1.CheckImagePull) {
-		probes.Go(func() { b.Connectivity.Registries = surveyRegistries(ctx, g.runtime()) })
+		probes.Go(func() { b.Connectivity.Registries = surveyRegistries(ctx, checker.runtime()) })
 	}
 
 	probes.Wait()
 }
 
 // Checks returns the checks for one update. A failure names the first that fails, so causes precede their effects.
-func (g Checker) Checks(before Baseline, spec Update) []health.Check {
-	runtime := g.runtime()
-	lease := &leaseCheck{client: g.Client, node: g.Node, now: g.Now}
-	status := func(ctx context.Context) error { return g.checkStatus(ctx, before) }
+func (checker Checker) Checks(before Baseline, spec Update) []health.Check {
+	runtime := checker.runtime()
+	lease := &leaseCheck{client: checker.Client, node: checker.Node, now: checker.Now}
+	status := func(ctx context.Context) error { return checker.checkStatus(ctx, before) }
 
-	outside := g.outside(before.Observation, before.Connectivity.Pods.DNS)
-	network := g.network(before.Connectivity.Pods, spec)
+	outside := checker.outside(before.Observation, before.Connectivity.Pods.DNS)
+	network := checker.network(before.Connectivity.Pods, spec)
 	network.isDNSDown = outside.isDNSDown
 	network.haveNewPolicies = outside.haveNewPolicies
 
@@ -154,18 +154,18 @@ func (g Checker) Checks(before Baseline, spec Update) []health.Check {
 	ofRuntime := health.Check{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true}
 
 	ofNode := []health.Check{
-		{Name: "API server", Run: always(g.Client.Dial), Remote: true, Restarting: before.serverRestart(g.Root, g.Now)},
-		{Name: "Node", Run: always(g.checkReady)},
+		{Name: "API server", Run: always(checker.Client.Dial), Remote: true, Restarting: before.serverRestart(checker.Root, checker.Now)},
+		{Name: "Node", Run: always(checker.checkReady)},
 		{Name: "kubelet Lease", Run: lease.run},
 		{Name: v1alpha1.CheckNodeStatus, Run: always(status)},
-		g.forwardingCheck(before),
-		g.resolvers().check(before.Connectivity.NameServers),
+		checker.forwardingCheck(before),
+		checker.resolvers().check(before.Connectivity.NameServers),
 	}
 
 	return slices.Concat(
-		before.effectChecks(g.Root, g.Now),
+		before.effectChecks(checker.Root, checker.Now),
 		[]health.Check{ofRuntime},
-		g.staticWatch(before.StaticPods, spec.Rollout).checks(),
+		checker.staticWatch(before.StaticPods, spec.Rollout).checks(),
 		ofNode,
 		outside.controlPlaneChecks(),
 		network.checks(),
@@ -174,7 +174,7 @@ func (g Checker) Checks(before Baseline, spec Update) []health.Check {
 	)
 }
 
-func (g Checker) runtime() cri.Runtime { return cri.Runtime{Root: g.Root} }
+func (checker Checker) runtime() cri.Runtime { return cri.Runtime{Root: checker.Root} }
 
 func always(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, _ bool) error { return f(ctx) }

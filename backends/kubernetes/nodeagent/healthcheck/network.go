@@ -105,14 +105,14 @@ type network struct {
 	newPod singleflight.Group
 }
 
-func (g Checker) network(before PodNetwork, spec Update) *network {
+func (checker Checker) network(before PodNetwork, spec Update) *network {
 	request := v1alpha1.CheckPodRequest{Ports: before.Ports, Exec: !spec.Skips(v1alpha1.CheckPodExec), Sensitive: spec.Sensitive}
 
 	return &network{
 		before:    before,
 		spec:      spec,
-		runtime:   g.runtime(),
-		checkPods: checkPods{controller: g.Controller, now: g.Now, request: request},
+		runtime:   checker.runtime(),
+		checkPods: checkPods{controller: checker.Controller, now: checker.Now, request: request},
 		// KUBERNETES_SERVICE_HOST may be set to bypass the Service.
 		service: strings.TrimPrefix(os.Getenv("KUBERNETES_PORT"), "tcp://"),
 	}
@@ -149,7 +149,7 @@ func (r results) failingSamplePods(paths []Path) (uids []string) {
 }
 
 // record adds the paths that work, with a few sample pods for each kind.
-func (b *PodNetwork) record(paths []Path, r results) {
+func (n *PodNetwork) record(paths []Path, r results) {
 	samplePods := map[Path]int{}
 	works := map[string]bool{}
 
@@ -157,15 +157,15 @@ func (b *PodNetwork) record(paths []Path, r results) {
 		if err, tried := r[p]; tried && err == nil && samplePods[p.kind()] < maxSamplePods {
 			samplePods[p.kind()]++
 			works[p.name()] = true
-			b.Paths = append(b.Paths, p)
+			n.Paths = append(n.Paths, p)
 		}
 	}
 
 	for _, p := range paths {
 		isBroken := r[p] != nil && !errors.Is(r[p], health.ErrUnusable) && !works[p.name()]
 
-		if isBroken && !slices.Contains(b.Broken, p.name()) {
-			b.Broken = append(b.Broken, p.name())
+		if isBroken && !slices.Contains(n.Broken, p.name()) {
+			n.Broken = append(n.Broken, p.name())
 		}
 	}
 }
@@ -258,11 +258,11 @@ func untested(check string, cause error) error {
 }
 
 // PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
-func (g Checker) PodPorts(ctx context.Context) []int {
+func (checker Checker) PodPorts(ctx context.Context) []int {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 
-	pods, _ := g.runtime().Sandboxes(ctx, func(string) bool { return true }) // a check reports the error
+	pods, _ := checker.runtime().Sandboxes(ctx, func(string) bool { return true }) // a check reports the error
 
 	var ports []int
 

@@ -27,13 +27,13 @@ func (b Baseline) UnderPressure() bool {
 	})
 }
 
-func (g Checker) node(ctx context.Context) (*corev1.Node, error) {
+func (checker Checker) node(ctx context.Context) (*corev1.Node, error) {
 	node := new(corev1.Node)
-	return node, g.Client.Get(ctx, types.NamespacedName{Name: g.Node}, node)
+	return node, checker.Client.Get(ctx, types.NamespacedName{Name: checker.Node}, node)
 }
 
-func (g Checker) checkReady(ctx context.Context) error {
-	node, err := g.node(ctx)
+func (checker Checker) checkReady(ctx context.Context) error {
+	node, err := checker.node(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,10 +55,10 @@ func readiness(node *corev1.Node) error {
 }
 
 // forwardingCheck catches a popular hardening rule that disconnects all pods.
-func (g Checker) forwardingCheck(before Baseline) health.Check {
+func (checker Checker) forwardingCheck(before Baseline) health.Check {
 	check := health.Check{Name: v1alpha1.CheckIPForwarding, Optional: true}
 
-	if before.Boot == "" || before.Boot == process.Boot(g.Root) {
+	if before.Boot == "" || before.Boot == process.Boot(checker.Root) {
 		check.Run = func(context.Context, bool) error {
 			err := checkForwarding()
 			if errors.Is(err, errNoForwarding) {
@@ -92,8 +92,8 @@ func checkForwarding() error {
 }
 
 // checkStatus fails if the Node has a new problem, or has lost its room for pods.
-func (g Checker) checkStatus(ctx context.Context, before Baseline) error {
-	node, err := g.node(ctx)
+func (checker Checker) checkStatus(ctx context.Context, before Baseline) error {
+	node, err := checker.node(ctx)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (g Checker) checkStatus(ctx context.Context, before Baseline) error {
 		return err
 	}
 
-	return before.checkRoom(node, func() (int64, error) { return cri.Runtime{Root: g.Root}.RunningPods(ctx) })
+	return before.checkRoom(node, func() (int64, error) { return cri.Runtime{Root: checker.Root}.RunningPods(ctx) })
 }
 
 func (b Baseline) checkConditions(node *corev1.Node) error {

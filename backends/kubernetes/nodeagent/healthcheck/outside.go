@@ -41,11 +41,11 @@ type outside struct {
 	lastRequest time.Time
 }
 
-func (g Checker) outside(before *v1alpha1.Observation, dns v1alpha1.ClusterDNS) *outside {
+func (checker Checker) outside(before *v1alpha1.Observation, dns v1alpha1.ClusterDNS) *outside {
 	return &outside{
-		controller: g.Controller,
-		runtime:    g.runtime(),
-		now:        g.Now,
+		controller: checker.Controller,
+		runtime:    checker.runtime(),
+		now:        checker.Now,
 		connect:    netprobe.Own.Connect,
 		before:     before,
 		dns:        dns,

@@ -31,7 +31,9 @@ type resolvers struct {
 	port string
 }
 
-func (g Checker) resolvers() resolvers { return resolvers{root: g.Root, port: netprobe.DNSPort} }
+func (checker Checker) resolvers() resolvers {
+	return resolvers{root: checker.Root, port: netprobe.DNSPort}
+}
 
 // servers returns the addresses of the name servers of hostResolver or kubeletResolver.
 func (r resolvers) servers(resolver string) ([]string, error) {

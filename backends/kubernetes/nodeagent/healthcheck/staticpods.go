@@ -49,12 +49,12 @@ type staticWatch struct {
 	firstCrash map[string]string
 }
 
-func (g Checker) staticWatch(before StaticPods, spec *v1alpha1.Rollout) *staticWatch {
+func (checker Checker) staticWatch(before StaticPods, spec *v1alpha1.Rollout) *staticWatch {
 	return &staticWatch{
-		root:           g.Root,
-		node:           g.Node,
-		runtime:        g.runtime(),
-		now:            g.Now,
+		root:           checker.Root,
+		node:           checker.Node,
+		runtime:        checker.runtime(),
+		now:            checker.Now,
 		before:         before,
 		requiresEffect: !spec.Skips(v1alpha1.CheckInEffect),
 		restart:        restartGrace{downSince: map[string]time.Time{}},

@@ -46,8 +46,8 @@ func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 }
 
 // begin stores the attempts and arms the watchdog. configs has the NodeConfig of each member.
-func (m *Manager) begin(ctx context.Context, t *batch, configs []*nodeconfig.Config) (err error) {
-	for i, s := range t.members {
+func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Config) (err error) {
+	for i, s := range bt.members {
 		s.Soak = nil
 		s.Attempt.Sensitive = m.isSensitive(s, configs[i])
 		s.Attempt.RemovesSecret = m.host.RemovesSecret(configs[i])
@@ -58,20 +58,20 @@ func (m *Manager) begin(ctx context.Context, t *batch, configs []*nodeconfig.Con
 		}
 	}
 
-	t.align()
+	bt.align()
 
-	if err := m.health.takeBaseline(ctx, t, m.store.podPorts); err != nil {
+	if err := m.health.takeBaseline(ctx, bt, m.store.podPorts); err != nil {
 		return err
 	}
 
-	u := m.describe(t, configs)
-	if t.first().Slot.Rollback {
-		return m.beginUndo(ctx, t, u)
+	u := m.describe(bt, configs)
+	if bt.first().Slot.Rollback {
+		return m.beginUndo(ctx, bt, u)
 	}
 
-	m.requireArguments(t, configs)
+	m.requireArguments(bt, configs)
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		s.Attempt.Sentinel = m.sentinelTime()
 		s.SlotID = 0
 
@@ -80,12 +80,12 @@ func (m *Manager) begin(ctx context.Context, t *batch, configs []*nodeconfig.Con
 		}
 	}
 
-	return t.watchdog.Begin(ctx, u)
+	return bt.watchdog.Begin(ctx, u)
 }
 
 // describe returns what the watchdog needs to know about a batch.
-func (m *Manager) describe(t *batch, configs []*nodeconfig.Config) watchdog.Update {
-	a := t.first()
+func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Update {
+	a := bt.first()
 	u := watchdog.Update{
 		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
 		Deadline:         a.Rollout.ProgressDeadline(),
@@ -109,8 +109,8 @@ func (m *Manager) describe(t *batch, configs []*nodeconfig.Config) watchdog.Upda
 }
 
 // beginUndo has the watchdog roll back a committed revision.
-func (m *Manager) beginUndo(ctx context.Context, t *batch, u watchdog.Update) error {
-	s := t.members[0]
+func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) error {
+	s := bt.members[0]
 	if s.SlotID == 0 {
 		return errors.New("this revision has no undo log")
 	}
@@ -124,38 +124,38 @@ func (m *Manager) beginUndo(ctx context.Context, t *batch, u watchdog.Update) er
 		return err
 	}
 
-	return t.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
+	return bt.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 }
 
 // complete drives a batch to its end and records the outcome. If ctx is cancelled, it
 // leaves the batch to the watchdog and the next agent.
-func (m *Manager) complete(ctx context.Context, t *batch) {
-	for _, s := range t.open() {
+func (m *Manager) complete(ctx context.Context, bt *batch) {
+	for _, s := range bt.open() {
 		m.publish(s.Name, new(s.updating()))
 	}
 
 	lastErr := ""
 	for ctx.Err() == nil {
-		phase, err := t.watchdog.Phase()
+		phase, err := bt.watchdog.Phase()
 		switch {
 		case err != nil:
 			// Logged below, and retried.
 		case phase == watchdog.Pending:
-			if cause := (&run{manager: m, batch: t}).attempt(ctx); cause != nil && ctx.Err() == nil {
-				err = t.watchdog.Abort(ctx, t.blame(cause))
+			if cause := (&run{manager: m, batch: bt}).attempt(ctx); cause != nil && ctx.Err() == nil {
+				err = bt.watchdog.Abort(ctx, bt.blame(cause))
 			}
 		case phase == watchdog.Aborted:
 			m.Catalog.Sync(ctx)
-			if t.watchdog.EnsureWatchdog(ctx) != nil {
-				err = t.watchdog.Revert(ctx)
+			if bt.watchdog.EnsureWatchdog(ctx) != nil {
+				err = bt.watchdog.Revert(ctx)
 			}
 		default:
-			m.finish(ctx, t, phase)
+			m.finish(ctx, bt, phase)
 			return
 		}
 
 		if text := report.OneLine(err); text != lastErr && err != nil {
-			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", t.String(), "err", text)
+			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", bt.String(), "err", text)
 			lastErr = text
 		}
 
@@ -164,38 +164,38 @@ func (m *Manager) complete(ctx context.Context, t *batch) {
 }
 
 // finish ends a batch that is decided. After a rollback, the checks that passed before the update must pass again.
-func (m *Manager) finish(ctx context.Context, t *batch, phase watchdog.Phase) {
+func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	var after recovery
 
-	open := &batch{members: t.open()}
-	if phase == watchdog.Reverted && len(open.members) > 0 && len(t.watchdog.Result().Problems) == 0 {
-		after = m.awaitRecovery(ctx, open, t.watchdog.Result().Cause)
+	open := &batch{members: bt.open()}
+	if phase == watchdog.Reverted && len(open.members) > 0 && len(bt.watchdog.Result().Problems) == 0 {
+		after = m.awaitRecovery(ctx, open, bt.watchdog.Result().Cause)
 		if ctx.Err() != nil {
 			return
 		}
 	}
 
 	for _, s := range open.members {
-		m.record(ctx, t, s, phase, after.failure)
+		m.record(ctx, bt, s, phase, after.failure)
 
 		if after.isOutage {
 			s.excuseLastFailure(after.failure)
 		}
 	}
 
-	m.conclude(ctx, t)
+	m.conclude(ctx, bt)
 }
 
 // record transfers the outcome of a transaction to the state. unhealthy is a check that
 // still fails after a rollback.
-func (m *Manager) record(ctx context.Context, t *batch, s *state, phase watchdog.Phase, unhealthy error) {
+func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdog.Phase, unhealthy error) {
 	if phase == watchdog.Idle { // never begun
 		return
 	}
 
 	if phase != watchdog.Committed {
-		result := t.watchdog.Result()
-		if suspects := t.suspects(); len(suspects) > 1 {
+		result := bt.watchdog.Result()
+		if suspects := bt.suspects(); len(suspects) > 1 {
 			result.Cause += "; these were applied together: " + handler.Listed(suspects)
 		}
 
@@ -286,10 +286,10 @@ func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy 
 }
 
 // conclude stores the outcome and removes the watchdog.
-func (m *Manager) conclude(ctx context.Context, t *batch) {
+func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	ctx = context.WithoutCancel(ctx)
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		s.Attempt = nil
 
 		if s.Soak == nil { // an earlier agent may have stored one just before a rollback
@@ -301,11 +301,11 @@ func (m *Manager) conclude(ctx context.Context, t *batch) {
 		}
 	}
 
-	if err := t.watchdog.Close(ctx); err != nil {
-		m.Env.Log.Error("failed to remove the rollback watchdog", "target", t.String(), "err", err)
+	if err := bt.watchdog.Close(ctx); err != nil {
+		m.Env.Log.Error("failed to remove the rollback watchdog", "target", bt.String(), "err", err)
 	}
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
 			_ = m.store.save(ctx, s) // logged
 		}

@@ -21,7 +21,7 @@ type batch struct {
 }
 
 // add inserts a member at its place.
-func (t *batch) add(s *state) {
+func (bt *batch) add(s *state) {
 	place := func(s *state) int {
 		if s.Attempt == nil {
 			return -1
@@ -30,37 +30,37 @@ func (t *batch) add(s *state) {
 		return slices.IndexFunc(s.Attempt.Slot.With, func(g v1alpha1.SlotRevision) bool { return g.NodeConfig == s.Name })
 	}
 
-	t.members = append(t.members, s)
-	slices.SortStableFunc(t.members, func(a, b *state) int { return cmp.Compare(place(a), place(b)) })
+	bt.members = append(bt.members, s)
+	slices.SortStableFunc(bt.members, func(a, b *state) int { return cmp.Compare(place(a), place(b)) })
 }
 
 // first returns the attempt that stands for all in what they share.
-func (t *batch) first() *attempt { return t.members[0].Attempt }
+func (bt *batch) first() *attempt { return bt.members[0].Attempt }
 
-func (t *batch) names() (names []string) {
-	for _, s := range t.members {
+func (bt *batch) names() (names []string) {
+	for _, s := range bt.members {
 		names = append(names, s.Name)
 	}
 
 	return names
 }
 
-func (t *batch) String() string { return strings.Join(t.names(), ", ") }
+func (bt *batch) String() string { return strings.Join(bt.names(), ", ") }
 
 // open returns the members whose outcome is not stored yet.
-func (t *batch) open() []*state {
-	return slices.DeleteFunc(slices.Clone(t.members), func(s *state) bool { return s.Attempt == nil })
+func (bt *batch) open() []*state {
+	return slices.DeleteFunc(slices.Clone(bt.members), func(s *state) bool { return s.Attempt == nil })
 }
 
 // isIntact reports whether there is an attempt for each revision of the slot.
-func (t *batch) isIntact() bool {
-	return t.first() != nil && len(t.open()) == len(t.first().Slot.Revisions())
+func (bt *batch) isIntact() bool {
+	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
 }
 
 // disruption returns what the members together may do to the node.
-func (t *batch) disruption() v1alpha1.Disruption {
-	disruption := t.first().Rollout.Disruption
-	for _, s := range t.members {
+func (bt *batch) disruption() v1alpha1.Disruption {
+	disruption := bt.first().Rollout.Disruption
+	for _, s := range bt.members {
 		disruption = disruption.Max(s.Attempt.Rollout.Disruption)
 	}
 
@@ -68,8 +68,8 @@ func (t *batch) disruption() v1alpha1.Disruption {
 }
 
 // damage returns the node's health before an incomplete rollback of any member, or nil.
-func (t *batch) damage() (before *baseline) {
-	for _, s := range t.members {
+func (bt *batch) damage() (before *baseline) {
+	for _, s := range bt.members {
 		before = cmp.Or(before, s.Damage)
 	}
 
@@ -77,10 +77,10 @@ func (t *batch) damage() (before *baseline) {
 }
 
 // align gives all attempts the longest of their times, and what any of them skips or hides.
-func (t *batch) align() {
+func (bt *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
-		for _, s := range t.members {
+		for _, s := range bt.members {
 			d = max(d, of(&s.Attempt.Rollout))
 		}
 
@@ -90,12 +90,12 @@ func (t *batch) align() {
 	var skipped []string
 	sensitive := false
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		skipped = append(skipped, s.Attempt.Rollout.SkipChecks...)
 		sensitive = sensitive || s.Attempt.Sensitive
 	}
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		a := s.Attempt
 		a.Sensitive = sensitive
 		a.Rollout.SkipChecks = skipped
@@ -115,10 +115,10 @@ func (e *memberError) Error() string { return e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
 // blame spares the members that a failure is known not to come from, and returns its description.
-func (t *batch) blame(cause error) string {
+func (bt *batch) blame(cause error) string {
 	culprit, known := errors.AsType[*memberError](cause)
 
-	for _, s := range t.open() {
+	for _, s := range bt.open() {
 		s.Attempt.Bystander = known && s.Name != culprit.name
 	}
 
@@ -126,8 +126,8 @@ func (t *batch) blame(cause error) string {
 }
 
 // suspects returns the members that may have caused a failure.
-func (t *batch) suspects() (names []string) {
-	for _, s := range t.open() {
+func (bt *batch) suspects() (names []string) {
+	for _, s := range bt.open() {
 		if !s.Attempt.Bystander {
 			names = append(names, s.Name)
 		}

@@ -57,10 +57,10 @@ func (h healthChecker) scripts(a *attempt) []health.Check {
 }
 
 // checksOfBatch returns the built-in checks once, and the scripts of all members.
-func (h healthChecker) checksOfBatch(t *batch) []health.Check {
-	checks := h.checks(t.first())
+func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
+	checks := h.checks(bt.first())
 
-	for _, s := range t.members[1:] {
+	for _, s := range bt.members[1:] {
 		for _, c := range s.Attempt.Select(h.scripts(s.Attempt)) {
 			c.Name += " of " + s.Name
 			checks = append(checks, c)
@@ -118,8 +118,8 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update
 
 // takeBaseline runs the checks before anything is changed, and stores the outcome in each attempt. What an
 // earlier update broke is not excused.
-func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts []int) error {
-	builtIn := attempt{Rollout: t.first().Rollout, Sensitive: t.first().Sensitive}
+func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts []int) error {
+	builtIn := attempt{Rollout: bt.first().Rollout, Sensitive: bt.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil
 
 	var err error
@@ -129,7 +129,7 @@ func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts [
 		return err
 	}
 
-	damage := t.damage()
+	damage := bt.damage()
 	if damage != nil {
 		builtIn.Node.Connectivity = damage.Node.Connectivity
 	}
@@ -138,14 +138,14 @@ func (h healthChecker) takeBaseline(ctx context.Context, t *batch, formerPorts [
 
 	gating.Go(func() { builtIn.Baseline = health.TakeBaseline(ctx, h.allChecks(&builtIn), damage.owes, h.env.Log) })
 
-	drift.Parallel(len(t.members), len(t.members), func(i int) {
-		s := t.members[i]
+	drift.Parallel(len(bt.members), len(bt.members), func(i int) {
+		s := bt.members[i]
 		s.Attempt.Baseline = health.TakeBaseline(ctx, h.scripts(s.Attempt), s.Damage.owes, h.env.Log.With("target", s.Name))
 	})
 
 	gating.Wait()
 
-	for _, s := range t.members {
+	for _, s := range bt.members {
 		a := s.Attempt
 		a.Node = builtIn.Node
 		a.Untested = a.Node.Connectivity.Pods.Problem

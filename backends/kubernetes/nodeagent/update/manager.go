@@ -252,7 +252,7 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 
 // update acts on a slot unless any part of it is outdated, and returns the NodeConfigs that must run.
 func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
-	t := &batch{watchdog: m.store.watchdog(g.NodeConfig)}
+	bt := &batch{watchdog: m.store.watchdog(g.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
 
 	var configs []*nodeconfig.Config
@@ -292,24 +292,24 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
 		}
 
 		reports[name] = e.state.updating()
-		t.members = append(t.members, e.state)
+		bt.members = append(bt.members, e.state)
 		configs = append(configs, c)
 	}
 
 	if m.Coordinator != nil {
-		if g.Disruption != t.disruption() {
+		if g.Disruption != bt.disruption() {
 			return nil // the controller sees the edit too, and revokes the slot
 		}
 
 		if err := m.Coordinator.Accept(ctx, g, reports); err != nil {
-			m.Env.Log.Warn("failed to accept a slot", "target", t.String(), "err", err)
+			m.Env.Log.Warn("failed to accept a slot", "target", bt.String(), "err", err)
 			return nil
 		}
 	}
 
-	m.perform(ctx, t, configs)
+	m.perform(ctx, bt, configs)
 
-	return t.names()
+	return bt.names()
 }
 
 // rolloutUnder returns the spec.rollout that counts for a slot. Of a deleted NodeConfig, a node knows only the
@@ -326,23 +326,23 @@ func rolloutUnder(g v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 }
 
 // perform carries out an accepted batch. configs has the NodeConfig of each member.
-func (m *Manager) perform(ctx context.Context, t *batch, configs []*nodeconfig.Config) {
-	for _, s := range t.members {
+func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.Config) {
+	for _, s := range bt.members {
 		m.soakMonitor.forget(s.Name)
 		m.Env.Log.Info("update started", "target", s.Name, "revision", s.Attempt.Revision.ID,
 			"rollback", s.Attempt.Slot.Rollback)
 	}
 
-	err := m.begin(ctx, t, configs)
+	err := m.begin(ctx, bt, configs)
 	if err == nil {
-		m.complete(ctx, t)
+		m.complete(ctx, bt)
 	} else if ctx.Err() == nil {
-		for _, s := range t.members {
+		for _, s := range bt.members {
 			s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
 				"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
 		}
 
-		m.conclude(ctx, t)
+		m.conclude(ctx, bt)
 	}
 }
 

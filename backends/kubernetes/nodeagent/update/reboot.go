@@ -62,14 +62,14 @@ func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 }
 
 // requireArguments makes a batch boot into those arguments, and verify them as if it had added them.
-func (m *Manager) requireArguments(t *batch, configs []*nodeconfig.Config) {
-	before := &t.first().Node
+func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
+	before := &bt.first().Node
 
 	for i, c := range configs {
 		missing := m.unbootedArguments(c)
 		isMissing := func(argument string) bool { return slices.Contains(missing, argument) }
 
-		t.members[i].Attempt.Unbooted = len(missing) > 0
+		bt.members[i].Attempt.Unbooted = len(missing) > 0
 		before.KernelArguments = slices.DeleteFunc(slices.Clone(before.KernelArguments), isMissing)
 	}
 }

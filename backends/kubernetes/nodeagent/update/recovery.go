@@ -23,12 +23,12 @@ type recovery struct {
 }
 
 // awaitRecovery waits for the checks to pass again. cause is why the batch was rolled back.
-func (m *Manager) awaitRecovery(ctx context.Context, t *batch, cause string) recovery {
+func (m *Manager) awaitRecovery(ctx context.Context, bt *batch, cause string) recovery {
 	await := func(checks []health.Check) error {
-		return health.AwaitRecovery(ctx, checks, t.first().Rollout.ProgressDeadline(), m.Env.Now, m.Catalog.Sync)
+		return health.AwaitRecovery(ctx, checks, bt.first().Rollout.ProgressDeadline(), m.Env.Now, m.Catalog.Sync)
 	}
 
-	checks := m.health.checksOfBatch(t)
+	checks := m.health.checksOfBatch(bt)
 
 	i := slices.IndexFunc(checks, func(c health.Check) bool { return c.Remote && strings.HasPrefix(cause, c.Name+": ") })
 	if i < 0 {

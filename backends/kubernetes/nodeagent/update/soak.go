@@ -70,42 +70,42 @@ type recoveryTimer struct {
 }
 
 // startSoak begins to watch the units of an update, unless record is nil.
-func (a *soakMonitor) startSoak(name string, record *soakRecord, checks []health.Check) {
+func (m *soakMonitor) startSoak(name string, record *soakRecord, checks []health.Check) {
 	if record != nil {
-		a.soaks[name] = &soak{soakRecord: record, checks: checks}
+		m.soaks[name] = &soak{soakRecord: record, checks: checks}
 	}
 }
 
-func (a *soakMonitor) endSoak(name string) { delete(a.soaks, name) }
+func (m *soakMonitor) endSoak(name string) { delete(m.soaks, name) }
 
 // forget drops the soak period and the error of a NodeConfig.
-func (a *soakMonitor) forget(name string) {
-	a.endSoak(name)
-	delete(a.lateErrors, name)
+func (m *soakMonitor) forget(name string) {
+	m.endSoak(name)
+	delete(m.lateErrors, name)
 }
 
 // resumeSoaks continues what an earlier agent was watching. A boot ends a soak period, because a
 // unit may then start late, or on demand.
-func (a *soakMonitor) resumeSoaks() {
-	for name, record := range a.store.storedSoaks {
+func (m *soakMonitor) resumeSoaks() {
+	for name, record := range m.store.storedSoaks {
 		switch {
 		case record.Failure != "":
-			a.lateErrors[name] = record.lastingError()
-		case record.Boot == process.Boot(a.env.Root):
-			a.startSoak(name, record, a.resumedChecks(record))
+			m.lateErrors[name] = record.lastingError()
+		case record.Boot == process.Boot(m.env.Root):
+			m.startSoak(name, record, m.resumedChecks(record))
 		}
 	}
 
-	clear(a.store.storedSoaks)
+	clear(m.store.storedSoaks)
 }
 
-func (a *soakMonitor) resumedChecks(record *soakRecord) (checks []health.Check) {
-	verifier := a.host.Verifier
+func (m *soakMonitor) resumedChecks(record *soakRecord) (checks []health.Check) {
+	verifier := m.host.Verifier
 	if record.Sensitive {
 		verifier.Sensitive = func(string) bool { return true }
 	}
 
-	return health.Units(a.env.Run, record.Units, verifier)
+	return health.Units(m.env.Run, record.Units, verifier)
 }
 
 func (r *soakRecord) lastingError() lateError {
@@ -113,31 +113,31 @@ func (r *soakRecord) lastingError() lateError {
 }
 
 // failSoak ends a soak period with an error, which stays for as long as the content does.
-func (a *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
-	record := a.soaks[name].soakRecord
+func (m *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
+	record := m.soaks[name].soakRecord
 	record.Failure = nodeconfig.Truncate(health.Describe(cause), maxMessage)
 
-	a.lateErrors[name] = record.lastingError()
-	delete(a.soaks, name)
+	m.lateErrors[name] = record.lastingError()
+	delete(m.soaks, name)
 
-	c := a.catalog.Desired(name)
+	c := m.catalog.Desired(name)
 	if c == nil {
 		return
 	}
 
-	if s := a.store.stateOf(c); s.Soak != nil {
+	if s := m.store.stateOf(c); s.Soak != nil {
 		s.Soak = record
-		_ = a.store.save(ctx, s) // logged
+		_ = m.store.save(ctx, s) // logged
 	}
 }
 
 // checkSoaks returns the NodeConfigs whose units have failed.
-func (a *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
-	now := a.env.Now()
+func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
+	now := m.env.Now()
 
-	for name, p := range a.soaks {
+	for name, p := range m.soaks {
 		if now.After(p.Until) {
-			delete(a.soaks, name)
+			delete(m.soaks, name)
 		}
 		if now.After(p.Until) || now.Before(p.next) {
 			continue
@@ -148,7 +148,7 @@ func (a *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 		down := errors.Is(err, health.ErrUnitInactive)
 
 		if crashed || (down && p.wasDown) {
-			a.failSoak(ctx, name, err)
+			m.failSoak(ctx, name, err)
 			failed = append(failed, name)
 		}
 
@@ -160,15 +160,15 @@ func (a *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 }
 
 // noteRun keeps the error of a run, which is empty after a success, unless that content has a lasting one.
-func (a *soakMonitor) noteRun(name, checksum, message string) {
-	if late := a.lateErrors[name]; !late.lasting || late.checksum != checksum {
-		a.lateErrors[name] = lateError{checksum: checksum, message: message}
+func (m *soakMonitor) noteRun(name, checksum, message string) {
+	if late := m.lateErrors[name]; !late.lasting || late.checksum != checksum {
+		m.lateErrors[name] = lateError{checksum: checksum, message: message}
 	}
 }
 
 // lateError returns the message for NodeRollout.Error.
-func (a *soakMonitor) lateError(name, checksum string) string {
-	if late := a.lateErrors[name]; late.checksum == checksum {
+func (m *soakMonitor) lateError(name, checksum string) string {
+	if late := m.lateErrors[name]; late.checksum == checksum {
 		return nodeconfig.Truncate(late.message, maxMessage)
 	}
 
@@ -177,25 +177,25 @@ func (a *soakMonitor) lateError(name, checksum string) string {
 
 // checkRecoveries corrects the reports of rollbacks that were complete, but whose checks passed late,
 // for example because the API server was down. It returns the NodeConfigs concerned.
-func (a *soakMonitor) checkRecoveries(ctx context.Context) (recovered []string) {
-	for name, timer := range a.store.recovering {
-		c := a.catalog.Desired(name)
-		if c == nil || a.env.Now().Before(timer.next) {
+func (m *soakMonitor) checkRecoveries(ctx context.Context) (recovered []string) {
+	for name, timer := range m.store.recovering {
+		c := m.catalog.Desired(name)
+		if c == nil || m.env.Now().Before(timer.next) {
 			continue
 		}
 
-		s := a.store.stateOf(c)
+		s := m.store.stateOf(c)
 
 		switch {
 		case s.Unrecovered == nil:
-			delete(a.store.recovering, name)
-		case health.FirstFailure(ctx, a.health.checks(&s.Unrecovered.Attempt)) == nil:
+			delete(m.store.recovering, name)
+		case health.FirstFailure(ctx, m.health.checks(&s.Unrecovered.Attempt)) == nil:
 			s.markRecovered()
-			_ = a.store.save(ctx, s) // logged
+			_ = m.store.save(ctx, s) // logged
 			recovered = append(recovered, name)
 		default:
 			pause := min(max(2*timer.pause, minRecoveryPause), maxRecoveryPause)
-			a.store.recovering[name] = recoveryTimer{next: a.env.Now().Add(pause), pause: pause}
+			m.store.recovering[name] = recoveryTimer{next: m.env.Now().Add(pause), pause: pause}
 		}
 	}
 

@@ -385,7 +385,7 @@ func (st *store) takeInterrupted() (batches []*batch) {
 
 		w := st.watchdog(leader)
 
-		i := slices.IndexFunc(batches, func(t *batch) bool { return t.watchdog.Name() == w.Name() })
+		i := slices.IndexFunc(batches, func(bt *batch) bool { return bt.watchdog.Name() == w.Name() })
 		if i < 0 {
 			i = len(batches)
 			batches = append(batches, &batch{watchdog: w})

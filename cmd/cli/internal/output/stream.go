@@ -20,30 +20,30 @@ type Stream struct {
 func NewStream(w io.Writer) *Stream { return &Stream{w: w} }
 
 // Unwrap lets report.PainterFor detect a terminal.
-func (o *Stream) Unwrap() io.Writer { return o.w }
+func (s *Stream) Unwrap() io.Writer { return s.w }
 
 // OnError sets the function to call after a failed write.
-func (o *Stream) OnError(f func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.onError = f
+func (s *Stream) OnError(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onError = f
 }
 
-func (o *Stream) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (s *Stream) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	o.used = true
+	s.used = true
 
-	if o.err != nil {
-		return 0, o.err
+	if s.err != nil {
+		return 0, s.err
 	}
 
-	n, err := o.w.Write(p)
+	n, err := s.w.Write(p)
 	if err != nil {
-		o.err = err
-		if o.onError != nil {
-			o.onError()
+		s.err = err
+		if s.onError != nil {
+			s.onError()
 		}
 	}
 
@@ -51,15 +51,15 @@ func (o *Stream) Write(p []byte) (int, error) {
 }
 
 // Used reports whether a write was attempted.
-func (o *Stream) Used() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.used
+func (s *Stream) Used() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.used
 }
 
 // Err returns the error of the failed write, if any.
-func (o *Stream) Err() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.err
+func (s *Stream) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
 }

@@ -17,7 +17,7 @@ type textTarget struct {
 	texts drift.Texts
 }
 
-func (p textTarget) Texts(context.Context) drift.Texts { return p.texts }
+func (tt textTarget) Texts(context.Context) drift.Texts { return tt.texts }
 
 func TestText_differences(t *testing.T) {
 	const maxDiffBytes, maxDiffLines = 256 << 10, 5000
@@ -54,16 +54,16 @@ func TestText_ofAnIgnoredField(t *testing.T) {
 	r := Selection{Ignore: []string{"motd.content"}}.Apply(drift.Result{Target: "motd", Before: drift.Report{
 		{Path: drift.Path{"content"}, Verdict: drift.Drift}, {Path: drift.Path{"mode"}, Verdict: drift.Drift},
 	}})
-	p := textTarget{texts: drift.Texts{Name: "/f", Declared: []byte("a\n")}}
-	if got := (TextSettings{}).Diffs(t.Context(), p, r).Text(r); got != "" {
+	tt := textTarget{texts: drift.Texts{Name: "/f", Declared: []byte("a\n")}}
+	if got := (TextSettings{}).Diffs(t.Context(), tt, r).Text(r); got != "" {
 		t.Errorf("it shows %q", got)
 	}
 }
 
 func TestText_isShortUnlessVerbose(t *testing.T) {
 	drifted := drift.Result{Before: drift.Report{{Verdict: drift.Drift}}}
-	p := textTarget{texts: drift.Texts{Name: "/f", Declared: bytes.Repeat([]byte("x\n"), 100)}}
-	short, whole := TextSettings{}.Diffs(t.Context(), p, drifted).Text(drifted), TextSettings{Verbose: true}.Diffs(t.Context(), p, drifted).Text(drifted)
+	tt := textTarget{texts: drift.Texts{Name: "/f", Declared: bytes.Repeat([]byte("x\n"), 100)}}
+	short, whole := TextSettings{}.Diffs(t.Context(), tt, drifted).Text(drifted), TextSettings{Verbose: true}.Diffs(t.Context(), tt, drifted).Text(drifted)
 	if n := strings.Count(whole, "\n"); n != 103 {
 		t.Errorf("%d lines with --verbose, want 103", n)
 	}

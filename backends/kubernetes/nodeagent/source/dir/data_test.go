@@ -10,8 +10,8 @@ import (
 func TestData_unreadableIsNotAbsent(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
 
-	f := newTestDirectory(t)
-	f.Eager = true
+	d := newTestDirectory(t)
+	d.Eager = true
 
 	for _, step := range []struct{ content, want string }{
 		{head + "stringData: {a: hunter2", "unknown"},
@@ -22,15 +22,15 @@ func TestData_unreadableIsNotAbsent(t *testing.T) {
 		{head + "stringData: {a: hunter3}", "hunter3"},
 		{strings.Replace(head, "db", "other", 1), "absent"},
 	} {
-		f.write(t, "db.yaml", step.content)
-		f.clock = f.clock.Add(time.Minute)
+		d.write(t, "db.yaml", step.content)
+		d.clock = d.clock.Add(time.Minute)
 
-		if _, err := f.Changes(t.Context()); err != nil {
+		if _, err := d.Changes(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
 		got := "absent"
-		if data, err := f.Data("Secret default/db"); err != nil {
+		if data, err := d.Data("Secret default/db"); err != nil {
 			got = "unknown"
 		} else if data != nil {
 			got = data.Values["a"]
@@ -41,27 +41,27 @@ func TestData_unreadableIsNotAbsent(t *testing.T) {
 		}
 	}
 
-	if strings.Contains(f.logs.String(), "hunter") {
-		t.Errorf("the log shows the value:\n%s", &f.logs)
+	if strings.Contains(d.logs.String(), "hunter") {
+		t.Errorf("the log shows the value:\n%s", &d.logs)
 	}
 }
 
 func TestData_anInvalidSecretBorrowsNoOtherValues(t *testing.T) {
 	const format = "{apiVersion: v1, kind: Secret, metadata: {name: db, namespace: %s}, %s: {a: hunter2}}"
 
-	f := newTestDirectory(t)
-	f.Eager = true
+	d := newTestDirectory(t)
+	d.Eager = true
 
 	for _, content := range []string{fmt.Sprintf(format, "a", "stringData"), fmt.Sprintf(format, "b", "data")} {
-		f.write(t, "db.yaml", content)
-		f.clock = f.clock.Add(time.Minute)
+		d.write(t, "db.yaml", content)
+		d.clock = d.clock.Add(time.Minute)
 
-		if _, err := f.Changes(t.Context()); err != nil {
+		if _, err := d.Changes(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if data, err := f.Data("Secret b/db"); data != nil || !strings.Contains(fmt.Sprint(err), "is invalid") {
+	if data, err := d.Data("Secret b/db"); data != nil || !strings.Contains(fmt.Sprint(err), "is invalid") {
 		t.Errorf("got %v, %v", data, err)
 	}
 }

@@ -315,35 +315,35 @@ type stream struct {
 	ended chan struct{}
 }
 
-func (w *stream) send(of watch.EventType, object any) {
+func (s *stream) send(of watch.EventType, object any) {
 	data, err := json.Marshal(body{"type": of, "object": object})
 	if err != nil {
 		panic(err)
 	}
 	select {
-	case w.sent <- data:
+	case s.sent <- data:
 	default:
-		panic(fmt.Sprintf("%d events that nobody reads", len(w.sent)))
+		panic(fmt.Sprintf("%d events that nobody reads", len(s.sent)))
 	}
 }
 
-func (w *stream) end() { w.once.Do(func() { close(w.ended) }) }
+func (s *stream) end() { s.once.Do(func() { close(s.ended) }) }
 
-func (w *stream) Close() error {
-	w.end()
+func (s *stream) Close() error {
+	s.end()
 	return nil
 }
 
-func (w *stream) Read(p []byte) (int, error) {
-	if len(w.rest) == 0 {
+func (s *stream) Read(p []byte) (int, error) {
+	if len(s.rest) == 0 {
 		select {
-		case w.rest = <-w.sent:
-		case <-w.ended:
+		case s.rest = <-s.sent:
+		case <-s.ended:
 			return 0, io.EOF
 		}
 	}
-	n := copy(p, w.rest)
-	w.rest = w.rest[n:]
+	n := copy(p, s.rest)
+	s.rest = s.rest[n:]
 	return n, nil
 }
 

@@ -37,24 +37,24 @@ type fixture struct {
 
 // newFixture runs a Store for node n1 against a fake server.
 func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Response) *fixture {
-	d := &fixture{wrote: map[kubeclient.Outcome]int{}}
-	d.api = kubetest.NewFake(respond)
-	d.api.Ready = true
-	d.Store = NewStore(Options{
-		Mode: mode, Client: fakeClient(t, d.api, "", &d.log), Node: "n1", Log: d.log.Logger(), Cache: &d.cache,
+	f := &fixture{wrote: map[kubeclient.Outcome]int{}}
+	f.api = kubetest.NewFake(respond)
+	f.api.Ready = true
+	f.Store = NewStore(Options{
+		Mode: mode, Client: fakeClient(t, f.api, "", &f.log), Node: "n1", Log: f.log.Logger(), Cache: &f.cache,
 		Event: func(name string, uid types.UID, kind, reason, _ string) {
-			d.events = append(d.events, fmt.Sprint(name, " ", uid, " ", kind, " ", reason))
+			f.events = append(f.events, fmt.Sprint(name, " ", uid, " ", kind, " ", reason))
 		},
-		OnWrite: func(o kubeclient.Outcome) { d.wrote[o]++ },
+		OnWrite: func(o kubeclient.Outcome) { f.wrote[o]++ },
 	})
-	d.backoff.Jitter = 0
-	d.node("node-1")
-	step := d.sendEntry
+	f.backoff.Jitter = 0
+	f.node("node-1")
+	step := f.sendEntry
 	if mode == ModeNode {
-		step = d.sendState
+		step = f.sendState
 	}
-	kubetest.Run(t, func(ctx context.Context) { d.run(ctx, step) })
-	return d
+	kubetest.Run(t, func(ctx context.Context) { f.run(ctx, step) })
+	return f
 }
 
 // fakeClient is the client of a node whose requests go to transport.
@@ -68,11 +68,11 @@ func fakeClient(t *testing.T, transport http.RoundTripper, node string, log *kub
 }
 
 // after advances the clock and returns the requests in that time.
-func (d *fixture) after(t time.Duration) []string {
+func (f *fixture) after(t time.Duration) []string {
 	synctest.Wait()
 	<-time.After(t)
 	synctest.Wait()
-	return d.api.Requests()
+	return f.api.Requests()
 }
 
 // statusOf returns a status with that message and generation.
@@ -96,10 +96,10 @@ func deadline(t *testing.T, d time.Duration) context.Context {
 }
 
 // synced reports whether the NodeState was read.
-func (r *Store) synced() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.state.synced
+func (st *Store) synced() bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.state.synced
 }
 
 // fakeCache is a synced Cache whose content the test sets.
@@ -118,10 +118,10 @@ func (c *fakeCache) Absent(name string) bool { _, ok := c.configs.Load(name); re
 func (c *fakeCache) NodeUID() types.UID      { return c.node.Load().(types.UID) }
 func (c *fakeCache) Err() error              { return nil }
 
-func (d *fixture) setMetadata(name string, m kubesource.Metadata) { d.cache.configs.Store(name, m) }
-func (d *fixture) node(uid types.UID)                             { d.cache.node.Store(uid) }
+func (f *fixture) setMetadata(name string, m kubesource.Metadata) { f.cache.configs.Store(name, m) }
+func (f *fixture) node(uid types.UID)                             { f.cache.node.Store(uid) }
 
-func (d *fixture) forget(name string) {
-	d.cache.configs.Delete(name)
-	d.Prune(nil)
+func (f *fixture) forget(name string) {
+	f.cache.configs.Delete(name)
+	f.Prune(nil)
 }

@@ -33,36 +33,36 @@ func TestStore_tooLarge(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newFixture(t, ModeMap, kubetest.InOrder(tt.response))
-				d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size})
-				d.setMetadata("sshd", kubesource.Metadata{UID: "b"})
+				f := newFixture(t, ModeMap, kubetest.InOrder(tt.response))
+				f.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size})
+				f.setMetadata("sshd", kubesource.Metadata{UID: "b"})
 				for _, message := range []string{"m", "m2"} { // it stays withheld
-					d.Enqueue("motd", "a", statusOf(message, 0))
-					if got := d.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/tooLargeRetryInterval) {
+					f.Enqueue("motd", "a", statusOf(message, 0))
+					if got := f.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/tooLargeRetryInterval) {
 						t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 					}
 				}
-				if diff := cmp.Diff([]string{"motd a Warning StatusTooLarge"}, d.events); diff != "" {
+				if diff := cmp.Diff([]string{"motd a Warning StatusTooLarge"}, f.events); diff != "" {
 					t.Errorf("Events (-want +got):\n%s", diff)
 				}
-				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
+				if got := f.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
 					t.Errorf("log:\n%s", got)
 				}
-				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
-					t.Errorf("before: %v, %v; metrics %v", s, ok, d.wrote)
+				if s, ok := f.Current("motd"); !ok || s.Message != "m2" || f.wrote[kubeclient.Withheld] != 1 || f.Withheld() != 1 {
+					t.Errorf("before: %v, %v; metrics %v", s, ok, f.wrote)
 				}
-				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: status too large: ") {
+				if err := f.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: status too large: ") {
 					t.Error(err)
 				}
-				d.api.SetHandler(kubetest.InOrder(metadata("b", "8")))
-				d.Enqueue("sshd", "b", statusOf("m", 0)) // others go on
-				if got := d.after(0); len(got) != 1 {
+				f.api.SetHandler(kubetest.InOrder(metadata("b", "8")))
+				f.Enqueue("sshd", "b", statusOf("m", 0)) // others go on
+				if got := f.after(0); len(got) != 1 {
 					t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 				}
-				d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
-				d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
-				if got := d.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Withheld() != 0 {
-					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Withheld())
+				f.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
+				f.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
+				if got := f.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || f.Withheld() != 0 {
+					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), f.Withheld())
 				}
 			})
 		})
@@ -71,29 +71,29 @@ func TestStore_tooLarge(t *testing.T) {
 
 func TestStore_flush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
-		if err := d.Flush(t.Context()); err != nil {
+		f := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
+		if err := f.Flush(t.Context()); err != nil {
 			t.Errorf("nothing waits: %v", err)
 		}
 		for i := range 7 {
 			name := fmt.Sprint("c", i)
-			d.setMetadata(name, kubesource.Metadata{UID: "a"})
-			d.Enqueue(name, "a", statusOf("m", 0))
+			f.setMetadata(name, kubesource.Metadata{UID: "a"})
+			f.Enqueue(name, "a", statusOf("m", 0))
 		}
-		d.after(100 * time.Second)
+		f.after(100 * time.Second)
 		began := time.Now()
-		err := d.Flush(deadline(t, 2500*time.Millisecond))
+		err := f.Flush(deadline(t, 2500*time.Millisecond))
 		if err == nil || !strings.HasPrefix(err.Error(), "status not sent for c0, c1, c2, c3, c4, 2 more: patch nodeconfigs/status c") || !strings.HasSuffix(err.Error(), "connection refused") {
 			t.Error(err)
 		}
 		if took := time.Since(began); took != 2500*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
-		d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
-		if err := d.Flush(t.Context()); err != nil {
+		f.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
+		if err := f.Flush(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if got := d.after(0); len(got) != 7 {
+		if got := f.after(0); len(got) != 7 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
 	})
@@ -102,34 +102,34 @@ func TestStore_flush(t *testing.T) {
 // An existing entry may be replaced beyond the limit for new ones.
 func TestStore_tooLargeForNewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
+		f := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
 		own := statusOf("before", 0)
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
-		d.Enqueue("motd", "a", statusOf("m", 0))
-		if got := d.after(time.Minute); len(got) != 1 || len(d.events) != 0 {
-			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
+		f.Enqueue("motd", "a", statusOf("m", 0))
+		if got := f.after(time.Minute); len(got) != 1 || len(f.events) != 0 {
+			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), f.events)
 		}
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
-		d.Enqueue("motd", "a", statusOf("m2", 0))
-		if got := d.after(time.Minute); len(got) != 0 || len(d.events) != 1 {
-			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
+		f.Enqueue("motd", "a", statusOf("m2", 0))
+		if got := f.after(time.Minute); len(got) != 0 || len(f.events) != 1 {
+			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), f.events)
 		}
 	})
 }
 
 func TestStore_err(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
-		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
-		if err := d.Err(); err != nil {
+		f := newFixture(t, ModeMap, kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
+		f.setMetadata("motd", kubesource.Metadata{UID: "a"})
+		if err := f.Err(); err != nil {
 			t.Error(err)
 		}
-		d.Enqueue("motd", "a", statusOf("m", 0))
-		if got := d.after(time.Millisecond); len(got) != 1 || d.Err() == nil {
-			t.Errorf("after %d requests: %v", len(got), d.Err())
+		f.Enqueue("motd", "a", statusOf("m", 0))
+		if got := f.after(time.Millisecond); len(got) != 1 || f.Err() == nil {
+			t.Errorf("after %d requests: %v", len(got), f.Err())
 		}
-		if got := d.after(time.Minute); len(got) != 1 || d.Err() != nil {
-			t.Errorf("after %d requests: %v", len(got), d.Err())
+		if got := f.after(time.Minute); len(got) != 1 || f.Err() != nil {
+			t.Errorf("after %d requests: %v", len(got), f.Err())
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestStore_errOnlyWhileSomethingWaits(t *testing.T) {
 		name     string
 		response kubetest.Response // to the first requests for motd
 		later    kubetest.Response // to later ones
-		then     func(d *fixture)  // after the first failure
+		then     func(f *fixture)  // after the first failure
 	}{
 		{"deleted", forbidden, forbidden, func(d *fixture) { d.forget("motd") }},
 		{"deleted while the server is away", kubetest.Response{}, kubetest.Response{}, func(d *fixture) { d.forget("motd"); d.api.SetHandler(kubetest.InOrder(metadata("a", "8"))) }},
@@ -174,14 +174,14 @@ func TestStore_errOnlyWhileSomethingWaits(t *testing.T) {
 // The error stays while other statuses are waiting.
 func TestStore_errOnlyWhileQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
-		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
-		d.setMetadata("sshd", kubesource.Metadata{UID: "b"})
-		d.Enqueue("motd", "a", statusOf("m", 0))
-		d.Enqueue("sshd", "b", statusOf("m", 0))
-		d.after(time.Minute)
-		d.forget("motd")
-		if d.after(time.Minute); d.Err() == nil {
+		f := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
+		f.setMetadata("motd", kubesource.Metadata{UID: "a"})
+		f.setMetadata("sshd", kubesource.Metadata{UID: "b"})
+		f.Enqueue("motd", "a", statusOf("m", 0))
+		f.Enqueue("sshd", "b", statusOf("m", 0))
+		f.after(time.Minute)
+		f.forget("motd")
+		if f.after(time.Minute); f.Err() == nil {
 			t.Error("no error, although one cannot be sent")
 		}
 	})
@@ -190,19 +190,19 @@ func TestStore_errOnlyWhileQueued(t *testing.T) {
 // Each withheld status counts once, however often the Store wakes up.
 func TestStore_countsWithheldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
-		d.setMetadata("fits", kubesource.Metadata{UID: "x"})
+		f := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
+		f.setMetadata("fits", kubesource.Metadata{UID: "x"})
 		for i := range 200 {
 			name := fmt.Sprint("large-", i)
-			d.setMetadata(name, kubesource.Metadata{UID: "a", Size: maxSize})
-			d.Enqueue(name, "a", statusOf("m", 0))
+			f.setMetadata(name, kubesource.Metadata{UID: "a", Size: maxSize})
+			f.Enqueue(name, "a", statusOf("m", 0))
 		}
 		for range 10 {
-			d.Enqueue("fits", "x", statusOf("m", 0))
-			d.after(time.Minute)
+			f.Enqueue("fits", "x", statusOf("m", 0))
+			f.after(time.Minute)
 		}
-		if d.wrote[kubeclient.Withheld] != 200 || d.Withheld() != 200 {
-			t.Errorf("%d counted and %d withheld, want 200", d.wrote[kubeclient.Withheld], d.Withheld())
+		if f.wrote[kubeclient.Withheld] != 200 || f.Withheld() != 200 {
+			t.Errorf("%d counted and %d withheld, want 200", f.wrote[kubeclient.Withheld], f.Withheld())
 		}
 	})
 }

@@ -25,19 +25,19 @@ const (
 )
 
 // next returns the status that is due first, and the time until then.
-func (r *Store) next() (name string, s *update, rest time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) next() (name string, s *update, rest time.Duration) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.checkEpoch()
+	st.checkEpoch()
 
-	for otherName, other := range r.updates {
-		cached, ok := r.opts.Cache.Metadata(otherName)
+	for otherName, other := range st.updates {
+		cached, ok := st.opts.Cache.Metadata(otherName)
 		replaced := !ok || cached.UID != other.uid
 		seenInWatch := other.sent && !kubeclient.Newer(other.version, cached.ResourceVersion)
 
 		if replaced || seenInWatch {
-			delete(r.updates, otherName)
+			delete(st.updates, otherName)
 			continue
 		}
 
@@ -52,26 +52,26 @@ func (r *Store) next() (name string, s *update, rest time.Duration) {
 		return "", nil, time.Hour // until woken by Enqueue
 	}
 
-	return name, s, s.due.Sub(r.now())
+	return name, s, s.due.Sub(st.now())
 }
 
 // sendEntry patches the next due status into its NodeConfig.
-func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
-	name, s, rest := r.next()
+func (st *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
+	name, s, rest := st.next()
 	if rest > 0 {
 		return rest, nil
 	}
 
-	cached, _ := r.opts.Cache.Metadata(name)
-	version, err := r.patchEntry(ctx, name, s.status, cached)
+	cached, _ := st.opts.Cache.Metadata(name)
+	version, err := st.patchEntry(ctx, name, s.status, cached)
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
 	switch {
 	case err == nil:
 		if s.err != nil {
-			r.opts.Log.Info("status update recovered", "target", name)
+			st.opts.Log.Info("status update recovered", "target", name)
 		}
 
 		s.sent = true
@@ -79,27 +79,27 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 		s.err = nil
 
 		if kubeclient.Newer(cached.ResourceVersion, version) {
-			r.opts.Client.Relist()
+			st.opts.Client.Relist()
 		}
 	case isTooLarge(err):
-		r.withhold(name, s)
+		st.withhold(name, s)
 	case kubeclient.IsObjectNotFound(err):
 		s.sent = true // it was deleted
 
-		r.opts.Client.RelistIf(func() bool {
-			cached, ok := r.opts.Cache.Metadata(name)
+		st.opts.Client.RelistIf(func() bool {
+			cached, ok := st.opts.Cache.Metadata(name)
 			return ok && cached.UID == s.uid
 		})
 	case isSystemic(err):
-		s.due = r.now().Add(time.Millisecond) // move to the back of the queue
+		s.due = st.now().Add(time.Millisecond) // move to the back of the queue
 		return 0, err
 	default:
 		if kubeclient.ErrorClass(s.err) != kubeclient.ErrorClass(err) {
-			r.opts.Log.Error("failed to update status", "target", name, "err", err)
+			st.opts.Log.Error("failed to update status", "target", name, "err", err)
 		}
 
 		s.err = err
-		s.due = r.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
+		s.due = st.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
 	}
 
 	return 0, nil
@@ -107,13 +107,13 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 
 // patchEntry writes this node's entry in the status of a NodeConfig. It returns the new
 // resourceVersion.
-func (r *Store) patchEntry(
+func (st *Store) patchEntry(
 	ctx context.Context,
 	name string,
 	s v1alpha1.NodeStatus,
 	cached kubesource.Metadata,
 ) (version string, err error) {
-	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.opts.Node: s}}
+	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{st.opts.Node: s}}
 
 	// A generation beyond the cached one means that the NodeConfig was restored from a
 	// backup.
@@ -142,13 +142,13 @@ func (r *Store) patchEntry(
 	obj := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	obj.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind))
 
-	err = r.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
-	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+	err = st.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
+	st.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	generationRefused := hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid)
 	if status["observedGeneration"] != nil && generationRefused {
 		cached.Observed = s.ObservedGeneration // another agent has seen a newer one
-		return r.patchEntry(ctx, name, s, cached)
+		return st.patchEntry(ctx, name, s, cached)
 	}
 
 	return obj.ResourceVersion, err

@@ -38,44 +38,44 @@ func (s *state) configs() map[string]v1alpha1.NodeStatus {
 }
 
 // onNodeState handles a watch event.
-func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.checkEpoch()
+	st.checkEpoch()
 
 	if s != nil {
-		r.adopt(s)
-		if _, open := s.OpenSlot(); open && r.opts.OnSlot != nil {
-			r.opts.OnSlot()
+		st.adopt(s)
+		if _, open := s.OpenSlot(); open && st.opts.OnSlot != nil {
+			st.opts.OnSlot()
 		}
-	} else if r.opts.Mode == ModeNode || r.state.object != nil {
-		r.invalidate()
+	} else if st.opts.Mode == ModeNode || st.state.object != nil {
+		st.invalidate()
 	}
 
-	r.state.synced = r.state.synced || synced
-	r.wakeups.Notify()
+	st.state.synced = st.state.synced || synced
+	st.wakeups.Notify()
 }
 
 // adopt caches s unless a newer version is cached, since the watch lags behind write
 // responses.
-func (r *Store) adopt(s *v1alpha1.NodeState) {
-	if r.state.object == nil || !kubeclient.Newer(r.state.version, s.ResourceVersion) {
+func (st *Store) adopt(s *v1alpha1.NodeState) {
+	if st.state.object == nil || !kubeclient.Newer(st.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
-		r.state.object = s
-		r.state.version = s.ResourceVersion
+		st.state.object = s
+		st.state.version = s.ResourceVersion
 	}
 }
 
 // invalidate forgets which statuses were sent, after the NodeState was deleted or etcd
 // was restored.
-func (r *Store) invalidate() {
-	r.state.object = nil
-	r.state.lost++
+func (st *Store) invalidate() {
+	st.state.object = nil
+	st.state.lost++
 
-	for name, s := range r.updates {
-		if r.opts.Mode == ModeMap && s.sent {
-			delete(r.updates, name) // the cache is authoritative again
+	for name, s := range st.updates {
+		if st.opts.Mode == ModeMap && s.sent {
+			delete(st.updates, name) // the cache is authoritative again
 		}
 
 		s.sent = false
@@ -84,46 +84,46 @@ func (r *Store) invalidate() {
 
 // staleOwner reports whether the NodeState is owned by an earlier Node of the same name,
 // whose entries no longer apply.
-func (r *Store) staleOwner() bool {
-	uid := r.opts.Cache.NodeUID()
-	if uid == "" || r.state.object == nil {
+func (st *Store) staleOwner() bool {
+	uid := st.opts.Cache.NodeUID()
+	if uid == "" || st.state.object == nil {
 		return false
 	}
 
 	isThisNode := func(o metav1.OwnerReference) bool { return o.Kind == "Node" && o.UID == uid }
-	return !slices.ContainsFunc(r.state.object.OwnerReferences, isThisNode)
+	return !slices.ContainsFunc(st.state.object.OwnerReferences, isThisNode)
 }
 
 // changes returns the entries to write, and nil for the entries to remove.
-func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
+func (st *Store) changes() map[string]*v1alpha1.NodeStatus {
 	changes := map[string]*v1alpha1.NodeStatus{}
-	existing := r.state.configs()
-	foreign := r.staleOwner()
+	existing := st.state.configs()
+	foreign := st.staleOwner()
 
 	for name := range existing {
-		rewritten := r.updates[name] != nil && r.opts.Mode == ModeNode
-		if (foreign && !rewritten) || r.opts.Cache.Absent(name) {
+		rewritten := st.updates[name] != nil && st.opts.Mode == ModeNode
+		if (foreign && !rewritten) || st.opts.Cache.Absent(name) {
 			changes[name] = nil
 		}
 	}
 
-	if r.opts.Mode != ModeNode {
+	if st.opts.Mode != ModeNode {
 		return changes
 	}
 
 	room := maxEntries - len(existing) + len(changes)
 
-	oldestFirst := slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
-		return cmp.Or(r.updates[a].due.Compare(r.updates[b].due), cmp.Compare(a, b))
+	oldestFirst := slices.SortedFunc(maps.Keys(st.updates), func(a, b string) int {
+		return cmp.Or(st.updates[a].due.Compare(st.updates[b].due), cmp.Compare(a, b))
 	})
 	for _, name := range oldestFirst {
-		s := r.updates[name]
+		s := st.updates[name]
 		_, replaces := existing[name]
-		cached, ok := r.opts.Cache.Metadata(name)
+		cached, ok := st.opts.Cache.Metadata(name)
 
 		switch {
 		case !ok || cached.UID != s.uid:
-			delete(r.updates, name) // it was deleted or recreated
+			delete(st.updates, name) // it was deleted or recreated
 		case s.sent:
 			continue
 		case replaces:
@@ -132,7 +132,7 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 			changes[name] = &s.status
 			room--
 		default:
-			r.withhold(name, s)
+			st.withhold(name, s)
 		}
 	}
 
@@ -141,18 +141,18 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 
 // sendState writes all queued statuses to the NodeState, creating or adopting it as
 // needed.
-func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
-	r.sending.Lock()
-	defer r.sending.Unlock()
+func (st *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
+	st.sending.Lock()
+	defer st.sending.Unlock()
 
-	r.mu.Lock()
-	r.checkEpoch()
-	now := r.state
-	changes := r.changes()
-	rollouts := r.rolloutChanges()
-	orphaned := r.orphanedChanges()
-	foreign := r.staleOwner()
-	r.mu.Unlock()
+	st.mu.Lock()
+	st.checkEpoch()
+	now := st.state
+	changes := st.changes()
+	rollouts := st.rolloutChanges()
+	orphaned := st.orphanedChanges()
+	foreign := st.staleOwner()
+	st.mu.Unlock()
 
 	status := map[string]any{}
 	if len(changes) > 0 {
@@ -170,39 +170,39 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 		return time.Hour, nil // until woken by the watch or Enqueue
 	}
 
-	owner := r.opts.Cache.NodeUID()
+	owner := st.opts.Cache.NodeUID()
 	if now.object == nil && owner == "" {
 		return time.Second, nil // the Node has not synced, or was deleted
 	}
 
-	s, err := r.writeState(ctx, now.object, owner, status)
-	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+	s, err := st.writeState(ctx, now.object, owner, status)
+	st.opts.OnWrite(kubeclient.OutcomeOf(err))
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
 	switch {
 	case len(rollouts) > 0 && apierrors.IsConflict(err):
 		return time.Second, nil // until the watch delivers the newer version
 	case err != nil && !kubeclient.IsObjectNotFound(err):
 		return 0, err
-	case r.state.lost != now.lost: // deleted while the request was in flight
+	case st.state.lost != now.lost: // deleted while the request was in flight
 		return 0, nil
 	case err != nil:
-		r.invalidate()
+		st.invalidate()
 		return 0, nil
 	}
 
-	r.adopt(s)
+	st.adopt(s)
 
 	if kubeclient.Newer(now.version, s.ResourceVersion) {
-		r.opts.Client.Relist()
+		st.opts.Client.Relist()
 	}
-	if len(status) == 0 && r.staleOwner() {
-		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", r.opts.Node)
+	if len(status) == 0 && st.staleOwner() {
+		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", st.opts.Node)
 	}
 
-	for name, own := range r.updates {
+	for name, own := range st.updates {
 		if now.object != nil && changes[name] == &own.status {
 			own.sent = true
 			own.err = nil
@@ -214,22 +214,22 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 
 // writeState makes one request: it creates the NodeState if current is nil, patches the
 // changed entries if there are any, and otherwise updates the owner.
-func (r *Store) writeState(
+func (st *Store) writeState(
 	ctx context.Context,
 	current *v1alpha1.NodeState,
 	owner types.UID,
 	status map[string]any,
 ) (*v1alpha1.NodeState, error) {
 	s := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{
-		Name:            r.opts.Node,
-		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: r.opts.Node, UID: owner}},
+		Name:            st.opts.Node,
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: st.opts.Node, UID: owner}},
 	}}
 
 	if current == nil {
-		return s, r.opts.Client.Create(ctx, s)
+		return s, st.opts.Client.Create(ctx, s)
 	}
 
-	send := r.opts.Client.PatchStatus
+	send := st.opts.Client.PatchStatus
 	patch := map[string]any{"status": status}
 	if status["rollouts"] != nil { // a late request must not hide that the node is updating
 		patch["metadata"] = map[string]any{"resourceVersion": current.ResourceVersion}
@@ -237,7 +237,7 @@ func (r *Store) writeState(
 
 	if len(status) == 0 {
 		s.UID = current.UID // a precondition
-		send = r.opts.Client.Patch
+		send = st.opts.Client.Patch
 		patch = map[string]any{"metadata": s.ObjectMeta}
 	}
 

@@ -102,20 +102,20 @@ func stored(owner types.UID, configs ...string) *v1alpha1.NodeState {
 // newStateFixture returns a synced fixture in ModeNode.
 func newStateFixture(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
 	s := &stateServer{object: object, rv: 1}
-	d := newFixture(t, ModeNode, s.response)
+	f := newFixture(t, ModeNode, s.response)
 	for _, name := range []string{"motd", "sshd", "issue"} {
-		d.setMetadata(name, kubesource.Metadata{UID: "a"})
+		f.setMetadata(name, kubesource.Metadata{UID: "a"})
 	}
 	if object == nil {
-		d.onNodeState(nil, true)
+		f.onNodeState(nil, true)
 	} else {
-		d.onNodeState(object.DeepCopy(), true)
+		f.onNodeState(object.DeepCopy(), true)
 	}
-	return d, s
+	return f, s
 }
 
 // of removes the times of requests.
-func (d *fixture) of(requests []string) (list []string) {
+func (f *fixture) of(requests []string) (list []string) {
 	for _, r := range requests {
 		_, r, _ = strings.Cut(r, " ")
 		list = append(list, r)
@@ -123,16 +123,16 @@ func (d *fixture) of(requests []string) (list []string) {
 	return list
 }
 
-func (d *fixture) wants(t *testing.T, want ...string) {
+func (f *fixture) wants(t *testing.T, want ...string) {
 	t.Helper()
-	if diff := cmp.Diff(want, d.of(d.after(0))); diff != "" {
+	if diff := cmp.Diff(want, f.of(f.after(0))); diff != "" {
 		t.Errorf("requests (-want +got):\n%s", diff)
 	}
 }
 
-func (d *fixture) has(t *testing.T, name, want string) {
+func (f *fixture) has(t *testing.T, name, want string) {
 	t.Helper()
-	if s, ok := d.Current(name); ok != (want != "") || s.Message != want {
+	if s, ok := f.Current(name); ok != (want != "") || s.Message != want {
 		t.Errorf("before, of %s: %v, %v, want %q", name, s, ok, want)
 	}
 }
@@ -166,37 +166,37 @@ func TestStore_makesItsNodeState(t *testing.T) {
 func TestStore_readsItsNodeState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{object: stored("node-1", "motd", "sshd", "gone"), rv: 1}
-		d := newFixture(t, ModeNode, s.response)
-		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
-		d.setMetadata("sshd", kubesource.Metadata{UID: "a"})
-		d.Enqueue("motd", "a", statusOf("m", 1))
-		d.wants(t)
-		d.has(t, "sshd", "")
-		if err := d.Flush(deadline(t, time.Second)); err == nil || err.Error() != "status not sent for motd: timed out" || d.synced() {
+		f := newFixture(t, ModeNode, s.response)
+		f.setMetadata("motd", kubesource.Metadata{UID: "a"})
+		f.setMetadata("sshd", kubesource.Metadata{UID: "a"})
+		f.Enqueue("motd", "a", statusOf("m", 1))
+		f.wants(t)
+		f.has(t, "sshd", "")
+		if err := f.Flush(deadline(t, time.Second)); err == nil || err.Error() != "status not sent for motd: timed out" || f.synced() {
 			t.Error(err)
 		}
-		d.onNodeState(s.object.DeepCopy(), true)
-		d.wants(t, patchedState(`"gone":null,"motd":`+entryOf("m", 1)))
-		d.has(t, "sshd", "stored")
-		d.setMetadata("issue", kubesource.Metadata{UID: "a"})
-		d.Enqueue("issue", "a", statusOf("i", 1))
-		d.wants(t, patchedState(`"issue":`+entryOf("i", 1)))
-		d.wants(t)
-		d.forget("issue")
-		d.wants(t, patchedState(`"issue":null`))
-		d.wants(t)
+		f.onNodeState(s.object.DeepCopy(), true)
+		f.wants(t, patchedState(`"gone":null,"motd":`+entryOf("m", 1)))
+		f.has(t, "sshd", "stored")
+		f.setMetadata("issue", kubesource.Metadata{UID: "a"})
+		f.Enqueue("issue", "a", statusOf("i", 1))
+		f.wants(t, patchedState(`"issue":`+entryOf("i", 1)))
+		f.wants(t)
+		f.forget("issue")
+		f.wants(t, patchedState(`"issue":null`))
+		f.wants(t)
 
 		// The watch delivers another client's change.
 		changed := s.object.DeepCopy()
 		changed.ResourceVersion = "100"
 		delete(changed.Status.Configs, "sshd")
-		d.onNodeState(changed, false)
-		d.has(t, "sshd", "")
+		f.onNodeState(changed, false)
+		f.has(t, "sshd", "")
 		old := stored("node-1", "sshd") // arrives late
-		d.onNodeState(old, false)
-		d.has(t, "sshd", "")
+		f.onNodeState(old, false)
+		f.has(t, "sshd", "")
 		// The NodeConfig is recreated.
-		d.has(t, "motd", "m")
+		f.has(t, "motd", "m")
 	})
 }
 
@@ -361,28 +361,28 @@ func TestStore_stateRecreated(t *testing.T) {
 func TestStore_stateIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{}
-		d := newFixture(t, ModeNode, s.response)
+		f := newFixture(t, ModeNode, s.response)
 		for i := range maxEntries + 2 {
 			name := fmt.Sprintf("c%04d", i)
-			d.setMetadata(name, kubesource.Metadata{UID: "a"})
-			d.Enqueue(name, "a", statusOf("m", 1))
+			f.setMetadata(name, kubesource.Metadata{UID: "a"})
+			f.Enqueue(name, "a", statusOf("m", 1))
 		}
-		d.onNodeState(nil, true)
-		if got := d.after(0); len(got) != 2 || len(s.object.Status.Configs) != maxEntries {
+		f.onNodeState(nil, true)
+		if got := f.after(0); len(got) != 2 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
-		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: status too large: the NodeState is full" {
+		if err := f.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: status too large: the NodeState is full" {
 			t.Error(err)
 		}
-		if got := d.log.Drain(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
-			t.Errorf("log:\n%s\nEvents %v", got, d.events)
+		if got := f.log.Drain(); strings.Count(got, "\n") != 2 || len(f.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
+			t.Errorf("log:\n%s\nEvents %v", got, f.events)
 		}
-		d.Enqueue("c0000", "a", statusOf("m2", 1))
-		if got := d.after(0); len(got) != 1 || len(s.object.Status.Configs) != maxEntries {
+		f.Enqueue("c0000", "a", statusOf("m2", 1))
+		if got := f.after(0); len(got) != 1 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
-		d.forget("c0005")
-		if got := d.after(time.Minute); len(got) != 1 || !strings.Contains(got[0], `"c0005":null,"c1000":{`) || len(s.object.Status.Configs) != maxEntries {
+		f.forget("c0005")
+		if got := f.after(time.Minute); len(got) != 1 || !strings.Contains(got[0], `"c0005":null,"c1000":{`) || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
 	})

@@ -17,8 +17,8 @@ import (
 )
 
 // Observe asks the controller how it sees the node, and waits for the answer until ctx is done.
-func (r *Store) Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
-	spec, err := r.ask(ctx, "observationRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
+func (st *Store) Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
+	spec, err := st.ask(ctx, "observationRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
 		return spec.Observation != nil && spec.Observation.RequestID == request.ID
 	})
 
@@ -27,8 +27,8 @@ func (r *Store) Observe(ctx context.Context, request v1alpha1.ObservationRequest
 
 // RunCheckPod asks the controller for a check Pod, and waits for the result until ctx is done. The same request may be
 // made again, to wait longer.
-func (r *Store) RunCheckPod(ctx context.Context, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
-	spec, err := r.ask(ctx, "checkPodRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
+func (st *Store) RunCheckPod(ctx context.Context, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
+	spec, err := st.ask(ctx, "checkPodRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
 		return spec.CheckPod != nil && spec.CheckPod.RequestID == request.ID
 	})
 
@@ -36,26 +36,26 @@ func (r *Store) RunCheckPod(ctx context.Context, request v1alpha1.CheckPodReques
 }
 
 // RemoveCheckPod lets the controller delete the check Pod. If that fails, the Pod goes at the end of the update.
-func (r *Store) RemoveCheckPod(ctx context.Context) {
-	_ = r.setField(ctx, "checkPodRequest", nil)
+func (st *Store) RemoveCheckPod(ctx context.Context) {
+	_ = st.setField(ctx, "checkPodRequest", nil)
 }
 
 // ask sets a field of the NodeState's status, and returns the first spec that has the answer.
-func (r *Store) ask(
+func (st *Store) ask(
 	ctx context.Context,
 	field string,
 	request any,
 	isAnswered func(v1alpha1.NodeStateSpec) bool,
 ) (answer v1alpha1.NodeStateSpec, _ error) {
-	if err := r.setField(ctx, field, request); err != nil {
+	if err := st.setField(ctx, field, request); err != nil {
 		return answer, err
 	}
 
 	err := wait.Poll{Interval: 50 * time.Millisecond}.Until(ctx, func() (bool, error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
+		st.mu.Lock()
+		defer st.mu.Unlock()
 
-		if s := r.state.object; s != nil && isAnswered(s.Spec) {
+		if s := st.state.object; s != nil && isAnswered(s.Spec) {
 			answer = s.Spec
 		}
 
@@ -65,21 +65,21 @@ func (r *Store) ask(
 	return answer, err
 }
 
-func (r *Store) setField(ctx context.Context, field string, value any) error {
+func (st *Store) setField(ctx context.Context, field string, value any) error {
 	patch, err := json.Marshal(map[string]any{"status": map[string]any{field: value}})
 	if err != nil {
 		return err
 	}
 
-	state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: r.opts.Node}}
-	err = r.opts.Client.PatchStatus(ctx, state, client.RawPatch(types.MergePatchType, patch))
-	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+	state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: st.opts.Node}}
+	err = st.opts.Client.PatchStatus(ctx, state, client.RawPatch(types.MergePatchType, patch))
+	st.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	return err
 }
 
 // connectionTester returns a function that answers each new ConnectionRequest of a NodeState in the background.
-func (r *Store) connectionTester(ctx context.Context) func(*v1alpha1.NodeState) {
+func (st *Store) connectionTester(ctx context.Context) func(*v1alpha1.NodeState) {
 	var latest int64
 
 	return func(s *v1alpha1.NodeState) {
@@ -91,7 +91,7 @@ func (r *Store) connectionTester(ctx context.Context) func(*v1alpha1.NodeState) 
 		if request.ID != latest && request.ID != s.Status.ConnectionResult.RequestID {
 			latest = request.ID
 
-			go func() { _ = r.setField(ctx, "connectionResult", connect(ctx, request)) }() // the controller asks again
+			go func() { _ = st.setField(ctx, "connectionResult", connect(ctx, request)) }() // the controller asks again
 		}
 	}
 }

@@ -8,43 +8,43 @@ import (
 
 // SetOrphaned queues a write of the objects that a NodeConfig no longer declares, but that are still on the node. An
 // empty list removes its entry.
-func (r *Store) SetOrphaned(name string, objects v1alpha1.ObjectList) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) SetOrphaned(name string, objects v1alpha1.ObjectList) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.orphaned[name] = objects
-	r.wakeups.Notify()
+	st.orphaned[name] = objects
+	st.wakeups.Notify()
 }
 
 // SetOrphanedByDeletion queues a write of the objects that deleted NodeConfigs still have on the node, by NodeConfig
 // name.
-func (r *Store) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.orphanedByDeletion = all
-	r.wakeups.Notify()
+	st.orphanedByDeletion = all
+	st.wakeups.Notify()
 }
 
 // orphanedChanges returns the entries to write, and nil for those to remove. One that an earlier agent
 // has written stays until this one knows better.
-func (r *Store) orphanedChanges() map[string]*v1alpha1.ObjectList {
+func (st *Store) orphanedChanges() map[string]*v1alpha1.ObjectList {
 	var published map[string]v1alpha1.ObjectList
-	if r.state.object != nil {
-		published = r.state.object.Status.Orphaned
+	if st.state.object != nil {
+		published = st.state.object.Status.Orphaned
 	}
 
-	maps.DeleteFunc(r.orphaned, func(name string, _ v1alpha1.ObjectList) bool { return r.opts.Cache.Absent(name) })
+	maps.DeleteFunc(st.orphaned, func(name string, _ v1alpha1.ObjectList) bool { return st.opts.Cache.Absent(name) })
 
 	wanted := map[string]v1alpha1.ObjectList{}
 	for name := range published {
-		if r.orphanedByDeletion != nil && r.opts.Cache.Absent(name) {
+		if st.orphanedByDeletion != nil && st.opts.Cache.Absent(name) {
 			wanted[name] = ""
 		}
 	}
 
-	maps.Copy(wanted, r.orphanedByDeletion)
-	maps.Copy(wanted, r.orphaned)
+	maps.Copy(wanted, st.orphanedByDeletion)
+	maps.Copy(wanted, st.orphaned)
 
 	changes := map[string]*v1alpha1.ObjectList{}
 

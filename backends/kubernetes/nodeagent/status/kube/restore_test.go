@@ -31,9 +31,9 @@ func startWatcher(t *testing.T, client *kubeclient.Client, node string, log *kub
 // store runs a Store until the test ends.
 func (w *watcher) store(t *testing.T, mode Mode) *Store {
 	w.options.Mode = mode
-	r := NewStore(w.options)
-	kubetest.Run(t, r.Run)
-	return r
+	st := NewStore(w.options)
+	kubetest.Run(t, st.Run)
+	return st
 }
 
 // If a response shows that the server has returned to an earlier state, everything is
@@ -43,7 +43,7 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 		name  string
 		mode  Mode
 		kept  bool // the NodeState survives the restore
-		do    func(s *fakeServer, r *Store)
+		do    func(s *fakeServer, st *Store)
 		limit time.Duration // until everything is known
 	}{
 		{"a status of a NodeConfig that is not there", ModeMap, false, func(_ *fakeServer, r *Store) {

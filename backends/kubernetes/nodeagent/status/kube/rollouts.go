@@ -15,65 +15,65 @@ import (
 )
 
 // SetRollout queues the report on the rollout of a NodeConfig. nil removes it.
-func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	_, published := r.state.rollouts()[name]
-	mayNeedRemoval := published || r.rollouts[name] != nil || !r.state.synced
+	_, published := st.state.rollouts()[name]
+	mayNeedRemoval := published || st.rollouts[name] != nil || !st.state.synced
 	if report != nil || mayNeedRemoval {
-		r.rollouts[name] = report
-		r.wakeups.Notify()
+		st.rollouts[name] = report
+		st.wakeups.Notify()
 	}
 }
 
 // Register creates the NodeState in the background, if that is missing.
-func (r *Store) Register() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) Register() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.state.required = true
-	r.wakeups.Notify()
+	st.state.required = true
+	st.wakeups.Notify()
 }
 
 // Rollouts returns the names of the NodeConfigs with a queued or published report.
-func (r *Store) Rollouts() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) Rollouts() []string {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	published := slices.Collect(maps.Keys(r.state.rollouts()))
-	return slices.AppendSeq(published, maps.Keys(r.rollouts))
+	published := slices.Collect(maps.Keys(st.state.rollouts()))
+	return slices.AppendSeq(published, maps.Keys(st.rollouts))
 }
 
 // Slot returns the slot that this node can accept, if any.
-func (r *Store) Slot() (v1alpha1.SlotSpec, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) Slot() (v1alpha1.SlotSpec, bool) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	if r.state.object == nil || r.staleOwner() {
+	if st.state.object == nil || st.staleOwner() {
 		return v1alpha1.SlotSpec{}, false
 	}
 
-	return r.state.object.OpenSlot()
+	return st.state.object.OpenSlot()
 }
 
 // RebootConfirmed reports whether the controller has found the node empty since a request.
-func (r *Store) RebootConfirmed(request int64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) RebootConfirmed(request int64) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	return r.state.object != nil && r.state.object.Spec.ConfirmedReboot == request
+	return st.state.object != nil && st.state.object.Spec.ConfirmedReboot == request
 }
 
 // Accept writes reports together with the ID of the slot. The write is conditional, so
 // either the agent accepts a slot or the controller revokes it, but never both.
-func (r *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
-	r.sending.Lock()
-	defer r.sending.Unlock()
+func (st *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
+	st.sending.Lock()
+	defer st.sending.Unlock()
 
-	r.mu.Lock()
-	base := cmp.Or(r.state.object, &v1alpha1.NodeState{})
-	r.mu.Unlock()
+	st.mu.Lock()
+	base := cmp.Or(st.state.object, &v1alpha1.NodeState{})
+	st.mu.Unlock()
 
 	if open, _ := base.OpenSlot(); !open.Equal(g) {
 		return errors.New("the slot was revoked")
@@ -88,20 +88,20 @@ func (r *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[str
 	maps.Copy(next.Status.Rollouts, reports)
 
 	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
-	err := r.opts.Client.PatchStatus(ctx, next, patch)
-	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+	err := st.opts.Client.PatchStatus(ctx, next, patch)
+	st.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	if err != nil {
 		return err
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.adopt(next)
+	st.adopt(next)
 
 	for name, report := range reports {
-		r.rollouts[name] = &report
+		st.rollouts[name] = &report
 	}
 
 	return nil
@@ -116,23 +116,23 @@ func (s *state) rollouts() map[string]v1alpha1.NodeRollout {
 
 // rolloutChanges returns the reports to write, and nil for those to remove. A report that this
 // process has not set stays, because it may belong to an update that is about to resume.
-func (r *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
+func (st *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 	changes := map[string]*v1alpha1.NodeRollout{}
-	for name := range r.state.rollouts() {
-		if r.staleOwner() && r.rollouts[name] == nil {
+	for name := range st.state.rollouts() {
+		if st.staleOwner() && st.rollouts[name] == nil {
 			changes[name] = nil
 		}
 	}
 
-	if !r.state.synced {
+	if !st.state.synced {
 		return changes
 	}
 
-	for name, wanted := range r.rollouts {
-		published, exists := r.state.rollouts()[name]
+	for name, wanted := range st.rollouts {
+		published, exists := st.state.rollouts()[name]
 		switch {
 		case wanted == nil && !exists:
-			delete(r.rollouts, name)
+			delete(st.rollouts, name)
 		case wanted == nil, !equality.Semantic.DeepEqual(published, *wanted):
 			changes[name] = wanted
 		}

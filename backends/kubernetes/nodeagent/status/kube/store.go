@@ -119,45 +119,45 @@ func NewStore(o Options) *Store {
 
 // Save queues a status if it needs to be written. A node that a NodeConfig has never
 // selected reports nothing, so that a large cluster does not fill its status.
-func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
-	stored, ok := r.Current(name)
+func (st *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
+	stored, ok := st.Current(name)
 	outdated := ok && status.NeedsUpdate(stored, s)
 	missing := !ok && s.Reason != v1alpha1.ReasonNotSelected
 
 	if outdated || missing {
-		r.Enqueue(name, uid, s)
+		st.Enqueue(name, uid, s)
 	}
 }
 
 // Prune triggers the removal of entries whose NodeConfig is absent from the Cache.
-func (r *Store) Prune([]string) { r.wakeups.Notify() }
+func (st *Store) Prune([]string) { st.wakeups.Notify() }
 
 // Enqueue queues a status, replacing any queued one. It is dropped if the NodeConfig no
 // longer has this UID.
-func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	next := &update{uid: uid, status: s, due: r.now(), backoff: r.backoff}
-	if before := r.updates[name]; before != nil && before.uid == uid {
+	next := &update{uid: uid, status: s, due: st.now(), backoff: st.backoff}
+	if before := st.updates[name]; before != nil && before.uid == uid {
 		next.err = before.err // it was logged already
 	}
 
-	r.updates[name] = next
-	r.wakeups.Notify()
+	st.updates[name] = next
+	st.wakeups.Notify()
 }
 
 // Current returns the latest status of a NodeConfig, including a write that the watch has
 // not delivered yet.
-func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
-	cached, known := r.opts.Cache.Metadata(name)
+func (st *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
+	cached, known := st.opts.Cache.Metadata(name)
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	r.checkEpoch()
+	st.checkEpoch()
 
-	own := r.updates[name]
+	own := st.updates[name]
 	if own != nil && own.uid != cached.UID {
 		own = nil
 	}
@@ -167,10 +167,10 @@ func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 		return s, false
 	case own != nil && (!own.sent || kubeclient.Newer(own.version, cached.ResourceVersion)):
 		return own.status, true
-	case r.opts.Mode == ModeNode && !r.staleOwner():
-		s, ok = r.state.configs()[name]
+	case st.opts.Mode == ModeNode && !st.staleOwner():
+		s, ok = st.state.configs()[name]
 		return s, ok
-	case r.opts.Mode == ModeMap && cached.Status != nil:
+	case st.opts.Mode == ModeMap && cached.Status != nil:
 		return *cached.Status, true
 	}
 
@@ -178,37 +178,37 @@ func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 }
 
 // Stored reports whether the API server has accepted the latest status of a NodeConfig.
-func (r *Store) Stored(name string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.updates[name] == nil || r.updates[name].sent
+func (st *Store) Stored(name string) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.updates[name] == nil || st.updates[name].sent
 }
 
 // checkEpoch invalidates the sent statuses after a relist.
-func (r *Store) checkEpoch() {
+func (st *Store) checkEpoch() {
 	select {
-	case <-r.epoch:
-		r.epoch = r.opts.Client.Epoch()
-		r.invalidate()
-		r.state.synced = false
+	case <-st.epoch:
+		st.epoch = st.opts.Client.Epoch()
+		st.invalidate()
+		st.state.synced = false
 	default:
 	}
 }
 
 // Err returns the error that blocks all queued writes. Errors of individual statuses are
 // only logged.
-func (r *Store) Err() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.err
+func (st *Store) Err() error {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.err
 }
 
 // Withheld returns the number of withheld statuses.
-func (r *Store) Withheld() (n int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (st *Store) Withheld() (n int) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
-	for _, s := range r.updates {
+	for _, s := range st.updates {
 		if s.withheld() {
 			n++
 		}
@@ -218,120 +218,120 @@ func (r *Store) Withheld() (n int) {
 }
 
 // Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
-func (r *Store) Run(ctx context.Context) {
-	if r.opts.Mode == ModeNode || r.opts.OnSlot != nil {
-		r.watchNodeState(ctx)
+func (st *Store) Run(ctx context.Context) {
+	if st.opts.Mode == ModeNode || st.opts.OnSlot != nil {
+		st.watchNodeState(ctx)
 	}
 
-	r.run(ctx, r.send)
+	st.run(ctx, st.send)
 }
 
 // watchNodeState starts the watch on this node's NodeState.
-func (r *Store) watchNodeState(ctx context.Context) {
-	testConnections := r.connectionTester(ctx)
+func (st *Store) watchNodeState(ctx context.Context) {
+	testConnections := st.connectionTester(ctx)
 	onChange := func(s *v1alpha1.NodeState, synced bool) {
 		testConnections(s)
-		r.onNodeState(s, synced)
+		st.onNodeState(s, synced)
 	}
 
 	watch := kubeclient.Watch{
 		Group:    v1alpha1.GroupVersion,
 		Resource: "nodestates",
-		Name:     r.opts.Node,
+		Name:     st.opts.Node,
 		Example:  &v1alpha1.NodeState{},
 		Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: onChange},
 	}
 
-	if r.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs
+	if st.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs
 		var last error
 		watch.OnResult = func(err error) {
-			r.mu.Lock()
-			defer r.mu.Unlock()
+			st.mu.Lock()
+			defer st.mu.Unlock()
 
-			kubeclient.LogChange(r.opts.Log, "nodestates "+r.opts.Node, last, err)
+			kubeclient.LogChange(st.opts.Log, "nodestates "+st.opts.Node, last, err)
 			last = err
 		}
 	}
 
-	r.opts.Client.StartWatch(ctx, watch)
+	st.opts.Client.StartWatch(ctx, watch)
 }
 
 // send makes at most one request for each kind of object.
-func (r *Store) send(ctx context.Context) (rest time.Duration, err error) {
-	rest, err = r.sendState(ctx)
-	if r.opts.Mode == ModeNode {
+func (st *Store) send(ctx context.Context) (rest time.Duration, err error) {
+	rest, err = st.sendState(ctx)
+	if st.opts.Mode == ModeNode {
 		return rest, err
 	}
 
-	entryRest, entryErr := r.sendEntry(ctx)
+	entryRest, entryErr := st.sendEntry(ctx)
 	return min(rest, entryRest), cmp.Or(err, entryErr)
 }
 
 // run calls step repeatedly. step returns how long to idle, or an error that affects all
 // writes.
-func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
-	backoff := r.backoff
+func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
+	backoff := st.backoff
 	for ctx.Err() == nil {
 		rest, err := step(ctx)
 		if ctx.Err() != nil {
 			return // Flush reports what is unsent
 		}
 
-		r.recordResult(rest, err)
+		st.recordResult(rest, err)
 
 		switch {
 		case err != nil:
-			r.opts.Client.WaitRetry(ctx, err, &backoff)
+			st.opts.Client.WaitRetry(ctx, err, &backoff)
 			continue
 		case rest > 0:
-			_ = r.wakeups.Wait(ctx, rest) // the loop checks ctx
+			_ = st.wakeups.Wait(ctx, rest) // the loop checks ctx
 		}
 
-		backoff = r.backoff
+		backoff = st.backoff
 	}
 }
 
 // recordResult logs when writes start to fail and when they recover. An empty queue
 // clears the error, because no later write would.
-func (r *Store) recordResult(rest time.Duration, err error) {
-	r.mu.Lock()
-	before := r.err
-	r.err = err
-	r.mu.Unlock()
+func (st *Store) recordResult(rest time.Duration, err error) {
+	st.mu.Lock()
+	before := st.err
+	st.err = err
+	st.mu.Unlock()
 
 	switch {
 	case err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(before):
-		r.opts.Log.Error("failed to send statuses", "err", err)
+		st.opts.Log.Error("failed to send statuses", "err", err)
 	case err == nil && before != nil && rest == 0:
-		r.opts.Log.Info("status updates recovered")
+		st.opts.Log.Info("status updates recovered")
 	}
 }
 
-func (s *update) withheld() bool { return errors.Is(s.err, errTooLarge) }
+func (u *update) withheld() bool { return errors.Is(u.err, errTooLarge) }
 
 // withhold delays a status that is too large, and reports that once.
-func (r *Store) withhold(name string, s *update) {
-	s.due = r.now().Add(tooLargeRetryInterval)
-	if s.withheld() {
+func (st *Store) withhold(name string, u *update) {
+	u.due = st.now().Add(tooLargeRetryInterval)
+	if u.withheld() {
 		return
 	}
 
 	why := "the NodeState is full"
-	if r.opts.Mode == ModeMap {
+	if st.opts.Mode == ModeMap {
 		why = "the NodeConfig would exceed the API server's size limit; run the agents with --status=node"
-		r.opts.Event(name, s.uid, "Warning", "StatusTooLarge", "the result of node "+r.opts.Node+" is withheld: "+why)
+		st.opts.Event(name, u.uid, "Warning", "StatusTooLarge", "the result of node "+st.opts.Node+" is withheld: "+why)
 	}
 
-	s.err = fmt.Errorf("%w: %s", errTooLarge, why)
-	r.opts.OnWrite(kubeclient.Withheld)
-	r.opts.Log.Error("status is withheld", "target", name, "err", s.err)
+	u.err = fmt.Errorf("%w: %s", errTooLarge, why)
+	st.opts.OnWrite(kubeclient.Withheld)
+	st.opts.Log.Error("status is withheld", "target", name, "err", u.err)
 }
 
 // Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled or
 // only withheld ones remain.
-func (r *Store) Flush(ctx context.Context) error {
+func (st *Store) Flush(ctx context.Context) error {
 	for {
-		if final, err := r.unsent(); final || ctx.Err() != nil {
+		if final, err := st.unsent(); final || ctx.Err() != nil {
 			return err
 		}
 
@@ -341,30 +341,30 @@ func (r *Store) Flush(ctx context.Context) error {
 
 // unsent returns an error that lists the unsent statuses. final is true if waiting will
 // not help.
-func (r *Store) unsent() (final bool, err error) {
+func (st *Store) unsent() (final bool, err error) {
 	const limit = 5
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 
 	var names []string
-	why := r.err
+	why := st.err
 	final = true
 
-	for _, name := range slices.Sorted(maps.Keys(r.updates)) {
-		if s := r.updates[name]; !s.sent {
+	for _, name := range slices.Sorted(maps.Keys(st.updates)) {
+		if s := st.updates[name]; !s.sent {
 			names = append(names, name)
 			why = cmp.Or(why, s.err)
-			final = final && s.withheld() && r.now().Before(s.due)
+			final = final && s.withheld() && st.now().Before(s.due)
 		}
 	}
 
-	for name := range r.rolloutChanges() {
+	for name := range st.rolloutChanges() {
 		names = append(names, "the rollout of "+name)
 		final = false
 	}
 
-	if r.state.synced && len(r.orphanedChanges()) > 0 {
+	if st.state.synced && len(st.orphanedChanges()) > 0 {
 		names = append(names, "the orphaned objects")
 		final = false
 	}
@@ -376,6 +376,6 @@ func (r *Store) unsent() (final bool, err error) {
 		names = append(names[:limit], fmt.Sprintf("%d more", len(names)-limit))
 	}
 
-	why = cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out"))
+	why = cmp.Or(why, st.opts.Cache.Err(), errors.New("timed out"))
 	return final, fmt.Errorf("status not sent for %s: %w", strings.Join(names, ", "), why)
 }

@@ -58,24 +58,24 @@ func TestStore_writesItsEntry(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newFixture(t, ModeMap, kubetest.InOrder(tt.responses...))
-				d.setMetadata("motd", tt.known)
-				d.Enqueue("motd", "a", statusOf("m", 3))
-				if diff := cmp.Diff(tt.want, d.after(0)); diff != "" {
+				f := newFixture(t, ModeMap, kubetest.InOrder(tt.responses...))
+				f.setMetadata("motd", tt.known)
+				f.Enqueue("motd", "a", statusOf("m", 3))
+				if diff := cmp.Diff(tt.want, f.after(0)); diff != "" {
 					t.Errorf("requests (-want +got):\n%s", diff)
 				}
-				for _, accept := range d.api.Accepts() {
+				for _, accept := range f.api.Accepts() {
 					if !strings.Contains(accept, "application/json;as=PartialObjectMetadata;") {
 						t.Errorf("requested %s: with the statuses of all nodes", accept)
 					}
 				}
 				if tt.then.UID != "" {
-					d.setMetadata("motd", tt.then)
+					f.setMetadata("motd", tt.then)
 				}
-				if diff := cmp.Diff(tt.again, d.after(time.Minute)); diff != "" {
+				if diff := cmp.Diff(tt.again, f.after(time.Minute)); diff != "" {
 					t.Errorf("requests later (-want +got):\n%s", diff)
 				}
-				if err := d.Flush(t.Context()); err != nil {
+				if err := f.Flush(t.Context()); err != nil {
 					t.Error(err)
 				}
 			})
@@ -112,38 +112,38 @@ func TestStore_retries(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ok := false
-				d := newFixture(t, ModeMap, func(string) kubetest.Response {
+				f := newFixture(t, ModeMap, func(string) kubetest.Response {
 					if ok {
 						return metadata("a", "8")
 					}
 					return tt.response
 				})
-				d.setMetadata("motd", kubesource.Metadata{UID: "a", Generation: 1, Observed: 1})
-				d.Enqueue("motd", "a", statusOf("m", 1))
+				f.setMetadata("motd", kubesource.Metadata{UID: "a", Generation: 1, Observed: 1})
+				f.Enqueue("motd", "a", statusOf("m", 1))
 				var times []string
-				for _, r := range d.after(150 * time.Second) {
+				for _, r := range f.after(150 * time.Second) {
 					times = append(times, strings.Fields(r)[0])
 				}
 				if got := strings.Join(times, " "); got != tt.want {
 					t.Errorf("requests at %s, want %s", got, tt.want)
 				}
-				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "level=ERROR") || !strings.Contains(got, tt.log) ||
+				if got := f.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "level=ERROR") || !strings.Contains(got, tt.log) ||
 					!strings.Contains(got, "patch nodeconfigs/status motd") {
 					t.Errorf("log:\n%s", got)
 				}
-				if s, known := d.Current("motd"); !known || s.Message != "m" {
+				if s, known := f.Current("motd"); !known || s.Message != "m" {
 					t.Errorf("before: %v, %v", s, known)
 				}
-				d.api.Change(func() { ok = true })
-				d.after(time.Minute)
-				if err := d.Flush(t.Context()); err != nil {
+				f.api.Change(func() { ok = true })
+				f.after(time.Minute)
+				if err := f.Flush(t.Context()); err != nil {
 					t.Error(err)
 				}
-				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, " recovered") {
+				if got := f.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, " recovered") {
 					t.Errorf("log:\n%s", got)
 				}
-				if d.wrote[kubeclient.Written] == 0 || d.wrote[kubeclient.Failed] < 2 && tt.name != "no JSON" {
-					t.Errorf("metrics %v", d.wrote)
+				if f.wrote[kubeclient.Written] == 0 || f.wrote[kubeclient.Failed] < 2 && tt.name != "no JSON" {
+					t.Errorf("metrics %v", f.wrote)
 				}
 			})
 		})
@@ -198,7 +198,7 @@ func TestStore_others(t *testing.T) {
 }
 
 func others(t *testing.T, refused kubetest.Response) {
-	d := newFixture(t, ModeMap, func(request string) kubetest.Response {
+	f := newFixture(t, ModeMap, func(request string) kubetest.Response {
 		if strings.Contains(request, "/c5/") {
 			return refused
 		}
@@ -206,28 +206,28 @@ func others(t *testing.T, refused kubetest.Response) {
 	})
 	for i := range 10 {
 		name := fmt.Sprint("c", i)
-		d.setMetadata(name, kubesource.Metadata{UID: "a"})
-		d.Enqueue(name, "a", statusOf("m", 0))
+		f.setMetadata(name, kubesource.Metadata{UID: "a"})
+		f.Enqueue(name, "a", statusOf("m", 0))
 	}
-	if got := d.after(0); len(got) != 10 || !strings.Contains(got[0], "/c0/") || !strings.Contains(got[9], "/c9/") {
+	if got := f.after(0); len(got) != 10 || !strings.Contains(got[0], "/c0/") || !strings.Contains(got[9], "/c9/") {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
-	d.after(time.Minute)
-	d.setMetadata("new", kubesource.Metadata{UID: "a"})
-	d.Enqueue("new", "a", statusOf("m", 0))
-	if got := d.after(0); len(got) != 1 {
+	f.after(time.Minute)
+	f.setMetadata("new", kubesource.Metadata{UID: "a"})
+	f.Enqueue("new", "a", statusOf("m", 0))
+	if got := f.after(0); len(got) != 1 {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
 
 	// Writes are forbidden, then allowed, twice. Each time the backoff starts again.
 	for range 2 {
-		d.api.Change(func() { // no response comes before all are reported
-			d.api.Handler = kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "no", ""))
+		f.api.Change(func() { // no response comes before all are reported
+			f.api.Handler = kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "no", ""))
 			for i := range 10 {
-				d.Enqueue(fmt.Sprint("c", i), "a", statusOf("m2", 0))
+				f.Enqueue(fmt.Sprint("c", i), "a", statusOf("m2", 0))
 			}
 		})
-		got := d.after(10 * time.Second)
+		got := f.after(10 * time.Second)
 		if len(got) != 4 { // after 0, 1, 3 and 7 s
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
@@ -238,8 +238,8 @@ func others(t *testing.T, refused kubetest.Response) {
 		if len(seen) != len(got) {
 			t.Errorf("one is retried before the others: %v", seen)
 		}
-		d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
-		if got := d.after(time.Minute); len(got) != 10 {
+		f.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
+		if got := f.after(time.Minute); len(got) != 10 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
 	}
@@ -249,26 +249,26 @@ func others(t *testing.T, refused kubetest.Response) {
 // one with the same name.
 func TestStore_anotherOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
-		d.Enqueue("motd", "a", statusOf("of a", 1))
-		d.after(0)
-		d.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "9"})
-		if s, ok := d.Current("motd"); ok {
+		f := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
+		f.Enqueue("motd", "a", statusOf("of a", 1))
+		f.after(0)
+		f.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "9"})
+		if s, ok := f.Current("motd"); ok {
 			t.Errorf("before %v", s)
 		}
-		d.Enqueue("motd", "b", statusOf("of b", 1))
-		d.api.SetHandler(func(string) kubetest.Response {
+		f.Enqueue("motd", "b", statusOf("of b", 1))
+		f.api.SetHandler(func(string) kubetest.Response {
 			// While the old one's status is being sent.
-			d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "9"})
-			d.Enqueue("motd", "c", statusOf("of c", 1))
-			d.api.Handler = kubetest.InOrder(metadata("c", "10"))
+			f.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "9"})
+			f.Enqueue("motd", "c", statusOf("of c", 1))
+			f.api.Handler = kubetest.InOrder(metadata("c", "10"))
 			return kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")
 		})
-		if diff := cmp.Diff([]string{patched("4s", "", "of b", 1), patched("4s", "", "of c", 1)}, d.after(time.Minute)); diff != "" {
+		if diff := cmp.Diff([]string{patched("4s", "", "of b", 1), patched("4s", "", "of c", 1)}, f.after(time.Minute)); diff != "" {
 			t.Errorf("requests (-want +got):\n%s", diff)
 		}
-		if s, ok := d.Current("motd"); !ok || s.Message != "of c" {
+		if s, ok := f.Current("motd"); !ok || s.Message != "of c" {
 			t.Errorf("before %v", s)
 		}
 	})
@@ -276,42 +276,42 @@ func TestStore_anotherOfThatName(t *testing.T) {
 
 func TestStore_before(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
+		f := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		before := func(want string) {
 			t.Helper()
-			s, ok := d.Current("motd")
+			s, ok := f.Current("motd")
 			if ok != (want != "") || s.Message != want {
 				t.Errorf("before: %v, %v, want %q", s, ok, want)
 			}
 		}
 		own := func(message string) *v1alpha1.NodeStatus { s := statusOf(message, 1); return &s }
 		before("")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9"})
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9"})
 		before("")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("watched")})
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("watched")})
 		before("watched")
-		d.Enqueue("motd", "a", statusOf("waits", 1))
-		d.after(0)
+		f.Enqueue("motd", "a", statusOf("waits", 1))
+		f.after(0)
 		before("waits")
-		d.api.SetHandler(kubetest.InOrder(metadata("a", "10")))
-		d.after(time.Minute)
+		f.api.SetHandler(kubetest.InOrder(metadata("a", "10")))
+		f.after(time.Minute)
 		before("waits")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch lags
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch lags
 		before("waits")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
 		before("waits")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // removed by another client
+		f.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // removed by another client
 		before("")
-		d.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "12"})
+		f.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "12"})
 		before("")
 
 		// The NodeConfig was recreated while the watch lagged, and got the old one's status.
-		d.api.SetHandler(kubetest.InOrder(metadata("c", "20")))
-		d.Enqueue("motd", "b", statusOf("of b", 1))
-		d.after(0)
-		d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
+		f.api.SetHandler(kubetest.InOrder(metadata("c", "20")))
+		f.Enqueue("motd", "b", statusOf("of b", 1))
+		f.after(0)
+		f.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
 		before("of b")
-		d.Enqueue("motd", "c", statusOf("of c", 1))
+		f.Enqueue("motd", "c", statusOf("of c", 1))
 		before("of c")
 	})
 }
