@@ -73,15 +73,15 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 	@umask 022 && KEEL_SOAK=1 $< --format=testname --format-hide-empty-pkg -- -run '^TestSoak' -p 1 -timeout 0 ./...
 
 parts: ## as root on Debian: install and build what tests need
-	@test/parts/debian.sh
-	@echo debian-root trixie debian12-root bookworm | xargs -n 2 -P 2 test/parts/bootstrap.sh '$(CACHE)'
+	@test/support/parts/debian.sh
+	@echo debian-root trixie debian12-root bookworm | xargs -n 2 -P 2 test/support/parts/bootstrap.sh '$(CACHE)'
 	@printf '%s-root\n' services jails guest grub packages node cloud podman docker apps dumps server server12 newcomer \
 		$(if $(KEEL_SOAK),more-apps) | \
-		xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
-	@test/parts/unpack.sh '$(CACHE)' etcd-server
-	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
-	@test/parts/unpack.sh '$(CACHE)' prometheus
-	@test/parts/unpack.sh '$(CACHE)' wireguard-go
+		xargs -n 1 -P 3 test/support/parts/root.sh '$(CACHE)'
+	@test/support/parts/unpack.sh '$(CACHE)' etcd-server
+	@test/support/parts/unpack.sh '$(CACHE)' zfs-fuse
+	@test/support/parts/unpack.sh '$(CACHE)' prometheus
+	@test/support/parts/unpack.sh '$(CACHE)' wireguard-go
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kubeadm kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
 	@$(FETCH) actionlint coredns docker-compose goreleaser helm mdbook-mermaid syft weed
@@ -120,11 +120,11 @@ docs: ## build the documentation site in bin/site; a warning is an error
 
 bench: build ## compare Keel with other programs, measure it with an API server, and print tables
 	$(GO) run ./test/bench
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/host
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/kube
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/cluster
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/hosts
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/kubernetes
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/kubernetes
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/cluster
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/controlplane
 
 dist: ## build a snapshot of all release files in dist; for one platform, add PLATFORMS=linux-amd64
 	@$(GORELEASER) --snapshot --skip=sign$(if $(IMAGE_ARCH),, --skip=nfpm)

@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # The empty name, then every suite of test/suites.txt, and that of test/slow.txt.
-        suite: ["", appliance, cluster, e2e, hosts, jails, kubetest, machine, manifests, observability, release, rollback, slow]
+        suite: ["", appliance, e2e, hosts, jails, kubemanifests, kubernetes, kuberollback, observability, release, slow, support/kubetest, support/machine]
     runs-on: ubuntu-latest
     timeout-minutes: 300
     steps:

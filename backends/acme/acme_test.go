@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestIssue_onlyWhenNeeded(t *testing.T) {
@@ -25,10 +27,10 @@ func TestIssue_onlyWhenNeeded(t *testing.T) {
 		func() {},
 		func() { f.Hosts = []string{"www.example.com"} },
 		func() { f.KeyVersion = 2 },
-		func() { f.Directory += "?production"; must(0, os.Chmod(f.Dir+"/site.pem", 0o644)) },
+		func() { f.Directory += "?production"; must.Do(os.Chmod(f.Dir+"/site.pem", 0o644)) },
 		func() { // the key no longer matches
 			_, key, err := newKey()
-			must(0, os.WriteFile(f.Dir+"/site.pem", []byte(strings.Replace(string(must(os.ReadFile(f.Dir+"/site.pem"))), "\n", "\n"+string(must(key, err)), 1)), 0o600))
+			must.Do(os.WriteFile(f.Dir+"/site.pem", []byte(strings.Replace(string(must.Get(os.ReadFile(f.Dir+"/site.pem"))), "\n", "\n"+string(must.Get(key, err)), 1)), 0o600))
 		},
 	} {
 		change()
@@ -36,10 +38,10 @@ func TestIssue_onlyWhenNeeded(t *testing.T) {
 		f.expect(0, 0, "")
 		f.verify()
 	}
-	must(0, os.WriteFile(f.Dir+"/site.json", []byte("{"), 0o600))
+	must.Do(os.WriteFile(f.Dir+"/site.json", []byte("{"), 0o600))
 	f.expect(0, 0, "")
-	must(0, os.Remove(f.Dir+"/site.pem"))
-	must(0, os.Mkdir(f.Dir+"/site.pem", 0o700))
+	must.Do(os.Remove(f.Dir + "/site.pem"))
+	must.Do(os.Mkdir(f.Dir+"/site.pem", 0o700))
 	f.expect(0, 0, "site.pem") // unreadable is not absent
 }
 
@@ -176,8 +178,8 @@ func TestSync(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	// A killed process has left a record for a certificate that is no longer wanted.
-	must(0, os.WriteFile(f.Zone+"/example.com.+old", nil, 0o600))
-	must(0, os.WriteFile(f.Dir+"/gone.json", []byte(`{"formatVersion": 1, "records": [{"name": "example.com.", "value": "old"}]}`), 0o600))
+	must.Do(os.WriteFile(f.Zone+"/example.com.+old", nil, 0o600))
+	must.Do(os.WriteFile(f.Dir+"/gone.json", []byte(`{"formatVersion": 1, "records": [{"name": "example.com.", "value": "old"}]}`), 0o600))
 	m := f.manager(t, func() {})
 	m.Sync(ctx, map[string]Request{"site": {Hosts: []string{"typo.example.com"}, Email: "ops@example.com"}})
 	wanted := map[string]Request{"site": {Hosts: f.Hosts, Email: "ops@example.com"}, "bad": {Hosts: []string{"example.net"}, Email: "ops@example.com"}}
@@ -206,11 +208,11 @@ func TestSync(t *testing.T) {
 func TestCrash(t *testing.T) {
 	if encoded := os.Getenv("CRASH_SETUP"); encoded != "" {
 		var s setup
-		left := must(strconv.Atoi(os.Getenv("CRASH_STEP")))
-		must(0, json.Unmarshal([]byte(encoded), &s))
+		left := must.Get(strconv.Atoi(os.Getenv("CRASH_STEP")))
+		must.Do(json.Unmarshal([]byte(encoded), &s))
 		s.pass(t, func() {
 			if left--; left < 0 {
-				must(0, must(os.FindProcess(os.Getpid())).Kill())
+				must.Do(must.Get(os.FindProcess(os.Getpid())).Kill())
 				select {}
 			}
 		})
@@ -243,7 +245,7 @@ func TestCrash(t *testing.T) {
 
 func (f *fixture) crash(step string) (killed bool) {
 	cmd := exec.CommandContext(f.Context(), os.Args[0], "-test.run=^TestCrash$")
-	cmd.Env = append(os.Environ(), "CRASH_STEP="+step, "CRASH_SETUP="+string(must(json.Marshal(f.setup))))
+	cmd.Env = append(os.Environ(), "CRASH_STEP="+step, "CRASH_SETUP="+string(must.Get(json.Marshal(f.setup))))
 	f.orders.Store(0)
 	out, err := cmd.CombinedOutput()
 	if killed = cmd.ProcessState.ExitCode() < 0; err != nil && !killed {

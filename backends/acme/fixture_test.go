@@ -25,17 +25,11 @@ import (
 
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 func TestMain(m *testing.M) {
-	must(0, errors.Join(os.Setenv("PEBBLE_VA_NOSLEEP", "1"), os.Setenv("PEBBLE_AUTHZREUSE", "0"), os.Setenv("PEBBLE_WFE_NONCEREJECT", "0")))
+	must.Do(errors.Join(os.Setenv("PEBBLE_VA_NOSLEEP", "1"), os.Setenv("PEBBLE_AUTHZREUSE", "0"), os.Setenv("PEBBLE_WFE_NONCEREJECT", "0")))
 	m.Run()
 }
 
@@ -75,7 +69,7 @@ func (p fileProvider) Remove(_ context.Context, r dns01.Record) error {
 // manager calls step after each request to the CA, and around each DNS change.
 func (s setup) manager(t *testing.T, step func()) *Manager {
 	m := NewManager(Options{
-		Files: must(host.OpenTree(s.Dir)), Directory: s.Directory, Resolvers: []string{s.DNS}, PropagationTimeout: 300 * time.Millisecond,
+		Files: must.Get(host.OpenTree(s.Dir)), Directory: s.Directory, Resolvers: []string{s.DNS}, PropagationTimeout: 300 * time.Millisecond,
 		Provider: func(context.Context, dns01.Settings) (dns01.Provider, error) { return fileProvider{s, step}, nil },
 		Settings: func(context.Context) (dns01.Settings, error) { return dns01.Settings{"TOKEN": s.Token}, nil },
 		Log:      slog.New(slog.DiscardHandler), Now: func() time.Time { return time.Now().Add(s.Skew) },
@@ -127,7 +121,7 @@ func (f *fixture) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 		}
 	}
 	for _, line := range lines {
-		if rr := must(dns.NewRR(line)); rr.Header().Name == q.Name && rr.Header().Rrtype == q.Qtype {
+		if rr := must.Get(dns.NewRR(line)); rr.Header().Name == q.Name && rr.Header().Rrtype == q.Qtype {
 			res.Answer = append(res.Answer, rr)
 		}
 	}
@@ -234,7 +228,7 @@ func (f *fixture) expect(at time.Duration, orders int32, wantErr string) Status 
 
 func (f *fixture) checkZone() {
 	f.Helper()
-	if left := must(os.ReadDir(f.Zone)); len(left) > 0 {
+	if left := must.Get(os.ReadDir(f.Zone)); len(left) > 0 {
 		f.Errorf("TXT records are left: %v", left)
 	}
 }
@@ -248,15 +242,15 @@ func (f *fixture) verify() *x509.Certificate {
 	}
 	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	o.Roots.AddCert(f.ca.GetRootCert(0).Cert)
-	o.Intermediates.AddCert(must(x509.ParseCertificate(pair.Certificate[1])))
+	o.Intermediates.AddCert(must.Get(x509.ParseCertificate(pair.Certificate[1])))
 	for _, host := range f.Hosts {
 		o.DNSName = strings.Replace(host, "*", "any", 1)
 		if _, err := pair.Leaf.Verify(o); err != nil {
 			f.Error(err)
 		}
 	}
-	for _, file := range must(os.ReadDir(f.Dir)) {
-		if mode := must(file.Info()).Mode(); mode != 0o600 {
+	for _, file := range must.Get(os.ReadDir(f.Dir)) {
+		if mode := must.Get(file.Info()).Mode(); mode != 0o600 {
 			f.Errorf("%s has mode %s", file.Name(), mode)
 		}
 	}

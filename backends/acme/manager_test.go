@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestDescribe_redactsBeforeItCuts(t *testing.T) {
@@ -25,9 +26,9 @@ func TestManager_verifiesTheCertificateOfTheCA(t *testing.T) {
 
 	m := NewManager(Options{Directory: server.URL, Roots: x509.NewCertPool()})
 
-	res, err := m.transport.RoundTrip(must(http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, nil)))
+	res, err := m.transport.RoundTrip(must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, nil)))
 	if err == nil {
-		must(0, res.Body.Close())
+		must.Do(res.Body.Close())
 	}
 
 	if !errors.As(err, new(x509.UnknownAuthorityError)) {

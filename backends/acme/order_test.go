@@ -10,6 +10,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestOrder_acceptsOnlyTheRequestedNames(t *testing.T) {
@@ -27,12 +29,12 @@ func TestOrder_acceptsOnlyTheRequestedNames(t *testing.T) {
 			f.pebble.ServeHTTP(res, r)
 
 			block, _ := pem.Decode(res.Body.Bytes())
-			leaf := must(x509.ParseCertificate(block.Bytes))
+			leaf := must.Get(x509.ParseCertificate(block.Bytes))
 			leaf.DNSNames = strings.Fields(names)
 			leaf.SignatureAlgorithm = x509.PureEd25519
 
 			key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-			block.Bytes = must(x509.CreateCertificate(rand.Reader, leaf, &x509.Certificate{}, leaf.PublicKey, key))
+			block.Bytes = must.Get(x509.CreateCertificate(rand.Reader, leaf, &x509.Certificate{}, leaf.PublicKey, key))
 
 			w.Header().Set("Content-Type", "application/pem-certificate-chain")
 			_ = pem.Encode(w, block)

@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestShared_replacesOnlyAWorseCertificate(t *testing.T) {
@@ -18,10 +20,10 @@ func TestShared_replacesOnlyAWorseCertificate(t *testing.T) {
 		key, keyPEM, _ := newKey()
 		from := time.Now().Add(-age)
 		template := &x509.Certificate{DNSNames: []string{host}, NotBefore: from, NotAfter: from.Add(90 * day)}
-		der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
+		der := must.Get(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
 
 		if trusted {
-			roots.AddCert(must(x509.ParseCertificate(der)))
+			roots.AddCert(must.Get(x509.ParseCertificate(der)))
 		}
 
 		return append(keyPEM, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
@@ -43,7 +45,7 @@ func TestShared_replacesOnlyAWorseCertificate(t *testing.T) {
 		"garbage":         {own, []byte("x"), false},
 	} {
 		s := setup{Dir: t.TempDir()}
-		must(0, os.WriteFile(s.Dir+"/site.pem", tt.own, 0o600))
+		must.Do(os.WriteFile(s.Dir+"/site.pem", tt.own, 0o600))
 
 		c := &certificate{Manager: s.manager(t, func() {}), name: "site"}
 		c.Request = Request{Hosts: []string{"a.test"}, Shared: tt.shared, Passive: true}
@@ -51,7 +53,7 @@ func TestShared_replacesOnlyAWorseCertificate(t *testing.T) {
 
 		// An order would fail, because there is no CA.
 		status := c.status(c.reconcile(t.Context()))
-		if got := bytes.Equal(must(os.ReadFile(s.Dir+"/site.pem")), tt.shared); got != tt.adopted || status.LastError != "" {
+		if got := bytes.Equal(must.Get(os.ReadFile(s.Dir+"/site.pem")), tt.shared); got != tt.adopted || status.LastError != "" {
 			t.Errorf("%s: adopted is %t, with the error %q", name, got, status.LastError)
 		}
 	}
@@ -64,7 +66,7 @@ func TestShared_savesTheNextHostAnOrder(t *testing.T) {
 	f.Dir = t.TempDir()
 	c := &certificate{Manager: f.manager(t, func() {}), name: "site"}
 	c.Request = Request{Hosts: f.Hosts, Email: "ops@example.com", Shared: first.Pair.PEM}
-	must(0, c.reconcile(t.Context()))
+	must.Do(c.reconcile(t.Context()))
 
 	f.expect(0, 0, "")
 	f.expect(85*day, 1, "")

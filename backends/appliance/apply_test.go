@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func applyEnv(t *testing.T, root string, out io.Writer) plugin.Env {

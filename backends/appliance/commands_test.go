@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // fullHost returns a running host, and a document that declares every section as the

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // A format is a configuration file together with the program that really reads it.

@@ -11,7 +11,7 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/test/fieldtable"
+	"github.com/tlspu/keel/test/support/fieldtable"
 )
 
 const referencePage = "../../docs/reference/appliance.md"

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // TestCompare_oneEditOneDriftEverywhere edits each field of the table once, in a document

@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 // runInspect runs "keel inspect" and returns its exit code and its output with ROOT in

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/user"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 const adminKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB"

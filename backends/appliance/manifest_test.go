@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 func TestManifestCommands(t *testing.T) {

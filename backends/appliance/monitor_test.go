@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/notify"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // monitAlert returns the actions of a Monit test that warns about a check.

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // failingFS cannot read one file.

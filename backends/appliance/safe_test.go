@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/plugins/user"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestApply_dryRunPlansOnTopOfEarlierSteps(t *testing.T) {

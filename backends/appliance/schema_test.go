@@ -11,7 +11,7 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 const schemaFile = "../../docs/reference/instance.schema.json"

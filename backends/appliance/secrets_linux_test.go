@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestReadSecret_refusesAFileSharedByACL(t *testing.T) {

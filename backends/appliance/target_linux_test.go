@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestObserve_devicesAreUnknown(t *testing.T) {

@@ -22,8 +22,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func env(root string, run command.Runner) plugin.Env {

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	filehandler "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 func TestConfig_partialClaims(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // After a kill before or after any step no restart is lost. None is repeated, except

@@ -15,9 +15,9 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestTarget_inTheOrderListed(t *testing.T) {

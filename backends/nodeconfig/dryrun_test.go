@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/user"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A dryRun has resources, and a part of the error with which keel apply --dry-run refuses them.

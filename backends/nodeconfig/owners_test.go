@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/plugins/service"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 const newDisk = `{name: disk, type: command, params: {unless: test -e disk, command: echo rows >disk, undo: echo lost >disk}}`

@@ -19,9 +19,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/cases"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // setUpUsedHost adds files with a history.

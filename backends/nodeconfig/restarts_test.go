@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // withPendingRestarts returns a host with the records a, b, broken and newer.

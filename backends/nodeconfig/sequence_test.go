@@ -23,8 +23,8 @@ import (
 	"github.com/tlspu/keel/plugins/packages"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/shell"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // recipeHost is a Debian root with real handlers and a fake systemd. Scripts run with the root

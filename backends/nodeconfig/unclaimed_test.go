@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	filehandler "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // The CLI assumes that it has all NodeConfigs, unless an agent manages the host or may do so.

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 const diffCases = "../../test/fixtures/diff"

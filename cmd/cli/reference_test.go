@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 const generated = "<!-- Made from the code by `make generate`; do not edit. -->\n\n"

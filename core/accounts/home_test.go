@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestHome_isNeverThatOfAnother(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestCheckAccount_onFreeBSD(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestSSHDConfig_limits(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 func TestCmd_hidesSecrets(t *testing.T) {

@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // entered lists the host's namespaces that a command gets.

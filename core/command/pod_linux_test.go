@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // From a pod with hostPID, commands run on the pod's host.

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 func TestExec_contract(t *testing.T) {

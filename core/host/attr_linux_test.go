@@ -12,7 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestPut_owner(t *testing.T) {
@@ -47,7 +48,7 @@ func TestPut_owner(t *testing.T) {
 			file := filepath.Join(root, "f")
 			if tt.old {
 				create(t, file, "old", 0o640)
-				must(t, os.Chown(file, 1001, 1002))
+				must.NoError(t, os.Chown(file, 1001, 1002))
 			}
 			tree := openTree(t, root)
 			for _, want := range []bool{tt.want, false} {
@@ -57,7 +58,7 @@ func TestPut_owner(t *testing.T) {
 				}
 			}
 			info, err := tree.Stat("/f")
-			must(t, err)
+			must.NoError(t, err)
 			if info.UID != tt.uid || info.GID != tt.gid || info.Mode() != tt.mode {
 				t.Errorf("file is %d:%d %v, want %d:%d %v", info.UID, info.GID, info.Mode(), tt.uid, tt.gid, tt.mode)
 			}
@@ -116,7 +117,7 @@ func TestPut_acl(t *testing.T) {
 				tree := openTree(t, root)
 				before := getfacl(t, file)
 				changed, err := tree.Put(t.Context(), "/f", strings.NewReader(content), tt.attr)
-				must(t, err)
+				must.NoError(t, err)
 				got := getfacl(t, file)
 				if diff := cmp.Diff(tt.want, got); diff != "" {
 					t.Errorf("ACL (-want +got):\n%s", diff)
@@ -147,7 +148,7 @@ func TestPut_takesNoACLFromItsDirectory(t *testing.T) {
 	tree := openTree(t, root)
 	for _, name := range []string{"new", "old"} {
 		_, err := tree.Put(t.Context(), name, strings.NewReader("x"), Attr{Mode: mode(0o660)})
-		must(t, err)
+		must.NoError(t, err)
 		if got := getfacl(t, filepath.Join(root, name)); got != "user::rw- group::rw- other::---" {
 			t.Errorf("%s: %s", name, got)
 		}
@@ -174,14 +175,14 @@ func TestPut_attributes(t *testing.T) {
 	file := filepath.Join(root, "f")
 	create(t, file, "old", 0o755)
 	for name, value := range attributes {
-		must(t, unix.Setxattr(file, name, []byte(value), 0))
+		must.NoError(t, unix.Setxattr(file, name, []byte(value), 0))
 	}
 	tree, noted := noting(openTree(t, root))
 	if _, err := tree.Put(t.Context(), "/f", strings.NewReader("old"), Attr{Mode: mode(0o755)}); err != nil || *noted != nil {
 		t.Fatalf("equal content: %v, reported %q", err, *noted)
 	}
 	_, err := tree.Put(t.Context(), "/f", strings.NewReader("new"), Attr{})
-	must(t, err)
+	must.NoError(t, err)
 	kept := map[string]string{}
 	for name := range attributes {
 		buf := make([]byte, 4096)
@@ -224,7 +225,7 @@ func TestPut_setID(t *testing.T) {
 			create(t, filepath.Join(root, "f"), "old", setuid)
 			tree, noted := noting(openTree(t, root))
 			_, err := tree.Put(t.Context(), "/f", strings.NewReader(tt.content), tt.attr)
-			must(t, err)
+			must.NoError(t, err)
 			info, err := tree.Stat("/f")
 			if err != nil || info.Mode() != tt.want {
 				t.Errorf("mode is %v, %v, want %v", info.Mode(), err, tt.want)
@@ -255,7 +256,7 @@ func TestPut_hardLinks(t *testing.T) {
 			root := t.TempDir()
 			file, other := filepath.Join(root, "f"), filepath.Join(root, "other")
 			create(t, file, "old", 0o644)
-			must(t, os.Link(file, other))
+			must.NoError(t, os.Link(file, other))
 			tree, noted := noting(openTree(t, root))
 			for _, want := range []bool{tt.want, false} {
 				changed, err := tree.Put(t.Context(), "/f", strings.NewReader(tt.content), tt.attr)
@@ -267,7 +268,7 @@ func TestPut_hardLinks(t *testing.T) {
 				t.Errorf("reported %q", *noted)
 			}
 			info, err := os.Stat(other)
-			must(t, err)
+			must.NoError(t, err)
 			if got, err := os.ReadFile(other); err != nil || string(got) != "old" || info.Mode() != 0o644 {
 				t.Errorf("the other name changed: %q %v, %v", got, info.Mode(), err)
 			}
@@ -278,11 +279,11 @@ func TestPut_hardLinks(t *testing.T) {
 func TestPut_parentsInASetgidDirectory(t *testing.T) {
 	parts.Need(t, "root")
 	root := t.TempDir()
-	must(t, os.Chown(root, 0, 50))
-	must(t, os.Chmod(root, fs.ModeSetgid|0o775))
+	must.NoError(t, os.Chown(root, 0, 50))
+	must.NoError(t, os.Chmod(root, fs.ModeSetgid|0o775))
 	tree := openTree(t, root)
 	_, err := tree.Put(t.Context(), "/d/f", strings.NewReader("x"), Attr{Parents: 0o755})
-	must(t, err)
+	must.NoError(t, err)
 	for path, want := range map[string]fs.FileMode{"/d": fs.ModeDir | fs.ModeSetgid | 0o755, "/d/f": 0o600} {
 		info, err := tree.Stat(path)
 		if err != nil || info.GID != 50 || info.Mode() != want {

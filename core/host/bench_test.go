@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // A pass without changes, compared with only reading the files.
@@ -21,7 +23,7 @@ func BenchmarkPut_equal(b *testing.B) {
 		for b.Loop() {
 			for i := range files {
 				data, err := os.ReadFile(filepath.Join(root, "etc/app/conf.d", fmt.Sprint(i)))
-				must(b, err)
+				must.NoError(b, err)
 				_ = sha256.Sum256(data)
 			}
 		}
@@ -30,25 +32,25 @@ func BenchmarkPut_equal(b *testing.B) {
 		for b.Loop() {
 			for i := range files {
 				tree, err := OpenTree(root)
-				must(b, err)
+				must.NoError(b, err)
 				changed, err := tree.Put(b.Context(), "/etc/app/conf.d/"+fmt.Sprint(i), bytes.NewReader(content), Attr{Mode: mode(0o644)})
 				if err != nil || changed {
 					b.Fatal(changed, err)
 				}
-				must(b, tree.Close())
+				must.NoError(b, tree.Close())
 			}
 		}
 	})
 	b.Run("read", func(b *testing.B) {
 		view, err := OpenView(root)
-		must(b, err)
+		must.NoError(b, err)
 		for b.Loop() {
 			for i := range files {
 				data, err := view.Read("/etc/app/conf.d/"+fmt.Sprint(i), 1<<20)
-				must(b, err)
+				must.NoError(b, err)
 				_ = sha256.Sum256(data)
 			}
 		}
-		must(b, view.Close())
+		must.NoError(b, view.Close())
 	})
 }

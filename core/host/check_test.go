@@ -3,19 +3,21 @@ package host
 import (
 	"os"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestOwnPrivate_trustsNoOtherUser(t *testing.T) {
 	root := t.TempDir()
-	must(t, os.Mkdir(root+"/d", 0o755))
+	must.NoError(t, os.Mkdir(root+"/d", 0o755))
 	tree := openTree(t, root)
 
 	entry, err := tree.walk("/d/.", walkOptions{})
-	must(t, err)
+	must.NoError(t, err)
 
 	defer entry.close()
 
-	must(t, tree.ownPrivate(entry))
+	must.NoError(t, tree.ownPrivate(entry))
 
 	if info, err := os.Stat(root + "/d"); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("got %v, %v", info, err)

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestFstabPaths(t *testing.T) {
@@ -33,10 +35,10 @@ func TestCheckFstab(t *testing.T) {
 	const mounted = "a /tmp/m tmpfs rw\n"
 
 	root := t.TempDir()
-	must(t, os.MkdirAll(root+"/tmp/m", 0o755))
-	must(t, os.MkdirAll(root+"/proc/1", 0o755))
-	must(t, os.Chmod(root+"/tmp", fs.ModeSticky|0o777))
-	must(t, os.WriteFile(root+"/proc/1/mounts", []byte(mounted), 0o644))
+	must.NoError(t, os.MkdirAll(root+"/tmp/m", 0o755))
+	must.NoError(t, os.MkdirAll(root+"/proc/1", 0o755))
+	must.NoError(t, os.Chmod(root+"/tmp", fs.ModeSticky|0o777))
+	must.NoError(t, os.WriteFile(root+"/proc/1/mounts", []byte(mounted), 0o644))
 
 	for _, tt := range []struct {
 		name      string

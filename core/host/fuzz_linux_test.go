@@ -12,7 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // FuzzWalk resolves unusual paths and links, and compares the result with the kernel's when it
@@ -40,8 +41,8 @@ func FuzzWalk(f *testing.F) {
 				}
 			}
 		}
-		must(t, filepath.WalkDir(s.root(), func(path string, _ os.DirEntry, err error) error {
-			must(t, err)
+		must.NoError(t, filepath.WalkDir(s.root(), func(path string, _ os.DirEntry, err error) error {
+			must.NoError(t, err)
 			return os.Lchown(path, os.Geteuid(), os.Getegid())
 		}))
 		tree := openTree(t, s.root())
@@ -51,8 +52,8 @@ func FuzzWalk(f *testing.F) {
 			parts.Missing(t, "openat2", "run the tests on Linux 5.6 or later")
 		}
 		if wantErr == nil {
-			must(t, unix.Fstat(fd, &want))
-			must(t, unix.Close(fd))
+			must.NoError(t, unix.Fstat(fd, &want))
+			must.NoError(t, unix.Close(fd))
 		}
 		got, err := tree.Stat(path)
 		if (err == nil) != (wantErr == nil) {
@@ -117,7 +118,7 @@ func FuzzOwners(f *testing.F) {
 			if os.Symlink(text, path) != nil {
 				return // no text for a link
 			}
-			must(t, os.Lchown(path, bob, bob))
+			must.NoError(t, os.Lchown(path, bob, bob))
 		}
 		tree := openTree(t, s.root())
 		path := "/home/bob/" + rest

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // openTree opens the machine at root for one test.
@@ -58,14 +60,6 @@ func leftovers(t testing.TB, dir string) (found []string) {
 	return found
 }
 
-// must fails the test on an error.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // scratch creates a directory that everybody may read, on a memory file system if there
 // is one.
 func scratch(t testing.TB) string {
@@ -75,8 +69,8 @@ func scratch(t testing.TB) string {
 		base = "/dev/shm"
 	}
 	dir, err := os.MkdirTemp(base, "host-test-")
-	must(t, err)
-	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
-	must(t, os.Chmod(dir, 0o755))
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, os.RemoveAll(dir)) })
+	must.NoError(t, os.Chmod(dir, 0o755))
 	return dir
 }

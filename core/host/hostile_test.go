@@ -12,7 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Users of the machines below. Keel runs as neither.
@@ -44,13 +45,13 @@ func (s *sandbox) root() string { return filepath.Join(s.dir, "root") }
 func (s *sandbox) own(name string, uid int) {
 	s.t.Helper()
 	if uid != 0 {
-		must(s.t, os.Lchown(filepath.Join(s.dir, name), uid, uid))
+		must.NoError(s.t, os.Lchown(filepath.Join(s.dir, name), uid, uid))
 	}
 }
 
 func (s *sandbox) directory(name string, uid int) {
 	s.t.Helper()
-	must(s.t, os.Mkdir(filepath.Join(s.dir, name), 0o755))
+	must.NoError(s.t, os.Mkdir(filepath.Join(s.dir, name), 0o755))
 	if os.Geteuid() == 0 {
 		s.own(name, uid)
 	}
@@ -67,7 +68,7 @@ func (s *sandbox) file(name string, uid int) {
 
 func (s *sandbox) link(text, name string, uid int) {
 	s.t.Helper()
-	must(s.t, os.Symlink(text, filepath.Join(s.dir, name)))
+	must.NoError(s.t, os.Symlink(text, filepath.Join(s.dir, name)))
 	s.own(name, uid)
 }
 
@@ -96,7 +97,7 @@ func (s *sandbox) observe() map[string]string {
 		all[name] = text
 		return err
 	})
-	must(s.t, err)
+	must.NoError(s.t, err)
 	return all
 }
 

@@ -16,8 +16,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/cases"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A victim is one case of testdata/put.
@@ -33,11 +34,11 @@ const newContent = "new content\n"
 func (v victim) machine(t *testing.T) string {
 	root := scratch(t)
 	for _, d := range []string{"etc", "spool", "run"} {
-		must(t, os.Mkdir(filepath.Join(root, d), 0o755))
+		must.NoError(t, os.Mkdir(filepath.Join(root, d), 0o755))
 	}
 	if v.content != "" {
 		create(t, filepath.Join(root, v.path), v.content, 0o600)
-		must(t, unix.Setxattr(filepath.Join(root, v.path), "user.comment", []byte("kept"), 0))
+		must.NoError(t, unix.Setxattr(filepath.Join(root, v.path), "user.comment", []byte("kept"), 0))
 	}
 	return root
 }
@@ -59,7 +60,7 @@ func (v victim) strace(t *testing.T, root string, args ...string) (string, error
 func (v victim) calls(t *testing.T) map[string]int {
 	root := v.machine(t)
 	log, err := v.strace(t, root, "-c", "-U", "calls,name")
-	must(t, err)
+	must.NoError(t, err)
 	counts := map[string]int{}
 	for line := range strings.Lines(log) {
 		f := strings.Fields(line)
@@ -220,7 +221,7 @@ func TestPut_orderOfCalls(t *testing.T) {
 	root := v.machine(t)
 	acls(t, "setfacl", "-m", "u:1:r", filepath.Join(root, v.path))
 	log, err := v.strace(t, root, "-y", "-e", "trace=openat,write,fchown,fsetxattr,fchmod,fsync,renameat,renameat2")
-	must(t, err)
+	must.NoError(t, err)
 	var got []string
 	for line := range strings.Lines(log) {
 		_, call, _ := strings.Cut(strings.TrimSpace(line), " ")

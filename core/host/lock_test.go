@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const lockRoot = "KEEL_TEST_LOCK_ROOT"
@@ -26,7 +28,7 @@ func TestLock_child(t *testing.T) {
 		return
 	}
 	unlock, err := openTree(t, root).Lock(t.Context(), "keel apply -f site")
-	must(t, err)
+	must.NoError(t, err)
 	defer unlock()
 	fmt.Println("locked")
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n') // or killed
@@ -38,16 +40,16 @@ func holder(t *testing.T, root string) (cmd *exec.Cmd, release func()) {
 	cmd = exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestLock_child$")
 	cmd.Env = append(os.Environ(), lockRoot+"="+root)
 	in, err := cmd.StdinPipe()
-	must(t, err)
+	must.NoError(t, err)
 	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	must.NoError(t, err)
+	must.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil || line != "locked\n" {
 		t.Fatalf("the other process reports %q, %v", line, err)
 	}
-	return cmd, func() { must(t, in.Close()) }
+	return cmd, func() { must.NoError(t, in.Close()) }
 }
 
 func TestLock_waitsForAnotherProcess(t *testing.T) {
@@ -81,9 +83,9 @@ func TestLock_waitsForAnotherProcess(t *testing.T) {
 func TestLock_isReleasedWhenItsHolderExits(t *testing.T) {
 	root := scratch(t)
 	cmd, _ := holder(t, root)
-	must(t, cmd.Process.Kill())
+	must.NoError(t, cmd.Process.Kill())
 	unlock, err := openTree(t, root).Lock(t.Context(), "test")
-	must(t, err)
+	must.NoError(t, err)
 	defer unlock()
 	content, err := os.ReadFile(filepath.Join(root, "run/keel/lock"))
 	if want := fmt.Sprintf("%d test\n", os.Getpid()); err != nil || string(content) != want {
@@ -99,7 +101,7 @@ func TestLock_isNotReentrant(t *testing.T) {
 	root := scratch(t)
 	tree := openTree(t, root)
 	unlock, err := tree.Lock(t.Context(), "one\ntwo")
-	must(t, err)
+	must.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	_, err = tree.Lock(ctx, "three")
@@ -108,7 +110,7 @@ func TestLock_isNotReentrant(t *testing.T) {
 	}
 	unlock()
 	again, err := tree.Lock(t.Context(), "four")
-	must(t, err)
+	must.NoError(t, err)
 	unlock() // a second call does not affect the new holder
 	ctx, cancel = context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -124,7 +126,7 @@ func TestLock_deadlineHasPassed(t *testing.T) {
 	ctx, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	unlock, err := tree.Lock(ctx, "keel apply")
-	must(t, err)
+	must.NoError(t, err)
 	if _, err := tree.Lock(ctx, "keel apply"); !errors.As(err, new(*LockedError)) {
 		t.Errorf("error %v", err)
 	}
@@ -152,21 +154,23 @@ func TestLock_oddFiles(t *testing.T) {
 		{"a stale file", func(t *testing.T, root string) {
 			create(t, filepath.Join(root, "run/keel/lock"), "1 gone\nmore", 0o600)
 		}, ""},
-		{"an open directory", func(t *testing.T, root string) { must(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o755)) }, ""},
+		{"an open directory", func(t *testing.T, root string) { must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o755)) }, ""},
 		{"a symlink", func(t *testing.T, root string) {
-			must(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
+			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
 			create(t, filepath.Join(root, "victim"), "victim", 0o600)
-			must(t, os.Symlink("../../victim", filepath.Join(root, "run/keel/lock")))
+			must.NoError(t, os.Symlink("../../victim", filepath.Join(root, "run/keel/lock")))
 		}, "lock /run/keel/lock: is a symlink, not a regular file: remove it, then run again"},
-		{"a directory", func(t *testing.T, root string) { must(t, os.MkdirAll(filepath.Join(root, "run/keel/lock"), 0o700)) }, "lock /run/keel/lock: is a directory, not a regular file: remove it, then run again"},
+		{"a directory", func(t *testing.T, root string) {
+			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel/lock"), 0o700))
+		}, "lock /run/keel/lock: is a directory, not a regular file: remove it, then run again"},
 		{"a named pipe", func(t *testing.T, root string) {
-			must(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
-			must(t, unix.Mkfifo(filepath.Join(root, "run/keel/lock"), 0o600))
+			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
+			must.NoError(t, unix.Mkfifo(filepath.Join(root, "run/keel/lock"), 0o600))
 		}, "lock /run/keel/lock: is a named pipe, not a regular file: remove it, then run again"},
 		{"a file in its directory's place", func(t *testing.T, root string) { create(t, filepath.Join(root, "run/keel"), "", 0o600) }, "not a directory"},
 		{"run is a symlink", func(t *testing.T, root string) {
-			must(t, os.MkdirAll(filepath.Join(root, "var/run"), 0o755))
-			must(t, os.Symlink("var/run", filepath.Join(root, "run")))
+			must.NoError(t, os.MkdirAll(filepath.Join(root, "var/run"), 0o755))
+			must.NoError(t, os.Symlink("var/run", filepath.Join(root, "run")))
 		}, ""},
 	}
 	for _, tt := range tests {
@@ -183,7 +187,7 @@ func TestLock_oddFiles(t *testing.T) {
 				}
 				return
 			}
-			must(t, err)
+			must.NoError(t, err)
 			defer unlock()
 			got, err := os.ReadFile(filepath.Join(root, "run/keel/lock"))
 			if want := fmt.Sprintf("%d test\n", os.Getpid()); err != nil || string(got) != want {
@@ -246,8 +250,8 @@ func TestLockDirectory(t *testing.T) {
 	create(t, filepath.Join(root, "etc/k0s/k0s.yaml"), "", 0o600)
 	open := func() *Tree {
 		tree, err := OpenDirectory(root, "/etc/k0s")
-		must(t, err)
-		t.Cleanup(func() { must(t, tree.Close()) })
+		must.NoError(t, err)
+		t.Cleanup(func() { must.NoError(t, tree.Close()) })
 		return tree
 	}
 	one, two := open(), open()
@@ -255,7 +259,7 @@ func TestLockDirectory(t *testing.T) {
 	past, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	unlock, err := one.LockDirectory(past) // tries once
-	must(t, err)
+	must.NoError(t, err)
 	held := new(LockedError)
 	if _, err := two.LockDirectory(past); !errors.As(err, &held) || !strings.Contains(err.Error(), "lock "+root+"/etc/k0s: held by another process") {
 		t.Errorf("the second: %v", err)
@@ -270,7 +274,7 @@ func TestLockDirectory(t *testing.T) {
 		unlock()
 	})
 	again, err := waiting.LockDirectory(t.Context())
-	must(t, err)
+	must.NoError(t, err)
 	again()
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()

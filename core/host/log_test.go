@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestLog(t *testing.T) {
@@ -19,13 +21,13 @@ func TestLog(t *testing.T) {
 		}
 		offset = next
 	}
-	must(t, tree.Append("/log", []byte("one\n")))
-	must(t, tree.Append("/log", []byte("two\n")))
+	must.NoError(t, tree.Append("/log", []byte("one\n")))
+	must.NoError(t, tree.Append("/log", []byte("two\n")))
 	tail(5, "one\nt")
 	tail(100, "wo\n")
 	tail(100, "")
-	must(t, os.Truncate(filepath.Join(root, "log"), 0))
-	must(t, tree.Append("/log", []byte("three\n")))
+	must.NoError(t, os.Truncate(filepath.Join(root, "log"), 0))
+	must.NoError(t, tree.Append("/log", []byte("three\n")))
 	tail(100, "three\n")
 
 	if info, err := os.Stat(filepath.Join(root, "log")); err != nil || info.Mode() != 0o600 {
@@ -37,9 +39,9 @@ func TestAppend_refuses(t *testing.T) {
 	root := scratch(t)
 	tree := openTree(t, root)
 	create(t, filepath.Join(root, "a"), "", 0o600)
-	must(t, os.Link(filepath.Join(root, "a"), filepath.Join(root, "b")))
-	must(t, os.Symlink("a", filepath.Join(root, "link")))
-	must(t, os.Mkdir(filepath.Join(root, "dir"), 0o700))
+	must.NoError(t, os.Link(filepath.Join(root, "a"), filepath.Join(root, "b")))
+	must.NoError(t, os.Symlink("a", filepath.Join(root, "link")))
+	must.NoError(t, os.Mkdir(filepath.Join(root, "dir"), 0o700))
 	for path, want := range map[string]string{
 		"/a": "append to /a: has 2 hard links", "/link": "is a symlink, which is not allowed here", "/dir": "is a directory", "/x/y": "no such file",
 	} {

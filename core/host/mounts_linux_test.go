@@ -14,7 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // inMounts runs the rest of a test in a child with its own mount namespace. It reports
@@ -37,11 +38,11 @@ func inMounts(t *testing.T) bool {
 
 func bind(t *testing.T, from, to string, flags uintptr) {
 	t.Helper()
-	must(t, unix.Mount(from, to, "", unix.MS_BIND, ""))
+	must.NoError(t, unix.Mount(from, to, "", unix.MS_BIND, ""))
 	if flags != 0 {
-		must(t, unix.Mount("", to, "", unix.MS_BIND|unix.MS_REMOUNT|flags, ""))
+		must.NoError(t, unix.Mount("", to, "", unix.MS_BIND|unix.MS_REMOUNT|flags, ""))
 	}
-	t.Cleanup(func() { must(t, unix.Unmount(to, unix.MNT_DETACH)) })
+	t.Cleanup(func() { must.NoError(t, unix.Unmount(to, unix.MNT_DETACH)) })
 }
 
 func TestTree_mountPoints(t *testing.T) {
@@ -66,10 +67,10 @@ func TestTree_mountPoints(t *testing.T) {
 	one, err1 := tree.Place("/mnt/d/f")
 	mounted, err2 := tree.Place("/mnt/")
 	out, err3 := OpenView(filepath.Join(s.dir, "outside"))
-	must(t, errors.Join(err1, err2, err3))
+	must.NoError(t, errors.Join(err1, err2, err3))
 	two, err1 := out.Place("/d/f")
 	dir, err2 := out.Place("/")
-	must(t, errors.Join(err1, err2, out.Close()))
+	must.NoError(t, errors.Join(err1, err2, out.Close()))
 	if one != two || mounted != dir {
 		t.Errorf("through a mount: Place = %v and %v, want %v and %v", one, mounted, two, dir)
 	}
@@ -103,7 +104,7 @@ func TestTree_mountPoints(t *testing.T) {
 	}
 	// Old systems do not report mount points; there the rename returns this error.
 	p, err := tree.walk("/etc/hosts", walkOptions{})
-	must(t, err)
+	must.NoError(t, err)
 	defer p.close()
 	w := &write{view: &tree.View, entry: p, meaning: resolvedAttr{uid: -1, gid: -1}}
 	if _, err := w.run(t.Context(), tree, strings.NewReader("new")); !IsBusy(err) {
@@ -123,8 +124,8 @@ func TestTree_readOnlyAndFull(t *testing.T) {
 	s.directory("root/full", 0)
 	bind(t, filepath.Join(s.root(), "etc"), filepath.Join(s.root(), "ro"), unix.MS_RDONLY)
 	full := filepath.Join(s.root(), "full")
-	must(t, unix.Mount("none", full, "tmpfs", 0, "size=64k,nr_inodes=4"))
-	t.Cleanup(func() { must(t, unix.Unmount(full, unix.MNT_DETACH)) })
+	must.NoError(t, unix.Mount("none", full, "tmpfs", 0, "size=64k,nr_inodes=4"))
+	t.Cleanup(func() { must.NoError(t, unix.Unmount(full, unix.MNT_DETACH)) })
 	create(t, filepath.Join(full, "f"), "root/full/f", 0o644)
 	tree := openTree(t, s.root())
 	for what, err := range map[string]error{
@@ -199,10 +200,10 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	container := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation", "private", "sh", "-c",
 		`mount --bind "$1" "$2" && echo mounted && read line`, "sh", file, to)
 	in, err := container.StdinPipe()
-	must(t, err)
+	must.NoError(t, err)
 	out, err := container.StdoutPipe()
-	must(t, err)
-	must(t, container.Start())
+	must.NoError(t, err)
+	must.NoError(t, container.Start())
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatalf("the container reports %q, %v", line, err)
 	}
@@ -222,7 +223,7 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	if got := put("/etc/free", "new"); got != "" {
 		t.Errorf("a file without mounts: reported %q", got)
 	}
-	must(t, in.Close())
+	must.NoError(t, in.Close())
 	_ = container.Wait() // its input was closed
 	if got := put("/etc/a b", "newer"); got != "" {
 		t.Errorf("after the container ended: reported %q", got)
@@ -308,7 +309,7 @@ func TestView_proc(t *testing.T) {
 func TestView_procBehindASymlink(t *testing.T) {
 	root := scratch(t)
 	// A root that is itself on proc, and a symlink to a file of proc from elsewhere.
-	must(t, os.Symlink("/proc/self/root/etc", filepath.Join(root, "l")))
+	must.NoError(t, os.Symlink("/proc/self/root/etc", filepath.Join(root, "l")))
 	v := openTree(t, root)
 	if got, err := v.Read("/l/passwd", 1<<20); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Read = %d bytes, %v", len(got), err)
@@ -357,8 +358,8 @@ func TestView_replacedByAMount(t *testing.T) {
 	}
 	root := t.TempDir()
 	v, err := OpenView(root)
-	must(t, err)
-	t.Cleanup(func() { must(t, v.Close()) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, v.Close()) })
 	if got, err := v.Replaced(); got || err != nil {
 		t.Errorf("before: Replaced = %v, %v", got, err)
 	}
@@ -366,11 +367,11 @@ func TestView_replacedByAMount(t *testing.T) {
 	if got, err := v.Replaced(); !got || err != nil {
 		t.Errorf("bound to itself: Replaced = %v, %v", got, err)
 	}
-	must(t, unix.Mount("none", root, "tmpfs", 0, ""))
+	must.NoError(t, unix.Mount("none", root, "tmpfs", 0, ""))
 	if got, err := v.Replaced(); !got || err != nil {
 		t.Errorf("tmpfs over it: Replaced = %v, %v", got, err)
 	}
-	must(t, unix.Unmount(root, 0))
+	must.NoError(t, unix.Unmount(root, 0))
 }
 
 func TestPut_checkThatMounts(t *testing.T) {
@@ -381,7 +382,7 @@ func TestPut_checkThatMounts(t *testing.T) {
 	create(t, filepath.Join(other, "d/f"), "precious", 0o600)
 	check := func(_ context.Context, path string) error {
 		dir := filepath.Join(root, filepath.Dir(path), "m")
-		must(t, os.Mkdir(dir, 0o700))
+		must.NoError(t, os.Mkdir(dir, 0o700))
 		bind(t, other, dir, 0)
 		return nil
 	}
@@ -401,22 +402,22 @@ func TestPut_readsNoMountsUnlessSomeoneGetsTheNotes(t *testing.T) {
 
 	bytesRead := func() (n int) {
 		counters, err := os.ReadFile("/proc/self/io")
-		must(t, err)
+		must.NoError(t, err)
 
 		_, err = fmt.Sscanf(string(counters), "rchar: %d", &n)
-		must(t, err)
+		must.NoError(t, err)
 
 		return n
 	}
 
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	must(t, err)
+	must.NoError(t, err)
 
 	tree := openTree(t, root)
 	before := bytesRead()
 
 	_, err = tree.Put(t.Context(), "/etc/file", strings.NewReader("new"), Attr{})
-	must(t, err)
+	must.NoError(t, err)
 
 	if n := bytesRead() - before; n >= len(mounts) {
 		t.Errorf("it has read %d bytes, and one table of mounts has %d", n, len(mounts))

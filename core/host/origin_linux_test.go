@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // lastRecord makes a change with a Tree that records it, and returns the newest record.
@@ -18,10 +19,10 @@ func lastRecord(t *testing.T, tree *Tree, change func(*Tree) (bool, error)) *Und
 	log := tree.UndoLog(undoDir)
 
 	_, err := change(tree.WithUndo(t.Context(), log))
-	must(t, err)
+	must.NoError(t, err)
 
 	records, err := log.Records()
-	must(t, err)
+	must.NoError(t, err)
 
 	return records[len(records)-1]
 }
@@ -29,17 +30,17 @@ func lastRecord(t *testing.T, tree *Tree, change func(*Tree) (bool, error)) *Und
 // copyOver replaces a file or an empty directory with an equal one, as an editor or a restore does.
 func (s *sandbox) copyOver(name string) {
 	info, err := openTree(s.t, s.root()).Stat(name)
-	must(s.t, err)
+	must.NoError(s.t, err)
 
 	if info.IsDir() {
 		s.arrange("/copy", layout{mode: info.mode})
 	} else {
 		content, err := os.ReadFile(s.root() + name)
-		must(s.t, err)
+		must.NoError(s.t, err)
 		create(s.t, s.root()+"/copy", string(content), info.mode)
 	}
 
-	must(s.t, os.Chown(s.root()+"/copy", info.UID, info.GID))
+	must.NoError(s.t, os.Chown(s.root()+"/copy", info.UID, info.GID))
 	s.rename(name, name+".old")
 	s.rename("/copy", name)
 }
@@ -147,15 +148,15 @@ func TestRestore_acceptsWhatItHasRecreated(t *testing.T) {
 	recording := tree.WithUndo(t.Context(), tree.UndoLog(undoDir))
 
 	_, err := recording.Chattr("/srv/d/f", Attr{Mode: mode(0o600)})
-	must(t, err)
+	must.NoError(t, err)
 	s.arrange("/srv", webRoot)
 
 	for _, name := range []string{"/srv/d/f", "/srv/d/link", "/srv/d"} {
 		_, err := recording.Remove(name)
-		must(t, err)
+		must.NoError(t, err)
 	}
 
-	must(t, restoreAll(t, tree))
+	must.NoError(t, restoreAll(t, tree))
 
 	if after := describeTree(t, s.root()+"/srv/d"); !maps.Equal(before, after) {
 		t.Errorf("got %v, want %v", after, before)
@@ -185,7 +186,7 @@ func TestReverting_returnsNoPrivateLinesToAnotherFile(t *testing.T) {
 		}).File.Origin
 
 		create(t, s.root()+"/home/bob/r", "b\n", tt.mode)
-		must(t, os.Chown(s.root()+"/home/bob/r", tt.uid, tt.gid))
+		must.NoError(t, os.Chown(s.root()+"/home/bob/r", tt.uid, tt.gid))
 
 		foreseen := NewDraft(&tree.View).CheckEdit("/home/bob/r", origin)
 
@@ -202,13 +203,13 @@ func TestRecord_describesTheOpenFile(t *testing.T) {
 	s := newSandbox(t)
 
 	p, err := openTree(t, s.root()).walk("/home/bob/f", walkOptions{})
-	must(t, err)
+	must.NoError(t, err)
 	defer p.close()
 
 	s.rename("/etc/f", "/home/bob/f")
 
 	f, err := p.open()
-	must(t, err)
+	must.NoError(t, err)
 	defer f.close()
 
 	if c, err := (change{metadataOnly: true}).describe(p, f); err != nil || c.File.UID != 0 {
@@ -223,7 +224,7 @@ func TestChownLink_changesOnlyASymlink(t *testing.T) {
 	s.link("f", "root/home/bob/link", 0)
 
 	p, err := openTree(t, s.root()).walk("/home/bob/link", walkOptions{})
-	must(t, err)
+	must.NoError(t, err)
 	defer p.close()
 
 	s.rename("/etc/f", "/home/bob/link")

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // Nobody else writes Keel's own files, whatever path leads to them.
@@ -18,7 +20,7 @@ func TestTree_ownFiles(t *testing.T) {
 	create(t, filepath.Join(records, "a.json"), "record", 0o600)
 	create(t, filepath.Join(root, "run/keel/lock"), "lock", 0o600)
 	create(t, filepath.Join(root, "etc/f"), "x", 0o644)
-	must(t, errors.Join(
+	must.NoError(t, errors.Join(
 		os.MkdirAll(filepath.Join(root, "var/lib"), 0o755),
 		os.Symlink("/data/keel", filepath.Join(root, "var/lib/keel")),
 		os.Symlink("/run/keel/lock", filepath.Join(root, "etc/lock")),

@@ -9,7 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // owners returns trees in which a user tries to lead Keel to files of others.
@@ -17,12 +18,12 @@ func owners() []hostile {
 	const stray = "refused"
 	tmp := func(s *sandbox) {
 		s.directory("root/tmp", 0)
-		must(s.t, os.Chmod(filepath.Join(s.root(), "tmp"), os.ModeSticky|0o777))
+		must.NoError(s.t, os.Chmod(filepath.Join(s.root(), "tmp"), os.ModeSticky|0o777))
 	}
 	// A user can move a directory of another owner into his own only if he may write to it.
 	movable := func(s *sandbox, name string, uid int) {
 		s.directory(name, uid)
-		must(s.t, os.Chmod(filepath.Join(s.dir, name), 0o777))
+		must.NoError(s.t, os.Chmod(filepath.Join(s.dir, name), 0o777))
 	}
 	rows := []hostile{
 		{name: "a directory that root has made for another user", path: "/home/bob/s/f", read: "root/home/bob/s/f",
@@ -148,7 +149,7 @@ func TestPut_hardLinkToRootsFile(t *testing.T) {
 	s := newSandbox(t)
 	// Without protected_hardlinks a user may create a hard link to root's file. Keel
 	// must not write to that file through it.
-	must(t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "home/bob/h")))
+	must.NoError(t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "home/bob/h")))
 	tree := openTree(t, s.root())
 	attr := Attr{UID: id(bob), Mode: mode(0o600)}
 	if _, err := tree.Put(t.Context(), "/home/bob/h", strings.NewReader("root/etc/f"), attr); err != nil {
@@ -190,12 +191,12 @@ func TestTree_ofAUserManagedByRoot(t *testing.T) {
 	}
 	for range 2 {
 		unlock, err := tree.Lock(t.Context(), "test")
-		must(t, err)
+		must.NoError(t, err)
 		unlock()
 	}
 	s.own("root/run/keel", bob) // as if bob had run Keel before
 	unlock, err := tree.Lock(t.Context(), "test")
-	must(t, err)
+	must.NoError(t, err)
 	unlock()
 }
 
@@ -281,7 +282,7 @@ func TestChattr_givesAUserNoPrivateDirectoryThatHeMayHaveRenamed(t *testing.T) {
 	} {
 		s := newSandbox(t)
 		s.directory("root/home/bob/d", 0)
-		must(t, os.Chmod(s.root()+"/home/bob/d", tt.mode))
+		must.NoError(t, os.Chmod(s.root()+"/home/bob/d", tt.mode))
 
 		if !tt.isEmpty {
 			s.file("root/home/bob/d/f", 0)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // A directory that is mounted at several places has several paths.
@@ -32,8 +34,8 @@ func TestView_Paths(t *testing.T) {
 	bind(t, in("etc"), in("srv/all"), 0)
 	bind(t, in("etc/a b"), in("srv/part"), 0)
 	bind(t, in("etc"), in("srv/hidden"), 0)
-	must(t, unix.Mount("tmpfs", in("srv/hidden"), "tmpfs", 0, ""))
-	t.Cleanup(func() { must(t, unix.Unmount(in("srv/hidden"), 0)) })
+	must.NoError(t, unix.Mount("tmpfs", in("srv/hidden"), "tmpfs", 0, ""))
+	t.Cleanup(func() { must.NoError(t, unix.Unmount(in("srv/hidden"), 0)) })
 	want("/srv/part/sub", "/etc/a b/sub", "/srv/all/a b/sub", "/srv/part/sub")
 	want("/etc", "/etc", "/srv/all")
 	want("/srv/hidden", "/srv/hidden")

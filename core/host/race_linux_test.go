@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // flip exchanges two names repeatedly until stop is called.
@@ -112,7 +113,7 @@ func TestRace_fileAndPipe(t *testing.T) {
 func TestRace_filesBehindASymlink(t *testing.T) {
 	s := bobsSandbox(t)
 	s.file("root/home/bob/roots", 0)
-	must(t, os.WriteFile(filepath.Join(s.root(), "home/bob/roots"), []byte("root's"), 0o600))
+	must.NoError(t, os.WriteFile(filepath.Join(s.root(), "home/bob/roots"), []byte("root's"), 0o600))
 	s.link("g", "root/home/bob/l", bob)
 	raceRead(t, s, "/home/bob/g", "/home/bob/roots", "/home/bob/l")
 }

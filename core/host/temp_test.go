@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestPut_leftovers(t *testing.T) {
@@ -85,7 +87,7 @@ func TestLock_forgetsWhatWasSwept(t *testing.T) {
 	lock := func() {
 		t.Helper()
 		unlock, err := tree.Lock(t.Context(), "this")
-		must(t, err)
+		must.NoError(t, err)
 		unlock()
 	}
 	lock()
@@ -94,7 +96,7 @@ func TestLock_forgetsWhatWasSwept(t *testing.T) {
 	lock()
 	leftovers(0) // a directory is listed once in a run
 	other, err := openTree(t, root).Lock(t.Context(), "other")
-	must(t, err)
+	must.NoError(t, err)
 	other()
 	create(t, copied, "secret", 0o600)
 	create(t, filepath.Join(filepath.Dir(copied), "cache/f"), "secret", 0o600)
@@ -103,7 +105,7 @@ func TestLock_forgetsWhatWasSwept(t *testing.T) {
 	if _, err := os.Lstat(filepath.Dir(copied)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the copy of a killed check: %v", err)
 	}
-	must(t, tree.Sweep("/d/f", Follow))
+	must.NoError(t, tree.Sweep("/d/f", Follow))
 	leftovers(0)
 	if _, err := os.Lstat(left); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("swept: %v", err)
@@ -166,14 +168,14 @@ func TestTemp_isNewAndPrivate(t *testing.T) {
 
 	// The first sweep is the only one, so the planted file stays.
 	dir, err := tree.tempDir(tree.top())
-	must(t, err)
+	must.NoError(t, err)
 	defer dir.discard()
 
 	create(t, root+"/.keel-3030303030303030.tmp", "planted", 0o666)
 	tree.random = strings.NewReader("0000000011111111")
 
 	file, err := tree.tempFile(tree.top())
-	must(t, err)
+	must.NoError(t, err)
 	defer file.discard()
 
 	for _, name := range []string{dir.name, file.name} {

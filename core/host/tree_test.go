@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // result formats the result of one call for a table.
@@ -44,7 +45,7 @@ func TestTree_Remove(t *testing.T) {
 		{"an empty directory", func(s *sandbox) { s.directory("root/etc/d", 0) }, "/etc/d", "changed", "root/etc/d"},
 		{"a directory that holds something", nil, "/etc", "remove /etc: is a directory that is not empty", ""},
 		{"the root", nil, "/", "remove /: path must not end in a slash or a dot", ""},
-		{"a pipe", func(s *sandbox) { must(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
+		{"a pipe", func(s *sandbox) { must.NoError(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -166,14 +167,14 @@ func TestTree_Chattr(t *testing.T) {
 		{"a file that has it", nil, "/etc/f", Attr{Mode: mode(0o644)}, "same", "", ""},
 		{"nothing named", nil, "/etc/f", Attr{}, "same", "", ""},
 		{"a directory", nil, "/etc", Attr{Mode: mode(0o700)}, "changed", "root/etc", "drwx------"},
-		{"a sticky directory stays sticky", func(s *sandbox) { must(s.t, os.Chmod(filepath.Join(s.root(), "etc"), fs.ModeSticky|0o777)) },
+		{"a sticky directory stays sticky", func(s *sandbox) { must.NoError(s.t, os.Chmod(filepath.Join(s.root(), "etc"), fs.ModeSticky|0o777)) },
 			"/etc", Attr{Mode: mode(0o755)}, "changed", "root/etc", "dtrwxr-xr-x"},
 		{"a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600)},
 			"change attributes of /etc/l: is a symlink, not a regular file", "", ""},
 		{"behind a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600), Last: Follow},
 			"changed", "root/data/f", `-rw------- "root/data/f" <nil>`},
 		{"several names", func(s *sandbox) {
-			must(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g")))
+			must.NoError(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g")))
 		},
 			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: has 2 hard links, which would all change", "", ""},
 		{"nothing", nil, "/no", Attr{Mode: mode(0o600)}, "change attributes of /no: file does not exist", "", ""},
@@ -203,8 +204,8 @@ func TestView_queries(t *testing.T) {
 	s.link("../data/f", "root/etc/l", 0)
 	s.link("/data", "root/d", 0)
 	v, err := OpenView(s.root())
-	must(t, err)
-	defer func() { must(t, v.Close()) }()
+	must.NoError(t, err)
+	defer func() { must.NoError(t, v.Close()) }()
 
 	info, err := v.Stat("/etc/l")
 	if err != nil || info.Name() != "l" || info.Mode() != 0o644 || info.Size() != 11 || info.UID != os.Geteuid() || info.Links != 1 {
@@ -266,25 +267,25 @@ func TestView_queries(t *testing.T) {
 func TestView_replaced(t *testing.T) {
 	dir := t.TempDir()
 	root, link := filepath.Join(dir, "root"), filepath.Join(dir, "link")
-	must(t, errors.Join(os.Mkdir(root, 0o755), os.Symlink("root", link)))
+	must.NoError(t, errors.Join(os.Mkdir(root, 0o755), os.Symlink("root", link)))
 	v, err := OpenView(link)
-	must(t, err)
-	t.Cleanup(func() { must(t, v.Close()) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, v.Close()) })
 	check := func(what string, want bool) {
 		t.Helper()
 		if got, err := v.Replaced(); got != want || err != nil {
 			t.Errorf("%s: Replaced = %v, %v, want %v", what, got, err, want)
 		}
 	}
-	must(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
+	must.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
 	check("a change inside", false)
-	must(t, os.Rename(root, root+".old"))
+	must.NoError(t, os.Rename(root, root+".old"))
 	if got, err := v.Replaced(); got || !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("nothing there: Replaced = %v, %v", got, err)
 	}
-	must(t, os.Mkdir(root, 0o755))
+	must.NoError(t, os.Mkdir(root, 0o755))
 	check("another directory", true)
-	must(t, errors.Join(os.Remove(link), os.Symlink("root.old", link)))
+	must.NoError(t, errors.Join(os.Remove(link), os.Symlink("root.old", link)))
 	check("the first one again", false)
 }
 
@@ -330,9 +331,9 @@ func TestOpenDirectory(t *testing.T) {
 	root := scratch(t)
 	create(t, filepath.Join(root, "etc/k0s/containerd.toml"), "inside", 0o600)
 	create(t, filepath.Join(root, "secret"), "outside", 0o600)
-	must(t, os.Symlink("k0s", filepath.Join(root, "etc/linked")))
-	must(t, os.Symlink("etc", filepath.Join(root, "conf")))
-	must(t, os.Symlink("../../secret", filepath.Join(root, "etc/k0s/out")))
+	must.NoError(t, os.Symlink("k0s", filepath.Join(root, "etc/linked")))
+	must.NoError(t, os.Symlink("etc", filepath.Join(root, "conf")))
+	must.NoError(t, os.Symlink("../../secret", filepath.Join(root, "etc/k0s/out")))
 	for path, want := range map[string]string{
 		"/etc/linked":  "open directory /etc/linked: /etc/linked is a symlink, which is not allowed here",
 		"/conf/k0s":    "open directory /conf/k0s: /conf is a symlink, which is not allowed here",
@@ -347,8 +348,8 @@ func TestOpenDirectory(t *testing.T) {
 		t.Errorf("a missing directory was created: %v", err)
 	}
 	tree, err := OpenDirectory(root, "/etc/k0s")
-	must(t, err)
-	defer func() { must(t, tree.Close()) }()
+	must.NoError(t, err)
+	defer func() { must.NoError(t, tree.Close()) }()
 	if got, err := tree.Read("/containerd.toml", 100); err != nil || string(got) != "inside" {
 		t.Errorf("a file in it: %q, %v", got, err)
 	}

@@ -10,7 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // The umask does not lock a user other than root out of files that Keel created for
@@ -20,7 +21,7 @@ func TestTree_umask(t *testing.T) {
 		t.Run(fmt.Sprintf("%04o", mask), func(t *testing.T) {
 			parts.Need(t, "root")
 			root := scratch(t)
-			must(t, os.Chown(root, nobody, nobody))
+			must.NoError(t, os.Chown(root, nobody, nobody))
 			lock := filepath.Join(root, "run/keel/lock")
 			asUser(t, nobody, func() {
 				if err := unix.Unshare(unix.CLONE_FS); err != nil { // a umask for this thread alone
@@ -77,7 +78,7 @@ func TestLock_immutable(t *testing.T) {
 		root := t.TempDir() // on a disk
 		create(t, filepath.Join(root, path, "../x"), "", 0o600)
 		if path == "run" {
-			must(t, os.Mkdir(filepath.Join(root, path), 0o755))
+			must.NoError(t, os.Mkdir(filepath.Join(root, path), 0o755))
 		} else {
 			create(t, filepath.Join(root, path), "", 0o600)
 		}

@@ -16,7 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const undoDir = "/var/lib/keel/rollout/test/undo"
@@ -25,9 +26,9 @@ const undoDir = "/var/lib/keel/rollout/test/undo"
 func describeTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
-	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+	must.NoError(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var st unix.Stat_t
-		must(t, cmp.Or(err, unix.Lstat(path, &st)))
+		must.NoError(t, cmp.Or(err, unix.Lstat(path, &st)))
 		content, _ := os.ReadFile(path)
 		link, _ := os.Readlink(path)
 		attr, _ := attrBy(func(buf []byte) (int, error) { return unix.Lgetxattr(path, "user.origin", buf) })
@@ -53,8 +54,8 @@ func TestUndoLog_randomChanges(t *testing.T) {
 		root, random := scratch(t), rand.New(rand.NewPCG(seed, 0))
 		create(t, root+"/etc/a", "a\n", 0o640)
 		create(t, root+"/etc/dir/\xff", "\x00\xfe", 0o755)
-		must(t, os.Chmod(root+"/etc/dir/\xff", 0o755|fs.ModeSetuid))
-		must(t, os.Symlink("a", root+"/etc/link"))
+		must.NoError(t, os.Chmod(root+"/etc/dir/\xff", 0o755|fs.ModeSetuid))
+		must.NoError(t, os.Symlink("a", root+"/etc/link"))
 		_ = unix.Setxattr(root+"/etc/a", "user.origin", []byte("vendor"), 0) // where supported
 		_ = os.Chown(root+"/etc/a", 12, 34)                                  // as root
 		_ = os.Lchown(root+"/etc/link", 0, 34)
@@ -76,7 +77,7 @@ func TestUndoLog_randomChanges(t *testing.T) {
 				_, _ = recording.Chattr(path, attr)
 			}
 		}
-		must(t, restoreAll(t, tree))
+		must.NoError(t, restoreAll(t, tree))
 		if after := describeTree(t, root+"/etc"); !maps.Equal(before, after) {
 			t.Fatalf("seed %d:\n got %q\nwant %q", seed, after, before)
 		}
@@ -119,7 +120,7 @@ func TestUndoLog_pathChangedMeanwhile(t *testing.T) {
 		create(t, root+"/etc/secret", "", 0o600)
 		tree := openTree(t, root)
 		_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Chattr("/etc/a", Attr{Mode: new(fs.FileMode(0o640))})
-		must(t, cmp.Or(err, os.Remove(root+"/etc/a"), replace(root+"/etc/secret", root+"/etc/a")))
+		must.NoError(t, cmp.Or(err, os.Remove(root+"/etc/a"), replace(root+"/etc/secret", root+"/etc/a")))
 		before := describeTree(t, root+"/etc")
 		if err := restoreAll(t, tree); !strings.Contains(fmt.Sprint(err), wantErr) || !maps.Equal(before, describeTree(t, root+"/etc")) {
 			t.Errorf("got %v, want %q and no change", err, wantErr)
@@ -132,11 +133,11 @@ func TestUndoLog_leavesOtherFilesAlone(t *testing.T) {
 	tree := openTree(t, root)
 	recording := tree.WithUndo(t.Context(), tree.UndoLog(undoDir))
 	_, err := recording.Mkdir("/new", 0o755)
-	must(t, err)
+	must.NoError(t, err)
 	_, err = recording.Own().Put(t.Context(), "/var/lib/keel/own", strings.NewReader(""), Attr{})
-	must(t, err)
+	must.NoError(t, err)
 	create(t, root+"/new/theirs", "", 0o644)
-	must(t, restoreAll(t, tree))
+	must.NoError(t, restoreAll(t, tree))
 	for path, want := range map[string]fs.FileMode{"/new/theirs": 0o644, "/var/lib/keel/own": 0o600, undoDir: 0o700, undoDir + recordsFile: 0o600} {
 		if info, err := os.Stat(root + path); err != nil || info.Mode().Perm() != want {
 			t.Errorf("%s: got %v, %v, want mode %v", path, info, err, want)
@@ -151,7 +152,7 @@ func TestUndoLog_restoresWithoutAnInheritedACL(t *testing.T) {
 	acls(t, "setfacl", "-d", "-m", "u:1234:r", root+"/etc")
 	tree, before := openTree(t, root), getfacl(t, root+"/etc/a")
 	_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Remove("/etc/a")
-	must(t, cmp.Or(err, restoreAll(t, tree)))
+	must.NoError(t, cmp.Or(err, restoreAll(t, tree)))
 	if after := getfacl(t, root+"/etc/a"); after != before {
 		t.Errorf("got ACL %s, want %s", after, before)
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const logDir = "/var/lib/keel/undo"
@@ -26,7 +28,7 @@ func logged(t *testing.T, limits *UndoLimits, files ...string) (root string, log
 		create(t, root+file, "old", 0o644)
 
 		_, err := tree.WithUndo(t.Context(), log).Put(t.Context(), file, strings.NewReader("new"), Attr{})
-		must(t, err)
+		must.NoError(t, err)
 	}
 
 	return root, tree.UndoLog(logDir)
@@ -36,7 +38,7 @@ func textOf(t *testing.T, file string) string {
 	t.Helper()
 
 	text, err := os.ReadFile(file)
-	must(t, err)
+	must.NoError(t, err)
 
 	return string(text)
 }
@@ -97,11 +99,11 @@ func TestUndoLog_keepsSecretsToItself(t *testing.T) {
 	log.Limits.Result = 9
 
 	secret := UndoRecord{File: &FileState{Path: []byte("/b"), Absent: true}, Secret: true}
-	must(t, log.Record(t.Context(), Change{UndoRecord: secret, New: strings.NewReader("hunter2")}))
-	must(t, log.Record(t.Context(), Change{UndoRecord: UndoRecord{Command: []string{"a"}}, Input: strings.NewReader("input")}))
+	must.NoError(t, log.Record(t.Context(), Change{UndoRecord: secret, New: strings.NewReader("hunter2")}))
+	must.NoError(t, log.Record(t.Context(), Change{UndoRecord: UndoRecord{Command: []string{"a"}}, Input: strings.NewReader("input")}))
 
 	records, err := log.Records()
-	must(t, errors.Join(err, log.Erase(t.Context(), records[0])))
+	must.NoError(t, errors.Join(err, log.Erase(t.Context(), records[0])))
 
 	if rest := strings.Trim(textOf(t, root+logDir+contentFile), "\x00"); rest != "" {
 		t.Errorf("it has %q", rest)
@@ -121,15 +123,15 @@ func TestUndoLog_keepsSecretsToItself(t *testing.T) {
 
 func TestUndoLog_Seal_adoptsNoLaterChange(t *testing.T) {
 	root, log := logged(t, nil)
-	must(t, log.tree.Preserve(t.Context(), log, Follow, "/a", "/untouched"))
+	must.NoError(t, log.tree.Preserve(t.Context(), log, Follow, "/a", "/untouched"))
 
 	create(t, root+"/a", "by Keel", 0o644)
-	must(t, log.Seal(t.Context()))
+	must.NoError(t, log.Seal(t.Context()))
 
 	want, _ := log.tree.Fingerprint("/a")
 
 	create(t, root+"/a", "by hand", 0o644)
-	must(t, log.Seal(t.Context()))
+	must.NoError(t, log.Seal(t.Context()))
 
 	if records, _ := log.Records(); !records[0].After.Equal(want) || records[0].Void || !records[1].Void {
 		t.Errorf("got %+v and %+v", records[0], records[1])
@@ -140,7 +142,7 @@ func TestDraft_showsChangesWithoutMakingThem(t *testing.T) {
 	root := t.TempDir()
 	create(t, root+"/real/a", "old", 0o644)
 	create(t, root+"/real/b", "old", 0o644)
-	must(t, os.Symlink("real", root+"/link"))
+	must.NoError(t, os.Symlink("real", root+"/link"))
 
 	d := NewDraft(&openTree(t, root).View)
 	d.Stage("/link/a", Fingerprint{Mode: 0o600}, []byte("new"))
@@ -166,10 +168,10 @@ func TestDraft_showsChangesWithoutMakingThem(t *testing.T) {
 
 func TestUndoLog_unreadableIsNotEmpty(t *testing.T) {
 	root, log := logged(t, nil, "/a")
-	must(t, os.RemoveAll(root+logDir))
+	must.NoError(t, os.RemoveAll(root+logDir))
 
 	errs := map[string]error{"CheckExists": log.CheckExists()}
-	must(t, os.Symlink("undo", root+logDir))
+	must.NoError(t, os.Symlink("undo", root+logDir))
 
 	_, errs["Records"] = log.Records()
 	_, errs["Files"] = log.Files()
@@ -189,7 +191,7 @@ func TestUndoLog_vouchesOnlyForAnIntactBackup(t *testing.T) {
 		create(t, root+logDir+contentFile, content, 0o600)
 
 		records, err := log.Records()
-		must(t, err)
+		must.NoError(t, err)
 
 		_, textErr := log.TextBefore(records[0])
 		if err := log.CheckBackup(records[0]); (err == nil) != intact || (textErr == nil) != intact {
@@ -204,9 +206,9 @@ func TestUndoLog_Seal_copiesNoSecret(t *testing.T) {
 		log.Limits.Result = 9
 
 		record := UndoRecord{File: &FileState{Path: []byte("/a"), Absent: true}, Secret: secret}
-		must(t, log.Record(t.Context(), Change{UndoRecord: record}))
+		must.NoError(t, log.Record(t.Context(), Change{UndoRecord: record}))
 		create(t, root+"/a", "hunter2", 0o600)
-		must(t, log.Seal(t.Context()))
+		must.NoError(t, log.Seal(t.Context()))
 
 		if got := textOf(t, root+logDir+contentFile); (got == "") != secret {
 			t.Errorf("secret: %t; stored %q", secret, got)
@@ -216,9 +218,9 @@ func TestUndoLog_Seal_copiesNoSecret(t *testing.T) {
 
 func TestUndoLog_Seal_leavesAnUnreadablePathUnknown(t *testing.T) {
 	root, log := logged(t, nil)
-	must(t, log.tree.Preserve(t.Context(), log, Follow, "/dir/a"))
-	must(t, os.Symlink("dir", root+"/dir"))
-	must(t, log.Seal(t.Context()))
+	must.NoError(t, log.tree.Preserve(t.Context(), log, Follow, "/dir/a"))
+	must.NoError(t, os.Symlink("dir", root+"/dir"))
+	must.NoError(t, log.Seal(t.Context()))
 
 	if records, _ := log.Records(); records[0].After != nil || records[0].Void {
 		t.Errorf("got %+v", records[0])
@@ -274,12 +276,12 @@ func TestUndoLog_Erase_coversALargeCopyAndNoMore(t *testing.T) {
 
 	for _, text := range []string{"before", strings.Repeat("s", chunkSize+1), "after"} {
 		record := UndoRecord{File: &FileState{Path: []byte("/a")}, After: &Fingerprint{}}
-		must(t, log.Record(t.Context(), Change{UndoRecord: record, Old: strings.NewReader(text), Size: int64(len(text))}))
+		must.NoError(t, log.Record(t.Context(), Change{UndoRecord: record, Old: strings.NewReader(text), Size: int64(len(text))}))
 	}
 
 	records, err := log.Records()
-	must(t, err)
-	must(t, log.Erase(t.Context(), records[1]))
+	must.NoError(t, err)
+	must.NoError(t, log.Erase(t.Context(), records[1]))
 
 	if got := strings.ReplaceAll(textOf(t, root+logDir+contentFile), "\x00", ""); got != "beforeafter" {
 		t.Errorf("got %.40q", got)
@@ -289,10 +291,10 @@ func TestUndoLog_Erase_coversALargeCopyAndNoMore(t *testing.T) {
 func TestUndoLog_opensNoOtherFileThroughAHardLink(t *testing.T) {
 	root, log := logged(t, nil)
 	create(t, root+"/shadow", "", 0o600)
-	must(t, os.Link(root+"/shadow", root+"/a"))
+	must.NoError(t, os.Link(root+"/shadow", root+"/a"))
 
 	info, err := log.tree.Stat("/a")
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, state := range []FileState{
 		{Mode: 0o644, UID: info.UID, GID: info.GID},

@@ -16,7 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const nobody = 65534
@@ -47,7 +48,7 @@ func TestPut_asAUser(t *testing.T) {
 	s.own("root/data/f", nobody)
 	s.file("root/data/roots", 0)
 	s.file("root/data/closed", nobody)
-	must(t, os.Chmod(filepath.Join(s.root(), "data/closed"), 0))
+	must.NoError(t, os.Chmod(filepath.Join(s.root(), "data/closed"), 0))
 	s.link("/etc/f", "root/data/l", nobody)
 	s.link("/home/bob", "root/home/bob/l", bob)
 	s.link("/etc", "root/home/bob/e", bob)
@@ -174,7 +175,7 @@ func TestPut_secretIsNeverReadable(t *testing.T) {
 					t.Error(err)
 				}
 				if tt.old != 0 || i%3 == 0 {
-					must(t, os.Remove(filepath.Join(root, "f")))
+					must.NoError(t, os.Remove(filepath.Join(root, "f")))
 				}
 			}
 			stop.Store(true)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestWatch(t *testing.T) {
@@ -36,16 +38,16 @@ func TestWatch(t *testing.T) {
 				if err := w.Next(&tree.View, "missing", "etc/dir"); !errors.Is(err, unix.ENOENT) {
 					t.Errorf("a missing directory: %v", err)
 				}
-				must(t, tt.change(dir, other))
+				must.NoError(t, tt.change(dir, other))
 				select {
 				case <-woken:
 				case <-time.After(time.Minute):
 					t.Fatalf("%s%s: nobody was woken", tt.name, again)
 				}
-				must(t, os.RemoveAll(dir))
+				must.NoError(t, os.RemoveAll(dir))
 				create(t, dir+"/file", "declared", 0o600)
 				create(t, other+"/file", "by hand", 0o600)
-				must(t, os.RemoveAll(dir+".old"))
+				must.NoError(t, os.RemoveAll(dir+".old"))
 			}
 		})
 	}
@@ -58,15 +60,15 @@ func TestWatch_events(t *testing.T) {
 	create(t, root+"/dir/file", "declared", 0o600)
 	tree := openTree(t, root+"/dir")
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
-	must(t, err)
+	must.NoError(t, err)
 	defer closeFD(fd)
-	must(t, tree.watch(fd, "."))
+	must.NoError(t, tree.watch(fd, "."))
 	unlock, err := tree.LockDirectory(t.Context())
-	must(t, err)
+	must.NoError(t, err)
 	_, _, err = tree.Load("file", false, 100)
-	must(t, err)
+	must.NoError(t, err)
 	_, err = tree.List(".")
-	must(t, err)
+	must.NoError(t, err)
 	unlock()
 	buf := make([]byte, 4096)
 	if n, err := readFD(fd, buf); !errors.Is(err, unix.EAGAIN) {

@@ -10,7 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (
@@ -38,17 +39,17 @@ func (s *sandbox) arrange(dir string, l layout) {
 	s.t.Helper()
 
 	dir = s.root() + dir
-	must(s.t, errors.Join(os.MkdirAll(dir, 0o755), os.Chown(dir, l.uid, l.gid), os.Chmod(dir, l.mode)))
+	must.NoError(s.t, errors.Join(os.MkdirAll(dir, 0o755), os.Chown(dir, l.uid, l.gid), os.Chmod(dir, l.mode)))
 
 	if l.acl != nil {
 		access := append(acl{{tag: aclUserObj, perm: 7}}, l.acl...)
-		must(s.t, unix.Setxattr(dir, accessACL, append(access, aclEntry{tag: aclOther, perm: 5}).encode(), 0))
+		must.NoError(s.t, unix.Setxattr(dir, accessACL, append(access, aclEntry{tag: aclOther, perm: 5}).encode(), 0))
 	}
 }
 
 func (s *sandbox) rename(from, to string) {
 	s.t.Helper()
-	must(s.t, os.Rename(s.root()+from, s.root()+to))
+	must.NoError(s.t, os.Rename(s.root()+from, s.root()+to))
 }
 
 func isRefusal(err error) bool { return strings.Contains(fmt.Sprint(err), "refused") }
@@ -126,8 +127,8 @@ func TestOwnershipRule_inAWebRoot(t *testing.T) {
 		}
 	}
 
-	must(t, tree.Purging().CanRemove("/srv/uploads/f"))
-	must(t, tree.CanRemove("/srv/current/index"))
+	must.NoError(t, tree.Purging().CanRemove("/srv/uploads/f"))
+	must.NoError(t, tree.CanRemove("/srv/current/index"))
 
 	if _, err := tree.Purging().Remove("/srv/current/index"); !isRefusal(err) {
 		t.Errorf("purging a directory of root that a member may have renamed: got %v", err)
@@ -150,7 +151,7 @@ func TestOwnershipRule_ignoresTheOwnersOwnGroup(t *testing.T) {
 	s.link("../f", "root/home/bob/d/link", bob)
 
 	_, err := openTree(t, s.root()).Read("/home/bob/d/link", 100)
-	must(t, err)
+	must.NoError(t, err)
 }
 
 func TestCheckFixed(t *testing.T) {
@@ -260,7 +261,7 @@ func TestChattr_opensUpNoFileThatWasMovedIntoATree(t *testing.T) {
 		s.arrange("/srv", tt.above)
 		s.arrange("/srv/top", tt.top)
 		s.file("root/srv/top/f", tt.owner)
-		must(t, os.Chmod(s.root()+"/srv/top/f", tt.mode))
+		must.NoError(t, os.Chmod(s.root()+"/srv/top/f", tt.mode))
 
 		tt.attr.WholeTree = "/srv/top"
 
@@ -282,11 +283,11 @@ func TestMkdir_changesNoDirectoryThatWasSwappedIn(t *testing.T) {
 	tree := openTree(t, s.root())
 
 	p, err := tree.walk("/srv/private/.", walkOptions{})
-	must(t, err)
+	must.NoError(t, err)
 	defer p.close()
 
 	fd, err := p.dir.reopen()
-	must(t, err)
+	must.NoError(t, err)
 	defer closeFD(fd)
 
 	if err := tree.setUpDirectory(&temp{fd: fd}, directory{}, 0o755); err == nil {

@@ -15,8 +15,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/cases"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Each test declares one resource at this path. Others can write to shop and site, as the layout says.
@@ -111,11 +112,11 @@ func serveArchive(t *testing.T) params {
 	var archive bytes.Buffer
 
 	w := tar.NewWriter(&archive)
-	must(t, w.WriteHeader(&tar.Header{Name: "data", Mode: 0o644, Size: 1}))
+	must.NoError(t, w.WriteHeader(&tar.Header{Name: "data", Mode: 0o644, Size: 1}))
 	_, err := w.Write([]byte("x"))
-	must(t, err)
-	must(t, w.WriteHeader(&tar.Header{Name: "copy", Mode: 0o644, Typeflag: tar.TypeLink, Linkname: "data"}))
-	must(t, w.Close())
+	must.NoError(t, err)
+	must.NoError(t, w.WriteHeader(&tar.Header{Name: "copy", Mode: 0o644, Typeflag: tar.TypeLink, Linkname: "data"}))
+	must.NoError(t, w.Close())
 
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(archive.Bytes())
@@ -134,7 +135,7 @@ func forEachUse(t *testing.T, test func(*testing.T, resource)) {
 
 	for _, name := range handlers.Names() {
 		h, err := handlers.Lookup(name)
-		must(t, err)
+		must.NoError(t, err)
 
 		for _, param := range h.(handler.Describer).Params() {
 			key := name + "." + param.Name
@@ -186,7 +187,7 @@ func attacks(r resource) []attack {
 			m.swap(target, site+"/own")
 		}},
 		{name: "hard link", run: func(m *machine) {
-			must(m.t, os.Link(m.root+"/etc/vault/key", m.root+site+"/hard"))
+			must.NoError(m.t, os.Link(m.root+"/etc/vault/key", m.root+site+"/hard"))
 			m.swap(target, site+"/hard")
 		}},
 	}
@@ -273,7 +274,7 @@ func attackReverts(t *testing.T, r resource, layout object, a attack) {
 			m.share(object{mode: fs.ModeDir | 0o755})
 		}
 
-		must(t, m.apply())
+		must.NoError(t, m.apply())
 		m.share(layout)
 		a.run(m)
 		m.expectNoHarm(name, revert(m))
@@ -314,7 +315,7 @@ func TestHandlers_inOrdinaryLayouts(t *testing.T) {
 					m := newPlainMachine(t, r.in(l.dir), l.dir, l.layout)
 					before := m.state(l.dir)
 
-					must(t, m.apply())
+					must.NoError(t, m.apply())
 
 					if r.onlyReads {
 						return

@@ -29,7 +29,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const (
@@ -41,14 +42,6 @@ const (
 
 // registered returns the registries, which take too long to build for each machine.
 var registered = sync.OnceValue(Set)
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // An object describes a file or a directory. A directory with a text has one file of root, named data, with that text.
 type object struct {
@@ -102,8 +95,8 @@ type victim struct {
 func newPlainMachine(t *testing.T, r resource, dir string, layout object) *machine {
 	// Thousands of machines would spend their time in fsync on a disk.
 	scratch, err := os.MkdirTemp("/dev/shm", "keel-paths-")
-	must(t, err)
-	t.Cleanup(func() { must(t, os.RemoveAll(scratch)) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, os.RemoveAll(scratch)) })
 
 	m := &machine{t: t, root: scratch, resource: r, victims: map[string]victim{}}
 	m.systemd = contract.Systemd{Dir: scratch + "/run"}
@@ -122,7 +115,7 @@ func newPlainMachine(t *testing.T, r resource, dir string, layout object) *machi
 		"/run/.keep", "",
 	)(t, m.root)
 
-	must(t, os.MkdirAll(m.root+dir, 0o755))
+	must.NoError(t, os.MkdirAll(m.root+dir, 0o755))
 	m.setAttributes(dir, layout)
 	m.create(dir+"/data", r.before)
 
@@ -164,8 +157,8 @@ func newMachine(t *testing.T, r resource, layout object) *machine {
 		m.walk(site+"/mixed", m.protect)
 	}
 
-	must(t, os.Symlink("../../etc/vault", m.root+shop+"/vault"))
-	must(t, os.Symlink("../../../etc/vault/data", m.root+site+"/vault"))
+	must.NoError(t, os.Symlink("../../etc/vault", m.root+shop+"/vault"))
+	must.NoError(t, os.Symlink("../../../etc/vault/data", m.root+site+"/vault"))
 
 	for _, top := range []string{"/etc/vault", shop + "/private", shop + "/public", site + "/private", site + "/public"} {
 		m.walk(top, m.protect)
@@ -176,7 +169,7 @@ func newMachine(t *testing.T, r resource, layout object) *machine {
 
 func (m *machine) protect(name string, _ fs.FileInfo) {
 	f, err := os.Open(m.root + name)
-	must(m.t, err)
+	must.NoError(m.t, err)
 	m.t.Cleanup(func() { _ = f.Close() })
 
 	m.victims[name] = victim{File: f, state: m.describe(f)}
@@ -185,10 +178,10 @@ func (m *machine) protect(name string, _ fs.FileInfo) {
 // describe returns the owner, the mode and the content of an open file. For a directory, it lists the entries.
 func (m *machine) describe(f *os.File) string {
 	info, err := f.Stat()
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	_, err = f.Seek(0, io.SeekStart)
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	content, _ := io.ReadAll(f)    // fails for a directory
 	names, _ := f.Readdirnames(-1) // fails for a file
@@ -200,7 +193,7 @@ func (m *machine) describe(f *os.File) string {
 }
 
 func (m *machine) walk(top string, visit func(name string, info fs.FileInfo)) {
-	must(m.t, filepath.Walk(m.root+top, func(name string, info fs.FileInfo, err error) error {
+	must.NoError(m.t, filepath.Walk(m.root+top, func(name string, info fs.FileInfo, err error) error {
 		if err == nil {
 			visit(strings.TrimPrefix(name, m.root), info)
 		}
@@ -214,9 +207,9 @@ func (m *machine) create(name string, o object) {
 	case o.missing:
 		return
 	case o.mode.IsDir():
-		must(m.t, os.Mkdir(m.root+name, 0o700))
+		must.NoError(m.t, os.Mkdir(m.root+name, 0o700))
 	default:
-		must(m.t, os.WriteFile(m.root+name, []byte(o.text), 0o600))
+		must.NoError(m.t, os.WriteFile(m.root+name, []byte(o.text), 0o600))
 	}
 
 	if o.mode.IsDir() && o.text != "" {
@@ -227,8 +220,8 @@ func (m *machine) create(name string, o object) {
 }
 
 func (m *machine) setAttributes(name string, o object) {
-	must(m.t, os.Chown(m.root+name, o.uid, o.gid))
-	must(m.t, os.Chmod(m.root+name, o.mode))
+	must.NoError(m.t, os.Chown(m.root+name, o.uid, o.gid))
+	must.NoError(m.t, os.Chmod(m.root+name, o.mode))
 }
 
 // share gives shop and site the owner and the mode of a layout.
@@ -239,7 +232,7 @@ func (m *machine) share(layout object) {
 
 func (m *machine) read(name string) string {
 	content, err := os.ReadFile(m.root + name)
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	return string(content)
 }
@@ -247,25 +240,25 @@ func (m *machine) read(name string) string {
 // swap moves a file out of the way, if it exists, and gives its name to another one.
 func (m *machine) swap(name, other string) {
 	if err := os.Rename(m.root+name, m.root+name+".old"); !errors.Is(err, fs.ErrNotExist) {
-		must(m.t, err)
+		must.NoError(m.t, err)
 	}
 
-	must(m.t, os.Rename(m.root+other, m.root+name))
+	must.NoError(m.t, os.Rename(m.root+other, m.root+name))
 }
 
 func (m *machine) swapForLink(name, text string) {
 	link := path.Dir(name) + "/link"
 
-	must(m.t, os.Symlink(text, m.root+link))
-	must(m.t, os.Lchown(m.root+link, attacker, attacker))
+	must.NoError(m.t, os.Symlink(text, m.root+link))
+	must.NoError(m.t, os.Lchown(m.root+link, attacker, attacker))
 	m.swap(name, link)
 }
 
 // restoreFromBackup replaces a directory with a copy.
 func (m *machine) restoreFromBackup(dir string) {
-	must(m.t, exec.CommandContext(m.t.Context(), "cp", "-a", m.root+dir, m.root+"/backup").Run())
-	must(m.t, os.RemoveAll(m.root+dir))
-	must(m.t, os.Rename(m.root+"/backup", m.root+dir))
+	must.NoError(m.t, exec.CommandContext(m.t.Context(), "cp", "-a", m.root+dir, m.root+"/backup").Run())
+	must.NoError(m.t, os.RemoveAll(m.root+dir))
+	must.NoError(m.t, os.Rename(m.root+"/backup", m.root+dir))
 }
 
 // state describes all that a resource in dir can change.
@@ -279,10 +272,10 @@ func (m *machine) state(dir string) string {
 		}
 
 		f, err := os.Open(m.root + name)
-		must(m.t, err)
+		must.NoError(m.t, err)
 
 		lines = append(lines, name+" "+m.describe(f))
-		must(m.t, f.Close())
+		must.NoError(m.t, f.Close())
 	})
 
 	return strings.Join(lines, "\n")
@@ -399,7 +392,7 @@ func (m *machine) env() plugin.Env {
 
 func (m *machine) withTree(f func(*host.Tree) error) error {
 	tree, err := host.OpenTree(m.root)
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	return errors.Join(f(tree), tree.Close())
 }
@@ -430,10 +423,10 @@ func (m *machine) declare(resource map[string]any) error {
 		"metadata":   map[string]any{"name": "sample"},
 		"spec":       map[string]any{"prune": true, "resources": []any{resource}},
 	})
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	value, err := document.ReadOne(text)
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	return m.withTree(func(tree *host.Tree) error {
 		ctx := m.t.Context()
@@ -452,12 +445,12 @@ func (m *machine) declare(resource map[string]any) error {
 		env.Recorder = host.Recorders{env.Recorder, m.log, racer}
 
 		targets, err := nodeconfig.Kind().Targets(ctx, env, []plugin.Doc{{Source: "sample", Value: value}})
-		must(m.t, err)
+		must.NoError(m.t, err)
 
 		result := drift.Ensure(ctx, targets[0].(drift.Planner), drift.Options{Supervisor: tx})
 
 		_, err = tx.Finish(ctx)
-		must(m.t, errors.Join(err, m.log.Seal(ctx)))
+		must.NoError(m.t, errors.Join(err, m.log.Seal(ctx)))
 
 		return result.Err
 	})
@@ -466,7 +459,7 @@ func (m *machine) declare(resource map[string]any) error {
 // undo runs keel undo. The error includes the command's output.
 func (m *machine) undo(force bool) error {
 	backend, err := registered().Backends.Lookup("host")
-	must(m.t, err)
+	must.NoError(m.t, err)
 
 	undo := backend.Commands[slices.IndexFunc(backend.Commands, func(c plugin.Command) bool { return c.Name == "undo" })]
 
@@ -492,8 +485,8 @@ func (m *machine) rollBack() error {
 	return m.withTree(func(tree *host.Tree) error {
 		w := watchdog.Open(tree, m.env(), watchdog.Apply)
 
-		must(m.t, w.Save(m.t.Context(), string(watchdog.Aborted), watchdog.Update{}))
-		must(m.t, w.Revert(m.t.Context()))
+		must.NoError(m.t, w.Save(m.t.Context(), string(watchdog.Aborted), watchdog.Update{}))
+		must.NoError(m.t, w.Revert(m.t.Context()))
 
 		if problems := w.Result().Problems; len(problems) > 0 {
 			return errors.New(strings.Join(problems, "\n"))

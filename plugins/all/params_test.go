@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // An ignored parameter such as "validate" or "ensure" can turn a safe change into a harmful one.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/kubernetes/crd"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 const schemaFile = "../../docs/reference/nodeconfig.schema.json"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 func TestEqualDeclarationsShareAClaim(t *testing.T) {

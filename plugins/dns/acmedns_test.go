@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestACMEDNS_keepsItsPasswordPrivate(t *testing.T) {
@@ -20,8 +21,8 @@ func TestACMEDNS_keepsItsPasswordPrivate(t *testing.T) {
 
 	for mode, want := range map[fs.FileMode]string{0o600: "$password", 0o644: "chmod 600"} {
 		file := t.TempDir() + "/accounts.json"
-		must(0, os.WriteFile(file, fmt.Appendf(nil, `{"a": {"fulldomain": %q, "password": %q}}`, name, secret), mode))
-		must(0, os.Chmod(file, mode))
+		must.Do(os.WriteFile(file, fmt.Appendf(nil, `{"a": {"fulldomain": %q, "password": %q}}`, name, secret), mode))
+		must.Do(os.Chmod(file, mode))
 
 		provider, err := newACMEDNS(t.Context(), dns01.Settings{"ACME_DNS_API_BASE": echo.URL, "ACME_DNS_STORAGE_PATH": file})
 		if err == nil {

@@ -21,14 +21,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 // The name repeats the zone, which must be cut off only once.
 const name, secret, wrongSecret = "_acme-challenge.example.com.example.com.", "c2VjcmV0", "d3Jvbmch"
@@ -40,12 +34,12 @@ func record(value string) dns01.Record {
 // A zone is a directory with a file for each published record.
 type zone string
 
-func (z zone) add(name, value string) { must(0, os.WriteFile(string(z)+"/"+name+value, nil, 0o600)) }
+func (z zone) add(name, value string) { must.Do(os.WriteFile(string(z)+"/"+name+value, nil, 0o600)) }
 
-func (z zone) remove(name, value string) { must(0, os.RemoveAll(string(z)+"/"+name+value)) }
+func (z zone) remove(name, value string) { must.Do(os.RemoveAll(string(z) + "/" + name + value)) }
 
 func (z zone) values() (values []string) {
-	for _, file := range must(os.ReadDir(string(z))) {
+	for _, file := range must.Get(os.ReadDir(string(z))) {
 		values = append(values, strings.TrimPrefix(file.Name(), name))
 	}
 	return values
@@ -58,7 +52,7 @@ func TestProviders(t *testing.T) {
 	servers := map[string]func(*testing.T, zone) connector{"acme-dns": serveACMEDNS, "cloudflare": serveCloudflare, "exec": serveExec, "ovh": serveOVH, "rfc2136": serveRFC2136}
 	for _, provider := range Providers().Names() {
 		t.Run(provider, func(t *testing.T) {
-			if _, err := must(Providers().Lookup(provider))(t.Context(), nil); !strings.Contains(fmt.Sprint(err), "missing: add "+strings.ToUpper(provider[:3])) {
+			if _, err := must.Get(Providers().Lookup(provider))(t.Context(), nil); !strings.Contains(fmt.Sprint(err), "missing: add "+strings.ToUpper(provider[:3])) {
 				t.Errorf("without settings: %v", err)
 			}
 			z := zone(t.TempDir())
@@ -69,16 +63,16 @@ func TestProviders(t *testing.T) {
 					t.Fatalf("got %v and error %v, want %v", got, err, want)
 				}
 			}
-			check(must(connect(wrongSecret)).Add(t.Context(), record("a")), true)
-			check(must(connect(secret)).Add(t.Context(), record("a")), false, "a")
-			check(must(connect(secret)).Add(t.Context(), record("ab")), false, "a", "ab")
+			check(must.Get(connect(wrongSecret)).Add(t.Context(), record("a")), true)
+			check(must.Get(connect(secret)).Add(t.Context(), record("a")), false, "a")
+			check(must.Get(connect(secret)).Add(t.Context(), record("ab")), false, "a", "ab")
 			if provider == "acme-dns" {
-				check(must(connect(secret)).Add(t.Context(), dns01.Record{Name: "other."}), true, "a", "ab")
+				check(must.Get(connect(secret)).Add(t.Context(), dns01.Record{Name: "other."}), true, "a", "ab")
 				return
 			}
-			check(must(connect(wrongSecret)).Remove(t.Context(), record("a")), true, "a", "ab")
+			check(must.Get(connect(wrongSecret)).Remove(t.Context(), record("a")), true, "a", "ab")
 			for range 2 {
-				check(must(connect(secret)).Remove(t.Context(), record("a")), false, "ab")
+				check(must.Get(connect(secret)).Remove(t.Context(), record("a")), false, "ab")
 			}
 		})
 	}
@@ -109,7 +103,7 @@ func serve(t *testing.T, authorized func(*http.Request) bool, routes routes) str
 type object = map[string]any
 
 func body(r *http.Request) (o object) {
-	must(0, json.NewDecoder(r.Body).Decode(&o))
+	must.Do(json.NewDecoder(r.Body).Decode(&o))
 	return o
 }
 
@@ -117,9 +111,9 @@ func body(r *http.Request) (o object) {
 func serveOVH(t *testing.T, z zone) connector {
 	const base = " /domain/zone/example.com"
 	now, records, last := time.Now().Add(time.Hour).Unix(), map[int]object{}, 0
-	id := func(r *http.Request) int { return must(strconv.Atoi(r.PathValue("id"))) }
+	id := func(r *http.Request) int { return must.Get(strconv.Atoi(r.PathValue("id"))) }
 	url := serve(t, func(r *http.Request) bool {
-		data := must(io.ReadAll(r.Body))
+		data := must.Get(io.ReadAll(r.Body))
 		r.Body = io.NopCloser(bytes.NewReader(data))
 		stamp, _ := strconv.ParseInt(r.Header.Get("X-Ovh-Timestamp"), 10, 64)
 		want := fmt.Sprintf("app consumer $1$%x", sha1.Sum(fmt.Appendf(nil, "%s+consumer+%s+http://%s%s+%s+%d", secret, r.Method, r.Host, r.RequestURI, data, stamp)))
@@ -184,7 +178,7 @@ func serveCloudflare(t *testing.T, z zone) connector {
 		},
 	})
 	return func(secret string) (dns01.Provider, error) {
-		p := must(newCloudflare(t.Context(), dns01.Settings{"CLOUDFLARE_DNS_API_TOKEN": secret})).(cloudflareProvider)
+		p := must.Get(newCloudflare(t.Context(), dns01.Settings{"CLOUDFLARE_DNS_API_TOKEN": secret})).(cloudflareProvider)
 		p.client = clientFunc(func(r *http.Request) (*http.Response, error) {
 			r.URL.Scheme, r.URL.Host, _ = strings.Cut(url, "://")
 			return http.DefaultClient.Do(r)
@@ -203,14 +197,14 @@ func serveACMEDNS(t *testing.T, z zone) connector {
 	}})
 	return func(secret string) (dns01.Provider, error) {
 		file, account := t.TempDir()+"/accounts.json", object{"fulldomain": strings.TrimSuffix(name, "."), "subdomain": "_acme-challenge", "username": "user", "password": secret}
-		must(0, os.WriteFile(file, must(json.Marshal(object{"example.net": account})), 0o600))
+		must.Do(os.WriteFile(file, must.Get(json.Marshal(object{"example.net": account})), 0o600))
 		return newACMEDNS(t.Context(), dns01.Settings{"ACME_DNS_API_BASE": url, "ACME_DNS_STORAGE_PATH": file})
 	}
 }
 
 func serveExec(t *testing.T, z zone) connector {
 	script := t.TempDir() + "/hook"
-	must(0, os.WriteFile(script, []byte(`#!/bin/sh -e
+	must.Do(os.WriteFile(script, []byte(`#!/bin/sh -e
 test "$TOKEN $EXEC_ZONE" = "`+secret+` example.com."
 case $1 in present) touch "$DIR/$2$3" ;; cleanup) rm -f "$DIR/$2$3" ;; esac`), 0o700))
 	return func(secret string) (dns01.Provider, error) {
@@ -220,7 +214,7 @@ case $1 in present) touch "$DIR/$2$3" ;; cleanup) rm -f "$DIR/$2$3" ;; esac`), 0
 
 // serveRFC2136 is a minimal server. test/jails uses Knot.
 func serveRFC2136(t *testing.T, z zone) connector {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
 	server := dns.Server{Listener: l, TsigSecret: map[string]string{"keel.": secret}, MsgAcceptFunc: func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }}
 	server.Handler = dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) {
@@ -261,7 +255,7 @@ func TestOVH_removesNoRecordOfAnotherName(t *testing.T) {
 	})
 	settings := dns01.Settings{"OVH_ENDPOINT": url, "OVH_APPLICATION_KEY": "a", "OVH_APPLICATION_SECRET": "b", "OVH_CONSUMER_KEY": "c"}
 
-	err := must(newOVH(t.Context(), settings)).Remove(t.Context(), record("a"))
+	err := must.Get(newOVH(t.Context(), settings)).Remove(t.Context(), record("a"))
 	if got := removed.values(); err != nil || !slices.Equal(got, []string{"2"}) {
 		t.Errorf("removed %q, %v", got, err)
 	}

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestEnsure_sparesTheFilesOfAnotherArchive(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestEnsure_givesTheOwnerOnlyTheDirectoriesOfTheArchive(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestManifest_storedFormat(t *testing.T) {

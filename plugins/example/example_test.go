@@ -7,7 +7,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestHandler_contract(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestEnsure_guessesNothing(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Ensure preserves an ACL, and mode 0600 does not revoke the ACL's permissions for

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // with returns valid parameters with some keys set, or removed by "-".

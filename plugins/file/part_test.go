@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/cases"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestLine_contract(t *testing.T) {

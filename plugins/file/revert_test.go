@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestRevert_usesTheHandler(t *testing.T) {

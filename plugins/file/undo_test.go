@@ -7,7 +7,7 @@ import (
 
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestLine_rollbackOfACreatedFile(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // On a booted host /proc/sys is read-only but for net, whose settings are the host's own.

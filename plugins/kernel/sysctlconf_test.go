@@ -10,7 +10,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // freebsdKernel answers like sysctl(8) for any key. make test-freebsd uses the real one.

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 type params = map[string]string

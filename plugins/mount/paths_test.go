@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // withSharedDirectory returns a booted root on which every user can rename the entries of /shop.

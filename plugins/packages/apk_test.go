@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // apkMachine is a fakeMachine with the output of apk, according to its documentation

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // status returns a package's status in dpkg.

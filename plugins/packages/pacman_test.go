@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // The lock of a running pacman stays, even if Keel may not see what that process has open.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // pkg removes dependent and conflicting packages without an error. make test-freebsd uses the real one.

@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/golden"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/golden"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 //go:embed testdata/*.sh

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // refreshedNow returns the content of listsFile after a successful refresh.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // Common problems with dnf, zypper and pacman. TestApt_onAHost covers apt.

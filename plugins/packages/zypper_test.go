@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // Most codes from 100 on are informational. But 104 means that there is no such package, and

@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/service/systemd"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // offline is the systemctl of the Debian root, for another root that does not run.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestObserveDrafted(t *testing.T) {

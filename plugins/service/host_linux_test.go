@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/systemd"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // units creates units as packages install them.

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/service/systemd"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // States that a booted host reaches only after minutes, or not at all.

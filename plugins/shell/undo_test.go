@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestUndo_runsOnlyWhatIsSafe(t *testing.T) {

@@ -8,8 +8,9 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestUIDForNewUser_inheritsOnlyItsOwnHome(t *testing.T) {
@@ -31,13 +32,13 @@ func TestUIDForNewUser_inheritsOnlyItsOwnHome(t *testing.T) {
 		prepared()(t, root)
 
 		for name, uid := range tt.homes {
-			must(t, os.Mkdir(root+"/home/"+name, 0o700))
-			must(t, os.Chown(root+"/home/"+name, uid, uid))
+			must.NoError(t, os.Mkdir(root+"/home/"+name, 0o700))
+			must.NoError(t, os.Chown(root+"/home/"+name, uid, uid))
 		}
 
 		c := contract.Call(t, root, nil, with("eve"))
 		preview, err := Handler{}.Preview(t.Context(), c.Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		useradd := preview.Commands[0]
 		got := "0"
@@ -56,12 +57,12 @@ func TestNewAccounts_inheritNoGroupOfAHome(t *testing.T) {
 
 	root := t.TempDir()
 	prepared("etc/group", "root:x:0:\nbob:x:1000:\nweb:x:1001:\n")(t, root)
-	must(t, os.Mkdir(root+"/home/ann", 0o750))
-	must(t, os.Chown(root+"/home/ann", 1500, 1002))
+	must.NoError(t, os.Mkdir(root+"/home/ann", 0o750))
+	must.NoError(t, os.Chown(root+"/home/ann", 1500, 1002))
 
 	for want, h := range map[string]handler.Previewer{"-g 1003": Group{}, "-u 1003": Handler{}} {
 		preview, err := h.Preview(t.Context(), contract.Call(t, root, nil, with("eve")).Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		if got := strings.Join(preview.Commands[0], " "); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)

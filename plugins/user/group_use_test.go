@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestGroup_aPrimaryGroupCannotGo(t *testing.T) {

@@ -13,17 +13,10 @@ import (
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // ownAccount returns a root in which bob has the IDs of this process, so that the
 // test needs no privileges. more is pairs of names and contents.
@@ -65,7 +58,7 @@ func TestEnsure_replacesKeysOnlyIfThatDecidesWhoLogsIn(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := ownAccount(t, tt.files...)
-			must(t, os.Chmod(root+"/home/bob", tt.home))
+			must.NoError(t, os.Chmod(root+"/home/bob", tt.home))
 			before := contract.Snapshot(t, root)
 
 			_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("new")))
@@ -87,14 +80,14 @@ func TestEnsure_makesKeysPrivate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := ownAccount(t)
-			must(t, damage(root+"/home/bob/.ssh"))
+			must.NoError(t, damage(root+"/home/bob/.ssh"))
 
 			_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("old")))
-			must(t, err)
+			must.NoError(t, err)
 
 			for file, want := range map[string]fs.FileMode{"home/bob/.ssh": 0o700, keysFile: 0o600} {
 				info, err := os.Stat(root + "/" + file)
-				must(t, err)
+				must.NoError(t, err)
 
 				if info.Mode().Perm() != want {
 					t.Errorf("%s has the mode %s", file, info.Mode())
@@ -108,7 +101,7 @@ func TestEnsure_revokesTheSecondFileOfKeys(t *testing.T) {
 	for content, stays := range map[string]bool{"# none": true, public("eve"): false, strings.Repeat("#", maxKeys+1): false} {
 		root := ownAccount(t, keysFile+"2", content)
 		_, err := Handler{}.Ensure(t.Context(), keysCall(t, root, public("old")))
-		must(t, err)
+		must.NoError(t, err)
 
 		if _, err := os.Stat(root + "/" + keysFile + "2"); (err == nil) != stays {
 			t.Errorf("%.20s: got %v", content, err)
@@ -122,7 +115,7 @@ func TestObserve_withholdsSensitiveKeys(t *testing.T) {
 		c.Sensitive = sensitive
 
 		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		for who, state := range map[string]drift.State{"new": declared, "old": observed} {
 			key, _ := accounts.ParseKey(public(who))
@@ -143,7 +136,7 @@ func TestParseKeys_refusesOptionsThatSSHDRejects(t *testing.T) {
 
 func TestKeyFile_acceptsNoOtherOwner(t *testing.T) {
 	info, err := contract.View(t, ownAccount(t)).Stat("/" + keysFile)
-	must(t, err)
+	must.NoError(t, err)
 
 	for uid, want := range map[int]bool{0: true, 1000: true, 1001: false} {
 		info.UID = uid
@@ -171,7 +164,7 @@ func TestPreview_theKeysOfANewUserWorkWithoutPAM(t *testing.T) {
 
 		c := contract.Call(t, root, nil, with("eve", "authorizedKeys", hosttest.Key(1)))
 		preview, err := Handler{}.Preview(t.Context(), c.Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		if got := strings.Join(preview.Commands[0], " "); strings.Contains(got, "-p *") != want {
 			t.Errorf("%s: got %q", config, got)
@@ -204,10 +197,10 @@ func TestObserve_refusesWhatWouldGrantAccess(t *testing.T) {
 
 func TestKeyFile_ofRootMustBeReadableForTheUser(t *testing.T) {
 	root := ownAccount(t)
-	must(t, os.Chmod(root+"/"+keysFile, 0o640))
+	must.NoError(t, os.Chmod(root+"/"+keysFile, 0o640))
 
 	info, err := contract.View(t, root).Stat("/" + keysFile)
-	must(t, err)
+	must.NoError(t, err)
 	info.UID = 0
 
 	for gid, want := range map[int]bool{info.GID: true, info.GID + 1: false} {
@@ -231,7 +224,7 @@ func TestReadKeys_takesNothingFromAPrivateFileOfAnotherOwner(t *testing.T) {
 	entry := strings.Split("bob:x:4711:4711::/home/bob:/bin/sh", ":")
 
 	for mode, want := range map[fs.FileMode]string{0o600: "", 0o644: "# secret\n"} {
-		must(t, os.Chmod(root+"/"+keysFile, mode))
+		must.NoError(t, os.Chmod(root+"/"+keysFile, mode))
 
 		if k := readKeys(&contract.Open(t, root).View, entry, nil); k.next != want || k.err != nil {
 			t.Errorf("%v: got %q, %v", mode, k.next, k.err)
@@ -253,12 +246,12 @@ func TestObserve_foreseesThatTheKeysOfANewUserWouldNotWork(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := ownAccount(t, tt.files...)
-			must(t, os.Chmod(root+"/home/bob", 0o700))
+			must.NoError(t, os.Chmod(root+"/home/bob", 0o700))
 
 			c := contract.Call(t, root, fake{root: root}, with("ann", "home", tt.home, "authorizedKeys", public("new")))
 
 			declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
-			must(t, err)
+			must.NoError(t, err)
 
 			if got := drift.Compare(declared, observed).Refusal(); !strings.Contains(fmt.Sprint(got), tt.want) {
 				t.Errorf("got %v, want %q", got, tt.want)

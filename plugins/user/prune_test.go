@@ -12,7 +12,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestGroup_Restore_keepsAGroupInUse(t *testing.T) {

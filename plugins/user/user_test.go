@@ -17,8 +17,9 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func with(name string, more ...string) map[string]string {
@@ -365,7 +366,7 @@ func TestObserve_passwordLock(t *testing.T) {
 	} {
 		c := contract.Call(t, ownAccount(t, "etc/shadow", tt.shadow), nil, with("bob", "passwordLocked", tt.locked))
 		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		report := drift.Compare(declared, observed)
 		if got := fmt.Sprint(report.InSync(), report.Refusal()); !strings.Contains(got, tt.want) {
@@ -378,7 +379,7 @@ func TestObserve_joinsNoSystemGroupByName(t *testing.T) {
 	for gid, refused := range map[string]bool{"999": true, "1000": false} {
 		c := contract.Call(t, ownAccount(t, "etc/group", "docker:x:"+gid+":\n"), nil, with("docker"))
 		declared, observed, err := Handler{}.Observe(t.Context(), c.Request)
-		must(t, err)
+		must.NoError(t, err)
 
 		if err := drift.Compare(declared, observed).Refusal(); (err != nil) != refused {
 			t.Errorf("GID %s: got %v", gid, err)
@@ -398,7 +399,7 @@ func TestRemovePartial_removesOnlyAnEmptyHomeThatKeelMade(t *testing.T) {
 		{homeless, "/link", false},
 	} {
 		root := ownAccount(t)
-		must(t, errors.Join(os.Mkdir(root+"/empty", 0o700), os.Symlink("empty", root+"/link")))
+		must.NoError(t, errors.Join(os.Mkdir(root+"/empty", 0o700), os.Symlink("empty", root+"/link")))
 
 		ran := ""
 		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {

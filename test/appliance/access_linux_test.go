@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 func TestAccess_lockoutIsRefused(t *testing.T) {

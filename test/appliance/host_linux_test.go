@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 const applyRecipe = "keel apply --stability-window 100ms -f /root/recipe.yaml"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 func TestDatabase_isNotWrittenWhileItsRoleIsUnknown(t *testing.T) {

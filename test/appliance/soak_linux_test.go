@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 // TestSoakUsedHosts makes random changes to the spec of hosts in use. Each seed is one host, so a

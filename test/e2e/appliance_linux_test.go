@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // An appliance is a booted Debian with real Monit, nftables, Postfix and sshd.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // A pair is two hosts with a cable between them, 192.0.2.1 and 192.0.2.2, for a primary

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/doctest"
+	"github.com/tlspu/keel/test/support/doctest"
 )
 
 // scratchPages are those whose examples need only a scratch directory.

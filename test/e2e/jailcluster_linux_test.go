@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestJailCluster_administration(t *testing.T) {

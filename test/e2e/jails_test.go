@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // jailHost is a simulated host and the built binary.

@@ -14,8 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // k0s is a stand-in unit that records each start and the configuration it saw.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 const kataConfig = "/apis/keel.tlspu.io/v1alpha1/kataconfigs/kata"

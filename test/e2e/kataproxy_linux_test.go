@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // pausingProxy is a proxy that can pause the agent around its Node patches. Patch n has two

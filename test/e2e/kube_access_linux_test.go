@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // write replaces a file of the agent's ServiceAccount.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // on returns the content of a file on an agent's machine, or "".
@@ -176,7 +176,7 @@ func TestKube_severalNodes(t *testing.T) {
 }
 
 // An agent whose token is bound to another node exits before it changes anything.
-// test/manifests covers what the server's policy rejects.
+// test/kubemanifests covers what the server's policy rejects.
 func TestKube_anotherNodesName(t *testing.T) {
 	c := newCluster(t)
 	for _, name := range []string{"own-1", "own-2"} {

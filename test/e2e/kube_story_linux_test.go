@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // webService reads its configuration when it starts, and logs each start.

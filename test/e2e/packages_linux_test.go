@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // apt runs a shell script on a host, after the one that publishes packages.

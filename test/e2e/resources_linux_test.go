@@ -5,8 +5,8 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Resources on a booted host, with its real systemd, apt, mount and account tools.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // logged is a service that adds its name to /run/starts at each start.

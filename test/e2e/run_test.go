@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/test/doctest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // keel builds the binary and returns its directory.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // Scripts for a scriptedUnit.

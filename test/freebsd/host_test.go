@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // scriptTimeout ends a script that hangs. The longest is the contract of drivers on an emulated machine.

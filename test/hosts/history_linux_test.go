@@ -19,9 +19,9 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 // TestSoakScratchHistories runs histories on roots that are not booted: 2,000 with KEEL_SOAK=1. A campaign resumes

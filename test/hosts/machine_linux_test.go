@@ -16,12 +16,12 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/plugins/all"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/usedhost"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/usedhost"
 )
 
 // offerPackages makes apt's only repository one with a service, vault, and a package that needs it.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const quick = "rollout: {minReadySeconds: 1, unhealthySeconds: 20}"

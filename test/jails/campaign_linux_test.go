@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A fault happens to the node with an index, or to the whole cluster. It checks what the observer has seen.

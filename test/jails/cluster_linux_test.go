@@ -11,10 +11,10 @@ import (
 	"time"
 
 	_ "github.com/tlspu/keel/backends/jail/controlplane" // so that a change invalidates cached results
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/doctest"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A cluster is three booted nodes. Its own host has the registry and the operator's context.

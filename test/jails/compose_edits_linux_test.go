@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // A project is a Compose application in a directory of a host. The name of that is the application's.

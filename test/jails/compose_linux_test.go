@@ -3,7 +3,7 @@ package jails
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 const composeGuide = "docs/guides/compose.md"

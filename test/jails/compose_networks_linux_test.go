@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // TestSoakNetworks gives two generated projects to Docker and to Keel, and compares who reaches whom. It tries two

@@ -14,7 +14,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/tlspu/keel/test/datahistory"
+	"github.com/tlspu/keel/test/support/datahistory"
 )
 
 // TestSoakData gives the histories of package datahistory to PostgreSQL on three hosts: one, or 10 with KEEL_SOAK.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 const haproxyConfig = `defaults

@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // The guest has what the booted hosts lack: Debian's kernel with its modules, cgroup v2 and AppArmor.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // controlPlanes are the addresses of the hosts of the guide for high availability.

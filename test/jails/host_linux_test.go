@@ -31,10 +31,10 @@ import (
 
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
 	_ "github.com/tlspu/keel/backends/jail/cli"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/doctest"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const registry = "192.0.2.2:5000"

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	_ "github.com/tlspu/keel/plugins/dns" // so that a change invalidates cached results
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tlspu/keel/test/doctest"
+	"github.com/tlspu/keel/test/support/doctest"
 )
 
 const isolationGuide = "docs/guides/jail-isolation.md"

@@ -4,8 +4,8 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestBackups_insideAUserNamespace(t *testing.T) {

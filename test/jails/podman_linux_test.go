@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A comparison is one container, which runs in Podman and as a jail. Both must print the same and exit alike.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
-	"github.com/tlspu/keel/test/doctest"
+	"github.com/tlspu/keel/test/support/doctest"
 )
 
 // A layerEntry is one entry of a layer's archive.

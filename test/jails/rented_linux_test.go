@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const rentedGuide = "docs/guides/rented-servers.md"

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // A restServer stores restic's repositories in a directory. See "REST Backend" in the references of restic.

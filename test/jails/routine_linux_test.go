@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const routineGuide = "docs/guides/routine.md"

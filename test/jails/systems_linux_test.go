@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/doctest"
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (

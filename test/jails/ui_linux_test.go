@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/browser"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/browser"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // watchedCluster is an observed cluster with keel ui in a browser, on an operator's workstation.

@@ -3,8 +3,8 @@ package jails
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/doctest"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 func TestUserNamespaces(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/machine"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // TestWorkloads follows the tutorial, and attacks the host in between.

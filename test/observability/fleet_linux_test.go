@@ -16,10 +16,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/browser"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/browser"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 type object = map[string]any

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // prometheus is the URL of a server's API.

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/workqueue"
 
-	"github.com/tlspu/keel/test/browser"
+	"github.com/tlspu/keel/test/support/browser"
 )
 
 const urlPattern = `(http://127.0.0.1:\d+/\w+/)\n`

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/browser"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/browser"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // TestSite builds the documentation site, and uses it in a browser that can reach no other host.

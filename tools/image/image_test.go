@@ -21,7 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 // inputs is a directory with the input files of the command.

@@ -35,7 +35,7 @@ type event struct {
 
 var (
 	logLine     = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
-	missingPart = regexp.MustCompile(`^needs ([^:]+):`) // as test/parts reports it
+	missingPart = regexp.MustCompile(`^needs ([^:]+):`) // as test/support/parts reports it
 )
 
 type summary struct {

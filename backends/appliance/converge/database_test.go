@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // The server still replicates and takes writes, but the spec has promoted it.

@@ -26,7 +26,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/user"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 type files = appliancetest.Tree
@@ -36,14 +37,6 @@ const (
 	keysFile   = "home/ops/.ssh/authorized_keys"
 	sshdConfig = "etc/ssh/sshd_config"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // expectError fails the test unless err contains want, or both are empty.
 func expectError(t *testing.T, name string, err error, want string) {
@@ -77,7 +70,7 @@ func adminHost(t *testing.T, changes files) plugin.Env {
 	}
 
 	for name := keysFile; name != "."; name = path.Dir(name) { // whatever the umask
-		must(t, os.Chmod(path.Join(env.Root, name), 0o755))
+		must.NoError(t, os.Chmod(path.Join(env.Root, name), 0o755))
 	}
 
 	for _, h := range []handler.Handler{file.New(), file.Link{}, user.Handler{}} {
@@ -99,7 +92,7 @@ func refusal(t *testing.T, o Options, field string, observed any) error {
 		}
 
 		p, err := task.newPlan(t.Context(), drift.State{{Path: at, Value: true}}, drift.State{{Path: at, Value: observed}})
-		must(t, err)
+		must.NoError(t, err)
 
 		if len(p.steps) == 0 {
 			t.Fatalf("nothing is planned for %s", field)
@@ -125,7 +118,7 @@ func options(t *testing.T, spec string, changes files, run command.Runner) Optio
 	o.Host.Spec = appliancetest.ParseSpec(t, "version: 1\n"+spec)
 
 	chain, err := manifest.Catalog{Host: o.Host}.Chain("web")
-	must(t, err)
+	must.NoError(t, err)
 
 	o.Selection = chain.SelectDefaults("")
 
@@ -208,7 +201,7 @@ func TestPlanNoFirewall_removesOnlyItsOwnFiles(t *testing.T) {
 			o := options(t, "", files{name: content}, nil)
 
 			p, err := (&task{Options: &o, plan: planFirewall}).newPlan(t.Context(), nil, nil)
-			must(t, err)
+			must.NoError(t, err)
 
 			if len(p.changes) != removals {
 				t.Errorf("%s with %q: planned %d removals", name, content, len(p.changes))
@@ -279,8 +272,8 @@ func TestShowText_withholdsSecretsOnBothSides(t *testing.T) {
 
 func TestWriteConf_isPrivate(t *testing.T) {
 	root := files{"conf": "public"}.Write(t)
-	must(t, os.Chmod(root+"/conf", 0o644))
-	must(t, WriteConf(t.Context(), root, "/conf", "ROOT_PASS=swordfish"))
+	must.NoError(t, os.Chmod(root+"/conf", 0o644))
+	must.NoError(t, WriteConf(t.Context(), root, "/conf", "ROOT_PASS=swordfish"))
 
 	if info, err := os.Stat(root + "/conf"); err != nil || info.Mode() != 0o600 {
 		t.Errorf("got %v, %v", info, err)
@@ -299,7 +292,7 @@ func TestPlanReadOnly_neverMakesAServerWritable(t *testing.T) {
 	p, err := task.newPlan(t.Context(),
 		drift.State{{Path: readOnly, Value: false}},
 		drift.State{{Path: readOnly, Value: true}, role})
-	must(t, err)
+	must.NoError(t, err)
 
 	expectError(t, "a read-only primary", p.err, "not corrected: ")
 }
@@ -308,7 +301,7 @@ func TestPlanMonitor_writesPrivateFiles(t *testing.T) {
 	o := options(t, withMonitor, nil, nil)
 
 	p, err := (&task{Options: &o, plan: planMonitor}).newPlan(t.Context(), nil, nil)
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, name := range []string{notify.SettingsFile, monit.ChecksFile, monit.ManifestFile} {
 		if !slices.ContainsFunc(p.steps, func(s drift.Step) bool { return s.Text == "write "+name+" (mode 0600)" }) {
@@ -348,7 +341,7 @@ func TestPlanHooks_runsNoHookThatOthersCanWrite(t *testing.T) {
 	hook := overlay.HookDir() + "/state.d/hook"
 
 	root := files{hook: "#!/bin/sh\n"}.Write(t)
-	must(t, os.Chmod(root+hook, 0o777))
+	must.NoError(t, os.Chmod(root+hook, 0o777))
 
 	for _, run := range []command.Runner{nil, appliancetest.Outputs{}} {
 		p := &plan{host: appliancetest.HostAt(t, root, run)}
@@ -380,10 +373,10 @@ func TestDryRun_remembersWhoHasLostAccess(t *testing.T) {
 		at := slices.Concat(tasks[i].fields[0], drift.Path{"groups"})
 
 		p, err := tasks[i].newPlan(t.Context(), drift.State{{Path: at}}, drift.State{{Path: at, Value: "sudo"}})
-		must(t, err)
+		must.NoError(t, err)
 
 		expectError(t, tasks[i].id, p.err, want)
-		must(t, p.pretend(t.Context()))
+		must.NoError(t, p.pretend(t.Context()))
 	}
 }
 
@@ -408,10 +401,10 @@ func TestAccessUnit_knowsEachWayToLogIn(t *testing.T) {
 
 func TestDigestHooks_checksEachHook(t *testing.T) {
 	root := files{"hooks/a": "", "hooks/b": ""}.Write(t)
-	must(t, os.Chmod(root+"/hooks/a", 0o755))
+	must.NoError(t, os.Chmod(root+"/hooks/a", 0o755))
 
 	for mode, want := range map[os.FileMode]string{0o755: "", 0o775: "writable"} {
-		must(t, os.Chmod(root+"/hooks/b", mode))
+		must.NoError(t, os.Chmod(root+"/hooks/b", mode))
 
 		_, err := digestHooks(appliancetest.HostAt(t, root, nil), "/hooks", []string{"/hooks/a", "/hooks/b"})
 		expectError(t, mode.String(), err, want)

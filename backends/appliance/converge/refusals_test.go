@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/notify"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestDocument_affectsAccessOnlyForTasksThatCanLockOut(t *testing.T) {
@@ -82,7 +83,7 @@ func TestPlanReadOnly_leavesTheFilesOfOthers(t *testing.T) {
 		task := &task{Options: &o, fields: []drift.Path{at}, plan: planReadOnly}
 
 		p, err := task.newPlan(t.Context(), drift.State{readOnly}, drift.State{readOnly, role})
-		must(t, err)
+		must.NoError(t, err)
 		expectError(t, tt.role+" with "+tt.dropIn, p.err, tt.want)
 	}
 }
@@ -140,7 +141,7 @@ func TestRecord_sharesFilesThatKeelDoesNotGenerate(t *testing.T) {
 		})
 
 		record := host.UndoRecord{File: &host.FileState{Path: []byte("/etc/hosts")}}
-		must(t, p.Record(t.Context(), host.Change{UndoRecord: record}))
+		must.NoError(t, p.Record(t.Context(), host.Change{UndoRecord: record}))
 
 		if got.File.Shared == generated {
 			t.Errorf("generated: %t; got %+v", generated, got.File)
@@ -189,7 +190,7 @@ func TestPlanMonitor_removesOnlyItsOwnSettings(t *testing.T) {
 		o := options(t, "monitor: {enabled: false}", files{notify.SettingsFile: content}, nil)
 
 		p, err := (&task{Options: &o, plan: planMonitor}).newPlan(t.Context(), nil, nil)
-		must(t, err)
+		must.NoError(t, err)
 
 		if slices.ContainsFunc(p.changes, func(s drift.Step) bool { return strings.Contains(s.Text, notify.SettingsFile) }) != removed {
 			t.Errorf("%q: want removed to be %t (%v)", content, removed, p.err)

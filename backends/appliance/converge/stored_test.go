@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestHookRecord_decidesWhetherHooksRun(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // newHost returns an offline host with the given files.
@@ -19,15 +20,15 @@ func newHost(t *testing.T, files map[string]string) observe.Inspector {
 	t.Helper()
 
 	root := t.TempDir()
-	must(t, os.Chmod(root, 0o755))
+	must.NoError(t, os.Chmod(root, 0o755))
 
 	for name, text := range files {
-		must(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
-		must(t, os.WriteFile(root+name, []byte(text), 0o644))
+		must.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		must.NoError(t, os.WriteFile(root+name, []byte(text), 0o644))
 	}
 
 	h, release, err := observe.Inspector{Root: root}.Open()
-	must(t, err)
+	must.NoError(t, err)
 	t.Cleanup(release)
 
 	return h
@@ -51,12 +52,12 @@ func TestCompareFile_tellsEditedFromUnreadable(t *testing.T) {
 func TestFirewallPersistent_needsEveryPart(t *testing.T) {
 	for _, replaced := range []string{"", firewall.UnitFile, firewall.DropInFile, firewall.UnitLink} {
 		h := newHost(t, map[string]string{firewall.UnitFile: firewall.Unit, firewall.DropInFile: firewall.DropIn})
-		must(t, os.MkdirAll(filepath.Dir(h.Root+firewall.UnitLink), 0o755))
-		must(t, os.Symlink(firewall.UnitFile, h.Root+firewall.UnitLink))
+		must.NoError(t, os.MkdirAll(filepath.Dir(h.Root+firewall.UnitLink), 0o755))
+		must.NoError(t, os.Symlink(firewall.UnitFile, h.Root+firewall.UnitLink))
 
 		if replaced != "" {
-			must(t, os.Remove(h.Root+replaced))
-			must(t, os.WriteFile(h.Root+replaced, []byte("[Unit]\n"), 0o644))
+			must.NoError(t, os.Remove(h.Root+replaced))
+			must.NoError(t, os.WriteFile(h.Root+replaced, []byte("[Unit]\n"), 0o644))
 		}
 
 		if got := firewallPersistent(t.Context(), h, nil).observed; got != (replaced == "") {
@@ -67,18 +68,10 @@ func TestFirewallPersistent_needsEveryPart(t *testing.T) {
 
 func TestReadUnits_neverTakesUnreadableForDisabled(t *testing.T) {
 	h := newHost(t, map[string]string{"/etc/systemd/system/web.service": ""})
-	must(t, os.Symlink("loop.wants", h.Root+"/etc/systemd/system/loop.wants"))
+	must.NoError(t, os.Symlink("loop.wants", h.Root+"/etc/systemd/system/loop.wants"))
 
 	if units, err := ReadUnits(t.Context(), h, []string{"web.service"}); err == nil {
 		t.Errorf("ReadUnits = %v, want an error", units)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -90,7 +83,7 @@ func TestMonitFile_withholdsCredentials(t *testing.T) {
 	h.Spec = appliancetest.ParseSpec(t, spec)
 
 	chain, err := manifest.Catalog{Host: h}.Chain("web")
-	must(t, err)
+	must.NoError(t, err)
 
 	if got := monitFile(t.Context(), h, chain.SelectDefaults("")).texts.Observed; string(got) != "allow admin:(withheld)\n" {
 		t.Errorf("got %q", got)

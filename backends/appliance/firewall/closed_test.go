@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // systemd-networkd and NetworkManager need neither wg(8) nor /etc/wireguard.

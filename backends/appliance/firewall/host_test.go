@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 type (

@@ -8,7 +8,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/appliance/observe"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestCheckHook_acceptsOnlyWhatRootControls(t *testing.T) {
@@ -31,23 +32,23 @@ func TestCheckHook_acceptsOnlyWhatRootControls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := t.TempDir()
-			must(t, os.Chmod(root, 0o755))
-			must(t, os.Mkdir(root+"/hooks", 0o755))
-			must(t, os.WriteFile(root+"/hooks/run", nil, 0o755))
-			must(t, os.WriteFile(root+"/hooks-run", nil, 0o755))
-			must(t, os.Symlink("/hooks-run", root+"/hooks/link"))
+			must.NoError(t, os.Chmod(root, 0o755))
+			must.NoError(t, os.Mkdir(root+"/hooks", 0o755))
+			must.NoError(t, os.WriteFile(root+"/hooks/run", nil, 0o755))
+			must.NoError(t, os.WriteFile(root+"/hooks-run", nil, 0o755))
+			must.NoError(t, os.Symlink("/hooks-run", root+"/hooks/link"))
 
 			for path, mode := range tc.modes {
-				must(t, os.Chmod(root+path, mode))
+				must.NoError(t, os.Chmod(root+path, mode))
 			}
 
 			if tc.foreign != "" {
 				parts.Need(t, "root")
-				must(t, os.Chown(root+tc.foreign, 1234, 1234))
+				must.NoError(t, os.Chown(root+tc.foreign, 1234, 1234))
 			}
 
 			h, release, err := observe.Inspector{Root: root}.Open()
-			must(t, err)
+			must.NoError(t, err)
 			t.Cleanup(release)
 
 			err = CheckHook(h, "/hooks", tc.hook)
@@ -55,13 +56,5 @@ func TestCheckHook_acceptsOnlyWhatRootControls(t *testing.T) {
 				t.Errorf("CheckHook = %v, want %q", err, tc.want)
 			}
 		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }

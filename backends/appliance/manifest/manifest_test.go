@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 func TestCatalog(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestRecord_storedFormat(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 func TestSend(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // newHost returns an offline host with the given files.
@@ -17,15 +18,15 @@ func newHost(t *testing.T, files map[string]string) Inspector {
 	t.Helper()
 
 	root := t.TempDir()
-	must(t, os.Chmod(root, 0o755))
+	must.NoError(t, os.Chmod(root, 0o755))
 
 	for name, text := range files {
-		must(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
-		must(t, os.WriteFile(root+name, []byte(text), 0o644))
+		must.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		must.NoError(t, os.WriteFile(root+name, []byte(text), 0o644))
 	}
 
 	h, release, err := Inspector{Root: root}.Open()
-	must(t, err)
+	must.NoError(t, err)
 	t.Cleanup(release)
 
 	return h
@@ -33,8 +34,8 @@ func newHost(t *testing.T, files map[string]string) Inspector {
 
 func TestHost_neverTakesUnreadableForAbsent(t *testing.T) {
 	h := newHost(t, map[string]string{"/nul": "a\x00", "/binary": "\xff", "/huge": strings.Repeat("x", maxFile+1)})
-	must(t, os.Symlink("loop", h.Root+"/loop"))
-	must(t, os.Symlink("/run/generated", h.Root+"/runtime"))
+	must.NoError(t, os.Symlink("loop", h.Root+"/loop"))
+	must.NoError(t, os.Symlink("/run/generated", h.Root+"/runtime"))
 
 	if got := h.ReadFile("/missing"); !got.Absent() {
 		t.Errorf("/missing: %v, want it absent", got.Problem)
@@ -90,14 +91,6 @@ func TestDirectives_reportsBrokenIncludes(t *testing.T) {
 		if _, problem := h.Directives("/main", "", parse); problem == nil {
 			t.Errorf("include %q: no problem reported", included)
 		}
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 

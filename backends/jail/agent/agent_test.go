@@ -22,7 +22,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // A testHost is a simulated host in a directory.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // requestOnce starts an agent that is killed by hook, sends it one request, and stops it.

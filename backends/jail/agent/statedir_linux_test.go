@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/internal/permission"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Otherwise keel compose cp would follow a jail's symlink in the directory of a named volume.

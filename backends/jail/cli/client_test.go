@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // handler serves the test's responses in order, and repeats the last one.

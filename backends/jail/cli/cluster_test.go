@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // fakeControlPlane serves a fixed response or a handler for each route, and returns the path of its context.

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // examples returns the first document on the reference page of each kind.

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {

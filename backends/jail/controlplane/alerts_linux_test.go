@@ -20,7 +20,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/daemon"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (
@@ -82,7 +83,7 @@ func TestAlerts(t *testing.T) {
 	standby := newFixture(t)
 	standby.metrics = daemon.MetricsHandler(standby.registry(), standby.env.Log)
 
-	t.Cleanup(func() { must(0, standby.Close()) })
+	t.Cleanup(func() { must.Do(standby.Close()) })
 
 	tests := []struct {
 		name   string
@@ -136,7 +137,7 @@ func (f *fixture) applyServiceThatFitsNoNode() {
 	}
 	service.Spec.Template.Resources.CPU = "64"
 
-	must(0, f.operator.Call(f.Context(), jailapi.PutService, "web", service, new(any)))
+	must.Do(f.operator.Call(f.Context(), jailapi.PutService, "web", service, new(any)))
 }
 
 // clusterAlerts returns the names of the shipped alerts for the control plane.
@@ -148,7 +149,7 @@ func clusterAlerts() (names []string) {
 		}
 	}
 
-	must(0, yaml.Unmarshal(must(os.ReadFile(alertsFile)), &file))
+	must.Do(yaml.Unmarshal(must.Get(os.ReadFile(alertsFile)), &file))
 
 	for _, group := range file.Groups {
 		for _, rule := range group.Rules {
@@ -179,8 +180,8 @@ func expectAlerts(t *testing.T, state scrape, want []string) {
 	const firing = `count by (alertname) (ALERTS{alertstate="firing"})`
 
 	file := t.TempDir() + "/test.json"
-	must(0, os.WriteFile(file, must(json.Marshal(object{
-		"rule_files": []string{must(filepath.Abs(alertsFile))},
+	must.Do(os.WriteFile(file, must.Get(json.Marshal(object{
+		"rule_files": []string{must.Get(filepath.Abs(alertsFile))},
 		"tests": []object{{
 			"interval":     "1m",
 			"input_series": series,
@@ -202,11 +203,11 @@ func scrapeBrokenPath(t *testing.T) scrape {
 	client := f.client(f.enrol("node", "x"))
 
 	var node clusterapi.Node
-	must(0, f.operator.Call(t.Context(), jailapi.GetNode, "x", nil, &node))
+	must.Do(f.operator.Call(t.Context(), jailapi.GetNode, "x", nil, &node))
 
 	paths := []clusterapi.BrokenPath{{Subnet: netip.MustParsePrefix(node.Subnet)}}
 	beat := clusterapi.Heartbeat{Address: nodeAddress, Report: &clusterapi.Report{Platform: "linux/amd64", BrokenPaths: paths}}
-	must(0, client.Call(t.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
+	must.Do(client.Call(t.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
 
 	return f.scrapeWith("keel_cluster_paths_broken 1")
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
@@ -14,7 +15,7 @@ func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
 	source := backupSource{f.server, f.term.Load()}
 
 	archive, saved, err := source.Archive()
-	if err != nil || archive.SecretKey != string(must(os.ReadFile(f.settings.StateDir+"/"+SecretKeyFile))) {
+	if err != nil || archive.SecretKey != string(must.Get(os.ReadFile(f.settings.StateDir+"/"+SecretKeyFile))) {
 		t.Errorf("a repository does not get the key: %v", err)
 	}
 
@@ -22,7 +23,7 @@ func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
 		t.Errorf("got %v after saving %v", current, saved)
 	}
 
-	if must(backup.Decode(must(source.term.backup()))).SecretKey != "" {
+	if must.Get(backup.Decode(must.Get(source.term.backup()))).SecretKey != "" {
 		t.Error("a plain file has the key")
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // idleProxy stands in for the relay, which no client uses here.
@@ -34,21 +35,21 @@ func (f *fixture) runMember() *manager.Manager {
 	ctx := f.Context()
 	log := slog.New(slog.DiscardHandler)
 	tempTree := func() *host.Tree {
-		tree := must(host.OpenTree(f.TempDir()))
+		tree := must.Get(host.OpenTree(f.TempDir()))
 		f.Cleanup(func() { _ = tree.Close() })
 
 		return tree
 	}
 
 	credentials := f.enrol("node", "x")
-	subnet := must(clusterclient.Load(f.settings.StateDir + "/x")).Subnet
+	subnet := must.Get(clusterclient.Load(f.settings.StateDir + "/x")).Subnet
 
 	machine := memory.New(f.TempDir(), time.Now)
-	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
-	images := must(image.Open(image.Options{Now: time.Now, Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
+	must.Do(machine.AddImage(ctx, "zroot/keel/base/app"))
+	images := must.Get(image.Open(image.Options{Now: time.Now, Driver: machine.Driver(), Parent: "zroot/keel", Dir: f.TempDir()}))
 	f.Cleanup(func() { _ = images.Close() })
 
-	manager := must(manager.NewManager(ctx, manager.Options{
+	manager := must.Get(manager.NewManager(ctx, manager.Options{
 		Driver: machine.Driver(),
 		Store:  manager.NewStore(tempTree()),
 		Images: images,
@@ -59,7 +60,7 @@ func (f *fixture) runMember() *manager.Manager {
 		Done:   func(drift.Result) {},
 	}))
 
-	node := must(member.New(member.Options{
+	node := must.Get(member.New(member.Options{
 		Client:    f.client(credentials),
 		Name:      "x",
 		Address:   nodeAddress,
@@ -166,13 +167,13 @@ func TestNewerControlPlane_neitherSendsNorStopsWhatAnAgentDoesNotUnderstand(t *t
 	awaitService("converged false, 1 serving: web-1: no node fits: " + tooOld)
 
 	var comparison jailapi.Comparison
-	must(0, f.operator.Call(t.Context(), jailapi.DiffJail, "app", app, &comparison))
+	must.Do(f.operator.Call(t.Context(), jailapi.DiffJail, "app", app, &comparison))
 	if converged := comparison.Observed[0]; converged.Value != false {
 		t.Errorf("diff is clean: %+v", converged)
 	}
 
 	// Once a later jail runs, the agent has acted on the assignments with the withheld one.
-	must(0, f.put("later"))
+	must.Do(f.put("later"))
 	awaitJail("later", "Running, ready true")
 	if after := onHost(); after != before {
 		t.Errorf("the jails changed from\n%s to\n%s", before, after)

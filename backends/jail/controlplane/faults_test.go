@@ -23,7 +23,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func (f *fixture) put(name string) error {
@@ -41,7 +42,7 @@ func (f *fixture) addNode() (beat func() int) {
 	beat = func() int {
 		u := clusterapi.Update{Assignments: new(clusterapi.Assignments)}
 		r := &clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
-		must(0, client.Call(f.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: r}, &u))
+		must.Do(client.Call(f.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: r}, &u))
 		return len(u.Assignments.Jails)
 	}
 	beat()
@@ -62,8 +63,8 @@ func TestOutput_hasNoTokenUnlessItIsATerminal(t *testing.T) {
 	f := newFixture(t)
 	path := t.TempDir() + "/messages"
 
-	out := must(os.Create(path))
-	t.Cleanup(func() { must(0, out.Close()) })
+	out := must.Get(os.Create(path))
+	t.Cleanup(func() { must.Do(out.Close()) })
 
 	f.env.Out = out
 	f.start()
@@ -71,7 +72,7 @@ func TestOutput_hasNoTokenUnlessItIsATerminal(t *testing.T) {
 	var text string
 
 	f.eventually(func() error {
-		text = string(must(os.ReadFile(path)))
+		text = string(must.Get(os.ReadFile(path)))
 		if !strings.Contains(text, "--token") {
 			return errors.New("there is no advice on joining")
 		}
@@ -86,7 +87,7 @@ func TestOutput_hasNoTokenUnlessItIsATerminal(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	f := start(t)
-	must(0, f.put("app"))
+	must.Do(f.put("app"))
 	for _, line := range []string{
 		`keel_cluster_leader 1`, `keel_cluster_jails{ready="false"} 1`, `keel_cluster_request_duration_seconds_count{code="202",route="PUT /jails/{name}"} 1`,
 	} {
@@ -102,7 +103,7 @@ func TestHeartbeat_waitsForNothingAndRevealsOnlyDurableState(t *testing.T) {
 	beat, term := f.addNode(), f.term.Load()
 	term.commitMu.Lock()
 	term.peek(func(c *cluster.Cluster) {
-		must(c.Jails().Apply(new(jailDoc("app", "")), clusterapi.Image{}, "x", false))
+		must.Get(c.Jails().Apply(new(jailDoc("app", "")), clusterapi.Image{}, "x", false))
 		beat()
 	})
 	for began := time.Now(); time.Since(began) < 5*f.config.Timing.Interval && !t.Failed(); {
@@ -125,7 +126,7 @@ func TestClockJump_leavesNodesAlive(t *testing.T) {
 	for i, jump := range []time.Duration{20 * 24 * time.Hour, -20 * 24 * time.Hour} {
 		f.skew.Store(int64(jump))
 		f.term.Load().peek(func(c *cluster.Cluster) { c.Tick(0) })
-		must(0, f.put(fmt.Sprint("app", i)))
+		must.Do(f.put(fmt.Sprint("app", i)))
 		if j := f.jails()[i]; j.Node != "x" {
 			t.Errorf("after a jump of %s: %s", jump, j.Message)
 		}
@@ -136,20 +137,20 @@ func TestClockJump_leavesNodesAlive(t *testing.T) {
 func TestConnectionFlood_keepsNodesConnected(t *testing.T) {
 	f := start(t, func(s *settings) { s.MaxConnections = 8 })
 	address := f.settings.Advertise[0]
-	node := must(tls.Dial("tcp", address, f.enrol("node", "x").ClientTLS(clusterapi.RoleControlPlane, clusterapi.ServerName)))
+	node := must.Get(tls.Dial("tcp", address, f.enrol("node", "x").ClientTLS(clusterapi.RoleControlPlane, clusterapi.ServerName)))
 	renew := func() {
-		must(io.WriteString(node, "POST /renew HTTP/1.1\r\nHost: api\r\n\r\n"))
-		must(0, must(http.ReadResponse(bufio.NewReader(node), nil)).Body.Close())
+		must.Get(io.WriteString(node, "POST /renew HTTP/1.1\r\nHost: api\r\n\r\n"))
+		must.Do(must.Get(http.ReadResponse(bufio.NewReader(node), nil)).Body.Close())
 	}
 	renew()
 	var flood []net.Conn
 	for range 40 {
-		flood = append(flood, must(net.Dial("tcp", address)))
+		flood = append(flood, must.Get(net.Dial("tcp", address)))
 	}
-	must(0, flood[20].SetDeadline(time.Now().Add(4*time.Second))) // before the handshake times out
-	must(io.ReadAll(flood[20]))
+	must.Do(flood[20].SetDeadline(time.Now().Add(4 * time.Second))) // before the handshake times out
+	must.Get(io.ReadAll(flood[20]))
 	renew()
-	must(0, f.put("app"))
+	must.Do(f.put("app"))
 	for _, conn := range append(flood, node) {
 		_ = conn.Close()
 	}
@@ -160,12 +161,12 @@ func TestBackup_movesBetweenStores(t *testing.T) {
 	f := start(t)
 	user, path := f.enrol("operator", "alice"), t.TempDir()+"/snapshot"
 	for i := range 130 { // more than one etcd transaction
-		must(0, f.put(fmt.Sprint("app", i)))
+		must.Do(f.put(fmt.Sprint("app", i)))
 	}
 	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
-		must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
+		must.Do(os.WriteFile(path, must.Get(f.term.Load().backup()), 0o600))
 		env := plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}
-		must(0, importStore(t.Context(), env, to))
+		must.Do(importStore(t.Context(), env, to))
 		if err := importStore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
 			t.Errorf("restoring twice into %s: %v", to.Store, err)
 		}
@@ -191,22 +192,22 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 	f := start(t)
 	set := f.settings
 	set.StateDir = t.TempDir()
-	must(0, os.Link(f.settings.StateDir+"/operator.json", set.StateDir+"/operator.json"))
-	must(0, os.WriteFile(set.StateDir+"/cluster.db", nil, 0o600))
+	must.Do(os.Link(f.settings.StateDir+"/operator.json", set.StateDir+"/operator.json"))
+	must.Do(os.WriteFile(set.StateDir+"/cluster.db", nil, 0o600))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if err := run(ctx, f.env, set); !strings.Contains(fmt.Sprint(err), "the store is empty") {
 		t.Fatalf("got %v", err)
 	}
 	path := t.TempDir() + "/snapshot"
-	must(0, os.WriteFile(path, must(f.term.Load().backup()), 0o600))
-	must(0, importStore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
+	must.Do(os.WriteFile(path, must.Get(f.term.Load().backup()), 0o600))
+	must.Do(importStore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
 }
 
 func TestLostStore_isNotLed(t *testing.T) {
 	f := start(t)
-	other := state.Encode(must(pki.NewCA(time.Now())))
+	other := state.Encode(must.Get(pki.NewCA(time.Now())))
 	for _, records := range []map[string][]byte{{}, {state.CAKey: other}} {
 		err := f.lead(t.Context(), records, func(context.Context, []store.Write) error { return errors.New("it wrote to the store") })
 		if !strings.Contains(fmt.Sprint(err), "no longer holds this cluster") {
@@ -218,11 +219,11 @@ func TestLostStore_isNotLed(t *testing.T) {
 func TestDiff_predictsThatAnUpdateDoesNotFit(t *testing.T) {
 	f := start(t)
 	f.addNode()
-	must(0, f.put("app"))
+	must.Do(f.put("app"))
 	doc := jailDoc("app", "")
 	doc.Spec.Resources.CPU = "17"
 	var c jailapi.Comparison
-	must(0, f.operator.Call(t.Context(), jailapi.DiffJail, "app", doc, &c))
+	must.Do(f.operator.Call(t.Context(), jailapi.DiffJail, "app", doc, &c))
 	if err := f.operator.Call(t.Context(), jailapi.PutJail, "app", doc, new(any)); err == nil || c.Conflict != err.Error() {
 		t.Errorf("predicted %q, got %v", c.Conflict, err)
 	}
@@ -231,10 +232,10 @@ func TestDiff_predictsThatAnUpdateDoesNotFit(t *testing.T) {
 func TestDiff_comparesTheRequestedNode(t *testing.T) {
 	f := start(t)
 	f.addNode()
-	must(0, f.put("app"))
+	must.Do(f.put("app"))
 
 	var c jailapi.Comparison
-	must(0, f.operator.Call(t.Context(), "POST /nodes/y/jails/{name}/diff", "app", jailDoc("app", ""), &c))
+	must.Do(f.operator.Call(t.Context(), "POST /nodes/y/jails/{name}/diff", "app", jailDoc("app", ""), &c))
 
 	last := len(c.Declared) - 1
 	if c.Declared[last].Value != "y" || c.Observed[last].Value != "x" {

@@ -29,8 +29,9 @@ import (
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // Each directory testdata/state-vN is the state directory of a control plane, with a backup of it.
@@ -39,7 +40,7 @@ import (
 var writeState = flag.String("write-state", "", "write a state directory with every stored field")
 
 func checkedInStates(t *testing.T) []string {
-	dirs := must(filepath.Glob("testdata/state-*"))
+	dirs := must.Get(filepath.Glob("testdata/state-*"))
 	if len(dirs) == 0 {
 		t.Fatal("no state is checked in")
 	}
@@ -49,12 +50,12 @@ func checkedInStates(t *testing.T) []string {
 
 // withStore calls f as the leader of a store.
 func withStore(t *testing.T, set storeSettings, f func(records map[string][]byte, commit store.Commit)) {
-	db := must(set.open())
-	must(0, db.Lead(t.Context(), func(_ context.Context, records map[string][]byte, commit store.Commit) error {
+	db := must.Get(set.open())
+	must.Do(db.Lead(t.Context(), func(_ context.Context, records map[string][]byte, commit store.Commit) error {
 		f(records, commit)
 		return nil
 	}))
-	must(0, db.Close())
+	must.Do(db.Close())
 }
 
 func readStore(t *testing.T, set storeSettings) (all map[string][]byte) {
@@ -65,7 +66,7 @@ func readStore(t *testing.T, set storeSettings) (all map[string][]byte) {
 
 func copyState(t *testing.T, dir string) storeSettings {
 	set := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
-	must(0, os.CopyFS(set.StateDir, os.DirFS(dir)))
+	must.Do(os.CopyFS(set.StateDir, os.DirFS(dir)))
 
 	return set
 }
@@ -79,11 +80,11 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 
 	for _, dir := range checkedInStates(t) {
 		records := readStore(t, copyState(t, dir))
-		must(state.Decode(records))
+		must.Get(state.Decode(records))
 
 		for key, data := range records {
 			name := strings.ReplaceAll(key, "/", "-") + "-" + filepath.Base(dir)
-			must(0, os.WriteFile(filepath.Join(files, name), data, 0o600))
+			must.Do(os.WriteFile(filepath.Join(files, name), data, 0o600))
 		}
 	}
 
@@ -117,15 +118,15 @@ func TestCheckedInStates_areServed(t *testing.T) {
 	for _, dir := range checkedInStates(t) {
 		bolt := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
 		etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/" + dir, EtcdEndpoints: endpoints}
-		must(0, restoreFile(t, dir+"/cluster.backup", bolt))
-		must(0, restoreFile(t, dir+"/cluster.backup", etcd))
+		must.Do(restoreFile(t, dir+"/cluster.backup", bolt))
+		must.Do(restoreFile(t, dir+"/cluster.backup", etcd))
 
 		for _, set := range []storeSettings{copyState(t, dir), bolt, etcd} {
 			f := start(t, func(s *settings) { s.storeSettings = set })
 
 			// The certificate of the first operator expires, but its key stays valid.
-			operator := must(clusterclient.Load(dir + "/operator.json"))
-			operator.Certificate = must(f.ca.Sign(operator.PublicKey(), "operator", operator.Name, time.Now()))
+			operator := must.Get(clusterclient.Load(dir + "/operator.json"))
+			operator.Certificate = must.Get(f.ca.Sign(operator.PublicKey(), "operator", operator.Name, time.Now()))
 			f.operator = f.client(operator.Credentials)
 
 			await(f, jailapi.GetJails, "", "db-0@a db-1@a full@a leaving@a ", func(all []jailapi.JailStatus) (text string) {
@@ -174,21 +175,21 @@ func expectNewer(t *testing.T, what string, err error) {
 
 func TestNewerStore_isRefusedAndUntouched(t *testing.T) {
 	f := newFixture(t)
-	must(0, f.Close())
+	must.Do(f.Close())
 
 	for key, record := range newerRecords() {
 		set := f.settings
 		set.storeSettings = copyState(t, "testdata/state-v1")
-		must(0, os.Remove(set.StateDir+"/operator.json")) // as on another host, which would create a CA
+		must.Do(os.Remove(set.StateDir + "/operator.json")) // as on another host, which would create a CA
 
 		withStore(t, set.storeSettings, func(_ map[string][]byte, commit store.Commit) {
 			writes := []store.Write{{Key: key, Value: []byte(record)}}
 			if key == state.MetaKey {
 				writes = append(writes, store.Write{Key: state.CAKey}) // it has moved
 			}
-			must(0, commit(t.Context(), writes))
+			must.Do(commit(t.Context(), writes))
 		})
-		before := must(os.ReadFile(set.location()))
+		before := must.Get(os.ReadFile(set.location()))
 
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		expectNewer(t, key, run(ctx, f.env, set))
@@ -198,7 +199,7 @@ func TestNewerStore_isRefusedAndUntouched(t *testing.T) {
 			t.Errorf("%s: a backup was restored over the store", key)
 		}
 
-		if !bytes.Equal(must(os.ReadFile(set.location())), before) {
+		if !bytes.Equal(must.Get(os.ReadFile(set.location())), before) {
 			t.Errorf("%s: the file has changed", key)
 		}
 	}
@@ -206,7 +207,7 @@ func TestNewerStore_isRefusedAndUntouched(t *testing.T) {
 
 func TestNewerStore_isNotTakenOverByAStandby(t *testing.T) {
 	etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/keel", EtcdEndpoints: []string{parts.StartEtcd(t)}}
-	must(0, restoreFile(t, "testdata/state-v1/cluster.backup", etcd))
+	must.Do(restoreFile(t, "testdata/state-v1/cluster.backup", etcd))
 
 	standby := newFixture(t, func(s *settings) { s.storeSettings = etcd })
 	defer standby.Close() //nolint:errcheck // nothing was written
@@ -229,7 +230,7 @@ func TestNewerStore_isNotTakenOverByAStandby(t *testing.T) {
 
 		upgraded = records
 		upgraded[state.MetaKey] = []byte(newerRecords()[state.MetaKey])
-		must(0, commit(ctx, []store.Write{{Key: state.MetaKey, Value: upgraded[state.MetaKey]}}))
+		must.Do(commit(ctx, []store.Write{{Key: state.MetaKey, Value: upgraded[state.MetaKey]}}))
 	})
 
 	expectNewer(t, "the standby", <-stopped)
@@ -243,21 +244,21 @@ func TestNewerBackup_isNotRestored(t *testing.T) {
 	for key, record := range newerRecords() {
 		content := backup.Archive{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
 		content.Records[key] = json.RawMessage(record)
-		backups[key] = must(statefile.Format{Version: 1}.Encode(content))
+		backups[key] = must.Get(statefile.Format{Version: 1}.Encode(content))
 	}
 
 	for what, content := range backups {
 		var compressed bytes.Buffer
 		zip := gzip.NewWriter(&compressed)
-		must(zip.Write(content))
-		must(0, zip.Close())
+		must.Get(zip.Write(content))
+		must.Do(zip.Close())
 
 		path := t.TempDir() + "/backup"
-		must(0, os.WriteFile(path, compressed.Bytes(), 0o600))
+		must.Do(os.WriteFile(path, compressed.Bytes(), 0o600))
 
 		target := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
 		expectNewer(t, what, restoreFile(t, path, target))
-		if files := must(os.ReadDir(target.StateDir)); len(files) > 0 {
+		if files := must.Get(os.ReadDir(target.StateDir)); len(files) > 0 {
 			t.Errorf("%s: the restore has created %v", what, files)
 		}
 	}
@@ -287,7 +288,7 @@ func TestWriteState(t *testing.T) {
 		dir = t.TempDir() + "/state"
 	}
 
-	must(0, os.Mkdir(dir, 0o755))
+	must.Do(os.Mkdir(dir, 0o755))
 	set := storeSettings{StateDir: dir, Store: "bolt"}
 
 	var config cluster.Config
@@ -297,10 +298,10 @@ func TestWriteState(t *testing.T) {
 
 	// This term makes no scheduling pass by itself, which would complete the deletions.
 	withStore(t, set, func(records map[string][]byte, commit store.Commit) {
-		must(0, state.BeginEra(records, 1))
+		must.Do(state.BeginEra(records, 1))
 		second := &term{ctx: t.Context(), commit: commit, records: records, log: slog.New(slog.DiscardHandler)}
 		config.Clock = time.Now
-		loaded := must(state.Decode(records))
+		loaded := must.Get(state.Decode(records))
 		loaded.Nodes = map[string]state.NodeRecord{
 			"lost": {Name: "lost", Subnet: netip.MustParsePrefix("10.1.3.0/24"), Hostname: "host", NoTunnel: "it lacks it", Restored: true},
 		}
@@ -316,9 +317,9 @@ func TestWriteState(t *testing.T) {
 			Port:        80,
 			Surge:       new(0),
 		}}
-		second.cluster = must(cluster.New(config, "second", loaded))
+		second.cluster = must.Get(cluster.New(config, "second", loaded))
 
-		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
+		populate(second.cluster, must.Get(clusterclient.Load(set.StateDir+"/operator.json")).Name)
 
 		steady := loaded.Services["proven"]
 		steady.Document.Metadata.Name = "steady"
@@ -356,10 +357,10 @@ func TestWriteState(t *testing.T) {
 		})
 
 		shared := state.IngressRecord{Document: second.cluster.Ingresses().Stored("acme"), Node: "a", Generation: 32}
-		shared.Others, shared.Waiting, shared.Certificate = []string{"lost"}, true, must(config.SecretKey.Seal([]byte("example")))
+		shared.Others, shared.Waiting, shared.Certificate = []string{"lost"}, true, must.Get(config.SecretKey.Seal([]byte("example")))
 		second.cluster.Journal().Put(state.IngressPrefix+"acme", shared)
 
-		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.backup()), 0o600))
+		must.Do(os.WriteFile(set.StateDir+"/cluster.backup", must.Get(second.backup()), 0o600))
 	})
 
 	restored := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
@@ -384,13 +385,13 @@ func populate(c *cluster.Cluster, operator string) {
 			token.Node = request.Name
 			request.TunnelKey = clusterapi.NewTunnelKey(request.PublicKey)
 		}
-		must(0, c.Identities().AddToken(request.Secret, operator, token, time.Now()))
+		must.Do(c.Identities().AddToken(request.Secret, operator, token, time.Now()))
 		_, _, err := c.Join(request, time.Now())
-		must(0, err)
+		must.Do(err)
 	}
 	join("node", clusterapi.JoinRequest{Name: "a", NodeInfo: clusterapi.NodeInfo{Address: nodeAddress}, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 	join("viewer", clusterapi.JoinRequest{Name: "mallory"})
-	must(c.Identities().Revoke("mallory"))
+	must.Get(c.Identities().Revoke("mallory"))
 
 	image := clusterapi.Image{Ref: "registry.test/app:1@sha256:00", Platform: "freebsd/amd64", Local: "sha256:00"}
 	beat := clusterapi.Heartbeat{Capability: apijail.CapabilityVersion, Address: nodeAddress, Report: &clusterapi.Report{
@@ -399,23 +400,23 @@ func populate(c *cluster.Cluster, operator string) {
 		Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30},
 	}}
 	for range 2 { // until the other node is dead
-		must(c.Heartbeats().Receive("a", beat))
+		must.Get(c.Heartbeats().Receive("a", beat))
 		c.Tick(time.Hour)
 	}
 
 	c.Tags().Move("shop", "registry.test/app:1", clusterapi.ResolvedImage{Image: image, Volumes: []string{"/data"}})
-	must(c.Nodes().Label("a", clusterapi.LabelRequest{Set: map[string]string{"disk": "ssd"}}))
-	must(c.Secrets().Apply(&apijail.Secret{
+	must.Get(c.Nodes().Label("a", clusterapi.LabelRequest{Set: map[string]string{"disk": "ssd"}}))
+	must.Get(c.Secrets().Apply(&apijail.Secret{
 		Metadata:   apijail.Metadata{Name: "db", Labels: map[string]string{"team": "web"}},
 		StringData: map[string]string{"password": "example"},
 	}))
 
 	full := jailDoc("full", "")
 	full.Metadata.Labels = map[string]string{"team": "web"}
-	must(0, json.Unmarshal([]byte(fullSpec), &full.Spec))
+	must.Do(json.Unmarshal([]byte(fullSpec), &full.Spec))
 	full.Spec.DependsOn = []apijail.Dependency{{Name: "missing"}}
 	full.Spec.Volumes[1].Group = "example"
-	must(c.Jails().Apply(&full, image, "a", true))
+	must.Get(c.Jails().Apply(&full, image, "a", true))
 
 	leaving := jailDoc("leaving", "example")
 	leaving.Spec.Resources.Memory = "512M"
@@ -423,7 +424,7 @@ func populate(c *cluster.Cluster, operator string) {
 		Name:      "FROM_SECRET",
 		ValueFrom: &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: "db", Key: "password"}},
 	})
-	must(c.Jails().Apply(&leaving, image, "", false))
+	must.Get(c.Jails().Apply(&leaving, image, "", false))
 
 	for name, replicas := range map[string]int{"db": 2, "retired": 0} {
 		doc := apijail.Service{APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: full.Metadata}
@@ -431,7 +432,7 @@ func populate(c *cluster.Cluster, operator string) {
 		doc.Spec = apijail.ServiceSpec{Replicas: replicas, Port: 80, Template: leaving.Spec, UpdateStrategy: apijail.RollingUpdate}
 		doc.Spec.Template.Resources.Memory = "768M"
 		doc.Spec.Template.Volumes = full.Spec.Volumes[:1]
-		must(c.Services().Apply(&doc, image))
+		must.Get(c.Services().Apply(&doc, image))
 	}
 
 	backend := apijail.Backend{Service: "db", Port: 80}
@@ -446,14 +447,14 @@ func populate(c *cluster.Cluster, operator string) {
 			Node:    "a",
 			TLS:     tls,
 		}
-		must(c.Ingresses().Apply(&doc))
+		must.Get(c.Ingresses().Apply(&doc))
 	}
 	c.Tick(0)
 
 	// One replica becomes ready, and two restarts of a service fail.
 	c.Stage()()
 
-	assignment := must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-0"]
+	assignment := must.Get(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-0"]
 	ready := jailapi.JailStatus{Ready: true, Address: "10.1.2.2"}
 	beat.Report = new(*beat.Report)
 
@@ -462,15 +463,15 @@ func populate(c *cluster.Cluster, operator string) {
 	beat.Report.Jails = map[string]clusterapi.JailState{"db-0": {Generation: assignment.Generation, Status: ready, Access: access}}
 
 	for _, name := range []string{"retired", "retired", "db", "db"} {
-		must(c.Services().Restart(name, leaving.Spec.Image, image))
-		must(c.Heartbeats().Receive("a", beat))
+		must.Get(c.Services().Restart(name, leaving.Spec.Image, image))
+		must.Get(c.Heartbeats().Receive("a", beat))
 		c.Tick(time.Hour)
 	}
 
 	// The other replica rolls its update back.
 	c.Stage()()
 
-	assignment = must(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-1"]
+	assignment = must.Get(c.Heartbeats().Receive("a", beat)).Assignments.Jails["db-1"]
 	beat.Report = new(*beat.Report)
 	beat.Report.Jails = maps.Clone(beat.Report.Jails)
 
@@ -479,19 +480,19 @@ func populate(c *cluster.Cluster, operator string) {
 		Status:     jailapi.JailStatus{FailedUpdate: "its trial has failed"},
 	}
 
-	must(c.Heartbeats().Receive("a", beat))
+	must.Get(c.Heartbeats().Receive("a", beat))
 	c.Tick(0)
 
-	must(c.Nodes().DeclareLost("lost"))
+	must.Get(c.Nodes().DeclareLost("lost"))
 
 	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
 	_, _ = c.Heartbeats().Receive("a", beat) // it awaits approval
 	c.Tick(0)
-	must(c.Nodes().Approve("a"))
-	must(c.Nodes().Drain("a"))
+	must.Get(c.Nodes().Approve("a"))
+	must.Get(c.Nodes().Drain("a"))
 
-	must(c.Services().Restart("proven", leaving.Spec.Image, image))
-	must(0, c.Jails().Delete("leaving", ""))
-	must(c.Ingresses().Delete("own"))
-	must(c.Services().Delete("retired"))
+	must.Get(c.Services().Restart("proven", leaving.Spec.Image, image))
+	must.Do(c.Jails().Delete("leaving", ""))
+	must.Get(c.Ingresses().Delete("own"))
+	must.Get(c.Services().Delete("retired"))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestNodeError_isNeitherSuccessNorStandby(t *testing.T) {
@@ -39,8 +40,8 @@ func (f *fixture) joinNode(serving func(own pki.Credentials) pki.Credentials, ha
 	agent := httptest.NewUnstartedServer(handler)
 
 	address := netip.MustParseAddrPort(agent.Listener.Addr().String())
-	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
-	joined := must(clusterclient.Join(f.Context(), f.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: address}))
+	token := must.Get(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
+	joined := must.Get(clusterclient.Join(f.Context(), f.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: address}))
 
 	agent.TLS = pki.ServerTLS(func() pki.Credentials { return serving(joined.Credentials) })
 	agent.StartTLS()
@@ -50,7 +51,7 @@ func (f *fixture) joinNode(serving func(own pki.Credentials) pki.Credentials, ha
 		report := &clusterapi.Report{Images: images, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
 		beat := clusterapi.Heartbeat{Capability: 1, Address: address, Report: report}
 
-		must(0, f.client(joined.Credentials).Call(f.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
+		must.Do(f.client(joined.Credentials).Call(f.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
 	}
 }
 
@@ -109,7 +110,9 @@ func TestForward_followsTheTable(t *testing.T) {
 
 func TestForward_refusesANodeWithAnotherKey(t *testing.T) {
 	f := start(t)
-	f.echoNode(func(pki.Credentials) pki.Credentials { return must(f.ca.Issue(clusterapi.RoleNode, "x", time.Now())) })
+	f.echoNode(func(pki.Credentials) pki.Credentials {
+		return must.Get(f.ca.Issue(clusterapi.RoleNode, "x", time.Now()))
+	})
 
 	f.expect("GET /nodes/x/jails", "", nil, "revoked")
 }

@@ -8,14 +8,15 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // suppliedTLS returns a certificate for a.site.keel.
 func suppliedTLS(now time.Time) apijail.TLS {
-	issued := must(must(pki.NewCA(now)).Issue("site", "a", now))
+	issued := must.Get(must.Get(pki.NewCA(now)).Issue("site", "a", now))
 	return apijail.TLS{
 		Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issued.Certificate})),
-		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(issued.Key))})),
+		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must.Get(x509.MarshalPKCS8PrivateKey(issued.Key))})),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestLeases(t *testing.T) {
@@ -20,7 +21,7 @@ func TestLeases(t *testing.T) {
 	expect := func(what, repository, node, want string) {
 		t.Helper()
 
-		if got := must(l.acquire(repository, node, now)).Holder; got != want {
+		if got := must.Get(l.acquire(repository, node, now)).Holder; got != want {
 			t.Fatalf("%s: %s holds it, want %s", what, got, want)
 		}
 	}
@@ -57,7 +58,7 @@ func TestLeases(t *testing.T) {
 func (f *fixture) nodeClient(name string) *clusterclient.Client {
 	f.enrol(clusterapi.RoleNode, name)
 
-	client := clusterclient.New(must(clusterclient.Load(f.settings.StateDir+"/"+name)), "", time.Minute)
+	client := clusterclient.New(must.Get(clusterclient.Load(f.settings.StateDir+"/"+name)), "", time.Minute)
 	f.Cleanup(client.Close)
 
 	return client

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestNetwork_staysEncryptedWithoutTheSetting(t *testing.T) {
@@ -17,7 +18,7 @@ func TestNetwork_staysEncryptedWithoutTheSetting(t *testing.T) {
 			start(t, func(s *settings) { s.storeSettings, s.Network = set, step.network })
 		})
 
-		if got := must(state.Decode(readStore(t, set))).Meta.Encrypted; got != step.want {
+		if got := must.Get(state.Decode(readStore(t, set))).Meta.Encrypted; got != step.want {
 			t.Errorf("network %q: encrypted is %t", step.network, got)
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // bodies has the request and the response of each endpoint.
@@ -154,7 +155,7 @@ func TestOpenAPI(t *testing.T) {
 		paths[path][strings.ToLower(method)] = operation
 	}
 	const file, command = "../../../docs/reference/jail-cluster.openapi.yaml", "go test ./backends/jail/controlplane -run OpenAPI -update"
-	want := fmt.Appendf(nil, "# Made by %s; do not edit.\n%s", command, must(jailapi.Marshal(object{
+	want := fmt.Appendf(nil, "# Made by %s; do not edit.\n%s", command, must.Get(jailapi.Marshal(object{
 		"openapi": "3.1.0", "info": object{"title": "The cluster API of Keel", "version": "1"}, "paths": paths,
 		"components": object{"schemas": components, "securitySchemes": object{"certificate": object{"type": "mutualTLS"}}},
 	}, jailapi.YAML)))

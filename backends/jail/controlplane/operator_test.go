@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestExpiredOperator_getsBackIn(t *testing.T) {
@@ -16,14 +17,14 @@ func TestExpiredOperator_getsBackIn(t *testing.T) {
 	alice := f.settings.StateDir + "/alice"
 
 	expire := func(path string) string {
-		saved := must(clusterclient.Load(path))
-		saved.Certificate = must(f.ca.Sign(saved.PublicKey(), "operator", saved.Name, time.Now().AddDate(-1, 0, 0)))
-		must(0, saved.Save(t.Context(), path))
+		saved := must.Get(clusterclient.Load(path))
+		saved.Certificate = must.Get(f.ca.Sign(saved.PublicKey(), "operator", saved.Name, time.Now().AddDate(-1, 0, 0)))
+		must.Do(saved.Save(t.Context(), path))
 
 		return saved.Name
 	}
 	use := func(path string) error {
-		client := clusterclient.New(must(clusterclient.Load(path)), path, time.Minute)
+		client := clusterclient.New(must.Get(clusterclient.Load(path)), path, time.Minute)
 		defer client.Close()
 
 		return client.Call(t.Context(), jailapi.GetNodes, "", nil, new(any))
@@ -35,16 +36,16 @@ func TestExpiredOperator_getsBackIn(t *testing.T) {
 	}
 
 	f.enrol("operator", "alice")
-	must(0, use(alice))
+	must.Do(use(alice))
 
 	expire(f.contextFile())
-	must(0, f.renewOperator(f.term.Load()))
-	must(0, use(f.contextFile()))
+	must.Do(f.renewOperator(f.term.Load()))
+	must.Do(use(f.contextFile()))
 
-	must(0, f.operator.Call(t.Context(), jailapi.Revoke, expire(f.contextFile()), nil, new(any)))
-	must(0, f.renewOperator(f.term.Load()))
+	must.Do(f.operator.Call(t.Context(), jailapi.Revoke, expire(f.contextFile()), nil, new(any)))
+	must.Do(f.renewOperator(f.term.Load()))
 
-	if !must(clusterclient.Load(f.contextFile())).Due(time.Now()) {
+	if !must.Get(clusterclient.Load(f.contextFile())).Due(time.Now()) {
 		t.Error("a revoked operator got a certificate")
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // expect requires a request of the operator to fail with a text.
@@ -32,7 +33,7 @@ func (f *fixture) expect(pattern, name string, body any, want string) {
 func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 	f := start(t)
 	f.addNode()
-	must(0, f.operator.Call(t.Context(), jailapi.PutService, "x", apijail.Service{
+	must.Do(f.operator.Call(t.Context(), jailapi.PutService, "x", apijail.Service{
 		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: "x"}, Spec: apijail.ServiceSpec{Port: 80, Template: jailDoc("", "").Spec},
 	}, new(any)))
 	pair, other := suppliedTLS(time.Now()), suppliedTLS(time.Now())
@@ -59,14 +60,14 @@ func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 			}
 		}
 	}
-	check("the log", string(must(os.ReadFile(f.log))))
+	check("the log", string(must.Get(os.ReadFile(f.log))))
 }
 
 func TestSafety_deposedLeaderReportsNoSuccess(t *testing.T) {
 	for _, pattern := range []string{jailapi.PutJail, jailapi.UncordonNode, jailapi.DeleteVolume, jailapi.BackUpStore} {
 		f := start(t)
 		f.addNode()
-		must(0, f.put("x"))
+		must.Do(f.put("x"))
 		f.full.Store(true)
 		f.expect(pattern, "x", jailDoc("x", ""), "no space left")
 	}
@@ -80,8 +81,8 @@ func TestSafety_nodeIsNotTrusted(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, `{"ref": "evil.test/app@sha256:00"}`)
 	}))
-	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
-	joined := must(clusterclient.Join(t.Context(), t.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: netip.MustParseAddrPort(node.Listener.Addr().String())}))
+	token := must.Get(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}))
+	joined := must.Get(clusterclient.Join(t.Context(), t.TempDir()+"/x", f.settings.Advertise, token, "x", clusterapi.NodeInfo{Address: netip.MustParseAddrPort(node.Listener.Addr().String())}))
 	var current atomic.Pointer[pki.Credentials]
 	current.Store(&joined.Credentials)
 	node.TLS = pki.ServerTLS(func() pki.Credentials { return *current.Load() })
@@ -128,7 +129,7 @@ func TestEtcdTLS_checksEveryEndpoint(t *testing.T) {
 		}
 	}
 
-	if must(storeSettings{EtcdEndpoints: []string{"https://etcd:1"}}.etcdTLS()).InsecureSkipVerify {
+	if must.Get(storeSettings{EtcdEndpoints: []string{"https://etcd:1"}}.etcdTLS()).InsecureSkipVerify {
 		t.Error("any certificate is accepted")
 	}
 }

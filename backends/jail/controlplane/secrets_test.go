@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestLoadSecretKey(t *testing.T) {
@@ -18,22 +19,22 @@ func TestLoadSecretKey(t *testing.T) {
 	path := set.StateDir + "/secret.key"
 
 	set.Store = "etcd"
-	if key := must(set.loadSecretKey(t.Context())); key != nil {
+	if key := must.Get(set.loadSecretKey(t.Context())); key != nil {
 		t.Error("each control plane would have its own key")
 	}
 
 	set.Store = "bolt"
-	sealed := must(must(set.loadSecretKey(t.Context())).Seal("hunter2"))
+	sealed := must.Get(must.Get(set.loadSecretKey(t.Context())).Seal("hunter2"))
 
-	if err := must(set.loadSecretKey(t.Context())).Open(sealed, new(string)); err != nil {
+	if err := must.Get(set.loadSecretKey(t.Context())).Open(sealed, new(string)); err != nil {
 		t.Errorf("after a restart: %v", err)
 	}
 
-	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
+	if mode := must.Get(os.Stat(path)).Mode(); mode != 0o600 {
 		t.Errorf("the key has the mode %v", mode)
 	}
 
-	must(0, os.WriteFile(path, []byte("hunter2"), 0o600))
+	must.Do(os.WriteFile(path, []byte("hunter2"), 0o600))
 
 	if _, err := set.loadSecretKey(t.Context()); !strings.Contains(fmt.Sprint(err), "must be 32 random bytes") {
 		t.Errorf("a damaged key: %v", err)
@@ -48,9 +49,9 @@ func TestLoadSecretKey(t *testing.T) {
 
 func TestMakeDir_isPrivate(t *testing.T) {
 	dir := t.TempDir() + "/state"
-	must(0, makeDir(dir))
+	must.Do(makeDir(dir))
 
-	if mode := must(os.Stat(dir)).Mode().Perm(); mode != 0o700 {
+	if mode := must.Get(os.Stat(dir)).Mode().Perm(); mode != 0o700 {
 		t.Errorf("got the mode %v", mode)
 	}
 }
@@ -73,7 +74,7 @@ func TestCompare_withholdsWhatEitherSideMarks(t *testing.T) {
 func TestLoadSecretKey_replacesNoUnreadableOne(t *testing.T) {
 	set := defaultSettings()
 	set.StateDir = t.TempDir()
-	must(0, os.Symlink("secret.key", set.StateDir+"/secret.key"))
+	must.Do(os.Symlink("secret.key", set.StateDir+"/secret.key"))
 
 	for _, set.Store = range []string{"etcd", "bolt"} {
 		if _, err := set.loadSecretKey(t.Context()); !strings.Contains(fmt.Sprint(err), "too many levels") {

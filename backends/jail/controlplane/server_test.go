@@ -24,14 +24,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 type fixture struct {
 	*server
@@ -69,21 +63,21 @@ func newFixture(t testing.TB, edits ...func(*settings)) *fixture {
 	for _, edit := range edits {
 		edit(&set)
 	}
-	f := &fixture{TB: t, Store: must(set.open())}
+	f := &fixture{TB: t, Store: must.Get(set.open())}
 	f.log = t.TempDir() + "/log"
-	log := must(os.Create(f.log))
+	log := must.Get(os.Create(f.log))
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) }
-	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})), Now: now}, settings: set, config: must(set.config())}
-	t.Cleanup(func() { must(0, log.Close()) })
+	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})), Now: now}, settings: set, config: must.Get(set.config())}
+	t.Cleanup(func() { must.Do(log.Close()) })
 	return f
 }
 
 func (f *fixture) start() {
 	done := make(chan error, 1)
 	go func() { done <- f.serve(f.Context(), f) }()
-	f.Cleanup(func() { must(0, errors.Join(<-done, f.Close())) })
+	f.Cleanup(func() { must.Do(errors.Join(<-done, f.Close())) })
 	f.eventually(f.health.Ready)
-	f.operator = f.client(must(clusterclient.Load(f.contextFile())).Credentials)
+	f.operator = f.client(must.Get(clusterclient.Load(f.contextFile())).Credentials)
 }
 
 func (f *fixture) eventually(check func() error) {
@@ -104,18 +98,18 @@ func (f *fixture) client(c pki.Credentials) *clusterclient.Client {
 var nodeAddress = netip.MustParseAddrPort("127.0.0.1:1")
 
 func (f *fixture) enrol(role, name string) pki.Credentials {
-	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
+	token := must.Get(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
 	address := map[string]netip.AddrPort{clusterapi.RoleNode: nodeAddress}[role]
-	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, clusterapi.NodeInfo{Address: address})).Credentials
+	return must.Get(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, clusterapi.NodeInfo{Address: address})).Credentials
 }
 
 func TestRoutes_enforceRoles(t *testing.T) {
 	f := start(t)
 	operator, revoked := f.enrol("operator", "alice"), f.enrol("operator", "mallory")
-	must(0, f.operator.Call(t.Context(), jailapi.Revoke, "mallory", nil, new(any)))
+	must.Do(f.operator.Call(t.Context(), jailapi.Revoke, "mallory", nil, new(any)))
 	expired, foreign := operator, operator
-	expired.Certificate = must(f.ca.Sign(operator.PublicKey(), "operator", "alice", time.Now().Add(-2*pki.Lifetime)))
-	foreign.Certificate = must(must(pki.NewCA(time.Now())).Sign(operator.PublicKey(), "operator", "alice", time.Now()))
+	expired.Certificate = must.Get(f.ca.Sign(operator.PublicKey(), "operator", "alice", time.Now().Add(-2*pki.Lifetime)))
+	foreign.Certificate = must.Get(must.Get(pki.NewCA(time.Now())).Sign(operator.PublicKey(), "operator", "alice", time.Now()))
 	const common = `POST /join|POST /renew|/`
 	for _, tt := range []struct {
 		name        string
@@ -124,7 +118,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 	}{
 		{"missing", pki.Credentials{CA: operator.CA}, `POST /join`},
 		{"revoked", revoked, `POST /join`},
-		{"another key", must(f.ca.Issue("operator", "alice", time.Now())), `POST /join`},
+		{"another key", must.Get(f.ca.Issue("operator", "alice", time.Now())), `POST /join`},
 		{"expired", expired, ``},
 		{"foreign", foreign, ``},
 		{"the node", f.enrol("node", "x"), common + `|.*/(heartbeat|lease)`},
@@ -164,21 +158,21 @@ func TestCertificates(t *testing.T) {
 		t.Errorf("joining with another CA's token: %v", err)
 	}
 	old := f.enrol("node", "x")
-	old.Certificate = must(f.ca.Sign(old.PublicKey(), "node", "x", time.Now().Add(-pki.Lifetime/2)))
+	old.Certificate = must.Get(f.ca.Sign(old.PublicKey(), "node", "x", time.Now().Add(-pki.Lifetime/2)))
 	node := f.client(old)
-	must(0, node.Renew(t.Context(), time.Now()))
-	if must(clusterclient.Load(f.settings.StateDir + "/renewed")).Due(time.Now()) {
+	must.Do(node.Renew(t.Context(), time.Now()))
+	if must.Get(clusterclient.Load(f.settings.StateDir + "/renewed")).Due(time.Now()) {
 		t.Error("the certificate was not renewed")
 	}
 	beat := func() error {
 		return node.Call(t.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress}, new(any))
 	}
-	must(0, beat())
+	must.Do(beat())
 	if f.skew.Store(int64(2 * pki.Lifetime)); !strings.Contains(fmt.Sprint(beat()), "expired") {
 		t.Error("an open connection outlived its certificate")
 	}
 	f.skew.Store(0)
-	must(0, beat())
+	must.Do(beat())
 }
 
 func jailDoc(name, password string) apijail.Jail {
@@ -195,7 +189,7 @@ func TestFullDisk_keepsExactlyTheAcknowledgedWrites(t *testing.T) {
 	}
 	var writers sync.WaitGroup
 	for i := range 20 {
-		writers.Go(func() { must(0, put(fmt.Sprint("app", i))) })
+		writers.Go(func() { must.Do(put(fmt.Sprint("app", i))) })
 	}
 	writers.Wait()
 	f.full.Store(true)
@@ -214,7 +208,7 @@ func TestSensitiveValues_areWithheld(t *testing.T) {
 	f := start(t)
 	for i, pattern := range []string{jailapi.PutJail, jailapi.GetJail, jailapi.GetJails, jailapi.DiffJail} {
 		var body json.RawMessage
-		must(0, f.operator.Call(t.Context(), pattern, "app", jailDoc("app", fmt.Sprint("hunter", i)), &body))
+		must.Do(f.operator.Call(t.Context(), pattern, "app", jailDoc("app", fmt.Sprint("hunter", i)), &body))
 		if text := string(body); strings.Contains(text, "hunter") || strings.Contains(text, "different") != (pattern == jailapi.DiffJail) {
 			t.Errorf("%s: %s", pattern, text)
 		}

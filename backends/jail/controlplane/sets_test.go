@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestCheckSet_evaluatesWithTheSecretsOfTheSet(t *testing.T) {
@@ -38,7 +39,7 @@ func TestCheckSet_evaluatesWithTheSecretsOfTheSet(t *testing.T) {
 		set := jailapi.Set{Jails: []*apijail.Jail{&doc}, Secrets: secrets}
 
 		var verdicts []jailapi.Verdict
-		must(0, f.operator.Call(t.Context(), jailapi.CheckSet, "", set, &verdicts))
+		must.Do(f.operator.Call(t.Context(), jailapi.CheckSet, "", set, &verdicts))
 
 		if got := verdicts[0].Refusal; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %s", got, want)
@@ -58,7 +59,7 @@ func TestLockApplication_endsWhenItsHolderIsRevoked(t *testing.T) {
 
 	method, path := jailapi.Expand(jailapi.LockApplication, "shop")
 
-	held := must(f.client(f.enrol("operator", "eve")).Do(ctx, method, path, nil))
+	held := must.Get(f.client(f.enrol("operator", "eve")).Do(ctx, method, path, nil))
 	defer func() { _ = held.Body.Close() }()
 
 	f.expect(jailapi.LockApplication, "shop", nil, "another command")
@@ -108,12 +109,12 @@ func TestPullSet_tiesADirectoryToTheNodeThatAgreed(t *testing.T) {
 	doc.Spec.Volumes = []apijail.Volume{{Name: "bound", MountPath: "/data", HostPath: "/srv", Shared: true}}
 
 	for want, onlyImages := range []bool{true, false} {
-		must(current.cluster.Heartbeats().Receive("a", beat))
+		must.Get(current.cluster.Heartbeats().Receive("a", beat))
 		current.peek(func(c *cluster.Cluster) { c.Tick(0) })
 
 		pull := setPull{request: &request{term: current}, set: &jailapi.Set{OnlyImages: onlyImages}}
 		pull.workloads = []*plannedWorkload{{Object: application.Of(&doc), answers: map[string]error{"a": nil}}}
-		must(pull.run())
+		must.Get(pull.run())
 
 		current.peek(func(c *cluster.Cluster) {
 			if got := c.Volumes().List(); len(got) != want {

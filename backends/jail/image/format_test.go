@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestIndex_keepsItsKeys(t *testing.T) {

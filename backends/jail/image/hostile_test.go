@@ -36,9 +36,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/cases"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const wrongDigest = "does not match its digest"

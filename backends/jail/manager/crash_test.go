@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // A crashHost is a host and an agent whose state is in a directory, so that both survive the

@@ -10,7 +10,7 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/test/fieldtable"
+	"github.com/tlspu/keel/test/support/fieldtable"
 )
 
 // pageOf returns the path of a kind's reference page.

@@ -28,7 +28,7 @@ import (
 	jailimage "github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // testdata/state-v1 is a whole state directory. state-v1-optional has single records with the fields that it lacks.

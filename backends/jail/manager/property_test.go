@@ -24,7 +24,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
 )
 
 // A chaos is a host with random faults, and an agent that is killed and restarted. Its seed

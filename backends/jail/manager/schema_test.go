@@ -12,7 +12,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 func schemaFile(kind string) string {

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // backUpAndLeave backs up data for a jail that is then deleted.

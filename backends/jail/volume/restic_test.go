@@ -11,8 +11,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/restictest"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/restictest"
 )
 
 // withRestic returns a host that backs up the volumes of a jail with the real program.

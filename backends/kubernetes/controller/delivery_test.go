@@ -12,7 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func testRef(name string) kata.Ref {

@@ -25,7 +25,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // createPod creates a running and ready pod of a ReplicaSet, and returns its path.

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 const kataConfig = `apiVersion: keel.tlspu.io/v1alpha1

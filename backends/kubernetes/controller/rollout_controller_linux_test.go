@@ -11,7 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // machinePath is the path of ScheduledMachines in a namespace.

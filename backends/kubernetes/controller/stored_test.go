@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestOwnership_storedFormat(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // apiFixture is a fake host whose Node is on a real API server.

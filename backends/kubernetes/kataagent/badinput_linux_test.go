@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // Invalid references and contents change nothing: the last valid file stays.

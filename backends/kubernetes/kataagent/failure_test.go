@@ -8,7 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestTarget_publishResult(t *testing.T) {

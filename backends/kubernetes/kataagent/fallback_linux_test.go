@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // The shipped RBAC allows get but not watch on the source. The agent tries once, then

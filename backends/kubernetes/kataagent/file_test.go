@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/kata"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // A symlink can appear after readFile has looked for one.

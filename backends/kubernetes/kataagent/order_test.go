@@ -10,7 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
 )
 
 // faultInjector is an API server and systemd that inject random events around each of the

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // newStager returns a stager that has read a KataConfig, on a host that already has its content.

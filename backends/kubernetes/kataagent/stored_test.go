@@ -7,7 +7,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // checkAnnotation checks the stored format of one of the agent's annotations.

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestTarget_contract(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 func TestAgent_runsWhatIsDue(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // newerCRD installs a CRD that accepts any spec, like a later version with new fields.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/nodetest"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/nodetest"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // manyFiles is the number of files, each with one NodeConfig.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 func TestChangeLog_keepsDigestsPrivate(t *testing.T) {

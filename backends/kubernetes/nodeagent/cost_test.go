@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // A scripted source returns the changes that a test sets, and counts how often it is

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/restart"
 	filehandler "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // newDebianFixture returns an agent for a real Debian, reached through chroot.

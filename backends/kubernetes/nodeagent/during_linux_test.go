@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // An edit during a pass takes effect before the NodeConfig's own run in the same pass.

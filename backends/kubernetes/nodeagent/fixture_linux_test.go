@@ -14,7 +14,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // sentinel is an invalid NodeConfig. When edited, it runs without delay and last in its

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // The agent shuts down even if reading a config or facts file hangs.

@@ -21,9 +21,9 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 	filehandler "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 type body = map[string]any

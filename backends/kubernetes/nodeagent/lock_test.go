@@ -12,7 +12,7 @@ import (
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // slow is a setting that reports the start and end of each change.

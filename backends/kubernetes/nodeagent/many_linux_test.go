@@ -17,8 +17,8 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // A counter is a handler that changes nothing and counts its runs.

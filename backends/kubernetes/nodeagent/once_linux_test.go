@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // With --once the agent flushes its results and exits, even with open ConfigMap watches.

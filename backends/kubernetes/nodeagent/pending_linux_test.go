@@ -22,9 +22,9 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // starts returns how often a unit was started.

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/handler"
 	filehandler "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // purger returns a fixture with the directory handler and unowned files in /etc/jobs.

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	fileplugin "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // factsFile writes the file of --facts.

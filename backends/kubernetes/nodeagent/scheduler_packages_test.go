@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/packages"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // Installing one package can move another that is pinned. Two NodeConfigs that undo each other

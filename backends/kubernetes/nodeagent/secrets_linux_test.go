@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	fileplugin "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // The exact bytes of a Secret reach the file, and nothing else contains them.

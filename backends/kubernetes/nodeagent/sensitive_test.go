@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	fileplugin "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 type leakingHandler struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/change/watchdog"
-	"github.com/tlspu/keel/test/nodetest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/nodetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestAgent_storedFormats(t *testing.T) {

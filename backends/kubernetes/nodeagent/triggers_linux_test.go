@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/kubetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // What causes a run, and what does not.

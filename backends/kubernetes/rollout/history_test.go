@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
 )
 
 // TestSoakHistories checks the invariants under stale caches, leader changes, lost and late writes,

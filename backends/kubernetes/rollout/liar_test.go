@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
 )
 
 // Another program may keep rewriting a file. With a drain, each repair needs a slot.

@@ -12,10 +12,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/nodehistory"
+	"github.com/tlspu/keel/test/support/nodehistory"
 )
 
-// TestSoakLifecycle plays the histories that test/cluster plays on real nodes: 100, or 5,000 with KEEL_SOAK=1.
+// TestSoakLifecycle plays the histories that test/kubernetes plays on real nodes: 100, or 5,000 with KEEL_SOAK=1.
 func TestSoakLifecycle(t *testing.T) {
 	if os.Getenv("KEEL_SOAK") == "1" {
 		if err := flag.Set("rapid.checks", "5000"); err != nil {

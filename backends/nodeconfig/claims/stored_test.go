@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestFile_storedFormat(t *testing.T) {

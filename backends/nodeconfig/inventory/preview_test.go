@@ -12,11 +12,12 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func (f *fixture) preview() (Preview, error) {
 	r, err := f.object().Prepare(f.t.Context(), file, func(files []string) ([]string, error) { return files, nil })
-	must(f.t, err)
+	must.NoError(f.t, err)
 
 	return PreviewOf(f.t.Context(), []*Restoration{r})
 }
@@ -32,11 +33,11 @@ func TestPreviewOf_effects(t *testing.T) {
 			Path: file, Base: []byte("old\nours\n"), Content: []byte("old\n"),
 		}},
 		"a file": {func(f *fixture) {
-			must(t, os.Chmod(f.root+file, 0o640))
+			must.NoError(t, os.Chmod(f.root+file, 0o640))
 			f.put("new")
 		}, drift.Effect{Path: file, Content: []byte("old\n"), Mode: new(fs.FileMode(0o640)), UID: new(os.Geteuid())}},
 		"a new file": {func(f *fixture) {
-			must(t, os.Remove(f.root+file))
+			must.NoError(t, os.Remove(f.root+file))
 			f.put("new")
 		}, drift.Effect{Path: file, Absent: true, Mode: new(fs.FileMode), UID: new(0)}},
 	} {

@@ -18,16 +18,9 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	files "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 const file = "/etc/a"
 
@@ -70,7 +63,7 @@ func (f *fixture) read() string {
 
 func (f *fixture) object() *Object {
 	o, err := f.store.Object(IDOf(f.options.Declared.ID), f.spec.Handler, f.store.host.Request(f.spec))
-	must(f.t, err)
+	must.NoError(f.t, err)
 
 	return o
 }
@@ -80,9 +73,9 @@ func (f *fixture) ensure(do func(*host.Tree, *Change) error) {
 	ctx := f.t.Context()
 
 	change, err := f.object().Change(ctx, f.options)
-	must(f.t, err)
-	must(f.t, do(f.tree.WithUndo(ctx, change), change))
-	must(f.t, change.Seal(ctx, true, true))
+	must.NoError(f.t, err)
+	must.NoError(f.t, do(f.tree.WithUndo(ctx, change), change))
+	must.NoError(f.t, change.Seal(ctx, true, true))
 }
 
 func (f *fixture) putWith(content string, attr host.Attr) {
@@ -141,7 +134,7 @@ func (f *fixture) expectPruned(wantKept string) {
 func (f *fixture) stored() string {
 	var all []byte
 
-	must(f.t, filepath.Walk(f.root+Dir, func(name string, info fs.FileInfo, err error) error {
+	must.NoError(f.t, filepath.Walk(f.root+Dir, func(name string, info fs.FileInfo, err error) error {
 		if err == nil && info.Mode()&0o077 != 0 {
 			f.t.Errorf("%s has mode %v", name, info.Mode())
 		}
@@ -173,7 +166,7 @@ func TestRestore_files(t *testing.T) {
 			f.put("newer")
 		}, "old\n", ""},
 		"created": {func(f *fixture) {
-			must(f.t, os.Remove(f.root+file))
+			must.NoError(f.t, os.Remove(f.root+file))
 			f.put("new")
 		}, "", ""},
 		"rewritten by someone": {func(f *fixture) {
@@ -187,7 +180,7 @@ func TestRestore_files(t *testing.T) {
 		}, "theirs", changedSince},
 		"someone changes the mode": {func(f *fixture) {
 			f.put("new")
-			must(f.t, os.Chmod(f.root+file, 0o700))
+			must.NoError(f.t, os.Chmod(f.root+file, 0o700))
 		}, "new", changedSince},
 		"claimed by another": {func(f *fixture) {
 			f.put("new")
@@ -228,7 +221,7 @@ func TestRestore_files(t *testing.T) {
 			f.write("theirs\n")
 		}, "theirs\n", changedSince},
 		"a new file that someone has added to": {func(f *fixture) {
-			must(f.t, os.Remove(f.root+file))
+			must.NoError(f.t, os.Remove(f.root+file))
 			f.edit("ours\n")
 			f.write("ours\ntheirs\n")
 		}, "theirs\n", ""},
@@ -240,11 +233,11 @@ func TestRestore_files(t *testing.T) {
 		}, "new", "obsolete"},
 		"upgraded, then overwritten by an undo": {func(f *fixture) {
 			f.put("new")
-			must(f.t, NoteOverwritten(f.t.Context(), f.tree, file, host.Fingerprint{SHA256: "of version 2"}))
+			must.NoError(f.t, NoteOverwritten(f.t.Context(), f.tree, file, host.Fingerprint{SHA256: "of version 2"}))
 		}, "new", "obsolete"},
 		"an undo overwrites another file": {func(f *fixture) {
 			f.put("new")
-			must(f.t, NoteOverwritten(f.t.Context(), f.tree, "/other", host.Fingerprint{SHA256: "of version 2"}))
+			must.NoError(f.t, NoteOverwritten(f.t.Context(), f.tree, "/other", host.Fingerprint{SHA256: "of version 2"}))
 		}, "old\n", ""},
 		"reinstalled, then repaired": {func(f *fixture) {
 			f.put("new")
@@ -252,7 +245,7 @@ func TestRestore_files(t *testing.T) {
 			f.put("new")
 		}, "old\n", ""},
 		"created, then repaired": {func(f *fixture) {
-			must(f.t, os.Remove(f.root+file))
+			must.NoError(f.t, os.Remove(f.root+file))
 			f.put("new")
 			f.write("theirs")
 			f.put("new")
@@ -281,7 +274,7 @@ func TestRestore_files(t *testing.T) {
 			f.put(key + "more")
 		}, key, ""},
 		"huge": {func(f *fixture) {
-			must(f.t, os.Truncate(f.root+file, 1<<40))
+			must.NoError(f.t, os.Truncate(f.root+file, 1<<40))
 			f.put("new")
 		}, "new", noCopy},
 		"a change without a record": {func(f *fixture) {
@@ -306,7 +299,7 @@ func TestRestore_removesOnlyTheEmptyFilesThatKeelCreated(t *testing.T) {
 		f.write("")
 
 		if created {
-			must(t, os.Remove(f.root+file))
+			must.NoError(t, os.Remove(f.root+file))
 		}
 
 		f.edit("ours\n")
@@ -486,17 +479,17 @@ func TestRestore_canBeRolledBack(t *testing.T) {
 	f.store = Open(f.tree, f.store.host.WithUndo(log))
 
 	f.expectPruned("")
-	must(t, f.object().Forget(t.Context()))
+	must.NoError(t, f.object().Forget(t.Context()))
 
 	if got := f.stored(); got != "" {
 		t.Errorf("the inventory still has %q", got)
 	}
 
 	records, err := log.Records()
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, record := range slices.Backward(records) {
-		must(t, log.Restore(t.Context(), record))
+		must.NoError(t, log.Restore(t.Context(), record))
 	}
 
 	if condition, err := f.object().Condition(t.Context()); f.read() != "new" || condition != revert.Intact {
@@ -524,7 +517,7 @@ func TestCopyHistoryTo_keepsThatOfTheSuccessor(t *testing.T) {
 
 	f.options.Declared.ID = handler.Part(file, "line", "second")
 	f.edit("old\nfirst\nsecond\n")
-	must(t, first.CopyHistoryTo(t.Context(), f.object().id))
+	must.NoError(t, first.CopyHistoryTo(t.Context(), f.object().id))
 
 	if got := f.object().EditedLines(); !slices.Equal(got, []string{"second"}) {
 		t.Errorf("the successor has edited %q", got)
@@ -620,18 +613,18 @@ func TestPreviewOf_showsOnlyPublicText(t *testing.T) {
 		"from a Secret":       {0o755, 0o644, 0o644, true},
 	} {
 		f := newFixture(t)
-		must(t, os.Chmod(f.root+"/etc", tt.dir))
-		must(t, os.Chmod(f.root+file, tt.original))
+		must.NoError(t, os.Chmod(f.root+"/etc", tt.dir))
+		must.NoError(t, os.Chmod(f.root+file, tt.original))
 
 		f.spec.Sensitive = tt.sensitive
 		f.putWith("new", host.Attr{Mode: &tt.current})
 		f.spec.Sensitive = false
 
 		r, err := f.object().Prepare(t.Context(), file, func(files []string) ([]string, error) { return files, nil })
-		must(t, err)
+		must.NoError(t, err)
 
 		preview, err := PreviewOf(t.Context(), []*Restoration{r})
-		must(t, err)
+		must.NoError(t, err)
 
 		want := ""
 		if name == "public" {
@@ -660,8 +653,8 @@ func TestSeal_anotherScriptHasNotRun(t *testing.T) {
 		f.options.Declared.Script.Text = text
 
 		change, err := f.object().Change(t.Context(), f.options)
-		must(t, err)
-		must(t, change.Seal(t.Context(), false, true))
+		must.NoError(t, err)
+		must.NoError(t, change.Seal(t.Context(), false, true))
 
 		if f.object().Ran != want {
 			t.Errorf("%s: ran = %t", text, !want)
@@ -696,12 +689,12 @@ func TestPrepare_needsTheClaimsOfOthers(t *testing.T) {
 func TestRestore_anUnreadableFileIsNotEmpty(t *testing.T) {
 	ctx := t.Context()
 	f := newFixture(t)
-	must(t, os.Remove(f.root+file))
+	must.NoError(t, os.Remove(f.root+file))
 	f.edit("ours\n")
 
 	r := &Restoration{Object: f.object()}
-	must(t, os.Remove(f.root+file))
-	must(t, os.Symlink("a", f.root+file))
+	must.NoError(t, os.Remove(f.root+file))
+	must.NoError(t, os.Symlink("a", f.root+file))
 
 	c := f.store.host.Call(ctx, f.spec)
 	errs := map[string]error{"edit": restoreEdits(ctx, c, []*Restoration{r})}
@@ -785,8 +778,8 @@ func TestSeal_adoptsNoChangeOfSomeoneElse(t *testing.T) {
 	s.value = "theirs"
 
 	failed, err := f.object().Change(t.Context(), f.options)
-	must(t, err)
-	must(t, failed.Seal(t.Context(), false, false))
+	must.NoError(t, err)
+	must.NoError(t, failed.Seal(t.Context(), false, false))
 	f.expectPruned("someone has changed it")
 }
 
@@ -806,8 +799,8 @@ func TestRestore_undoesOnlyAScriptThatHasSucceeded(t *testing.T) {
 
 		for run := range strings.FieldsSeq(runs) {
 			change, err := f.object().Change(t.Context(), f.options)
-			must(t, err)
-			must(t, change.Seal(t.Context(), run != "skipped", run != "failed"))
+			must.NoError(t, err)
+			must.NoError(t, change.Seal(t.Context(), run != "skipped", run != "failed"))
 		}
 
 		if kept, err := f.prune(); s.value != want || (kept == "") == (want == "") {
@@ -855,7 +848,7 @@ func TestRestore_afterSeveralChanges(t *testing.T) {
 		}, "old\n", ""},
 		"the mode, then someone's": {func(f *fixture) {
 			f.chmod(0o664)
-			must(f.t, os.Chmod(f.root+file, 0o775))
+			must.NoError(f.t, os.Chmod(f.root+file, 0o775))
 		}, "old\n", changedSince},
 		"a line, twice": {func(f *fixture) {
 			f.edit("first\n")
@@ -863,7 +856,7 @@ func TestRestore_afterSeveralChanges(t *testing.T) {
 		}, "old\n", ""},
 		"an edit whose file is gone": {func(f *fixture) {
 			f.edit("ours\n")
-			must(f.t, os.Remove(f.root+file))
+			must.NoError(f.t, os.Remove(f.root+file))
 		}, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -897,7 +890,7 @@ func TestRestore_knowsTheNewVersionsOfEachPackageManager(t *testing.T) {
 	for _, suffix := range []string{".dpkg-dist", ".ucf-dist", ".pacnew", ".apk-new", ".pkgnew"} {
 		contract.Files(file+suffix, "")(t, f.root)
 		f.expectPruned(file + suffix)
-		must(t, os.Remove(f.root+file+suffix))
+		must.NoError(t, os.Remove(f.root+file+suffix))
 	}
 }
 
@@ -919,7 +912,7 @@ func TestNoteVersion_noticesAnotherSymlink(t *testing.T) {
 
 	for target, obsolete := range map[string]bool{"original": false, "ours": false, "theirs": true} {
 		o := newFixture(t).object()
-		must(t, o.noteVersion(t.Context(), records, sealed, host.Fingerprint{Link: []byte(target)}))
+		must.NoError(t, o.noteVersion(t.Context(), records, sealed, host.Fingerprint{Link: []byte(target)}))
 
 		if hasPath(o.Obsolete, file) != obsolete {
 			t.Errorf("%s: got %q", target, o.Obsolete)

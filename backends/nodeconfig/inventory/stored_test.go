@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestRecords_storedFormat(t *testing.T) {

@@ -11,17 +11,18 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	files "github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // share lets every user rename the entries of the file's directory.
-func (f *fixture) share() { must(f.t, os.Chmod(f.root+"/etc", 0o777)) }
+func (f *fixture) share() { must.NoError(f.t, os.Chmod(f.root+"/etc", 0o777)) }
 
 // swapForPublic replaces the file with another one that everyone can read.
 func (f *fixture) swapForPublic(content string) {
-	must(f.t, os.Rename(f.root+file, f.root+file+".old"))
-	must(f.t, os.WriteFile(f.root+file, []byte(content), 0o600))
-	must(f.t, os.Chmod(f.root+file, 0o644))
+	must.NoError(f.t, os.Rename(f.root+file, f.root+file+".old"))
+	must.NoError(f.t, os.WriteFile(f.root+file, []byte(content), 0o600))
+	must.NoError(f.t, os.Chmod(f.root+file, 0o644))
 }
 
 // An exposingEditor plays a user who swaps the file while Keel validates the text that it is about to write.
@@ -58,7 +59,7 @@ func TestRestore_returnsNoPrivateLinesToAnotherFile(t *testing.T) {
 			}
 
 			f.write("a: 1\ntoken: secret\n")
-			must(t, os.Chmod(f.root+file, 0o600))
+			must.NoError(t, os.Chmod(f.root+file, 0o600))
 			f.share()
 			f.edit("a: 1\n")
 
@@ -81,7 +82,7 @@ func TestRestore_returnsNoPrivateLinesToAnotherFile(t *testing.T) {
 func TestRestore_removesNoEmptyFileInAnotherDirectory(t *testing.T) {
 	f := newFixture(t)
 	f.share()
-	must(t, os.Mkdir(f.root+"/etc/d", 0o755))
+	must.NoError(t, os.Mkdir(f.root+"/etc/d", 0o755))
 
 	f.ensure(func(tree *host.Tree, _ *Change) error {
 		_, err := tree.Put(t.Context(), "/etc/d/a", strings.NewReader("new\n"), host.Attr{Shared: true})
@@ -89,9 +90,9 @@ func TestRestore_removesNoEmptyFileInAnotherDirectory(t *testing.T) {
 	})
 
 	r, err := f.object().Prepare(t.Context(), file, func(files []string) ([]string, error) { return files, nil })
-	must(t, err)
+	must.NoError(t, err)
 
-	must(t, os.Rename(f.root+"/etc/d", f.root+"/etc/old"))
+	must.NoError(t, os.Rename(f.root+"/etc/d", f.root+"/etc/old"))
 	contract.Files("/etc/d/a", "")(t, f.root)
 
 	if err := Restore(t.Context(), f.store.host.Call(t.Context(), f.spec), []*Restoration{r}); !errors.Is(err, host.ErrSwapped) {
@@ -119,7 +120,7 @@ func TestRestore_runsNoCommandWhosePathOthersCanRedirect(t *testing.T) {
 	}
 
 	records, err := log.Records()
-	must(t, err)
+	must.NoError(t, err)
 
 	if !slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.Repeat && slices.Contains(r.Paths, file) }) {
 		t.Error("a rollback of the pruning would not check the path")

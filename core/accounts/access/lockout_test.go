@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestCheckDraft(t *testing.T) {

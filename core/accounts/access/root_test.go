@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestCheckFiles_onFreeBSD(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestCheckProvesAccess(t *testing.T) {

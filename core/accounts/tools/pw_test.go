@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 // make test-freebsd runs these commands with the real pw.

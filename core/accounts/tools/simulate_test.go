@@ -6,7 +6,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestSimulate(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 // pretend makes the changes of commands, separated by semicolons, in a draft.

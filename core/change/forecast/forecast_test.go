@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/user"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // opaque manages an object of any kind, and cannot list its effects. The package "library" can only go after "program".

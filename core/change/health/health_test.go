@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 var errSick = errors.New("sick")

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 type fixture struct {

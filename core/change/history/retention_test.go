@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 var secret = Document{Name: "a", Sensitive: true}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func (f *fixture) recording(r host.UndoRecord) func(host.Recorder) error {

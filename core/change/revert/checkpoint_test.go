@@ -9,7 +9,7 @@ import (
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func (f *fixture) checkpoint() *Checkpoint {

@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/test/hosttest"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func withChecks(checks ...string) history.Document {

@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 // serving returns a running host with sshd.

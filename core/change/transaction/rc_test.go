@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func onFreeBSD(t *testing.T) (fixture, *hosttest.FreeBSD) {

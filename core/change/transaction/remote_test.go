@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 const dropIn = "/etc/ssh/sshd_config.d/a.conf"

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 const lockout = "ops is the last administrator"

@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // duringScript returns an update whose script is running on a host with an administrator.
@@ -19,10 +20,10 @@ func duringScript(t *testing.T) *fixture {
 
 	consulted := host.NewDraft(&f.tx.tree.View)
 	who, err := access.Read(access.Source{Files: consulted})
-	must(t, err)
+	must.NoError(t, err)
 
 	f.record(host.UndoRecord{Command: []string{"undo"}})
-	must(t, f.tx.SetCheckpoint(t.Context(), revert.NewCheckpoint(t.Context(), f.tx.tree, who.Administrators(), consulted)))
+	must.NoError(t, f.tx.SetCheckpoint(t.Context(), revert.NewCheckpoint(t.Context(), f.tx.tree, who.Administrators(), consulted)))
 
 	return f
 }
@@ -49,7 +50,7 @@ func TestRevert_reportsADamagedCheckpoint(t *testing.T) {
 		t.Error("the rollback claims to be complete")
 	}
 
-	must(t, f.tx.Close(t.Context()))
+	must.NoError(t, f.tx.Close(t.Context()))
 	f.expectFile(f.tx.path(checkpointFile), "")
 }
 
@@ -58,7 +59,7 @@ func TestRevert_restoresTheKernelOnlyFromASnapshot(t *testing.T) {
 		f := newFixture(t)
 		f.begin(Update{})
 		f.change("/etc/a", "new")
-		must(t, f.tx.SetKernel(t.Context(), snapshot))
+		must.NoError(t, f.tx.SetKernel(t.Context(), snapshot))
 
 		if problems := f.rollBack(); problems != "" || slices.Contains(f.ran, "nft") != (snapshot != nil) {
 			t.Errorf("with %v: ran %q; %s", snapshot, f.ran, problems)

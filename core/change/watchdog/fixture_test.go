@@ -12,18 +12,11 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const heartbeatFile = "/run/keel/rollback-heartbeat"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A fixture is a transaction on a host with a fake systemd. Other programs are logged, and "false" fails.
 type fixture struct {
@@ -70,10 +63,10 @@ func (f *fixture) begin(u Update) {
 	u.UnhealthyTimeout = cmp.Or(u.UnhealthyTimeout, time.Hour)
 	f.write(f.tx.service().unitPath(), fmt.Sprintf(unitTemplate, "keel", f.tx.name))
 
-	must(f.t, f.tx.Log().Create())
-	must(f.t, f.tx.noteRunningState(f.t.Context(), &u))
-	must(f.t, f.tx.startTimer(f.t.Context(), false))
-	must(f.t, f.tx.Save(f.t.Context(), string(Pending), u))
+	must.NoError(f.t, f.tx.Log().Create())
+	must.NoError(f.t, f.tx.noteRunningState(f.t.Context(), &u))
+	must.NoError(f.t, f.tx.startTimer(f.t.Context(), false))
+	must.NoError(f.t, f.tx.Save(f.t.Context(), string(Pending), u))
 }
 
 // write changes a file behind the back of the transaction.
@@ -84,23 +77,23 @@ func (f *fixture) change(name, content string) {
 	f.t.Helper()
 
 	log := f.tx.Log()
-	must(f.t, f.tx.tree.Preserve(f.t.Context(), log, host.Follow, name))
+	must.NoError(f.t, f.tx.tree.Preserve(f.t.Context(), log, host.Follow, name))
 	f.write(name, content)
-	must(f.t, log.Seal(f.t.Context()))
+	must.NoError(f.t, log.Seal(f.t.Context()))
 }
 
 func (f *fixture) record(r host.UndoRecord) {
-	must(f.t, f.tx.Log().Record(f.t.Context(), host.Change{UndoRecord: r}))
+	must.NoError(f.t, f.tx.Log().Record(f.t.Context(), host.Change{UndoRecord: r}))
 }
 
-func (f *fixture) boot() { must(f.t, os.Remove(f.root+heartbeatFile)) }
+func (f *fixture) boot() { must.NoError(f.t, os.Remove(f.root+heartbeatFile)) }
 
 // rollBack returns the problems.
 func (f *fixture) rollBack() string {
 	f.t.Helper()
 
-	must(f.t, f.tx.Abort(f.t.Context(), "a test"))
-	must(f.t, f.tx.Revert(f.t.Context()))
+	must.NoError(f.t, f.tx.Abort(f.t.Context(), "a test"))
+	must.NoError(f.t, f.tx.Revert(f.t.Context()))
 	f.expectPhase(Reverted)
 
 	return strings.Join(f.tx.Result().Problems, "\n")

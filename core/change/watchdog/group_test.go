@@ -4,7 +4,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
@@ -13,7 +14,7 @@ func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
 	other := f.tx.group(u)[1]
 
 	change := func(content string) {
-		must(t, f.tx.tree.Preserve(t.Context(), other.Log(), host.Follow, "/etc/other"))
+		must.NoError(t, f.tx.tree.Preserve(t.Context(), other.Log(), host.Follow, "/etc/other"))
 		f.write("/etc/other", content)
 	}
 
@@ -21,7 +22,7 @@ func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
 
 	f.write(f.tx.service().unitPath(), "")
 	f.systemd.Add(t, Unit, contract.SystemdUnit{Type: "simple"})
-	must(t, f.tx.Begin(t.Context(), u))
+	must.NoError(t, f.tx.Begin(t.Context(), u))
 
 	change("new")
 
@@ -31,11 +32,11 @@ func TestGroup_rollsBackThisUpdateOfAllMembers(t *testing.T) {
 
 func TestHeartbeat_afterAPlannedBootOnlyTheDeadlineCounts(t *testing.T) {
 	f := newFixture(t)
-	must(t, f.tx.startTimer(t.Context(), true))
-	must(t, f.tx.Heartbeat(t.Context(), nil))
+	must.NoError(t, f.tx.startTimer(t.Context(), true))
+	must.NoError(t, f.tx.Heartbeat(t.Context(), nil))
 
 	var h heartbeat
-	must(t, f.tx.load(heartbeatFile, &h))
+	must.NoError(t, f.tx.load(heartbeatFile, &h))
 
 	if h.Healthy != 0 {
 		t.Error("the first checks to pass have started the timer")

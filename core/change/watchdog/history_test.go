@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // changeFor changes a file in the transaction, on behalf of a document.
@@ -20,9 +21,9 @@ func (f *fixture) changeFor(d history.Document, name string) {
 		return log.Record(ctx, c)
 	})
 
-	must(f.t, f.tx.tree.Preserve(f.t.Context(), described, host.Follow, name))
+	must.NoError(f.t, f.tx.tree.Preserve(f.t.Context(), described, host.Follow, name))
 	f.write(name, "new")
-	must(f.t, log.Seal(f.t.Context()))
+	must.NoError(f.t, log.Seal(f.t.Context()))
 }
 
 func TestRevert_learnsOfSecretsFromItsLog(t *testing.T) {

@@ -18,8 +18,9 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestRevert_needsAnAbort(t *testing.T) {
@@ -27,14 +28,14 @@ func TestRevert_needsAnAbort(t *testing.T) {
 	f.begin(Update{})
 	f.change("/etc/a", "new")
 
-	must(t, f.tx.Revert(t.Context()))
-	must(t, f.tx.Commit())
-	must(t, f.tx.Revert(t.Context()))
+	must.NoError(t, f.tx.Revert(t.Context()))
+	must.NoError(t, f.tx.Commit())
+	must.NoError(t, f.tx.Revert(t.Context()))
 	f.expectFile("/etc/a", "new")
 
-	must(t, f.tx.Close(t.Context()))
-	must(t, f.tx.BeginRevert(t.Context(), Update{}, "undone"))
-	must(t, f.tx.Revert(t.Context()))
+	must.NoError(t, f.tx.Close(t.Context()))
+	must.NoError(t, f.tx.BeginRevert(t.Context(), Update{}, "undone"))
+	must.NoError(t, f.tx.Revert(t.Context()))
 	f.expectFile("/etc/a", "old")
 }
 
@@ -65,7 +66,7 @@ func TestRevert_neverClaimsMoreThanItDid(t *testing.T) {
 	for name, damage := range map[string]func(*fixture){
 		"an irreversible change": func(f *fixture) { f.record(host.UndoRecord{Irreversible: "a package"}) },
 		"a command fails":        func(f *fixture) { f.record(host.UndoRecord{Command: []string{"false"}}) },
-		"the log is gone":        func(f *fixture) { must(f.t, os.RemoveAll(f.root+f.tx.path("undo"))) },
+		"the log is gone":        func(f *fixture) { must.NoError(f.t, os.RemoveAll(f.root+f.tx.path("undo"))) },
 		"a record is damaged":    func(f *fixture) { f.write(f.tx.path("undo/records"), "{\n") },
 		"it may not reboot":      func(f *fixture) { f.write(f.tx.path(rebootDone), "") },
 		"a unit stays down": func(f *fixture) {
@@ -142,7 +143,7 @@ func TestRevert_bootsIntoTheRestoredFilesOnce(t *testing.T) {
 	f.begin(Update{MayReboot: true})
 	f.change("/etc/a", "new")
 	f.write(f.tx.path(rebootDone), "")
-	must(t, f.tx.Abort(ctx, "a test"))
+	must.NoError(t, f.tx.Abort(ctx, "a test"))
 
 	if err := f.tx.Revert(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want a shutdown", err)
@@ -190,8 +191,8 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 		holder := exec.CommandContext(t.Context(), "cat")
 
 		input, err := holder.StdinPipe()
-		must(t, err)
-		must(t, holder.Start())
+		must.NoError(t, err)
+		must.NoError(t, holder.Start())
 
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), agentGracePeriod+time.Second)
@@ -200,7 +201,7 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 			f := newFixture(t)
 
 			unlock, err := f.tx.tree.Lock(ctx, who)
-			must(t, err)
+			must.NoError(t, err)
 
 			defer unlock()
 
@@ -212,7 +213,7 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 			}
 		})
 
-		must(t, input.Close())
+		must.NoError(t, input.Close())
 
 		if err := holder.Wait(); (err != nil) != killed {
 			t.Errorf("%s ended with %v", who, err)
@@ -231,7 +232,7 @@ func TestRevert_keepsWhatItOverwritesInTheHistory(t *testing.T) {
 	f.expectFile("/etc/a", "old")
 
 	records, err := history.Open(f.tx.tree).Records(1)
-	must(t, err)
+	must.NoError(t, err)
 
 	text, _ := records[0].Log().TextBefore(records[0])
 	if cause := f.tx.Result().Cause; string(text) != "by hand" || !strings.Contains(cause, "/etc/a") {
@@ -262,11 +263,11 @@ func TestRevert_afterTheCommitIsGuardedAndKeepsLaterChanges(t *testing.T) {
 		f.begin(Update{})
 		f.change(hosttest.Keys, hosttest.Key(1))
 		f.change("/etc/a", "new")
-		must(t, f.tx.Commit())
-		must(t, f.tx.Close(t.Context()))
+		must.NoError(t, f.tx.Commit())
+		must.NoError(t, f.tx.Close(t.Context()))
 
 		f.write("/etc/a", "by hand")
-		must(t, f.tx.BeginRevert(t.Context(), Update{AllowLockout: allowed}, "undone"))
+		must.NoError(t, f.tx.BeginRevert(t.Context(), Update{AllowLockout: allowed}, "undone"))
 
 		if f.rollBack() == "" {
 			t.Error("it reports no problem")
@@ -313,7 +314,7 @@ Id=keel-confirm-rollback.service ActiveState=active UnitFileState=enabled`
 	})
 
 	var u Update
-	must(t, f.tx.noteRunningState(t.Context(), &u))
+	must.NoError(t, f.tx.noteRunningState(t.Context(), &u))
 
 	if got := strings.Join(u.Active, " "); got != "ssh.service" {
 		t.Errorf("got %s", got)
@@ -325,7 +326,7 @@ func TestRevertAndClose_leavesTheNextUpdateAlone(t *testing.T) {
 	f.begin(Update{})
 
 	_, err := f.tx.RevertAndClose(t.Context())
-	must(t, err)
+	must.NoError(t, err)
 	f.expectPhase(Pending)
 }
 
@@ -338,7 +339,7 @@ func TestRevert_thatIsInterruptedIsNotFinished(t *testing.T) {
 	f.begin(Update{})
 	f.change("/etc/a", "new")
 	f.record(host.UndoRecord{Command: []string{"start", "reboot.target"}})
-	must(t, f.tx.Abort(ctx, "a test"))
+	must.NoError(t, f.tx.Abort(ctx, "a test"))
 
 	if err := f.tx.Revert(ctx); err == nil {
 		t.Error("no error")

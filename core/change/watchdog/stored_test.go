@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func open(t *testing.T, root string) *Watchdog {

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestBegin_needsARunningWatchdog(t *testing.T) {
@@ -72,7 +73,7 @@ func TestWatch_restoresOnlyFilesEarlyInABoot(t *testing.T) {
 	f.record(host.UndoRecord{Command: []string{"undo"}})
 	f.boot()
 
-	must(t, f.tx.watch(t.Context(), true, slog.New(slog.DiscardHandler)))
+	must.NoError(t, f.tx.watch(t.Context(), true, slog.New(slog.DiscardHandler)))
 	f.expectFile("/etc/a", "old")
 	f.expectPhase(Aborted)
 
@@ -80,7 +81,7 @@ func TestWatch_restoresOnlyFilesEarlyInABoot(t *testing.T) {
 		t.Errorf("ran %q before the system was up", f.ran)
 	}
 
-	must(t, f.tx.watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+	must.NoError(t, f.tx.watch(t.Context(), false, slog.New(slog.DiscardHandler)))
 	f.expectPhase(Reverted)
 	f.expectFile(f.tx.service().unitPath(), "")
 }
@@ -89,7 +90,7 @@ func TestWatch_leavesTheWatchdogOfAnotherUpdate(t *testing.T) {
 	f := newFixture(t)
 	f.begin(Update{})
 
-	must(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, "other").watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+	must.NoError(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, "other").watch(t.Context(), false, slog.New(slog.DiscardHandler)))
 	f.expectPhase(Pending)
 }
 
@@ -108,7 +109,7 @@ func TestInstall_letsNoUserChangeTheWatchdog(t *testing.T) {
 	f.begin(Update{})
 
 	s := f.tx.service()
-	must(t, s.install(t.Context()))
+	must.NoError(t, s.install(t.Context()))
 
 	for name, want := range map[string]fs.FileMode{s.binaryPath(): 0o700, s.unitPath(): 0o644, path.Dir(s.wantsPath()): 0o755} {
 		if info, err := f.tx.tree.Stat(name); err != nil || info.Mode().Perm() != want {
@@ -122,7 +123,7 @@ func TestWatch_leavesTheWatchdogOfASimilarName(t *testing.T) {
 	f.begin(Update{})
 
 	for _, name := range []string{"mot", "otd"} {
-		must(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, name).watch(t.Context(), false, slog.New(slog.DiscardHandler)))
+		must.NoError(t, Open(f.tx.tree, plugin.Env{Run: f, Now: time.Now}, name).watch(t.Context(), false, slog.New(slog.DiscardHandler)))
 		f.expectPhase(Pending)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/service/rcd"
 	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestBegin_refusesFreeBSDBeforeItChangesAnything(t *testing.T) {
@@ -44,11 +45,11 @@ func TestWatchdog_hasOneOutcome(t *testing.T) {
 		f.begin(Update{})
 
 		if outcome == Committed {
-			must(t, f.tx.Commit())
+			must.NoError(t, f.tx.Commit())
 		}
 
-		must(t, f.tx.Abort(t.Context(), "first"))
-		must(t, f.tx.Abort(t.Context(), "second"))
+		must.NoError(t, f.tx.Abort(t.Context(), "first"))
+		must.NoError(t, f.tx.Abort(t.Context(), "second"))
 
 		if f.tx.Commit() == nil || f.tx.cause() == "second" {
 			t.Errorf("the outcome %s was decided again", outcome)
@@ -56,7 +57,7 @@ func TestWatchdog_hasOneOutcome(t *testing.T) {
 
 		f.expectPhase(outcome)
 
-		must(t, f.tx.Close(t.Context()))
+		must.NoError(t, f.tx.Close(t.Context()))
 		f.expectPhase(Idle)
 		f.expectFile(f.tx.service().unitPath(), "")
 	}
@@ -64,7 +65,7 @@ func TestWatchdog_hasOneOutcome(t *testing.T) {
 
 func TestSave_isPrivate(t *testing.T) {
 	f := newFixture(t)
-	must(t, f.tx.Save(t.Context(), "state", struct{}{}))
+	must.NoError(t, f.tx.Save(t.Context(), "state", struct{}{}))
 
 	for _, name := range []string{"", "state"} {
 		if info, err := os.Stat(f.root + f.tx.path(name)); err != nil || info.Mode()&0o077 != 0 {
@@ -104,11 +105,11 @@ func TestCheck_timers(t *testing.T) {
 func TestHeartbeat_onlyHealthResetsTheTimer(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("down")} {
 		f := newFixture(t)
-		must(t, f.tx.save(t.Context(), heartbeatFile, heartbeat{Started: 1, Healthy: 1}))
-		must(t, f.tx.Heartbeat(t.Context(), failure))
+		must.NoError(t, f.tx.save(t.Context(), heartbeatFile, heartbeat{Started: 1, Healthy: 1}))
+		must.NoError(t, f.tx.Heartbeat(t.Context(), failure))
 
 		var h heartbeat
-		must(t, f.tx.load(heartbeatFile, &h))
+		must.NoError(t, f.tx.load(heartbeatFile, &h))
 
 		if h.Started != 1 || (h.Healthy > 1) != (failure == nil) {
 			t.Errorf("after %v: got %+v", failure, h)
@@ -127,7 +128,7 @@ func TestReboot_isExcusedOnce(t *testing.T) {
 	f.begin(Update{UnhealthyTimeout: time.Nanosecond})
 	f.onReboot = func() {}
 
-	must(t, f.tx.Reboot(t.Context()))
+	must.NoError(t, f.tx.Reboot(t.Context()))
 	f.expectPhase(Pending)
 
 	f.boot()
@@ -166,7 +167,7 @@ func TestUpdate_includesQuietUnitsButNoLaterJournals(t *testing.T) {
 func TestPhase_unreadableIsNotIdle(t *testing.T) {
 	f := newFixture(t)
 	f.write(Dir+"/other", "")
-	must(t, os.Symlink(f.tx.name, f.root+f.tx.path("")))
+	must.NoError(t, os.Symlink(f.tx.name, f.root+f.tx.path("")))
 
 	if phase, err := f.tx.Phase(); err == nil {
 		t.Errorf("got %q", phase)
@@ -178,7 +179,7 @@ func TestAbort_needsNoRoomForItsCause(t *testing.T) {
 	f.begin(Update{})
 	f.write(f.tx.path(causeFile+"/obstacle"), "")
 
-	must(t, f.tx.Abort(t.Context(), "a test"))
+	must.NoError(t, f.tx.Abort(t.Context(), "a test"))
 	f.expectPhase(Aborted)
 }
 
@@ -189,7 +190,7 @@ func TestWatchdog_leavesNoCopiesBehind(t *testing.T) {
 		f.write(f.tx.path(checkpointFile), "keys")
 		f.expectFile(f.tx.path("undo/content"), "old")
 
-		must(t, clean(f.tx))
+		must.NoError(t, clean(f.tx))
 
 		f.expectFile(f.tx.path("undo/content"), "")
 		f.expectFile(f.tx.path(checkpointFile), "")

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // TestFile_notAllowed: Clear must not treat an unreadable journal as absent.

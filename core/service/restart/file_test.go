@@ -11,8 +11,8 @@ import (
 
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 const journal = "/var/lib/keel/restart/motd.json"

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 func TestVerify_plainRunsTwoCommands(t *testing.T) {

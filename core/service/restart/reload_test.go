@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // loadedAt is the output of systemctl 252 for the time when units were last read.

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 // memory is a Journal that logs its calls.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 func TestVerify(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 func TestReadServer_trustsOnlyTheRulesThatPostgreSQLHasLoaded(t *testing.T) {

@@ -3,7 +3,7 @@ package network
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 const peerKey = "mJ0e0M1Yp5yqkq6l6sZbY3bD7xkQvU1Wk0o3g5y2n3M="

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/recorded"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/recorded"
 )
 
 func TestReadHostname(t *testing.T) {

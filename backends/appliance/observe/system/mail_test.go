@@ -3,7 +3,7 @@ package system
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 func TestUndeliverable_aliasesThatPostfixDoesNotRead(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/appliancetest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestReadUsers_accessIsUnknownUnlessTheFilesDecide(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"math/big"
 	"testing"
 
-	"github.com/tlspu/keel/test/appliancetest"
+	"github.com/tlspu/keel/test/support/appliancetest"
 )
 
 // A pair is a certificate with its key.

@@ -26,14 +26,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 // A fixture has a fake nginx. test/jails uses the real one.
 type fixture struct {
@@ -89,7 +83,7 @@ func (f *fixture) test(context.Context) error {
 
 func (f *fixture) reload(context.Context) error {
 	if f.step(); !f.deaf {
-		f.running, f.reloads = must(f.load(configFile)), f.reloads+1
+		f.running, f.reloads = must.Get(f.load(configFile)), f.reloads+1
 	}
 	return nil
 }
@@ -105,7 +99,7 @@ func (f *fixture) dial(_ context.Context, _, address string) (net.Conn, error) {
 }
 
 func (f *fixture) restart() {
-	log, files, other := slog.New(slog.DiscardHandler), must(host.OpenTree(f.dir)), must(host.OpenTree(f.TempDir()))
+	log, files, other := slog.New(slog.DiscardHandler), must.Get(host.OpenTree(f.dir)), must.Get(host.OpenTree(f.TempDir()))
 	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
 	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Dial: f.dial, Log: log, Now: time.Now})
 	f.options.Isolate = func(context.Context, func(*isolation.Policy)) error { return nil }
@@ -117,8 +111,8 @@ func (f *fixture) restart() {
 func (f *fixture) declare(name string, edits ...func(*apijail.IngressSpec)) string {
 	key, template := pki.NewKey(), &x509.Certificate{DNSNames: []string{name + ".test"}, NotAfter: time.Now().Add(time.Hour)}
 	spec := apijail.IngressSpec{Host: name + ".test", Backend: apijail.Backend{Service: "web", Port: 80}, TLS: apijail.TLS{
-		Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))})),
-		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))})),
+		Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must.Get(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))})),
+		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must.Get(x509.MarshalPKCS8PrivateKey(key))})),
 	}}
 	for _, edit := range edits {
 		edit(&spec)
@@ -171,11 +165,11 @@ func TestController(t *testing.T) {
 			f.expect("a", "^false web refuses connections on port 80", old)
 		},
 		"no change, no reload": func(f *fixture, old string) {
-			before := must(os.Stat(f.dir + "/" + configFile))
+			before := must.Get(os.Stat(f.dir + "/" + configFile))
 			f.restart()
 			f.services["web"] = clusterapi.Endpoints{VIP: f.services["web"].VIP}
 			f.expect("a", "false service web has no ready replica", old)
-			if f.reloads != 1 || !os.SameFile(before, must(os.Stat(f.dir+"/"+configFile))) {
+			if f.reloads != 1 || !os.SameFile(before, must.Get(os.Stat(f.dir+"/"+configFile))) {
 				f.Errorf("the configuration was written again; %d reloads", f.reloads)
 			}
 		},
@@ -220,12 +214,12 @@ func TestController(t *testing.T) {
 			f.expect("a", "false there is no service web with port 81", "return 503")
 		},
 		"private files": func(f *fixture, old string) {
-			for file := range must(f.nginx.files.pairs()) {
-				must(0, os.Chmod(f.dir+"/"+file, 0o644))
+			for file := range must.Get(f.nginx.files.pairs()) {
+				must.Do(os.Chmod(f.dir+"/"+file, 0o644))
 			}
 			f.expect("a", "true", old)
-			for _, file := range must(os.ReadDir(f.dir)) {
-				if mode := must(file.Info()).Mode(); mode != 0o600 {
+			for _, file := range must.Get(os.ReadDir(f.dir)) {
+				if mode := must.Get(file.Info()).Mode(); mode != 0o600 {
 					f.Errorf("%s has mode %s", file.Name(), mode)
 				}
 			}
@@ -301,7 +295,7 @@ func TestController(t *testing.T) {
 			f.expect("a", "waiting for a certificate; a chain drops", old)
 		},
 		"lost files": func(f *fixture, old string) {
-			must(0, errors.Join(f.remove(f.Context()), f.nginx.files.prune(nil)))
+			must.Do(errors.Join(f.remove(f.Context()), f.nginx.files.prune(nil)))
 			f.expect("a", "false nginx jail: command exited", "")
 			f.expect("a", "true", old)
 		},
@@ -309,7 +303,7 @@ func TestController(t *testing.T) {
 			f.jail, f.applyErr = jailapi.JailStatus{}, errors.New("no such image")
 			delete(f.Ingresses, "a")
 			f.expect("a", "gone", "")
-			must(f.load(configFile))
+			must.Get(f.load(configFile))
 		},
 		"a crash at every step": func(f *fixture, _ string) {
 			for at, crashed := 0, true; crashed; at++ {
@@ -323,10 +317,10 @@ func TestController(t *testing.T) {
 					defer func() { crashed = recover() == "killed" }()
 					f.sync(f.Context(), &f.desired)
 				}()
-				must(f.load(configFile))
+				must.Get(f.load(configFile))
 				f.restart()
 				f.expect("a", "true", next)
-				if pairs := must(f.nginx.files.pairs()); len(pairs) != 2 {
+				if pairs := must.Get(f.nginx.files.pairs()); len(pairs) != 2 {
 					f.Error(pairs)
 				}
 			}
@@ -360,7 +354,7 @@ func TestOpenBackends(t *testing.T) {
 	documents := []*apijail.Ingress{{Spec: apijail.IngressSpec{Backend: apijail.Backend{Service: "web", Port: 80}}}}
 
 	for inCluster, want := range map[bool]string{false: "[web] []", true: "[] [web]"} {
-		must(0, c.openBackends(t.Context(), documents, map[bool]*desired{true: {}, false: {jails: map[string]jailBackend{}}}[inCluster]))
+		must.Do(c.openBackends(t.Context(), documents, map[bool]*desired{true: {}, false: {jails: map[string]jailBackend{}}}[inCluster]))
 
 		if got := fmt.Sprint(policy.BackendJails, policy.BackendServices); got != want {
 			t.Errorf("the jails and services are %s, want %s", got, want)

@@ -9,13 +9,14 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 	s, _ := openStandalone(t)
 	own := toWeb("site", "a.test")
 	own.Spec.Aliases = []string{"b.test"}
-	must(s.Apply(t.Context(), own))
+	must.Get(s.Apply(t.Context(), own))
 
 	for assigned, servedAs := range map[string]string{"other": "site", "site": spareName("site")} {
 		cluster := &desired{Assignments: &clusterapi.Assignments{
@@ -27,12 +28,12 @@ func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 		}}
 		s.node.desired.Store(cluster)
 
-		all := must(s.node.withKept(cluster))
+		all := must.Get(s.node.withKept(cluster))
 		if !all.isLocal(servedAs) || all.isLocal(assigned) || fmt.Sprint(all.Ingresses[servedAs].Ingress.Spec.Hosts()) != "[b.test]" {
 			t.Errorf("beside %s: got %+v", assigned, all.Ingresses)
 		}
 
-		listed := must(s.List(clusterapi.IngressReport{States: map[string]clusterapi.IngressState{servedAs: {Generation: 1, Ready: true}}}))
+		listed := must.Get(s.List(clusterapi.IngressReport{States: map[string]clusterapi.IngressState{servedAs: {Generation: 1, Ready: true}}}))
 		if len(listed) != 1 || !listed[0].Ready || !strings.HasSuffix(listed[0].Message, "taken over a.test") {
 			t.Errorf("beside %s: got %+v", assigned, listed)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const keyFile = "a.1.pem"
@@ -17,8 +18,8 @@ func withFiles(t *testing.T) *fixture {
 	f := &fixture{T: t, dir: t.TempDir()}
 	f.restart()
 
-	must(0, f.nginx.files.write(t.Context(), configFile, []byte("/"+keyFile+";")))
-	must(0, f.nginx.files.write(t.Context(), keyFile, nil))
+	must.Do(f.nginx.files.write(t.Context(), configFile, []byte("/"+keyFile+";")))
+	must.Do(f.nginx.files.write(t.Context(), keyFile, nil))
 
 	return f
 }
@@ -32,7 +33,7 @@ func TestPrepareStart_removesKeysOnlyIfNginxIsKnownToBeDown(t *testing.T) {
 	for name, status := range map[string]jailapi.JailStatus{"down": {}, "up": {Running: true}, "unknown": {Phase: jailapi.Unknown}} {
 		f := withFiles(t)
 		f.jail = status
-		must(0, f.nginx.prepareStart(t.Context(), nil))
+		must.Do(f.nginx.prepareStart(t.Context(), nil))
 
 		if f.hasKey() == (name == "down") {
 			t.Errorf("%s: the key exists: %t", name, f.hasKey())
@@ -54,8 +55,8 @@ func TestShutDown_removesKeysAfterTheJail(t *testing.T) {
 func TestConverge_removesNothingIfAFileIsUnreadable(t *testing.T) {
 	for _, name := range []string{configFile, keyFile} {
 		f := withFiles(t)
-		must(0, os.Remove(f.dir+"/"+name))
-		must(0, os.Symlink(name, f.dir+"/"+name))
+		must.Do(os.Remove(f.dir + "/" + name))
+		must.Do(os.Symlink(name, f.dir+"/"+name))
 
 		if _, err := f.converge(t.Context(), &desired{Assignments: new(clusterapi.Assignments)}); err == nil || !f.hasKey() {
 			t.Errorf("%s: the key exists: %t, after %v", name, f.hasKey(), err)
@@ -67,7 +68,7 @@ func TestPublish_confirmsNoRemovalThatItCannotSee(t *testing.T) {
 	for _, readable := range []bool{true, false} {
 		f := withFiles(t)
 		if !readable {
-			must(0, f.nginx.files.Close())
+			must.Do(f.nginx.files.Close())
 		}
 
 		position := clusterapi.Position{Revision: 7}

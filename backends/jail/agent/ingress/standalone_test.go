@@ -11,13 +11,14 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func openStandalone(t *testing.T) (s *Standalone, file string) {
 	dir := t.TempDir()
 
-	tree := must(host.OpenTree(dir))
+	tree := must.Get(host.OpenTree(dir))
 	t.Cleanup(func() { _ = tree.Close() })
 
 	return OpenStandalone(tree), dir + standaloneFile
@@ -47,27 +48,27 @@ func TestStandalone_stores(t *testing.T) {
 
 	expect("nginx is left alone without a file", s.desired(nil) == nil)
 
-	expect("the first apply changes", must(s.Apply(t.Context(), doc)))
-	expect("the second does not", !must(s.Apply(t.Context(), doc)))
-	expect("it is ready", must(s.Get("a", served)).Ready)
-	expect("the file is private", must(os.Stat(file)).Mode().Perm() == 0o600)
-	expect("a diff has no key", !strings.Contains(fmt.Sprint(must(s.Compare(doc, served))), "hunter2"))
+	expect("the first apply changes", must.Get(s.Apply(t.Context(), doc)))
+	expect("the second does not", !must.Get(s.Apply(t.Context(), doc)))
+	expect("it is ready", must.Get(s.Get("a", served)).Ready)
+	expect("the file is private", must.Get(os.Stat(file)).Mode().Perm() == 0o600)
+	expect("a diff has no key", !strings.Contains(fmt.Sprint(must.Get(s.Compare(doc, served))), "hunter2"))
 
 	_, err := s.Apply(t.Context(), toWeb("b", "A.example.com"))
 	expect("another cannot take its host", err != nil)
 
-	must(s.Apply(t.Context(), toWeb("a", "b.example.com")))
-	expect("a change is not ready at once", !must(s.Get("a", served)).Ready)
+	must.Get(s.Apply(t.Context(), toWeb("a", "b.example.com")))
+	expect("a change is not ready at once", !must.Get(s.Get("a", served)).Ready)
 
-	must(0, s.Delete(t.Context(), "a"))
-	expect("it is listed while it is served", must(s.Get("a", served)).Message == "deleting")
+	must.Do(s.Delete(t.Context(), "a"))
+	expect("it is listed while it is served", must.Get(s.Get("a", served)).Message == "deleting")
 	expect("nginx is told", s.desired(nil) != nil)
 }
 
 func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
 	for _, content := range []string{"{", statetest.Newer, `{"formatVersion": 1, "generation": 1, "ingresses": {"a": {}}}`} {
 		s, file := openStandalone(t)
-		must(0, os.WriteFile(file, []byte(content), 0o600))
+		must.Do(os.WriteFile(file, []byte(content), 0o600))
 
 		_, applyErr := s.Apply(t.Context(), toWeb("b", "b.example.com"))
 		_, listErr := s.List(clusterapi.IngressReport{})
@@ -81,7 +82,7 @@ func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
 func TestStandalone_routesToNoAddressThatIsBeingReleased(t *testing.T) {
 	s, _ := openStandalone(t)
 	doc := toWeb("a", "a.example.com")
-	must(s.Apply(t.Context(), doc))
+	must.Get(s.Apply(t.Context(), doc))
 
 	for _, deleting := range []bool{false, true} {
 		want := s.desired(func(string) (jailapi.JailStatus, bool) {
@@ -104,7 +105,7 @@ func TestStandalone_keepsItsFormat(t *testing.T) {
 
 func TestStandalone_anUnreadableIngressIsNotDeleted(t *testing.T) {
 	s, file := openStandalone(t)
-	must(0, os.WriteFile(file, []byte("{"), 0o600))
+	must.Do(os.WriteFile(file, []byte("{"), 0o600))
 
 	_, getErr := s.Get("a", clusterapi.IngressReport{})
 	_, compareErr := s.Compare(toWeb("a", "a.example.com"), clusterapi.IngressReport{})
@@ -119,12 +120,12 @@ func TestStandalone_anUnreadableIngressIsNotDeleted(t *testing.T) {
 func TestStandalone_comparesKeysWithoutShowingThem(t *testing.T) {
 	s, _ := openStandalone(t)
 	doc := toWeb("a", "a.example.com")
-	must(s.Apply(t.Context(), doc))
+	must.Get(s.Apply(t.Context(), doc))
 
 	doc.Spec.TLS.Key = "hunter3"
 
-	got := must(s.Compare(doc, clusterapi.IngressReport{}))
-	if strings.Contains(fmt.Sprint(got), "hunter") || !must(s.Apply(t.Context(), doc)) {
+	got := must.Get(s.Compare(doc, clusterapi.IngressReport{}))
+	if strings.Contains(fmt.Sprint(got), "hunter") || !must.Get(s.Apply(t.Context(), doc)) {
 		t.Errorf("got %v", got)
 	}
 }
@@ -136,11 +137,11 @@ func TestStandalone_followsARollbackToThePreviousPort(t *testing.T) {
 
 	doc.Spec.Backend.Port = 81
 	doc.Spec.Paths = []apijail.Route{{Prefix: "/api", Backend: apijail.Backend{Service: "web", Port: 90}}}
-	must(s.Apply(t.Context(), doc))
+	must.Get(s.Apply(t.Context(), doc))
 
 	admin := toWeb("b", "b.example.com")
 	admin.Spec.Backend.Port = 91
-	must(s.Apply(t.Context(), admin))
+	must.Get(s.Apply(t.Context(), admin))
 
 	for failure, want := range map[string]int{"": 81, "it was rolled back": 80} {
 		served := s.desired(func(string) (jailapi.JailStatus, bool) {

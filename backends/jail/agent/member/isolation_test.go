@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/agent/proxy"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 type recordingProxy struct{ config proxy.Config }
@@ -26,7 +27,7 @@ func TestMember_passesAccessOn(t *testing.T) {
 
 	recorder := &recordingProxy{}
 
-	m := must(New(options(t)))
+	m := must.Get(New(options(t)))
 	m.Proxy = recorder
 	m.state.Network.ServiceCIDR = netip.MustParsePrefix("10.79.0.0/16")
 

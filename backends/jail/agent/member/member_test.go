@@ -26,14 +26,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 func (m *Member) receiveAndSave(t *testing.T, update clusterapi.Update) error {
 	m.receive(update)
@@ -45,36 +39,36 @@ func (m *Member) receiveAndSave(t *testing.T, update clusterapi.Update) error {
 func options(t *testing.T) Options {
 	return Options{
 		Log:    slog.New(slog.DiscardHandler),
-		Client: clusterclient.New(clusterclient.Context{Credentials: must(pki.NewCA(time.Now()))}, "", 0), StateFile: t.TempDir() + "/state",
+		Client: clusterclient.New(clusterclient.Context{Credentials: must.Get(pki.NewCA(time.Now()))}, "", 0), StateFile: t.TempDir() + "/state",
 		Ingress: ingress.New(ingress.Options{Jail: new(apijail.Jail), Certificates: acme.NewManager(acme.Options{})}),
 	}
 }
 
 func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 	o, update := options(t), clusterapi.Update{Store: clusterapi.Position{Revision: 1}, Assignments: new(clusterapi.Assignments)}
-	m := must(New(o))
-	must(0, os.Mkdir(o.StateFile, 0o700))
+	m := must.Get(New(o))
+	must.Do(os.Mkdir(o.StateFile, 0o700))
 	if m.receiveAndSave(t, update) == nil || m.assignments() != nil {
 		t.Error("assignments took effect without being saved")
 	}
 	if _, err := New(o); err == nil {
 		t.Error("an unreadable state counts as empty")
 	}
-	must(0, os.Remove(o.StateFile))
+	must.Do(os.Remove(o.StateFile))
 	m.save(t.Context())
-	if saved := must(New(o)).current(); saved.Assignments == nil || saved.Store != update.Store {
+	if saved := must.Get(New(o)).current(); saved.Assignments == nil || saved.Store != update.Store {
 		t.Error("a restart lost the assignments or their position")
 	}
-	if o.Client = options(t).Client; must(New(o)).current().Assignments != nil {
+	if o.Client = options(t).Client; must.Get(New(o)).current().Assignments != nil {
 		t.Error("the assignments of another cluster were loaded")
 	}
 }
 
 // simulatedHost returns the options of a Manager whose host has the image base/app.
 func simulatedHost(t *testing.T) manager.Options {
-	machine, tree := memory.New(t.TempDir(), time.Now), must(host.OpenTree(t.TempDir()))
+	machine, tree := memory.New(t.TempDir(), time.Now), must.Get(host.OpenTree(t.TempDir()))
 	t.Cleanup(func() { _ = tree.Close() })
-	must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
+	must.Do(machine.AddImage(t.Context(), "zroot/keel/base/app"))
 	return manager.Options{
 		Driver: machine.Driver(), Store: manager.NewStore(tree), Pool: "zroot", Node: "a", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Now: time.Now, Done: func(drift.Result) {},
 	}
@@ -104,12 +98,12 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o, simulated, web := options(t), simulatedHost(t), doc("web")
 			web.Spec.ReadinessProbe = &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}, InitialDelaySeconds: 3}
-			previous := must(manager.NewManager(t.Context(), simulated))
+			previous := must.Get(manager.NewManager(t.Context(), simulated))
 			stop := background(t, func(ctx context.Context) { _ = previous.Run(ctx) })
-			must(previous.Apply(t.Context(), web, false))
+			must.Get(previous.Apply(t.Context(), web, false))
 			stop()
 
-			o.Manager = must(manager.NewManager(t.Context(), simulated))
+			o.Manager = must.Get(manager.NewManager(t.Context(), simulated))
 			background(t, func(ctx context.Context) {
 				if wait.Sleep(ctx, observedAfter) == nil {
 					_ = o.Manager.Run(ctx)
@@ -119,7 +113,7 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 			o.Log = slog.New(slog.NewTextHandler(writerFunc(func() { // there is no control plane, which is logged once
 				first <- fmt.Sprint(o.Manager.Status()[0].Ready, " after ", time.Since(start).Round(time.Second))
 			}), nil))
-			background(t, must(New(o)).sendHeartbeats)
+			background(t, must.Get(New(o)).sendHeartbeats)
 			if got := <-first; got != want {
 				t.Errorf("ready: %s, want %s", got, want)
 			}
@@ -129,12 +123,12 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 
 func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 	o, ctx := options(t), t.Context()
-	o.Manager = must(manager.NewManager(ctx, simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(ctx, simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 	assign := func(name string) string {
-		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newSubmitter())[name]
+		return must.Get(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, newSubmitter())[name]
 	}
-	must(o.Manager.Apply(ctx, doc("local"), false))
+	must.Get(o.Manager.Apply(ctx, doc("local"), false))
 	assign("foreign")
 	o.Client = options(t).Client
 	assign("moved")
@@ -154,11 +148,11 @@ func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
 
 func TestReceive_remembersOtherControlPlanes(t *testing.T) {
 	o := options(t)
-	m := must(New(o))
-	must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
-	must(0, m.receiveAndSave(t, clusterapi.Update{Network: new(clusterapi.Network)}))
+	m := must.Get(New(o))
+	must.Do(m.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
+	must.Do(m.receiveAndSave(t, clusterapi.Update{Network: new(clusterapi.Network)}))
 	o.Client = clusterclient.New(clusterclient.Context{Servers: []string{"127.0.0.1:1"}, Credentials: o.Client.Credentials()}, "", 0)
-	if err := must(New(o)).Client.Call(t.Context(), jailapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
+	if err := must.Get(New(o)).Client.Call(t.Context(), jailapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -175,7 +169,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		machine := memory.New(t.TempDir(), time.Now)
-		must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
+		must.Do(machine.AddImage(t.Context(), "zroot/keel/base/app"))
 		machine.InjectFaults(func(op, name string) memory.Fault {
 			if op == "start" && name == "keel-busy" {
 				return memory.Fault{Delay: slow}
@@ -185,12 +179,12 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 
 		simulated := simulatedHost(t)
 		simulated.Driver = machine.Driver()
-		simulated.Images = must(image.Open(image.Options{Now: time.Now, Driver: simulated.Driver, Parent: "zroot/keel", Dir: t.TempDir()}))
-		defer func() { must(0, simulated.Images.Close()) }()
+		simulated.Images = must.Get(image.Open(image.Options{Now: time.Now, Driver: simulated.Driver, Parent: "zroot/keel", Dir: t.TempDir()}))
+		defer func() { must.Do(simulated.Images.Close()) }()
 
 		o := options(t)
-		o.Manager = must(manager.NewManager(t.Context(), simulated))
-		m := must(New(o))
+		o.Manager = must.Get(manager.NewManager(t.Context(), simulated))
+		m := must.Get(New(o))
 		defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
 		defer background(t, m.syncJails)()
 
@@ -199,7 +193,7 @@ func TestSyncJails_aBusyJailDelaysNoOtherAssignment(t *testing.T) {
 			for _, name := range names {
 				next.Jails[name] = clusterapi.Assignment{Generation: revision, Jail: doc(name)}
 			}
-			must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: next}))
+			must.Do(m.receiveAndSave(t, clusterapi.Update{Assignments: next}))
 		}
 		expect := func(after time.Duration, want string) {
 			t.Helper()
@@ -258,12 +252,12 @@ func TestSubmitter_reportsALateErrorUntilTheRetrySucceeds(t *testing.T) {
 
 func TestApply_startsNoJailWhoseVolumeIsLost(t *testing.T) {
 	o := options(t)
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 
 	db := doc("db")
 	db.Spec.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", Size: "1G"}}
 
-	m := must(New(o))
+	m := must.Get(New(o))
 	defer background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })()
 
 	err := m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: db, Volumes: []string{"data"}}, nil)

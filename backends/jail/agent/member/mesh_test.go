@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestEncryptedNetwork_hasNoPlainWay(t *testing.T) {
@@ -33,7 +34,7 @@ func TestEncryptedNetwork_hasNoPlainWay(t *testing.T) {
 		Routes:      map[netip.Prefix]clusterapi.NodeRoute{m.Subnet: {Key: "another"}, netip.MustParsePrefix("10.0.2.0/24"): {}},
 	}
 
-	must(0, m.GuardNetwork(t.Context()))
+	must.Do(m.GuardNetwork(t.Context()))
 
 	if got := fmt.Sprint(guarded); got != "[10.0.0.0/16 10.1.0.0/16]" {
 		t.Errorf("guarded %s", got)
@@ -50,7 +51,7 @@ func TestEncryptedNetwork_hasNoPlainWay(t *testing.T) {
 
 // inAMesh returns a node with one peer.
 func inAMesh(t *testing.T) (m *Member, peer netip.Prefix) {
-	m = must(New(options(t)))
+	m = must.Get(New(options(t)))
 	m.Subnet = netip.MustParsePrefix("10.0.1.0/24")
 	m.Address = netip.MustParseAddrPort("192.0.2.1:1")
 	peer = netip.MustParsePrefix("10.0.2.0/24")
@@ -93,20 +94,20 @@ func TestClone_getsNoPeers(t *testing.T) {
 
 func TestApplyFencing_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 	m, peer := inAMesh(t)
-	m.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	m.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	m.NoTunnel = "it lacks it"
 
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var beat clusterapi.Heartbeat
-		must(0, json.NewDecoder(r.Body).Decode(&beat))
+		must.Do(json.NewDecoder(r.Body).Decode(&beat))
 
 		pending := &clusterapi.PendingApproval{Reason: fmt.Sprint(beat.Report.Encrypted, " ", beat.Report.NoTunnel), Fenced: []netip.Prefix{peer}}
-		must(0, json.NewEncoder(w).Encode(clusterapi.Update{PendingApproval: pending}))
+		must.Do(json.NewEncoder(w).Encode(clusterapi.Update{PendingApproval: pending}))
 	}))
 	defer server.Close()
 
 	ca := m.Client.Credentials()
-	issued := must(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
+	issued := must.Get(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
 	server.TLS = pki.ServerTLS(func() pki.Credentials { return issued })
 	server.StartTLS()
 	m.Client = clusterclient.New(clusterclient.Context{Credentials: ca, Servers: []string{server.Listener.Addr().String()}}, "", 0)
@@ -117,7 +118,7 @@ func TestApplyFencing_dropsAPeerUntilTheNextNetwork(t *testing.T) {
 
 	m.save(t.Context())
 
-	if m.hasPeers() || must(New(m.Options)).hasPeers() {
+	if m.hasPeers() || must.Get(New(m.Options)).hasPeers() {
 		t.Error("the peer stays, or returns with a restart")
 	}
 

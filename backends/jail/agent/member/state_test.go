@@ -19,7 +19,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/statefile"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestCheckedInStates_loseNothing(t *testing.T) {
@@ -29,8 +30,8 @@ func TestCheckedInStates_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state](t, stateFormat(), pattern,
 		reflect.TypeFor[apijail.Spec](), reflect.TypeFor[apijail.IngressSpec](), reflect.TypeFor[*clusterapi.Delta]())
 
-	for _, file := range must(filepath.Glob(pattern)) {
-		loaded := must(loadState(file, "example"))
+	for _, file := range must.Get(filepath.Glob(pattern)) {
+		loaded := must.Get(loadState(file, "example"))
 		if loaded.Assignments.Jails["app"].Jail == nil || loaded.Assignments.Ingresses["site"].Ingress == nil {
 			t.Errorf("%s: got %+v", file, loaded.Assignments)
 		}
@@ -41,8 +42,8 @@ func TestNewerState_isRefusedAndUntouched(t *testing.T) {
 	const newer = `{"formatVersion":999,"assignments":[]}`
 
 	o := options(t)
-	running := must(New(o))
-	must(0, os.WriteFile(o.StateFile, []byte(newer), 0o600))
+	running := must.Get(New(o))
+	must.Do(os.WriteFile(o.StateFile, []byte(newer), 0o600))
 
 	_, loadErr := New(o)
 	saveErr := running.receiveAndSave(t, clusterapi.Update{Assignments: new(clusterapi.Assignments)})
@@ -50,22 +51,22 @@ func TestNewerState_isRefusedAndUntouched(t *testing.T) {
 	if !statefile.IsNewer(loadErr) || !statefile.IsNewer(saveErr) || strings.Contains(loadErr.Error(), "remove") {
 		t.Errorf("loading: %v, saving: %v", loadErr, saveErr)
 	}
-	if got := string(must(os.ReadFile(o.StateFile))); got != newer {
+	if got := string(must.Get(os.ReadFile(o.StateFile))); got != newer {
 		t.Errorf("the file is now %s", got)
 	}
 }
 
 func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
 	o := options(t)
-	m := must(New(o))
+	m := must.Get(New(o))
 	position := clusterapi.Position{Term: "a", Revision: 1}
 	assign := func(assignment clusterapi.IngressAssignment) *clusterapi.Assignments {
-		must(0, m.receiveAndSave(t, clusterapi.Update{Assignments: &clusterapi.Assignments{
+		must.Do(m.receiveAndSave(t, clusterapi.Update{Assignments: &clusterapi.Assignments{
 			Position:  position,
 			Ingresses: map[string]clusterapi.IngressAssignment{"site": assignment},
 		}}))
 
-		return must(New(o)).current().Assignments
+		return must.Get(New(o)).current().Assignments
 	}
 
 	served := &apijail.Ingress{Spec: apijail.IngressSpec{Host: "example.test"}}
@@ -86,14 +87,14 @@ func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
 
 // A control plane that fails to withhold a field must not get it ignored.
 func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
-	ca := must(pki.NewCA(time.Now()))
-	serving := must(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
+	ca := must.Get(pki.NewCA(time.Now()))
+	serving := must.Get(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
 
 	responses := make(chan string, 1)
 	beats := make(chan clusterapi.Heartbeat, 1)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var beat clusterapi.Heartbeat
-		must(0, json.NewDecoder(r.Body).Decode(&beat))
+		must.Do(json.NewDecoder(r.Body).Decode(&beat))
 		beats <- beat
 		_, _ = io.WriteString(w, <-responses)
 	}))
@@ -104,14 +105,14 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 	o := options(t)
 	o.Name = "a"
 	o.Now = time.Now
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	o.Client = clusterclient.New(clusterclient.Context{
 		Servers:     []string{server.Listener.Addr().String()},
-		Credentials: must(ca.Issue(clusterapi.RoleNode, "a", time.Now())),
+		Credentials: must.Get(ca.Issue(clusterapi.RoleNode, "a", time.Now())),
 	}, "", time.Minute)
 	defer o.Client.Close()
 
-	m := must(New(o))
+	m := must.Get(New(o))
 	talk := new(heartbeatState)
 	exchange := func(response string) (clusterapi.Heartbeat, error) {
 		responses <- response

@@ -11,14 +11,15 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestConverge_destroysNoJailUnlessTold(t *testing.T) {
 	o := options(t)
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
-	m := must(New(o))
+	m := must.Get(New(o))
 	assign := func(assignment clusterapi.Assignment) string {
 		return m.converge(t.Context(), map[string]clusterapi.Assignment{"db": assignment}, newSubmitter())["db"]
 	}
@@ -47,17 +48,17 @@ func TestState_isPrivateAndNeverGuessed(t *testing.T) {
 		Position: clusterapi.Position{Revision: 1},
 		Jails:    map[string]clusterapi.Assignment{"db": {Withheld: "too old"}},
 	}
-	must(0, must(New(o)).receiveAndSave(t, clusterapi.Update{Assignments: withheld}))
+	must.Do(must.Get(New(o)).receiveAndSave(t, clusterapi.Update{Assignments: withheld}))
 
-	if mode := must(os.Stat(o.StateFile)).Mode(); mode != 0o600 {
+	if mode := must.Get(os.Stat(o.StateFile)).Mode(); mode != 0o600 {
 		t.Errorf("a file with Secrets has the mode %s", mode)
 	}
 
-	if must(New(o)).current().Assignments.Position.Revision != 0 {
+	if must.Get(New(o)).current().Assignments.Position.Revision != 0 {
 		t.Error("an upgraded agent would not get what was withheld")
 	}
 
-	must(0, os.WriteFile(o.StateFile, []byte("{"), 0o600))
+	must.Do(os.WriteFile(o.StateFile, []byte("{"), 0o600))
 
 	if _, err := New(o); err == nil {
 		t.Error("a damaged state counts as empty")
@@ -76,10 +77,10 @@ func TestIsPeer_comparesTheName(t *testing.T) {
 
 func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 	o := options(t)
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
-	problems := must(New(o)).converge(t.Context(), map[string]clusterapi.Assignment{
+	problems := must.Get(New(o)).converge(t.Context(), map[string]clusterapi.Assignment{
 		"db": {Generation: 1, Jail: doc("db"), Volumes: []string{"lost"}},
 	}, newSubmitter())
 
@@ -90,13 +91,13 @@ func TestConverge_replacesNoLostVolumeWithAnEmptyOne(t *testing.T) {
 
 func TestApply_letsNoDocumentChooseItsOwner(t *testing.T) {
 	o := options(t)
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
-	m := must(New(o))
+	m := must.Get(New(o))
 	forged := doc("db")
 	forged.Metadata.Labels = map[string]string{clusterapi.ClusterLabel: "", clusterapi.GenerationLabel: "9"}
-	must(0, m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: forged}, nil))
+	must.Do(m.apply(t.Context(), clusterapi.Assignment{Generation: 1, Jail: forged}, nil))
 
 	if status, _ := o.Manager.StatusOf("db"); m.generation(status) != 1 {
 		t.Errorf("got %+v", status.Record.Spec)
@@ -113,7 +114,7 @@ func TestJailState_quotesNoOutputOfTheHostsJails(t *testing.T) {
 		LastExit:  &jailapi.Exit{Output: "hunter2"},
 	}
 
-	reported := string(must(json.Marshal(must(New(options(t))).jailState(status))))
+	reported := string(must.Get(json.Marshal(must.Get(New(options(t))).jailState(status))))
 	if strings.Contains(reported, "hunter2") || !strings.Contains(reported, status.Address) {
 		t.Errorf("got %s", reported)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // A movingNode is a member on a simulated host, whose transfers the test assigns.
@@ -28,15 +29,15 @@ type movingNode struct {
 }
 
 func newMovingNode(t *testing.T, ca pki.Credentials, name string) movingNode {
-	credentials := must(ca.Issue(clusterapi.RoleNode, name, time.Now()))
+	credentials := must.Get(ca.Issue(clusterapi.RoleNode, name, time.Now()))
 
 	o := options(t)
 	o.Now = time.Now
 	o.Client = clusterclient.New(clusterclient.Context{Credentials: credentials}, "", 0)
-	o.Manager = must(manager.NewManager(t.Context(), simulatedHost(t)))
+	o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
 	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 
-	m := must(New(o))
+	m := must.Get(New(o))
 	t.Cleanup(m.transfers.running.Wait)
 
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -107,16 +108,16 @@ func (n movingNode) startFor(cluster string) error {
 }
 
 func (n movingNode) hasVolume() bool {
-	return len(must(n.Manager.Volumes.Catalog.List(n.t.Context()))) > 0
+	return len(must.Get(n.Manager.Volumes.Catalog.List(n.t.Context()))) > 0
 }
 
 // beginMove returns two nodes that are copying the volume of a running jail, in the move m1.
 func beginMove(t *testing.T) (source, target movingNode) {
-	ca := must(pki.NewCA(time.Now()))
+	ca := must.Get(pki.NewCA(time.Now()))
 	source = newMovingNode(t, ca, "source")
 	target = newMovingNode(t, ca, "target")
 
-	must(0, source.start())
+	must.Do(source.start())
 	source.assign("m1", clusterapi.Send, target)
 	target.await("m1", clusterapi.Receive, source, func(state clusterapi.TransferState) bool { return state.CaughtUp })
 
@@ -131,7 +132,7 @@ func TestTransfers_leaveOneCopyThatCanBeUsed(t *testing.T) {
 			t.Fatal("the transfer has ended although the jail runs")
 		}
 
-		must(source.Manager.Delete(t.Context(), "db"))
+		must.Get(source.Manager.Delete(t.Context(), "db"))
 		source.await("m1", clusterapi.Finish, target, isDone)
 		target.await("m1", clusterapi.Receive, source, isDone)
 
@@ -198,12 +199,12 @@ func TestTransfers_endWithThePermission(t *testing.T) {
 }
 
 func TestTransfers_neitherSendNorFenceAVolumeOfTheHost(t *testing.T) {
-	ca := must(pki.NewCA(time.Now()))
+	ca := must.Get(pki.NewCA(time.Now()))
 	source := newMovingNode(t, ca, "source")
 	target := newMovingNode(t, ca, "target")
 
-	must(0, source.startFor(""))
-	must(source.Manager.Delete(t.Context(), "db"))
+	must.Do(source.startFor(""))
+	must.Get(source.Manager.Delete(t.Context(), "db"))
 
 	for id, step := range map[string]clusterapi.TransferStep{"m1": clusterapi.Send, "m2": clusterapi.Finish} {
 		source.await(id, step, target, func(state clusterapi.TransferState) bool {
@@ -216,7 +217,7 @@ func TestTransfers_acceptNoOtherSender(t *testing.T) {
 	source, target := beginMove(t)
 	source.peer.Key = target.peer.Key
 
-	req := must(http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+source.peer.Address.String(), nil))
+	req := must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+source.peer.Address.String(), nil))
 
 	if _, err := target.transfers.transportTo(source.peer).RoundTrip(req); err == nil {
 		t.Error("a node with a replaced key is accepted")
@@ -230,10 +231,10 @@ func TestTransfers_refuseWhatWouldFailLater(t *testing.T) {
 		return func(state clusterapi.TransferState) bool { return strings.Contains(state.Error, text) }
 	}
 
-	must(source.Manager.Stop(t.Context(), "db"))
+	must.Get(source.Manager.Stop(t.Context(), "db"))
 	source.await("m2", clusterapi.Send, target, failsWith("jail db is stopped"))
 
-	must(source.Manager.Delete(t.Context(), "db"))
+	must.Get(source.Manager.Delete(t.Context(), "db"))
 	source.await("m3", clusterapi.Receive, target, failsWith("it has another volume data"))
 
 	privileged := doc("db")
@@ -250,7 +251,7 @@ func TestTransfers_checkTheJailsAgainWhileTheyCopy(t *testing.T) {
 	t.Parallel()
 
 	source, target := beginMove(t)
-	must(source.Manager.Stop(t.Context(), "db"))
+	must.Get(source.Manager.Stop(t.Context(), "db"))
 
 	source.await("m1", clusterapi.Send, target, func(state clusterapi.TransferState) bool {
 		return strings.Contains(state.Error, "jail db is stopped")
@@ -264,9 +265,9 @@ func TestTransfers_leaveNoGapForARestore(t *testing.T) {
 	source.await("m1", clusterapi.Keep, target, isDone)
 	target.await("m1", clusterapi.Discard, source, isDone)
 
-	snapshot := must(source.Manager.Volumes.Snapshots.Take(t.Context(), "data", time.Second))
+	snapshot := must.Get(source.Manager.Volumes.Snapshots.Take(t.Context(), "data", time.Second))
 
-	must(source.Manager.Delete(t.Context(), "db"))
+	must.Get(source.Manager.Delete(t.Context(), "db"))
 	source.await("m2", clusterapi.Finish, target, isDone)
 
 	_, err := source.Manager.Volumes.Snapshots.Restore(t.Context(), "data", snapshot.Name, false)

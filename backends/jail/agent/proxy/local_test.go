@@ -12,19 +12,20 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // startUpstream answers every query with 192.0.2.N, where N is the number of labels in the name.
 func startUpstream(t *testing.T) netip.AddrPort {
 	address := unused()
-	tcp := must(net.Listen("tcp4", address.String()))
-	udp := must(net.ListenPacket("udp4", address.String()))
+	tcp := must.Get(net.Listen("tcp4", address.String()))
+	udp := must.Get(net.ListenPacket("udp4", address.String()))
 
-	t.Cleanup(must(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ origin, query *dns.Msg) []byte {
+	t.Cleanup(must.Get(runDNS(t.Context(), tcp, udp, func(_ context.Context, _ origin, query *dns.Msg) []byte {
 		name := query.Question[0].Name
 
 		response := new(dns.Msg).SetReply(query)
-		response.Answer = []dns.RR{must(dns.NewRR(fmt.Sprintf("%s 9 A 192.0.2.%d", name, dns.CountLabel(name))))}
+		response.Answer = []dns.RR{must.Get(dns.NewRR(fmt.Sprintf("%s 9 A 192.0.2.%d", name, dns.CountLabel(name))))}
 
 		return pack(response)
 	})))
@@ -36,7 +37,7 @@ func TestJailResolver(t *testing.T) {
 	upstream := startUpstream(t)
 
 	dir := t.TempDir()
-	must(0, os.WriteFile(dir+"/hosts", []byte("10.0.0.2 db   \n#0.0.0.3 gone\n"), 0o600))
+	must.Do(os.WriteFile(dir+"/hosts", []byte("10.0.0.2 db   \n#0.0.0.3 gone\n"), 0o600))
 
 	onHost := driver.Resolver{Hosts: dir + "/hosts"}
 
@@ -83,13 +84,13 @@ func TestLocal_relaysAPortUntilItIsRemoved(t *testing.T) {
 		}
 
 		var first, second Proxy
-		must(first.Update(t.Context(), config))
+		must.Get(first.Update(t.Context(), config))
 
 		for range maxFlows + 20 {
-			must(0, ask())
+			must.Do(ask())
 		}
 
-		if must(second.Update(t.Context(), config))[port.Key()] == "" {
+		if must.Get(second.Update(t.Context(), config))[port.Key()] == "" {
 			t.Errorf("%s: a port in use is not reported", protocol)
 		}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // After an upgrade, the new process takes over with these messages from one of an earlier release.
@@ -25,16 +26,16 @@ func TestSocketPassing_keepsItsKeys(t *testing.T) {
 	)
 
 	for message, into := range map[string]any{release: new(request), released: new(response)} {
-		must(0, json.Unmarshal([]byte(message), into))
+		must.Do(json.Unmarshal([]byte(message), into))
 
-		if got := string(must(json.Marshal(into))); got != message {
+		if got := string(must.Get(json.Marshal(into))); got != message {
 			t.Errorf("got  %s\nwant %s", got, message)
 		}
 	}
 }
 
 func freeAddress() netip.AddrPort {
-	listener := must(net.Listen("tcp4", "127.0.0.1:0"))
+	listener := must.Get(net.Listen("tcp4", "127.0.0.1:0"))
 	defer listener.Close() //nolint:errcheck // it only found a port
 
 	return addressOf(listener.Addr())
@@ -42,7 +43,7 @@ func freeAddress() netip.AddrPort {
 
 // greet answers each connection with hello, until the end of the test.
 func greet(t *testing.T) netip.AddrPort {
-	listener := must(net.Listen("tcp4", "127.0.0.1:0"))
+	listener := must.Get(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = listener.Close() })
 
 	go func() {
@@ -90,12 +91,12 @@ func TestSocketPassing_refusesNoConnection(t *testing.T) {
 
 	upgrade := func(version string) {
 		start := func(context.Context) error {
-			running.Go(func() { must(0, Run(t.Context(), socket, version, listen)) })
+			running.Go(func() { must.Do(Run(t.Context(), socket, version, listen)) })
 			return nil
 		}
 
 		process := Process{Socket: socket, Version: version, Start: start, Output: func() string { return "" }}
-		if problems := must(process.Update(t.Context(), config)); len(problems) > 0 {
+		if problems := must.Get(process.Update(t.Context(), config)); len(problems) > 0 {
 			t.Fatal(problems)
 		}
 	}

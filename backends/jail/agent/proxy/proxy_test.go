@@ -22,24 +22,18 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 // unused returns a free port on an address that other tests do not use.
 func unused() netip.AddrPort {
-	l := must(net.Listen("tcp4", map[bool]string{true: "127.0.76.20:0", false: "127.0.0.1:0"}[runtime.GOOS == "linux"]))
-	return must(netip.MustParseAddrPort(l.Addr().String()), l.Close())
+	l := must.Get(net.Listen("tcp4", map[bool]string{true: "127.0.76.20:0", false: "127.0.0.1:0"}[runtime.GOOS == "linux"]))
+	return must.Get(netip.MustParseAddrPort(l.Addr().String()), l.Close())
 }
 
 // startReplica returns the address of one that responds only after the client's half-close.
 func startReplica(t *testing.T, name string) netip.AddrPort {
-	l := must(net.Listen("tcp4", "127.0.0.1:0"))
+	l := must.Get(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -62,15 +56,15 @@ func TestRelay(t *testing.T) {
 	var p Proxy
 	vip, a, b, down := unused(), startReplica(t, "a"), startReplica(t, "b"), netip.MustParseAddrPort("127.0.0.1:1")
 	for want, replicas := range map[string][]netip.AddrPort{"abab": {a, b}, "bbbb": {down, b}, "": nil} {
-		errs := must(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}}}))
+		errs := must.Get(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}}}))
 		if errs["web"] != "" || errs["taken"] == "" {
 			t.Fatal(errs)
 		}
 		got := ""
 		for range 4 {
-			conn := must(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
-			must(0, errors.Join(conn.SetDeadline(time.Now().Add(10*time.Second)), conn.CloseWrite()))
-			got += string(must(io.ReadAll(conn)))
+			conn := must.Get(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
+			must.Do(errors.Join(conn.SetDeadline(time.Now().Add(10*time.Second)), conn.CloseWrite()))
+			got += string(must.Get(io.ReadAll(conn)))
 			_ = conn.Close()
 		}
 		if got != want {
@@ -87,9 +81,9 @@ func TestDNS(t *testing.T) {
 	p := Proxy{config: Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: netip.MustParseAddrPort("10.79.0.9:80")}}}}
 	var forwarded atomic.Int32
 	upstream := unused()
-	defer must(new(Proxy).serveDNS(t.Context(), upstream, func() []string { forwarded.Add(1); return nil }))()
+	defer must.Get(new(Proxy).serveDNS(t.Context(), upstream, func() []string { forwarded.Add(1); return nil }))()
 	address := unused()
-	defer must(p.serveDNS(t.Context(), address, func() []string { return []string{upstream.String()} }))()
+	defer must.Get(p.serveDNS(t.Context(), address, func() []string { return []string{upstream.String()} }))()
 	for _, network := range []string{"udp", "tcp"} {
 		resolver := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return net.Dial(network, address.String()) }}
 		for name, want := range map[string]string{"Web.svc.keel.": "[10.79.0.9]", "db.svc.keel.": "no such host", "example.org.": "server misbehaving"} {
@@ -106,9 +100,9 @@ func web(vip netip.AddrPort, replicas ...netip.AddrPort) Config {
 }
 
 func connect(t *testing.T, vip netip.AddrPort) *net.TCPConn {
-	conn := must(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
+	conn := must.Get(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
 	t.Cleanup(func() { _ = conn.Close() })
-	return must(conn, conn.SetDeadline(time.Now().Add(time.Minute)))
+	return must.Get(conn, conn.SetDeadline(time.Now().Add(time.Minute)))
 }
 
 func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
@@ -121,11 +115,11 @@ func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
 		}(p)
 		return nil
 	}
-	finish := func(conn *net.TCPConn) string { return string(must(io.ReadAll(must(conn, conn.CloseWrite())))) }
+	finish := func(conn *net.TCPConn) string { return string(must.Get(io.ReadAll(must.Get(conn, conn.CloseWrite())))) }
 	var open []*net.TCPConn
 	for i, version := range []string{"v1", "v1", "v2"} {
 		p.Version = version
-		if problems := must(p.Update(t.Context(), web(vip, startReplica(t, strconv.Itoa(i))))); len(problems) > 0 {
+		if problems := must.Get(p.Update(t.Context(), web(vip, startReplica(t, strconv.Itoa(i))))); len(problems) > 0 {
 			t.Fatal(problems)
 		}
 		open = append(open, connect(t, vip))
@@ -141,24 +135,24 @@ func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
 			t.Errorf("connection %d was dropped", i)
 		}
 	}
-	must(0, errors.Join(<-exited, <-exited))
+	must.Do(errors.Join(<-exited, <-exited))
 }
 
 func TestRelay_passesOnDataAndResets(t *testing.T) {
 	var p Proxy
-	vip, l := unused(), must(net.Listen("tcp4", "127.0.0.1:0"))
+	vip, l := unused(), must.Get(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
-	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort(l.Addr().String()))))
+	must.Get(p.Update(t.Context(), web(vip, netip.MustParseAddrPort(l.Addr().String()))))
 	defer p.Release(t.Context())
 	for _, size := range []int{1, 1 << 20} {
-		client, server := connect(t, vip), must(l.Accept()).(*net.TCPConn)
+		client, server := connect(t, vip), must.Get(l.Accept()).(*net.TCPConn)
 		want := bytes.Repeat([]byte("abc"), size)
 		got := make([]byte, len(want))
 		go func() { _, _ = server.Write(want) }()
-		if must(io.ReadFull(client, got)); !bytes.Equal(got, want) {
+		if must.Get(io.ReadFull(client, got)); !bytes.Equal(got, want) {
 			t.Errorf("%d bytes were changed", len(want))
 		}
-		must(0, errors.Join(server.SetLinger(0), server.Close()))
+		must.Do(errors.Join(server.SetLinger(0), server.Close()))
 		if _, err := client.Read(got); !strings.Contains(fmt.Sprint(err), "reset") {
 			t.Errorf("after %d bytes and a reset: %v", len(want), err)
 		}
@@ -167,24 +161,24 @@ func TestRelay_passesOnDataAndResets(t *testing.T) {
 
 func TestDNS_resolvesServicesDuringAnUpstreamOutage(t *testing.T) {
 	p, address, forwarded := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}, unused(), make(chan struct{}, 2*maxForwarded)
-	defer must(p.serveDNS(t.Context(), address, func() []string {
+	defer must.Get(p.serveDNS(t.Context(), address, func() []string {
 		forwarded <- struct{}{}
 		<-t.Context().Done()
 		return nil
 	}))()
 	query := func(name string) []byte {
 		m := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(name), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}}}
-		return must(m.Pack())
+		return must.Get(m.Pack())
 	}
-	conn := must(net.Dial("udp4", address.String()))
+	conn := must.Get(net.Dial("udp4", address.String()))
 	t.Cleanup(func() { _ = conn.Close() })
 	for range maxForwarded {
-		must(conn.Write(query("example.org.")))
+		must.Get(conn.Write(query("example.org.")))
 		<-forwarded
 	}
-	must(0, conn.SetDeadline(time.Now().Add(10*time.Second)))
+	must.Do(conn.SetDeadline(time.Now().Add(10 * time.Second)))
 	for name, want := range map[string]dnsmessage.RCode{"example.org.": dnsmessage.RCodeServerFailure, "web.svc.keel.": dnsmessage.RCodeSuccess} {
-		must(conn.Write(query(name)))
+		must.Get(conn.Write(query(name)))
 		var m dnsmessage.Message
 		response := make([]byte, maxPacket)
 		if n, err := conn.Read(response); err != nil || m.Unpack(response[:n]) != nil || m.RCode != want {
@@ -203,30 +197,30 @@ func TestDNS_forwardsOverTheClientsTransport(t *testing.T) {
 		response.Compress = true
 		response.Authoritative = w.LocalAddr().Network() == "tcp"
 		for i := range records {
-			response.Answer = append(response.Answer, must(dns.NewRR(fmt.Sprint(name, " A 192.0.2.", i))))
+			response.Answer = append(response.Answer, must.Get(dns.NewRR(fmt.Sprint(name, " A 192.0.2.", i))))
 		}
 		_ = w.WriteMsg(response)
 	})
 	for _, network := range []string{"udp", "tcp"} {
 		server := &dns.Server{Handler: answer}
 		if network == "udp" {
-			server.PacketConn = must(net.ListenPacket("udp4", upstream))
+			server.PacketConn = must.Get(net.ListenPacket("udp4", upstream))
 		} else {
-			server.Listener = must(net.Listen("tcp4", upstream))
+			server.Listener = must.Get(net.Listen("tcp4", upstream))
 		}
-		must(0, startServer(server))
+		must.Do(startServer(server))
 		t.Cleanup(func() { _ = server.Shutdown() })
 	}
 
 	p := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}
 	address := unused()
 	for _, network := range []string{"udp", "tcp"} { // the second round needs the address again
-		stop := must(p.serveDNS(t.Context(), address, func() []string { return []string{"127.0.0.1:1", upstream} }))
+		stop := must.Get(p.serveDNS(t.Context(), address, func() []string { return []string{"127.0.0.1:1", upstream} }))
 		ask := func(name string, kind uint16) *dns.Msg {
 			client := dns.Client{Net: network, Timeout: time.Minute}
 			response, _, err := client.Exchange(new(dns.Msg).SetQuestion(name, kind), address.String())
 
-			return must(response, err)
+			return must.Get(response, err)
 		}
 
 		if got := ask(name, dns.TypeA); len(got.Answer) != records || got.Authoritative != (network == "tcp") {
@@ -249,9 +243,9 @@ func TestRelay_retriesOnAnotherNode(t *testing.T) {
 	var p Proxy
 	defer p.Release(t.Context())
 	vip := unused()
-	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort("127.0.1.2:1"), netip.MustParseAddrPort("127.0.1.3:1"), startReplica(t, "a"))))
+	must.Get(p.Update(t.Context(), web(vip, netip.MustParseAddrPort("127.0.1.2:1"), netip.MustParseAddrPort("127.0.1.3:1"), startReplica(t, "a"))))
 	conn := connect(t, vip)
-	must(0, conn.CloseWrite())
+	must.Do(conn.CloseWrite())
 	if got, err := io.ReadAll(conn); string(got) != "a" {
 		t.Errorf("got %q, %v", got, err)
 	}
@@ -266,13 +260,13 @@ func TestRelay_avoidsAReplicaUntilItAcceptsAgain(t *testing.T) {
 	standby := startReplica(t, "standby")
 
 	endpoints := clusterapi.Endpoints{VIP: vip, Replicas: []netip.AddrPort{preferred}, Standby: []netip.AddrPort{standby}}
-	must(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": endpoints}}))
+	must.Get(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": endpoints}}))
 
 	reach := func() string {
 		conn := connect(t, vip)
-		must(0, conn.CloseWrite())
+		must.Do(conn.CloseWrite())
 
-		return string(must(io.ReadAll(conn)))
+		return string(must.Get(io.ReadAll(conn)))
 	}
 
 	if got := reach(); got != "standby" {
@@ -284,12 +278,12 @@ func TestRelay_avoidsAReplicaUntilItAcceptsAgain(t *testing.T) {
 	}
 
 	server := httptest.NewUnstartedServer(nil) // it closes a connection without a request
-	server.Listener = must(net.Listen("tcp4", preferred.String()))
+	server.Listener = must.Get(net.Listen("tcp4", preferred.String()))
 	server.Start()
 	defer server.Close()
 
 	poll := wait.Poll{Interval: 20 * time.Millisecond, Timeout: time.Minute}
-	must(0, poll.Until(t.Context(), func() (bool, error) { return reach() != "standby", nil }))
+	must.Do(poll.Until(t.Context(), func() (bool, error) { return reach() != "standby", nil }))
 }
 
 func TestKernelPath(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestDNS_treatsEachClientByItself(t *testing.T) {
@@ -54,7 +55,7 @@ func TestDNS_limitsTheConnectionsOfAClient(t *testing.T) {
 	server := startUpstream(t)
 
 	for i := range maxDNSConnections + 1 {
-		conn := must(dns.Dial("tcp", server.String()))
+		conn := must.Get(dns.Dial("tcp", server.String()))
 		t.Cleanup(func() { _ = conn.Close() })
 
 		_, _, err := (&dns.Client{Timeout: time.Minute}).ExchangeWithConn(new(dns.Msg).SetQuestion("a.", dns.TypeA), conn)

@@ -13,23 +13,16 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // writeProject returns a new directory with the given name and files.
 func writeProject(t *testing.T, name string, files map[string]string) string {
 	dir := filepath.Join(t.TempDir(), name)
-	must(t, os.Mkdir(dir, 0o755))
+	must.NoError(t, os.Mkdir(dir, 0o755))
 
 	for file, content := range files {
-		must(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o644))
+		must.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o644))
 	}
 
 	return dir
@@ -65,10 +58,10 @@ func readBack(t *testing.T, result Result) documents {
 	t.Helper()
 
 	text, err := Marshal(result.Objects().Documents())
-	must(t, err)
+	must.NoError(t, err)
 
 	values, err := document.Read(text)
-	must(t, err)
+	must.NoError(t, err)
 
 	docs := documents{specs: map[string]apijail.Spec{}}
 	for _, value := range values {
@@ -78,20 +71,20 @@ func readBack(t *testing.T, result Result) documents {
 		switch kind {
 		case apijail.SecretKind:
 			_, err := apijail.ReadSecret(value)
-			must(t, err)
+			must.NoError(t, err)
 
 			continue
 		case apijail.IngressKind:
 			_, err := apijail.ReadIngress(value)
-			must(t, err)
+			must.NoError(t, err)
 		case apijail.Kind:
 			jail, err := apijail.Read(value)
-			must(t, err)
+			must.NoError(t, err)
 
 			docs.specs[name] = jail.Spec
 		default:
 			service, err := apijail.ReadService(value)
-			must(t, err)
+			must.NoError(t, err)
 
 			docs.specs[name] = service.Spec.Template
 		}
@@ -166,14 +159,14 @@ func TestConvert_keys(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.keys, func(t *testing.T) {
 			result, err := convert(t, oneService(tt.keys), false)
-			must(t, err)
+			must.NoError(t, err)
 
 			text, err := Marshal([]any{readBack(t, result).specs["shop-web"]})
-			must(t, err)
+			must.NoError(t, err)
 
 			var got, want map[string]any
-			must(t, yaml.Unmarshal(text, &got))
-			must(t, yaml.Unmarshal([]byte(tt.want), &want))
+			must.NoError(t, yaml.Unmarshal(text, &got))
+			must.NoError(t, yaml.Unmarshal([]byte(tt.want), &want))
 
 			for field := range want {
 				if diff := cmp.Diff(want[field], got[field]); diff != "" {
@@ -231,7 +224,7 @@ func TestConvert_warnings(t *testing.T) {
 
 	for keys, want := range tests {
 		result, err := convert(t, oneService(keys), false)
-		must(t, err)
+		must.NoError(t, err)
 
 		if !slices.ContainsFunc(result.Warnings, func(f Finding) bool { return strings.Contains(f.Error(), want) }) {
 			t.Errorf("%s: got %v, want %s", keys, result.Warnings, want)
@@ -260,11 +253,11 @@ func TestConvert_passwordsAreOnlyInSecrets(t *testing.T) {
 
 	for _, keys := range tests {
 		result, err := convert(t, oneService(keys), false)
-		must(t, err)
+		must.NoError(t, err)
 		readBack(t, result)
 
 		text, err := Marshal(result.Workloads)
-		must(t, err)
+		must.NoError(t, err)
 
 		if strings.Contains(string(text), "hunter2") || len(result.Secrets) != 1 {
 			t.Errorf("%s: got %d Secrets and\n%s", keys, len(result.Secrets), text)
@@ -281,7 +274,7 @@ services:
 volumes: {up: {}, db: {}}`
 
 	result, err := convert(t, text, true)
-	must(t, err)
+	must.NoError(t, err)
 
 	docs := readBack(t, result)
 	got := []any{docs.order, docs.specs["shop-a"].Volumes, docs.specs["shop-z"].Volumes, len(docs.specs["shop-a"].Files)}
@@ -305,7 +298,7 @@ func TestConvert_applicationsDoNotCollide(t *testing.T) {
 
 	for project, service := range map[string]string{"shop": "admin_db", "shop-admin": "db"} {
 		result, err := convert(t, fmt.Sprintf(file, project, service), false)
-		must(t, err)
+		must.NoError(t, err)
 
 		name, spec := readBack(t, result).byAlias(service)
 
@@ -375,7 +368,7 @@ func TestConvert_refusesToWeakenAService(t *testing.T) {
 func TestConvert_hostUsers(t *testing.T) {
 	for keys, want := range map[string]bool{"userns_mode: host": true, "x-keel: {hostUsers: false}": false} {
 		result, err := convert(t, oneService(keys), false)
-		must(t, err)
+		must.NoError(t, err)
 
 		if _, spec := readBack(t, result).byAlias("web"); spec.HostUsers == nil || *spec.HostUsers != want {
 			t.Errorf("%s: hostUsers is not %t", keys, want)
@@ -386,7 +379,7 @@ func TestConvert_hostUsers(t *testing.T) {
 func TestConvert_knowsEverySpellingOfNoNewPrivileges(t *testing.T) {
 	for _, option := range []string{"no-new-privileges:true", "no-new-privileges=true"} {
 		result, err := convert(t, oneService(`security_opt: ["label:disable", "`+option+`"]`), false)
-		must(t, err)
+		must.NoError(t, err)
 
 		if got := result.Objects()[0].Spec.SecurityContext.AllowPrivilegeEscalation; got == nil || *got {
 			t.Errorf("%s has no effect", option)

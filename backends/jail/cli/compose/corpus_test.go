@@ -16,6 +16,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // TestCorpus converts the Compose files in the subdirectories of our examples, and of the directories
@@ -92,7 +93,7 @@ func convertsCompletely(t *testing.T, file string) error {
 		}
 
 		public, err := Marshal(result.Workloads)
-		must(t, err)
+		must.NoError(t, err)
 
 		for _, leak := range regexp.MustCompile(".*\n.*"+generatedPassword+".*").FindAll(public, -1) {
 			t.Logf("%s: a password is not recognized: %s", project.Name, strings.Join(strings.Fields(string(leak)), " "))
@@ -195,7 +196,7 @@ func withDokployVariables(t *testing.T, file string) string {
 
 	variables := expandHelpers(strings.Join(lines, "\n"), template.Variables)
 	compose, err := os.ReadFile(file)
-	must(t, err)
+	must.NoError(t, err)
 
 	dir := writeProject(t, path.Base(path.Dir(file)), map[string]string{"compose.yaml": string(compose), ".env": variables})
 

@@ -10,12 +10,13 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/application"
-	"github.com/tlspu/keel/test/doctest"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestExtension_ofTheGuide(t *testing.T) {
 	example, err := os.ReadFile("../../../../docs/examples/compose/notes/compose.yaml")
-	must(t, err)
+	must.NoError(t, err)
 
 	section := doctest.Section(t, "../../docs/guides/compose.md", "Add backups, safe updates and HTTPS")
 
@@ -24,11 +25,11 @@ func TestExtension_ofTheGuide(t *testing.T) {
 		"compose.override.yaml": section.Code(t, "yaml"),
 		".env":                  "DB_PASSWORD=hunter2\nBACKUP_PASSWORD=hunter3\nBACKUP_REPOSITORY=/backups",
 	})})
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, cluster := range []bool{false, true} {
 		result, err := Convert(project, targetOf(cluster))
-		must(t, err)
+		must.NoError(t, err)
 
 		db := result.Objects().OfComponents("db").Where(application.Object.IsWorkload)[0].Spec
 
@@ -70,7 +71,7 @@ func TestExtension_coversABindInEveryService(t *testing.T) {
   b: {image: app, volumes: [./data/:/b]}`)
 
 	result, err := Convert(project, Host)
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, o := range result.Objects() {
 		if v := o.Spec.Volumes[0]; !v.Managed || v.Backup.Secret != "b" {
@@ -79,7 +80,7 @@ func TestExtension_coversABindInEveryService(t *testing.T) {
 	}
 
 	run, err := OneOff(project, project.Services["a"], Host)
-	must(t, err)
+	must.NoError(t, err)
 
 	if spec := run.Objects()[0].Spec; spec.Volumes[0].Backup.IsSet() || len(spec.Network.Aliases) > 0 {
 		t.Errorf("a one-off jail has %#v", spec)
@@ -135,6 +136,6 @@ func TestExtension_aDumpRunsInTheServiceThatWrites(t *testing.T) {
 	}
 
 	result, err := convert(t, fmt.Sprintf(file, "ro"), false)
-	must(t, err)
+	must.NoError(t, err)
 	readBack(t, result) // a reader with the dump would be invalid
 }

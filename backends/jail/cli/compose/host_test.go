@@ -7,14 +7,16 @@ import (
 	"testing"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestRealSource_followsNoSymlinkThatAServiceCouldPlant(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.MkdirAll(dir+"/release/data", 0o755))
+	must.NoError(t, os.MkdirAll(dir+"/release/data", 0o755))
 
 	for link, target := range map[string]string{"/current": "release", "/release/disk": "/usr", "/release/data/link": "/usr"} {
-		must(t, os.Symlink(target, dir+link))
+		must.NoError(t, os.Symlink(target, dir+link))
 	}
 
 	var web types.ServiceConfig
@@ -47,7 +49,7 @@ func TestConvert_widensNoMount(t *testing.T) {
 {type: bind, source: ../shop2, target: /a, read_only: true, bind: {create_host_path: false}},
 {type: volume, target: /b, read_only: true},
 {type: tmpfs, target: /c, tmpfs: {mode: 0700}}]`), false)
-	must(t, err)
+	must.NoError(t, err)
 
 	spec := result.Objects()[0].Spec
 
@@ -74,7 +76,7 @@ func TestRealSource_distrustsWhatAnyServiceCanWrite(t *testing.T) {
 		project := loadText(t, "services: {web: {image: app}, other: {image: app, "+other+"}}\n"+
 			"volumes: {bound: {driver_opts: {o: bind, device: /}}}")
 		link := project.WorkingDir + "/link"
-		must(t, os.Symlink("/usr", link))
+		must.NoError(t, os.Symlink("/usr", link))
 
 		if got := newConverter(project, Host).realSource(link); !strings.HasSuffix(got, want) {
 			t.Errorf("%s: got %s, want %s", other, got, want)

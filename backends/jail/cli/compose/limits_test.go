@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // loadAfter runs a script in a new project, and loads it.
@@ -150,11 +152,11 @@ func TestLoad_checksIncludesWhereTheLibraryReadsThem(t *testing.T) {
 func TestLoad_readsThePipesOfTheOperator(t *testing.T) {
 	pipe := func(text string) string {
 		from, to, err := os.Pipe()
-		must(t, err)
+		must.NoError(t, err)
 		t.Cleanup(func() { _ = from.Close() })
 
 		_, err = to.WriteString(text)
-		must(t, errors.Join(err, to.Close()))
+		must.NoError(t, errors.Join(err, to.Close()))
 
 		return fmt.Sprint("/dev/fd/", from.Fd())
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestLoad_followsTheVariablesInDotEnv(t *testing.T) {
@@ -24,7 +25,7 @@ func TestLoad_followsTheVariablesInDotEnv(t *testing.T) {
 	}))
 
 	project, _, err := Load(t.Context(), Source{})
-	must(t, err)
+	must.NoError(t, err)
 
 	if web := project.Services["web"]; project.Name != "live" || web.Image != "app" || len(web.Ports) > 0 {
 		t.Errorf("%s has the image %q and the ports %v", project.Name, web.Image, web.Ports)
@@ -58,7 +59,7 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(writeProject(t, "shop", map[string]string{"compose.yaml": tt.file, "outer.yaml": "include: [sub/web.yaml]"}))
 
-			must(t, errors.Join(
+			must.NoError(t, errors.Join(
 				os.Mkdir("../shop2", 0o755),
 				os.WriteFile("../shop2/private", []byte("root:hash"), 0o600),
 				os.WriteFile("../shop2/empty.yaml", []byte("services: {}"), 0o600),
@@ -69,9 +70,9 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 			))
 
 			if tt.link == "" {
-				must(t, os.WriteFile(".env", []byte(tt.dotEnv), 0o600))
+				must.NoError(t, os.WriteFile(".env", []byte(tt.dotEnv), 0o600))
 			} else {
-				must(t, os.Symlink(os.Getenv("PWD")+"2/private", tt.link))
+				must.NoError(t, os.Symlink(os.Getenv("PWD")+"2/private", tt.link))
 			}
 
 			load := func(allowed ...string) error {
@@ -84,7 +85,7 @@ func TestFiles_stayInsideTheProject(t *testing.T) {
 				t.Errorf("got %v, want a refusal", err)
 			}
 
-			must(t, load("../shop2"))
+			must.NoError(t, load("../shop2"))
 		})
 	}
 }
@@ -105,10 +106,10 @@ func TestConvert_copiesNoLinkedFileFromOutside(t *testing.T) {
 	outside := writeProject(t, "other", map[string]string{"file": "private"})
 
 	project := loadText(t, "services: {web: {image: app, volumes: ['./link:/file:ro']}}")
-	must(t, os.Symlink(outside+"/file", project.WorkingDir+"/link"))
+	must.NoError(t, os.Symlink(outside+"/file", project.WorkingDir+"/link"))
 
 	result, err := Convert(project, Cluster)
-	must(t, err)
+	must.NoError(t, err)
 
 	if files := result.Objects()[0].Spec.Files; len(files) > 0 {
 		t.Errorf("got %+v", files)
@@ -119,7 +120,7 @@ func loadText(t *testing.T, text string) *types.Project {
 	t.Helper()
 
 	project, _, err := Load(t.Context(), Source{Directory: writeProject(t, "shop", map[string]string{"compose.yaml": text})})
-	must(t, err)
+	must.NoError(t, err)
 
 	return project
 }
@@ -137,8 +138,8 @@ func TestFiles_areOutOfTheReachOfJails(t *testing.T) {
 		project := loadText(t, fmt.Sprintf(file, tt.mount, tt.config))
 		dir := project.WorkingDir
 
-		must(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
-		must(t, os.WriteFile(dir+"/d/conf", nil, 0o600))
+		must.NoError(t, errors.Join(os.Mkdir(dir+"/d", 0o755), os.Symlink("..", dir+"/d/up"), os.Symlink("d/up", dir+"/top")))
+		must.NoError(t, os.WriteFile(dir+"/d/conf", nil, 0o600))
 
 		if _, _, err := Load(t.Context(), Source{Directory: dir, Purpose: ToConvert}); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%+v: got %v", tt, err)
@@ -163,12 +164,12 @@ func TestReading_noticesWhatWasPutBack(t *testing.T) {
 	} {
 		t.Run(script, func(t *testing.T) {
 			dir := t.TempDir()
-			run := func(script string) { must(t, exec.Command("sh", "-ec", "cd \"$0\"; "+script, dir).Run()) }
+			run := func(script string) { must.NoError(t, exec.Command("sh", "-ec", "cd \"$0\"; "+script, dir).Run()) }
 			run("mkdir d s; touch d/env")
 
 			read := reading{files: []string{dir + "/d/env", dir + "/s/.env"}}
 
-			must(t, wait.Poll{Interval: clockTick, Timeout: time.Minute}.Until(t.Context(), func() (bool, error) {
+			must.NoError(t, wait.Poll{Interval: clockTick, Timeout: time.Minute}.Until(t.Context(), func() (bool, error) {
 				read.began = time.Now()
 
 				return !slices.ContainsFunc([]string{dir, dir + "/d/env"}, func(entry string) bool {
@@ -254,10 +255,10 @@ services: {db: {dns: !reset []}}
 `
 
 	want, err := convert(t, text, false)
-	must(t, err)
+	must.NoError(t, err)
 
 	got, err := convert(t, "x-docs: {ports: [{5432: SQL, 1.5: a, true: b}]}\n"+text, false)
-	must(t, err)
+	must.NoError(t, err)
 
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -274,10 +275,10 @@ secrets: {a: {environment: WORD}}`,
 	}))
 
 	project, _, err := Load(t.Context(), Source{Purpose: ToConvert})
-	must(t, err)
+	must.NoError(t, err)
 
 	_, err = Convert(project, Host)
-	must(t, err)
+	must.NoError(t, err)
 
 	if got := project.Services["db"].Environment.ToMapping()["PRICE"]; got != `"$five"` {
 		t.Errorf("got %s", got)
@@ -300,11 +301,11 @@ func TestLoad_followsNoPlantedSymlinkToANamedEnvFile(t *testing.T) {
 	top := t.TempDir()
 	project := top + "/shop"
 
-	must(t, os.MkdirAll(project+"/conf", 0o755))
-	must(t, os.WriteFile(top+"/private.env", []byte("IMAGE=app"), 0o600))
-	must(t, os.WriteFile(project+"/compose.yaml", []byte("services: {a: {image: $IMAGE}}"), 0o600))
-	must(t, os.Symlink(top+"/private.env", project+"/conf/app.env"))
-	must(t, os.Symlink(top+"/private.env", project+"/prod.env"))
+	must.NoError(t, os.MkdirAll(project+"/conf", 0o755))
+	must.NoError(t, os.WriteFile(top+"/private.env", []byte("IMAGE=app"), 0o600))
+	must.NoError(t, os.WriteFile(project+"/compose.yaml", []byte("services: {a: {image: $IMAGE}}"), 0o600))
+	must.NoError(t, os.Symlink(top+"/private.env", project+"/conf/app.env"))
+	must.NoError(t, os.Symlink(top+"/private.env", project+"/prod.env"))
 	t.Chdir(project)
 
 	for file, wantErr := range map[string]bool{"conf/app.env": true, "prod.env": false, "../private.env": false} {

@@ -3,6 +3,8 @@ package compose
 import (
 	"fmt"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestConvert_networks(t *testing.T) {
@@ -14,7 +16,7 @@ func TestConvert_networks(t *testing.T) {
 
 	for _, cluster := range []bool{false, true} {
 		result, err := convert(t, file, cluster)
-		must(t, err)
+		must.NoError(t, err)
 
 		// Networks, those that are internal, guests and ports.
 		for service, want := range map[string]string{

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestConvert_copiesOnlyPublicFiles(t *testing.T) {
@@ -15,13 +17,13 @@ func TestConvert_copiesOnlyPublicFiles(t *testing.T) {
 			"compose.yaml": oneService(`volumes: ["./app.conf:/app.conf:ro"]`),
 			"app.conf":     "listen 80",
 		})
-		must(t, os.Chmod(dir+"/app.conf", mode))
+		must.NoError(t, os.Chmod(dir+"/app.conf", mode))
 
 		project, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
-		must(t, err)
+		must.NoError(t, err)
 
 		result, err := Convert(project, Cluster)
-		must(t, err)
+		must.NoError(t, err)
 
 		if _, spec := readBack(t, result).byAlias("web"); (len(spec.Files) > 0) != want {
 			t.Errorf("mode %s: got %+v", mode, spec.Files)
@@ -34,7 +36,7 @@ func TestConvert_keepsASecretFilePrivate(t *testing.T) {
 
 	for _, source := range []string{"file: app.conf", "environment: DB_PASSWORD", "external: true"} {
 		result, err := convert(t, service+"\nsecrets: {s: {"+source+"}}", false)
-		must(t, err)
+		must.NoError(t, err)
 
 		_, spec := readBack(t, result).byAlias("web")
 		if file := spec.Files[0]; file.Mode != "0400" || file.Owner != "7:0" || file.ValueFrom == nil {
@@ -45,7 +47,7 @@ func TestConvert_keepsASecretFilePrivate(t *testing.T) {
 
 func TestConvert_recognizesAPasswordInOtherValues(t *testing.T) {
 	result, err := convert(t, oneService(`environment: {PASSWORD: swordfish, LOGIN: admin/swordfish}`), false)
-	must(t, err)
+	must.NoError(t, err)
 
 	if text, err := Marshal(result.Workloads); err != nil || strings.Contains(string(text), "swordfish") {
 		t.Errorf("got %s, %v", text, err)
@@ -96,7 +98,7 @@ func TestConvert_leavesNoPartOfAPassword(t *testing.T) {
 		`services: {db: {image: app, environment: {PW: marlin}}, web: {image: app, environment: {LOGIN: a/marlin}}}`,
 	} {
 		result, err := convert(t, text, false)
-		must(t, err)
+		must.NoError(t, err)
 
 		if got, err := Marshal(result.Workloads); err != nil || strings.Contains(string(got), "marlin") {
 			t.Errorf("%s: got %s, %v", text, got, err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestConvert_updateConfig(t *testing.T) {
@@ -26,7 +27,7 @@ func TestConvert_updateConfig(t *testing.T) {
 		"deploy: {update_config: {order: start-first}}":             "--single-server",
 	} {
 		result, err := convert(t, "services: {web: {image: a, "+keys+"}}", false)
-		must(t, err)
+		must.NoError(t, err)
 
 		monitor := "none"
 		if rollback := result.Workloads[0].(*apijail.Jail).Spec.AutoRollback; rollback != nil {
@@ -46,10 +47,10 @@ func TestOneOff_hasTheSettingsOfItsService(t *testing.T) {
 	})
 
 	project, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}, Services: []string{"job"}})
-	must(t, err)
+	must.NoError(t, err)
 
 	result, err := OneOff(project, project.Services["job"], Host)
-	must(t, err)
+	must.NoError(t, err)
 
 	if spec := result.Objects()[0].Spec; len(spec.Env) != 1 || spec.HostUsers == nil || *spec.HostUsers {
 		t.Errorf("got %+v", spec)
@@ -63,9 +64,9 @@ func TestLoad_trustsNamedPathsButNoSymlink(t *testing.T) {
 			"../shared.env": "A=b",
 		})
 
-		must(t, os.Mkdir(dir+"/../uploads", 0o700))
-		must(t, os.Symlink("../shared.env", dir+"/link"))
-		must(t, os.Symlink("../shared.env", dir+"/../uploads/link"))
+		must.NoError(t, os.Mkdir(dir+"/../uploads", 0o700))
+		must.NoError(t, os.Symlink("../shared.env", dir+"/link"))
+		must.NoError(t, os.Symlink("../shared.env", dir+"/../uploads/link"))
 
 		_, _, err := Load(t.Context(), Source{Purpose: ToConvert, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})
 		if (err == nil) != want {
@@ -96,7 +97,7 @@ func TestInComposeTerms(t *testing.T) {
 
 func TestConvert_leavesOutWhatAJailHasItself(t *testing.T) {
 	result, err := convert(t, oneService("volumes: ['/sys:/sys:ro', '/dev/shm:/dev/shm', '/dev/shm:/transcode']"), false)
-	must(t, err)
+	must.NoError(t, err)
 
 	for _, spec := range readBack(t, result).specs {
 		if len(spec.Volumes) != 1 || len(spec.Devices) != 0 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const withVolume = "{name: %s, services: {db: {image: app, volumes: [data:/a, /b]}}, volumes: {data: {%s}}}"
@@ -14,7 +15,7 @@ const withVolume = "{name: %s, services: {db: {image: app, volumes: [data:/a, /b
 func TestVolumes_keepTheirDataWhenTheyAreSpelledOut(t *testing.T) {
 	for _, name := range []string{"my-app_old", "my-app--old"} {
 		result, err := convert(t, fmt.Sprintf(withVolume, "shop", "name: "+name), false)
-		must(t, err)
+		must.NoError(t, err)
 
 		volumes := result.Objects()[0].Spec.Volumes
 		if volumes[0].Name != "my-app--old" || volumes[1].Name != apijail.ImageVolumeName("shop-db", "/b") {
@@ -31,13 +32,13 @@ func TestCheckPinnedVolumes(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 
-	must(t, CheckPinnedVolumes(project, nil))
-	must(t, CheckPinnedVolumes(project, []string{meant, "my-app-old"}))
+	must.NoError(t, CheckPinnedVolumes(project, nil))
+	must.NoError(t, CheckPinnedVolumes(project, []string{meant, "my-app-old"}))
 }
 
 func TestOwnsVolume_notOfAProjectWithASimilarName(t *testing.T) {
 	result, err := convert(t, fmt.Sprintf(withVolume, "my_shop", ""), false)
-	must(t, err)
+	must.NoError(t, err)
 
 	other := loadText(t, fmt.Sprintf(withVolume, "my-shop", ""))
 

@@ -16,24 +16,17 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
-
-func write(path, content string) { must(0, os.WriteFile(path, []byte(content), 0o600)) }
+func write(path, content string) { must.Do(os.WriteFile(path, []byte(content), 0o600)) }
 
 // newServer keeps all its files in dir.
 func newServer(t *testing.T) (s *server, dir string) {
 	dir = t.TempDir()
 	write(dir+"/keel.yaml", fmt.Sprintf("{controlplane: {state-dir: %s, network: routed}, jail-agent: {state-dir: %[1]s}}", dir))
 
-	return &server{settings: must(readSettings(dir + "/keel.yaml"))}, dir
+	return &server{settings: must.Get(readSettings(dir + "/keel.yaml"))}, dir
 }
 
 func TestSettings_keepWhatOthersWrote(t *testing.T) {
@@ -46,14 +39,14 @@ func TestSettings_keepWhatOthersWrote(t *testing.T) {
 	} {
 		path := t.TempDir() + "/keel.yaml"
 		write(path, before)
-		must(0, must(readSettings(path)).update(t.Context(), "a", map[string]any{"id": "new", "kept": "", "token": nil}))
+		must.Do(must.Get(readSettings(path)).update(t.Context(), "a", map[string]any{"id": "new", "kept": "", "token": nil}))
 
-		if diff := cmp.Diff(want, string(must(os.ReadFile(path)))); diff != "" || must(os.Stat(path)).Mode() != 0o600 {
+		if diff := cmp.Diff(want, string(must.Get(os.ReadFile(path)))); diff != "" || must.Get(os.Stat(path)).Mode() != 0o600 {
 			t.Errorf("%q has another mode, or differs (-want +got):\n%s", before, diff)
 		}
 	}
 
-	must(0, must(readSettings(t.TempDir()+"/new/keel.yaml")).update(t.Context(), "a", nil))
+	must.Do(must.Get(readSettings(t.TempDir()+"/new/keel.yaml")).update(t.Context(), "a", nil))
 
 	if _, err := readSettings(t.TempDir()); err == nil {
 		t.Error("an unreadable file counts as empty")
@@ -63,7 +56,7 @@ func TestSettings_keepWhatOthersWrote(t *testing.T) {
 func TestInit_breaksNoCluster(t *testing.T) {
 	s, dir := newServer(t)
 	set := clusterSettings{ClusterCIDR: controlplane.DefaultClusterCIDR, ServiceCIDR: controlplane.DefaultServiceCIDR}
-	credentials := clusterclient.Context{Servers: []string{"a:1"}, Credentials: must(pki.NewCA(time.Now()))}
+	credentials := clusterclient.Context{Servers: []string{"a:1"}, Credentials: must.Get(pki.NewCA(time.Now()))}
 
 	expect := func(address, want string) {
 		t.Helper()
@@ -74,9 +67,9 @@ func TestInit_breaksNoCluster(t *testing.T) {
 	}
 
 	expect("a:1", "<nil>")
-	must(0, credentials.Save(t.Context(), dir+agent.CredentialsFile))
+	must.Do(credentials.Save(t.Context(), dir+agent.CredentialsFile))
 	expect("a:1", "keel cluster restore")
-	must(0, credentials.Save(t.Context(), s.operatorFile()))
+	must.Do(credentials.Save(t.Context(), s.operatorFile()))
 	expect("a:1", "<nil>")
 	expect("b:1", "cannot change")
 	set.ClusterCIDR = "10.0.0.0/16"
@@ -105,7 +98,7 @@ func TestRestore_replacesNothing(t *testing.T) {
 		{func() { s.settings.sections[controlPlaneSection]["store"] = "etcd" }, "embedded store"},
 		{func() { delete(s.settings.sections[controlPlaneSection], "store") }, "still runs"},
 		{func() { old.Close(); write(key, "another") }, "has another key"},
-		{func() { must(0, os.Remove(key)) }, "<nil>"},
+		{func() { must.Do(os.Remove(key)) }, "<nil>"},
 		{func() {}, "not empty"},
 	} {
 		step.change()
@@ -115,11 +108,11 @@ func TestRestore_replacesNothing(t *testing.T) {
 		}
 	}
 
-	if got := string(must(os.ReadFile(key))); got != "restored" || must(os.Stat(key)).Mode() != 0o600 {
+	if got := string(must.Get(os.ReadFile(key))); got != "restored" || must.Get(os.Stat(key)).Mode() != 0o600 {
 		t.Errorf("the key is %q, or not private", got)
 	}
 
-	if must(readSettings(s.settings.path)).text(controlPlaneSection, "network") != "wireguard" {
+	if must.Get(readSettings(s.settings.path)).text(controlPlaneSection, "network") != "wireguard" {
 		t.Error("an old setting of this host would turn the encryption off")
 	}
 }
@@ -145,11 +138,11 @@ func TestNetworkOf_keepsTheEncryptionOfThisHost(t *testing.T) {
 
 func TestJoin_asksAgainBeforeItChangesSettings(t *testing.T) {
 	s, dir := newServer(t)
-	ca := must(pki.NewCA(time.Now()))
+	ca := must.Get(pki.NewCA(time.Now()))
 	token := pki.Fingerprint(ca.CA) + ".secret"
 
 	joined := clusterclient.Context{Name: "a", Servers: []string{"127.0.0.1:1"}, Credentials: ca, Token: pki.Fingerprint([]byte(token))}
-	must(0, joined.Save(t.Context(), dir+agent.CredentialsFile))
+	must.Do(joined.Save(t.Context(), dir+agent.CredentialsFile))
 
 	s.settings.path = dir + "/keel.yaml/unwritable" // so that no service is started in any case
 

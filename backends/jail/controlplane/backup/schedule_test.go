@@ -16,16 +16,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/core/pki"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
 
 func testArchive() Archive {
 	return Archive{SecretKey: "key", Records: map[string]json.RawMessage{
@@ -114,35 +107,35 @@ func TestRepository_ordersByEraAndNotByTime(t *testing.T) {
 
 	stateDir := t.TempDir()
 	r := Repository{Credentials: t.TempDir() + "/env"}
-	must(0, os.WriteFile(r.Credentials, []byte("RESTIC_PASSWORD=pa$$\nRESTIC_REPOSITORY="+t.TempDir()+"/new"), 0o600))
+	must.Do(os.WriteFile(r.Credentials, []byte("RESTIC_PASSWORD=pa$$\nRESTIC_REPOSITORY="+t.TempDir()+"/new"), 0o600))
 
-	must(r.ListOrCreate(t.Context()))
-	must(r.Save(t.Context(), stateDir, testArchive(), Version{"a", 2, 1}))
-	must(r.Save(t.Context(), stateDir, Archive{}, Version{"a", 1, 9}))
-	must(0, r.keepOnly(t.Context(), Version{"a", 1, 9}, "--keep-last=1")) // which spares the other era
+	must.Get(r.ListOrCreate(t.Context()))
+	must.Get(r.Save(t.Context(), stateDir, testArchive(), Version{"a", 2, 1}))
+	must.Get(r.Save(t.Context(), stateDir, Archive{}, Version{"a", 1, 9}))
+	must.Do(r.keepOnly(t.Context(), Version{"a", 1, 9}, "--keep-last=1")) // which spares the other era
 
-	entries := must(r.List(t.Context()))
+	entries := must.Get(r.List(t.Context()))
 	if _, err := Choose(entries, ""); err == nil {
 		t.Error("one of two conflicting control planes was chosen unasked")
 	}
 
 	latest := Latest(entries, "a")
-	if got := must(r.Read(t.Context(), latest.ID)); got.SecretKey != "key" || latest.Version != (Version{"a", 2, 1}) {
+	if got := must.Get(r.Read(t.Context(), latest.ID)); got.SecretKey != "key" || latest.Version != (Version{"a", 2, 1}) {
 		t.Errorf("got %v from %v", got, latest)
 	}
 
-	if left := must(os.ReadDir(stateDir)); len(left) > 0 {
+	if left := must.Get(os.ReadDir(stateDir)); len(left) > 0 {
 		t.Errorf("the keys are left in %v", left)
 	}
 
-	must(0, os.Chmod(r.Credentials, 0o644))
+	must.Do(os.Chmod(r.Credentials, 0o644))
 	if _, err := r.List(t.Context()); err == nil {
 		t.Error("credentials that all can read were used")
 	}
 }
 
 func TestRestore_beginsALaterEraOnlyInAnEmptyStore(t *testing.T) {
-	db := must(store.OpenBolt(t.TempDir() + "/db"))
+	db := must.Get(store.OpenBolt(t.TempDir() + "/db"))
 	defer db.Close() //nolint:errcheck // a test
 
 	for _, tt := range []struct{ prepare, want error }{{io.EOF, io.EOF}, {nil, nil}, {io.EOF, ErrNotEmpty}} {
@@ -151,7 +144,7 @@ func TestRestore_beginsALaterEraOnlyInAnEmptyStore(t *testing.T) {
 		}
 	}
 
-	if meta := must(db.Init(t.Context(), state.MetaKey, nil)); !bytes.Contains(meta, []byte(`"era":8`)) {
+	if meta := must.Get(db.Init(t.Context(), state.MetaKey, nil)); !bytes.Contains(meta, []byte(`"era":8`)) {
 		t.Errorf("got %s", meta)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestAdoption_keepsTheDataOfASingleHost(t *testing.T) {
@@ -40,7 +41,7 @@ func TestAdoption_keepsTheDataOfASingleHost(t *testing.T) {
 	s = simulate(3)
 	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")
 	s.Services().LocateDirectories(&doc.Spec.Template, "node-3")
-	must(s.Services().Apply(doc, image))
+	must.Get(s.Services().Apply(doc, image))
 	s.run(2)
 	contains(t, s.state.Jails["shop-db-0"].Node, "node-2")
 }
@@ -50,7 +51,7 @@ func TestAccept_isRefusedByAFormerControlPlane(t *testing.T) {
 	s.hosts[0].heartbeat.Store.Term = "restored@1"
 	s.run(2)
 
-	contains(t, must(s.Nodes().Get("node-1")).Message, "former control plane")
+	contains(t, must.Get(s.Nodes().Get("node-1")).Message, "former control plane")
 	contains(t, second(s.Nodes().Approve("node-1")), "restored later")
 }
 

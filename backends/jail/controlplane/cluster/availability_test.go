@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // recoveryTime is how long requests may fail after a fault of a host, in simulated seconds.
@@ -39,7 +40,7 @@ func (s *simulation) deploy(name string, replicas int, image string, edits ...fu
 		edit(&doc.Spec)
 	}
 
-	must(s.Services().Apply(doc, resolved))
+	must.Get(s.Services().Apply(doc, resolved))
 	s.commit(s.Journal().TakeWrites())
 }
 
@@ -48,7 +49,7 @@ func (s *simulation) converge(name string) bool {
 	for range 200 {
 		s.run(1)
 
-		if must(s.Services().Get(name)).Converged {
+		if must.Get(s.Services().Get(name)).Converged {
 			return true
 		}
 	}
@@ -177,7 +178,7 @@ func (o observer) allFaults(random *rand.Rand, replicas int) error {
 		case 3:
 			o.crashLeader(random)
 		case 4:
-			must(o.Nodes().Drain(h.name))
+			must.Get(o.Nodes().Drain(h.name))
 		case 5, 6:
 			o.deploy("web", replicas, versions[random.IntN(len(versions))])
 		case 7:
@@ -199,7 +200,7 @@ func (o observer) heal(replicas int) error {
 	for _, h := range o.hosts {
 		h.setPower(true)
 		h.machine.noRegistry = false
-		must(o.Nodes().Uncordon(h.name))
+		must.Get(o.Nodes().Uncordon(h.name))
 	}
 
 	o.run(6)
@@ -212,7 +213,7 @@ func (o observer) heal(replicas int) error {
 
 	o.run(6)
 
-	failed := must(o.Services().Get("web")).Failure != ""
+	failed := must.Get(o.Services().Get("web")).Failure != ""
 	if failed || o.working("web") != replicas || o.working("web", "v3") != replicas || o.working("db", "v3") != 1 {
 		return fmt.Errorf("%v run, but the status is %+v", o.running(), o.Services().List())
 	}
@@ -268,7 +269,7 @@ func TestUnreachableNode_keepsItsTrafficAcrossALeaderChange(t *testing.T) {
 
 	contains(t, s.request(s.hosts[1], "db"), "true")
 	contains(t, s.nodesOf("web"), "[node-2 node-2 node-3]")
-	contains(t, must(s.Services().Get("db")).Endpoints, "[]")
+	contains(t, must.Get(s.Services().Get("db")).Endpoints, "[]")
 	contains(t, s.events("node/node-1"), "NodeDead: no heartbeat for")
 	contains(t, s.events("jail/web-2"), "from node-1 to node-2: its node is dead")
 }
@@ -281,14 +282,14 @@ func TestStaleReport_isNotReadyButKeepsItsTraffic(t *testing.T) {
 			db.Status.Stale = stale
 		})
 
-		contains(t, must(s.Services().Get("db")).Endpoints, "[]")
+		contains(t, must.Get(s.Services().Get("db")).Endpoints, "[]")
 		contains(t, len(s.monitor.Network().Services["db"].Replicas) == 1, fmt.Sprint(stale))
 	}
 }
 
 func TestSurplusCopy_staysUntilItsSuccessorIsReady(t *testing.T) {
 	s := deployed(t)
-	must(s.Nodes().Cordon("node-3"))
+	must.Get(s.Nodes().Cordon("node-3"))
 	s.hosts[0].cut = true
 	s.run(4)
 	s.hosts[1].machine.agentDown = true // it sends heartbeats, but starts nothing
@@ -344,7 +345,7 @@ func TestManyUnreachableNodes(t *testing.T) {
 	s.hosts[2].cut = false
 	s.run(10)
 
-	must(s.Services().Restart("web", "v1", clusterapi.Image{Ref: "v1"}))
+	must.Get(s.Services().Restart("web", "v1", clusterapi.Image{Ref: "v1"}))
 	contains(t, s.converge("web"), "true")
 	contains(t, s.nodesOf("web"), "[node-1 node-2 node-3]")
 }
@@ -359,7 +360,7 @@ func TestNodeWithoutRegistry_neitherAttractsNorKeepsJails(t *testing.T) {
 		contains(t, s.nodesOf(service), "[node-2 node-2]")
 		contains(t, s.events("jail/"+service+"-0"), "JailCannotStart: on node-1: the registry does not respond")
 
-		must(0, s.applyJail("app", ""))
+		must.Do(s.applyJail("app", ""))
 		contains(t, s.state.Jails["app"].Node, "node-2")
 	}
 }
@@ -381,7 +382,7 @@ func TestUpdate_pullsBeforeItTouchesAReplica(t *testing.T) {
 	s.run(30)
 
 	contains(t, s.state.Jails["db-0"].Generation == generation, "true")
-	contains(t, len(must(s.Services().Get("db")).Endpoints), "1")
+	contains(t, len(must.Get(s.Services().Get("db")).Endpoints), "1")
 }
 
 func TestBadVersion(t *testing.T) {
@@ -416,18 +417,18 @@ func TestBadVersion(t *testing.T) {
 				}
 			}
 
-			web := must(s.Services().Get("web"))
+			web := must.Get(s.Services().Get("web"))
 			contains(t, web.Failure, "revision 2 was rolled back to revision 1: ")
 			contains(t, web.Failure, cause)
 			contains(t, fmt.Sprint(web.Converged, len(s.running())), "true 4")
 
-			db := must(s.Services().Get("db"))
+			db := must.Get(s.Services().Get("db"))
 			contains(t, db.Failure, "revision 2 has halted: ")
 			contains(t, db.Failure, cause)
 			contains(t, db.Converged, "false")
 
-			contains(t, must(s.Services().Undo("web", 0)), "false")
-			contains(t, must(s.Services().Undo("db", 0)), "true")
+			contains(t, must.Get(s.Services().Undo("web", 0)), "false")
+			contains(t, must.Get(s.Services().Undo("db", 0)), "true")
 			contains(t, fmt.Sprint(s.converge("db"), s.working("db", "v1")), "true 1")
 		})
 	}
@@ -441,11 +442,11 @@ func TestHistory_isBoundedAndKeepsTheLastGoodRevision(t *testing.T) {
 
 	s.restart()
 
-	history := must(s.Services().History("web"))
+	history := must.Get(s.Services().History("web"))
 	contains(t, fmt.Sprint(len(history), history[0].Number, history[0].State), "11 1Complete")
 	contains(t, second(s.Services().Undo("web", 2)), "no such revision")
 
-	must(s.Services().Delete("web"))
+	must.Get(s.Services().Delete("web"))
 	s.run(20)
 
 	for key := range s.disk {
@@ -474,7 +475,7 @@ func TestNewKey(t *testing.T) {
 
 	join := func(secret, forNode string) error {
 		token := clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour, Node: forNode}
-		must(0, s.Identities().AddToken(secret, "", token, s.clock))
+		must.Do(s.Identities().AddToken(secret, "", token, s.clock))
 
 		key := bytes.Repeat([]byte{7}, 32)
 		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: host.name, PublicKey: key, NodeInfo: clusterapi.NodeInfo{Address: host.heartbeat.Address}}, s.clock)
@@ -482,7 +483,7 @@ func TestNewKey(t *testing.T) {
 		return err
 	}
 
-	must(s.Revoke(host.name))
+	must.Get(s.Revoke(host.name))
 	s.run(1)
 	contains(t, fmt.Sprint(len(s.hosts[1].network.Routes), s.hosts[1].network.Services["db"].Replicas), "2 []")
 
@@ -493,12 +494,12 @@ func TestNewKey(t *testing.T) {
 	// The host was installed again, too.
 	clear(host.machine.volumes)
 	clear(host.machine.processes)
-	must(0, join("own", host.name))
+	must.Do(join("own", host.name))
 	s.run(20)
-	contains(t, must(s.Services().Get("db")).Message, "a volume is missing")
+	contains(t, must.Get(s.Services().Get("db")).Message, "a volume is missing")
 	contains(t, fmt.Sprint(s.working("db"), s.Volumes().Lost("db-0-data", host.name)), "0 true")
 
-	must(s.Volumes().PromoteEmpty("db-0-data"))
+	must.Get(s.Volumes().PromoteEmpty("db-0-data"))
 	contains(t, s.converge("db"), "true")
 }
 
@@ -510,7 +511,7 @@ func TestLyingNode_getsNoSecrets(t *testing.T) {
 			s.run(3)
 		},
 		"while it is drained": func(s *simulation) {
-			must(s.Nodes().Drain("node-1"))
+			must.Get(s.Nodes().Drain("node-1"))
 			s.reconcile()
 			s.restore(s.disk)
 		},
@@ -529,9 +530,9 @@ func TestLyingNode_getsNoSecrets(t *testing.T) {
 			s.beat(s.hosts[1], false)
 			s.reconcile()
 
-			must(s.Services().Apply(serviceDoc("web", 1, "v1")))
-			must(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
-			must(0, s.applyJail("app", ""))
+			must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
+			must.Get(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
+			must.Do(s.applyJail("app", ""))
 			s.reconcile()
 
 			node := s.state.Nodes[liar.name]

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // BenchmarkPlacement places 100 services with 100 replicas each on 250 nodes, in one pass for each service.
@@ -22,7 +23,7 @@ func BenchmarkPlacement(b *testing.B) {
 		b.StartTimer()
 
 		for i := range 100 {
-			must(s.Services().Apply(serviceDoc(fmt.Sprint("s", i), 100, "v1")))
+			must.Get(s.Services().Apply(serviceDoc(fmt.Sprint("s", i), 100, "v1")))
 			s.Tick(0)
 		}
 	}

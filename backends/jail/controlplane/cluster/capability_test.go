@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // See testConfig for the fields that need the next capability version.
@@ -15,12 +16,12 @@ func withNewField(spec *apijail.Spec) { spec.WorkingDir = "/srv" }
 func TestCapability_updateWaitsForAnUpgrade(t *testing.T) {
 	for _, name := range []string{"web", "db"} {
 		s := simulate(1)
-		must(s.Services().Apply(serviceDoc(name, 2, "v1")))
+		must.Get(s.Services().Apply(serviceDoc(name, 2, "v1")))
 		s.run(5)
 
 		doc, image := serviceDoc(name, 2, "v1")
 		withNewField(&doc.Spec.Template)
-		must(s.Services().Apply(doc, image))
+		must.Get(s.Services().Apply(doc, image))
 
 		for second := range 30 {
 			if second == 15 {
@@ -33,26 +34,26 @@ func TestCapability_updateWaitsForAnUpgrade(t *testing.T) {
 			}
 		}
 
-		status := must(s.Services().Get(name))
+		status := must.Get(s.Services().Get(name))
 		contains(t, status.Converged, "false")
 		contains(t, status.Message, node1TooOld+"workingDir")
 
 		s.hosts[0].heartbeat.Capability = nextCapability
 		s.run(30)
-		contains(t, must(s.Services().Get(name)).Converged, "true")
+		contains(t, must.Get(s.Services().Get(name)).Converged, "true")
 	}
 }
 
 func TestCapability_withholdsAJailUntilAnUpgrade(t *testing.T) {
 	s := simulate(1)
 	host := s.hosts[0]
-	must(0, s.applyJail("app", ""))
+	must.Do(s.applyJail("app", ""))
 	s.run(3)
 
-	must(0, s.applyJail("app", "", withNewField))
+	must.Do(s.applyJail("app", "", withNewField))
 	s.run(3)
 
-	status := must(s.Jails().Get("app"))
+	status := must.Get(s.Jails().Get("app"))
 	contains(t, fmt.Sprint(status.Phase, status.Ready, status.Progressing), "Pendingfalse false")
 	contains(t, status.Message, node1TooOld+"workingDir")
 	contains(t, s.running(), "app:node-1")
@@ -60,7 +61,7 @@ func TestCapability_withholdsAJailUntilAnUpgrade(t *testing.T) {
 
 	host.heartbeat.Capability = nextCapability
 	s.run(4)
-	contains(t, must(s.Jails().Get("app")).Ready, "true")
+	contains(t, must.Get(s.Jails().Get("app")).Ready, "true")
 	contains(t, host.received.Jails["app"].Jail.Spec.WorkingDir, "/srv")
 }
 
@@ -70,7 +71,7 @@ func TestCapability_aDowngradedAgentGetsNothingThatWasPreparedBefore(t *testing.
 	host.heartbeat.Capability = nextCapability
 	s.run(2)
 
-	must(0, s.applyJail("app", "", withNewField))
+	must.Do(s.applyJail("app", "", withNewField))
 	s.reconcile()
 	host.heartbeat.Capability = 1
 
@@ -85,16 +86,16 @@ func TestCapability_aDowngradedAgentGetsNothingThatWasPreparedBefore(t *testing.
 
 func TestCapability_ofAnIngress(t *testing.T) {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	must(s.Nodes().Cordon("node-2"))
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must.Get(s.Nodes().Cordon("node-2"))
 
 	for name, node := range map[string]string{"pinned": "node-1", "free": ""} {
 		doc := ingressDoc(name, name+".test", node)
 		doc.Spec.Aliases = []string{"www." + name + ".test"}
-		must(s.Ingresses().Apply(doc))
+		must.Get(s.Ingresses().Apply(doc))
 		s.serveIngresses()
 
-		status := must(s.Ingresses().Get(name))
+		status := must.Get(s.Ingresses().Get(name))
 		contains(t, status.Message, node1TooOld+"aliases")
 		if status.Ready || status.Node != node {
 			t.Errorf("got %+v", status)

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func contains(t *testing.T, got any, want string) {
@@ -30,11 +31,11 @@ func TestAddresses(t *testing.T) {
 	}
 	contains(t, second(s.join("another")), "no free subnet")
 	for name, want := range map[string]string{"web": ".145:", "db": ".195:", "hugo-site": ".112:"} {
-		must(s.Services().Apply(serviceDoc(name, 0, "v1")))
-		contains(t, must(s.Services().Get(name)).Address, want)
+		must.Get(s.Services().Apply(serviceDoc(name, 0, "v1")))
+		contains(t, must.Get(s.Services().Get(name)).Address, want)
 	}
 	for i := range 250 {
-		must(s.Services().Apply(serviceDoc(fmt.Sprint("s", i), 0, "v1")))
+		must.Get(s.Services().Apply(serviceDoc(fmt.Sprint("s", i), 0, "v1")))
 	}
 	contains(t, second(s.Services().Apply(serviceDoc("another", 0, "v1"))), "no free address")
 }
@@ -57,8 +58,8 @@ func TestPlacement_explainsPending(t *testing.T) {
 		doc, image := serviceDoc("app", 1, "v1")
 		j := doc.Replica(0)
 		edit(&j, &image)
-		must(s.Jails().Apply(&j, image, "", false))
-		contains(t, must(s.Jails().Get(j.Metadata.Name)).Message, "no node fits: "+want)
+		must.Get(s.Jails().Apply(&j, image, "", false))
+		contains(t, must.Get(s.Jails().Get(j.Metadata.Name)).Message, "no node fits: "+want)
 	}
 }
 
@@ -71,24 +72,24 @@ func TestJailForANamedNode_needsAnAddressOfItsSubnet(t *testing.T) {
 	contains(t, second(s.Jails().Apply(&j, image, "node-1", false)), "outside 10.0.131.0/24")
 
 	j.Spec.Network.Address = "10.0.131.5/24"
-	must(s.Jails().Apply(&j, image, "node-1", false))
+	must.Get(s.Jails().Apply(&j, image, "node-1", false))
 }
 
 func TestRollingUpdate(t *testing.T) {
 	s := simulate(3)
-	must(s.Services().Apply(serviceDoc("web", 3, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 3, "v1")))
 	s.run(5)
 	immutable, image := serviceDoc("web", 3, "v2")
 	immutable.Spec.UpdateStrategy = ""
 	contains(t, second(s.Services().Apply(immutable, image)), "cannot change")
 	for _, version := range []string{"bad", "v2"} {
-		must(s.Services().Apply(serviceDoc("web", 3, version)))
+		must.Get(s.Services().Apply(serviceDoc("web", 3, version)))
 		for range 40 {
 			if s.run(1); len(s.monitor.Network().Services["web"].Replicas) < 3 {
 				t.Fatalf("%s: capacity dropped: %+v", version, s.Services().List())
 			}
 		}
-		if status := must(s.Services().Get("web")); status.Converged != (version == "v2") {
+		if status := must.Get(s.Services().Get("web")); status.Converged != (version == "v2") {
 			t.Errorf("%s: %+v", version, status)
 		}
 	}
@@ -97,7 +98,7 @@ func TestRollingUpdate(t *testing.T) {
 func TestOutage_movesNothing(t *testing.T) {
 	for _, restart := range []bool{true, false} {
 		s := simulate(3)
-		must(s.Services().Apply(serviceDoc("web", 3, "v1")))
+		must.Get(s.Services().Apply(serviceDoc("web", 3, "v1")))
 		if s.run(5); restart {
 			s.restart()
 		}
@@ -120,16 +121,16 @@ func TestOutage_movesNothing(t *testing.T) {
 func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 	s := simulate(2)
 	backup := maps.Clone(s.disk)
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
-	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
 	s.restore(backup)
 	s.run(10)
-	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(10)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2]")
-	must(s.Nodes().Approve("node-1"))
-	must(s.Nodes().Approve("node-2"))
+	must.Get(s.Nodes().Approve("node-1"))
+	must.Get(s.Nodes().Approve("node-2"))
 	s.run(5)
 	contains(t, s.running(), "map[web-0:node-2]")
 }
@@ -137,29 +138,29 @@ func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 func TestOlderStore_leavesVirtualIPsOnNodesWithoutNewJails(t *testing.T) {
 	s := simulate(2)
 	backup := maps.Clone(s.disk)
-	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
 	s.restore(backup)
 	s.run(10)
 	contains(t, s.running(), "map[web-0:node-1]")
 	contains(t, s.hosts[1].network.Services, "web:")
-	must(s.Nodes().Approve("node-2"))
+	must.Get(s.Nodes().Approve("node-2"))
 	s.run(3)
 	contains(t, s.hosts[1].network.Services, "map[]")
 }
 
 func TestDrain_leavesVolumes(t *testing.T) {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
-	must(s.Services().Apply(serviceDoc("web", 2, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 2, "v1")))
 	s.run(5)
-	must(s.Nodes().Drain("node-1"))
+	must.Get(s.Nodes().Drain("node-1"))
 	s.run(20)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2 web-1:node-2]")
 	contains(t, second(s.Nodes().Remove("node-1", true)), "is Alive")
 	s.hosts = s.hosts[1:]
 	s.run(5)
-	must(s.Nodes().Remove("node-1", true))
+	must.Get(s.Nodes().Remove("node-1", true))
 	s.run(5)
 	contains(t, s.running(), "db-0:node-2")
 }
@@ -167,13 +168,13 @@ func TestDrain_leavesVolumes(t *testing.T) {
 func TestDeleteJail_waitsForItsNode(t *testing.T) {
 	s := simulate(2)
 	doc, image := serviceDoc("app", 1, "v1")
-	must(s.Jails().Apply(new(doc.Replica(0)), image, "node-2", false))
+	must.Get(s.Jails().Apply(new(doc.Replica(0)), image, "node-2", false))
 	contains(t, second(s.Services().Apply(doc, image)), "has the name of a replica")
 	s.run(1) // the node starts it, but has not reported that
 	s.hosts[1].cut = true
-	must(0, s.Jails().Delete("app-0", ""))
+	must.Do(s.Jails().Delete("app-0", ""))
 	s.run(10)
-	contains(t, must(s.Jails().Get("app-0")).Phase, "Deleting")
+	contains(t, must.Get(s.Jails().Get("app-0")).Phase, "Deleting")
 	s.hosts[1].cut = false
 	s.run(3)
 	contains(t, second(s.Jails().Get("app-0")), "has no jail")
@@ -181,7 +182,7 @@ func TestDeleteJail_waitsForItsNode(t *testing.T) {
 
 func TestJoin(t *testing.T) {
 	s, now := simulate(1), time.Now()
-	must(0, s.Identities().AddToken("hunter2", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
+	must.Do(s.Identities().AddToken("hunter2", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
 	address := netip.MustParseAddrPort("192.0.2.9:1")
 	for _, tt := range []struct {
 		secret, name string
@@ -204,9 +205,9 @@ func TestDrain_withRoomForOneReplica(t *testing.T) {
 	s := simulate(3)
 	doc, image := serviceDoc("web", 2, "v1")
 	doc.Spec.Template.Ports = []apijail.Port{{HostPort: 80}}
-	must(s.Services().Apply(doc, image))
+	must.Get(s.Services().Apply(doc, image))
 	s.run(5)
-	must(s.Nodes().Drain("node-1"))
+	must.Get(s.Nodes().Drain("node-1"))
 	s.run(30)
 	contains(t, s.running(), "map[web-0:node-3 web-1:node-2]")
 }
@@ -218,9 +219,9 @@ func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
 		return err
 	}
 	for _, secret := range []string{"a", "b"} {
-		must(0, s.Identities().AddToken(secret, "", clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
-		must(0, join(secret))
-		must(s.Identities().Revoke("alice"))
+		must.Do(s.Identities().AddToken(secret, "", clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
+		must.Do(join(secret))
+		must.Get(s.Identities().Revoke("alice"))
 	}
 	contains(t, join("b"), "is revoked")
 	contains(t, join("a"), "used")
@@ -230,9 +231,9 @@ func TestRevoke_includesTheTokensOfAnOperator(t *testing.T) {
 	s, request := simulate(0), clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}
 	for _, name := range []string{"alice", "mallory"} {
 		s.Identities().Set(clusterapi.Identity{Name: name})
-		must(0, s.Identities().AddToken(name, name, request, time.Now()))
+		must.Do(s.Identities().AddToken(name, name, request, time.Now()))
 	}
-	must(s.Identities().Revoke("mallory"))
+	must.Get(s.Identities().Revoke("mallory"))
 	contains(t, s.Identities().AddToken("late", "mallory", request, time.Now()), "is revoked")
 	s.reconcile()
 	if s.restart(); len(s.Identities().Tokens()) != 1 || s.Identities().Tokens()[0].CreatedBy != "alice" {
@@ -242,14 +243,14 @@ func TestRevoke_includesTheTokensOfAnOperator(t *testing.T) {
 
 func TestRollback_leavesUntouchedReplicasAlone(t *testing.T) {
 	s := simulate(3)
-	must(s.Services().Apply(serviceDoc("db", 3, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 3, "v1")))
 	s.run(5)
 	before := s.state.Jails["db-2"].Generation
 	for _, version := range []string{"bad", "v1"} {
-		must(s.Services().Apply(serviceDoc("db", 3, version)))
+		must.Get(s.Services().Apply(serviceDoc("db", 3, version)))
 		s.run(30)
 	}
-	if status := must(s.Services().Get("db")); !status.Converged || s.state.Jails["db-2"].Generation != before {
+	if status := must.Get(s.Services().Get("db")); !status.Converged || s.state.Jails["db-2"].Generation != before {
 		t.Errorf("db-2 was replaced, or the rollback is incomplete: %+v", status)
 	}
 }

@@ -26,7 +26,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/volume/backup"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
-	"github.com/tlspu/keel/test/datahistory"
+	"github.com/tlspu/keel/test/support/datahistory"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const dbVolume = "db-0-data"
@@ -51,7 +52,7 @@ func newDataModel(t rapid.TB, s *simulation) *dataModel {
 	d := &dataModel{moveSimulation: withMoves(s), t: t, contents: [][]int{nil}, labels: map[string]metadata.Volume{}}
 
 	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: "hunter2"}
-	must(s.Secrets().Apply(secretDoc("backups", values)))
+	must.Get(s.Secrets().Apply(secretDoc("backups", values)))
 	d.run(1)
 
 	return d
@@ -196,13 +197,15 @@ func (d *dataModel) Append(node string, row int) []int {
 
 func (d *dataModel) Scale(replicas int) {
 	d.replicas = replicas
-	must(0, d.applyService("db", replicas, "v1", backedUp))
+	must.Do(d.applyService("db", replicas, "v1", backedUp))
 	d.run(8)
 }
 
 func (d *dataModel) Snapshot() string { return strconv.Itoa(d.home().rows[dbVolume]) }
 
-func (d *dataModel) RestoreSnapshot(name string) { d.home().rows[dbVolume] = must(strconv.Atoi(name)) }
+func (d *dataModel) RestoreSnapshot(name string) {
+	d.home().rows[dbVolume] = must.Get(strconv.Atoi(name))
+}
 
 func (d *dataModel) BackUp() string { return d.backUp(d.home(), restic.Backup{Manual: true}) }
 
@@ -281,9 +284,9 @@ func (d *dataModel) Move(to string) {
 }
 
 func (d *dataModel) Drain(node string) string {
-	must(d.Nodes().Drain(node))
+	must.Get(d.Nodes().Drain(node))
 	d.Move("")
-	must(d.Nodes().Uncordon(node))
+	must.Get(d.Nodes().Uncordon(node))
 
 	return d.home().name
 }
@@ -327,7 +330,7 @@ func (d *dataModel) Recover() string {
 	d.run(d.made % 3)
 
 	plan.Identities[dbVolume] = identity
-	must(d.Recoveries().Complete(plan))
+	must.Get(d.Recoveries().Complete(plan))
 	d.run(4)
 
 	return plan.Node
@@ -361,7 +364,7 @@ func (d *dataModel) approve(node string) {
 	d.await("a heartbeat", func() bool {
 		return d.state.Nodes[node].Alive() || d.state.Nodes[node].Status == clusterapi.AwaitingApproval
 	})
-	must(0, d.Nodes().CheckImages(node))
+	must.Do(d.Nodes().CheckImages(node))
 	d.until("approve "+node, func() error { return second(d.Nodes().Approve(node)) })
 }
 
@@ -452,7 +455,7 @@ func (d *dataModel) AwaitStatus(problem string) {
 	wanted := regexp.MustCompile(cmp.Or(problem, `^\[\]$`))
 
 	d.until("the status "+problem, func() error {
-		fleet := must(overview.Read(ctx, overview.Server{Get: get, IsCluster: true}, d.clock))
+		fleet := must.Get(overview.Read(ctx, overview.Server{Get: get, IsCluster: true}, d.clock))
 
 		if problems := fmt.Sprint(fleet.Overview().Problems); !wanted.MatchString(problems) {
 			return errors.New(problems)
@@ -474,19 +477,19 @@ func (d *dataModel) Drill(id string) {
 
 func (d *dataModel) Copy() {
 	request := RecoveryRequest{Volume: "staging", RestoreOptions: jailapi.RestoreOptions{From: dbVolume}}
-	plan := must(d.Recoveries().Plan(request))
+	plan := must.Get(d.Recoveries().Plan(request))
 
 	chosen, err := plan.Choose(d.available(), nil)
 	if err != nil && strings.Contains(err.Error(), "several copies") {
 		return // a partitioned node has gone on, so the question is needed
 	}
 
-	if latest := must(chosen, err)[0]; latest.Origin != "" || plan.Options(plan.Sources[0], latest).TakeOver {
+	if latest := must.Get(chosen, err)[0]; latest.Origin != "" || plan.Options(plan.Sources[0], latest).TakeOver {
 		d.t.Fatalf("the copy takes over, or is from a drill: %+v", latest)
 	}
 
 	plan.Identities["staging"] = metadata.New(d.clock).VolumeIdentity
-	must(d.Recoveries().Complete(plan))
+	must.Get(d.Recoveries().Complete(plan))
 	d.run(2)
 	d.Volumes().Forget("staging", plan.Node)
 }
@@ -495,7 +498,7 @@ func (d *dataModel) ChangeCredentials() {
 	d.password += "x"
 
 	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: d.password}
-	must(d.Secrets().Apply(secretDoc("backups", values)))
+	must.Get(d.Secrets().Apply(secretDoc("backups", values)))
 
 	d.run(3)
 	d.checkCredentials()
@@ -515,22 +518,22 @@ func (d *dataModel) checkCredentials() {
 }
 
 func (d *dataModel) awaitUpdate() {
-	d.await("the update", func() bool { return must(d.Services().Get("db")).Converged })
+	d.await("the update", func() bool { return must.Get(d.Services().Get("db")).Converged })
 }
 
 func (d *dataModel) UpdateAndUndo() {
 	d.awaitUpdate()
-	must(0, d.applyService("db", 1, "v2", backedUp))
+	must.Do(d.applyService("db", 1, "v2", backedUp))
 	d.awaitUpdate()
 	d.ChangeCredentials()
 
-	must(d.Services().Undo("db", 0))
+	must.Get(d.Services().Undo("db", 0))
 	d.awaitUpdate()
 	d.checkCredentials()
 }
 
 func (d *dataModel) AddVolume() {
-	must(0, d.applyJail("extra", "", sharing("", "extra"), backedUp))
+	must.Do(d.applyJail("extra", "", sharing("", "extra"), backedUp))
 
 	d.await("the assignment of a new volume", func() bool {
 		h := d.movers[d.state.Jails["extra"].Node]
@@ -562,7 +565,7 @@ func (d *dataModel) promote(node string) error {
 // TestSoakDataHistories checks 100 histories, or 5,000 with KEEL_SOAK.
 func TestSoakDataHistories(t *testing.T) {
 	if os.Getenv("KEEL_SOAK") != "" {
-		must(0, flag.Set("rapid.checks", "5000"))
+		must.Do(flag.Set("rapid.checks", "5000"))
 	}
 
 	initial := simulate(3)

@@ -11,23 +11,24 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // next returns the encoded response to a host's next heartbeat.
 func (s *simulation) next(h *simulatedHost) (u clusterapi.Update) {
 	request := h.heartbeat
 	request.Report = new(h.report)
-	must(0, json.Unmarshal(bytes.Join(must(s.Heartbeats().Receive(h.name, request)).JSON(), nil), &u))
+	must.Do(json.Unmarshal(bytes.Join(must.Get(s.Heartbeats().Receive(h.name, request)).JSON(), nil), &u))
 	return u
 }
 
 func TestHeartbeat_carriesOnlyChanges(t *testing.T) {
 	s := simulate(1)
 	h := s.hosts[0]
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
-	must(s.Services().Apply(serviceDoc("web", 3, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 3, "v1")))
 	s.run(5)
-	must(s.Services().Apply(serviceDoc("web", 4, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 4, "v1")))
 	s.reconcile()
 	contains(t, state.SortedKeys(s.next(h).Assignments.Jails), "[web-3]")
 	contains(t, state.SortedKeys(s.next(h).Assignments.Jails), "[db-0 web-0") // the response was lost
@@ -51,7 +52,7 @@ func TestHeartbeat_limitsMergedReports(t *testing.T) {
 	h.ReportHash = h.ReportBase
 	h.Report = &clusterapi.Report{Delta: new(clusterapi.Delta), Jails: map[string]clusterapi.JailState{strings.Repeat("x", heartbeat.MaxDeltaBytes): {}}}
 	for _, want := range []string{"false", "true"} {
-		contains(t, must(s.Heartbeats().Receive("node-1", h)).NeedReport, want)
+		contains(t, must.Get(s.Heartbeats().Receive("node-1", h)).NeedReport, want)
 	}
 }
 
@@ -64,9 +65,9 @@ func TestFailover_shortensTheWaitOnlyForAMajority(t *testing.T) {
 		}
 		s.Tick(0)
 		s.Tick(s.timing.NodeTimeout / 2)
-		contains(t, must(s.Nodes().Get("node-1")).Status, clusterapi.Unknown)
+		contains(t, must.Get(s.Nodes().Get("node-1")).Status, clusterapi.Unknown)
 		s.Tick(s.timing.NodeTimeout / 4)
-		contains(t, must(s.Nodes().Get("node-1")).Status, want)
+		contains(t, must.Get(s.Nodes().Get("node-1")).Status, want)
 	}
 }
 
@@ -77,7 +78,7 @@ func TestRestore_doesNotRepeatGenerations(t *testing.T) {
 		s.disk = maps.Clone(backup)
 		s.restart()
 		doc, image := serviceDoc("app", 1, version)
-		must(s.Jails().Apply(new(doc.Replica(0)), image, "", false))
+		must.Get(s.Jails().Apply(new(doc.Replica(0)), image, "", false))
 		return s.state.Jails["app-0"].Generation
 	}
 	if generation("v1") == generation("v2") {

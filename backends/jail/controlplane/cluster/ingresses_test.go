@@ -7,6 +7,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func ingressDoc(name, host, node string) *apijail.Ingress {
@@ -33,15 +34,15 @@ func (s *simulation) serveIngresses() {
 func TestIngress_staysOnItsNode(t *testing.T) {
 	s := simulate(3)
 	contains(t, second(s.Ingresses().Apply(ingressDoc("a", "a.test", ""))), `no service "web"`)
-	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	must(s.Ingresses().Apply(ingressDoc("a", "*.a.test", "")))
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "*.a.test", "")))
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")).Message, "no DNS provider for a wildcard")
+	contains(t, must.Get(s.Ingresses().Get("a")).Message, "no DNS provider for a wildcard")
 	s.hosts[1].report.Ingress.ACME = true
 	s.run(2)
-	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")), "node-2 true")
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-2 true")
 
 	wrongPort := ingressDoc("b", "b.test", "")
 	wrongPort.Spec.Backend.Port++
@@ -52,32 +53,32 @@ func TestIngress_staysOnItsNode(t *testing.T) {
 	doc, image := serviceDoc("app", 1, "v1")
 	j := doc.Replica(0)
 	j.Spec.Ports = apijail.IngressPorts()
-	must(s.Jails().Apply(&j, image, "node-2", false))
-	contains(t, must(s.Jails().Get("app-0")).Message, "host port in use")
-	must(s.Jails().Apply(&j, image, "node-1", false))
+	must.Get(s.Jails().Apply(&j, image, "node-2", false))
+	contains(t, must.Get(s.Jails().Get("app-0")).Message, "host port in use")
+	must.Get(s.Jails().Apply(&j, image, "node-1", false))
 
-	must(s.Ingresses().Apply(ingressDoc("a", "new.test", "")))
-	contains(t, must(s.Ingresses().Get("a")), "node-2 false")
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "new.test", "")))
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-2 false")
 	s.hosts[0].report.Ingress.ACME, s.hosts[2].report.Ingress.ACME = true, true
-	must(s.Nodes().Drain("node-2"))
+	must.Get(s.Nodes().Drain("node-2"))
 	s.serveIngresses()
 	s.restart()
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")), "node-2 true")
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-2 true")
 	s.hosts[1].cut = true
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")), "node-2 false")
-	must(s.Nodes().Remove("node-2", true))
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-2 false")
+	must.Get(s.Nodes().Remove("node-2", true))
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")), "node-3 true")
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-3 true")
 }
 
 func TestIngress_deletionWaitsForTheNode(t *testing.T) {
 	s := simulate(1)
-	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "node-1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "a.test", "node-1")))
 	s.run(3)
-	must(s.Ingresses().Delete("a"))
+	must.Get(s.Ingresses().Delete("a"))
 	s.run(3) // the node may be about to serve it
 	contains(t, s.Ingresses().List(), "deleting")
 	s.hosts[0].report.Ingress = clusterapi.IngressReport{Synced: s.hosts[0].received.Position, States: map[string]clusterapi.IngressState{"a": {}}}
@@ -90,28 +91,28 @@ func TestIngress_deletionWaitsForTheNode(t *testing.T) {
 func TestIngress_isAdoptedAfterARestore(t *testing.T) {
 	s := simulate(2)
 	s.hosts[0].report.Ingress.ACME = true
-	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
 	s.run(1)
 	snapshot := maps.Clone(s.disk)
-	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "node-2")))
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "a.test", "node-2")))
 	s.serveIngresses()
 	s.restore(snapshot)
 	s.serveIngresses()
-	contains(t, must(s.Nodes().Get("node-2")).Ingresses, "[a]")
-	must(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
-	must(s.Nodes().Approve("node-2"))
+	contains(t, must.Get(s.Nodes().Get("node-2")).Ingresses, "[a]")
+	must.Get(s.Ingresses().Apply(ingressDoc("a", "a.test", "")))
+	must.Get(s.Nodes().Approve("node-2"))
 	s.serveIngresses()
-	contains(t, must(s.Ingresses().Get("a")), "node-2 true")
+	contains(t, must.Get(s.Ingresses().Get("a")), "node-2 true")
 }
 
 func TestIngress_canLeaveADeadNode(t *testing.T) {
 	for _, deleting := range []bool{false, true} {
 		s := simulate(2)
-		must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-		must(s.Ingresses().Apply(ingressDoc("site", "example.com", "node-1")))
+		must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+		must.Get(s.Ingresses().Apply(ingressDoc("site", "example.com", "node-1")))
 		s.serveIngresses()
 		if s.hosts[0].cut = true; deleting {
-			must(s.Ingresses().Delete("site"))
+			must.Get(s.Ingresses().Delete("site"))
 		}
 		s.run(8)
 		contains(t, second(s.Ingresses().Apply(ingressDoc("site", "example.com", "node-2"))), "<nil>")
@@ -143,13 +144,13 @@ func TestIngress_followsItsSelector(t *testing.T) {
 	doc := ingressDoc("site", "a.test", "")
 	doc.Spec.NodeSelector = edge
 
-	must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-	must(s.Ingresses().Apply(doc))
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+	must.Get(s.Ingresses().Apply(doc))
 	s.run(2)
-	contains(t, must(s.Ingresses().Get("site")).Message, "no node has the labels")
+	contains(t, must.Get(s.Ingresses().Get("site")).Message, "no node has the labels")
 
 	for _, h := range s.hosts[:3] {
-		must(s.Nodes().Label(h.name, clusterapi.LabelRequest{Set: edge}))
+		must.Get(s.Nodes().Label(h.name, clusterapi.LabelRequest{Set: edge}))
 	}
 
 	s.run(4)
@@ -161,7 +162,7 @@ func TestIngress_followsItsSelector(t *testing.T) {
 
 	s.hosts[2].report.Ingress.States = nil
 	s.run(2)
-	contains(t, must(s.Ingresses().Get("site")), "node-1 false")
+	contains(t, must.Get(s.Ingresses().Get("site")), "node-1 false")
 
 	mistyped := *doc
 	mistyped.Spec.NodeSelector = map[string]string{"egde": "true"}
@@ -172,15 +173,15 @@ func TestIngress_followsItsSelector(t *testing.T) {
 		s.serveIngresses()
 	}
 	contains(t, s.roles(), "[- orders serves -]")
-	contains(t, must(s.Ingresses().Get("site")), "node-2 true")
-	contains(t, must(s.Ingresses().Get("site")).Message, "node-1 is Dead")
+	contains(t, must.Get(s.Ingresses().Get("site")), "node-2 true")
+	contains(t, must.Get(s.Ingresses().Get("site")).Message, "node-1 is Dead")
 
-	must(s.Nodes().Label("node-3", clusterapi.LabelRequest{Remove: []string{"edge"}}))
+	must.Get(s.Nodes().Label("node-3", clusterapi.LabelRequest{Remove: []string{"edge"}}))
 	s.serveIngresses()
 	s.serveIngresses()
 	contains(t, s.roles(), "[- orders - -]")
 
-	must(s.Ingresses().Delete("site"))
+	must.Get(s.Ingresses().Delete("site"))
 	s.serveIngresses()
 	contains(t, second(s.Ingresses().Get("site")), "no ingress")
 }
@@ -190,15 +191,15 @@ func TestIngress_givesNewReplicasAnHTTPProbe(t *testing.T) {
 
 	for age, want := range map[int]string{0: probe, 30: "<nil>"} {
 		s := simulate(1)
-		must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+		must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 		s.reconcile()
 		s.run(age)
-		must(s.Ingresses().Apply(ingressDoc("site", "*.a.test", "")))
+		must.Get(s.Ingresses().Apply(ingressDoc("site", "*.a.test", "")))
 		contains(t, s.state.Jails["web-0"].Document.Spec.ReadinessProbe.HTTPGet, want)
 
 		s.run(1)
 		s.restart()
-		must(s.Services().Apply(serviceDoc("web", 1, "v2")))
+		must.Get(s.Services().Apply(serviceDoc("web", 1, "v2")))
 		s.run(60)
 		contains(t, s.state.Jails["web-1"].Document.Spec.ReadinessProbe.HTTPGet, probe)
 	}
@@ -208,15 +209,15 @@ func TestIngress_asksNoMoreOfAProvenTemplate(t *testing.T) {
 	// web is rolled back, and db halts.
 	for name, versions := range map[string][]string{"web": {"bad"}, "db": {"bad", "v1"}} {
 		s := simulate(1)
-		must(s.Services().Apply(serviceDoc(name, 1, "v1")))
+		must.Get(s.Services().Apply(serviceDoc(name, 1, "v1")))
 		s.run(30)
 
 		doc := ingressDoc("site", "a.test", "")
 		doc.Spec.Backend.Service = name
-		must(s.Ingresses().Apply(doc))
+		must.Get(s.Ingresses().Apply(doc))
 
 		for _, version := range versions {
-			must(s.Services().Apply(serviceDoc(name, 1, version)))
+			must.Get(s.Services().Apply(serviceDoc(name, 1, version)))
 			s.run(200)
 			s.restart()
 		}
@@ -227,13 +228,13 @@ func TestIngress_asksNoMoreOfAProvenTemplate(t *testing.T) {
 
 func TestIngress_ordersForANewAliasOnceAllNodesKnowIt(t *testing.T) {
 	s := simulate(1)
-	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 
 	for _, aliases := range [][]string{nil, {"b.test"}} {
 		doc := ingressDoc("site", "a.test", "")
 		doc.Spec.NodeSelector = map[string]string{"edge": "true"}
 		doc.Spec.Aliases = aliases
-		must(s.Ingresses().Apply(doc))
+		must.Get(s.Ingresses().Apply(doc))
 	}
 
 	contains(t, s.state.Ingresses["site"].Waiting, "true")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestMesh_isNotBegunWithoutANode(t *testing.T) {
@@ -26,12 +27,12 @@ func TestMesh_isNotBegunWithoutANode(t *testing.T) {
 // afterALoss has the dead node-1, and the unapproved node-2.
 func afterALoss() *simulation {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
 	s.run(5)
 
 	backup := maps.Clone(s.disk)
 
-	must(s.Services().Apply(serviceDoc("web", 2, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("web", 2, "v1")))
 	s.run(5)
 
 	s.hosts[0].cut = true
@@ -43,9 +44,9 @@ func afterALoss() *simulation {
 
 func TestFencing_reachesUnapprovedNodes(t *testing.T) {
 	for _, fenced := range []func(*simulation){
-		func(s *simulation) { must(s.Revoke("node-1")) },
-		func(s *simulation) { must(s.Nodes().DeclareLost("node-1")) },
-		func(s *simulation) { must(s.Nodes().Remove("node-1", true)) },
+		func(s *simulation) { must.Get(s.Revoke("node-1")) },
+		func(s *simulation) { must.Get(s.Nodes().DeclareLost("node-1")) },
+		func(s *simulation) { must.Get(s.Nodes().Remove("node-1", true)) },
 	} {
 		s := afterALoss()
 		fenced(s)
@@ -60,7 +61,7 @@ func TestFencing_reachesUnapprovedNodes(t *testing.T) {
 
 func TestAccept_keepsTheEncryption(t *testing.T) {
 	s := afterALoss()
-	must(s.Nodes().DeclareLost("node-1"))
+	must.Get(s.Nodes().DeclareLost("node-1"))
 	s.hosts[1].report.Encrypted = true
 	s.run(2)
 	contains(t, second(s.Nodes().Approve("node-2")), "would stop encrypting")
@@ -76,6 +77,6 @@ func TestDeclareLost_countsForTheNextCommand(t *testing.T) {
 	contains(t, second(s.Nodes().Approve("node-2")), "has not reported")
 
 	s.timing.NodeTimeout = time.Hour // a node can be Dead before the term is that old
-	must(s.Nodes().DeclareLost("node-1"))
+	must.Get(s.Nodes().DeclareLost("node-1"))
 	contains(t, second(s.Nodes().Approve("node-2")), "<nil>")
 }

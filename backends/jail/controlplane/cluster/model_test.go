@@ -21,15 +21,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 // A simulation connects a Cluster to an in-memory store and to models of nodes.
 type simulation struct {
@@ -68,7 +62,7 @@ func testConfig() Config {
 			ServiceCIDR: netip.MustParsePrefix("10.0.250.0/24"),
 		},
 		Timing:    heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second, OutageTimeout: time.Minute},
-		SecretKey: must(secret.ParseKey(secret.NewKeyText())),
+		SecretKey: must.Get(secret.ParseKey(secret.NewKeyText())),
 		// As in a later release, where workingDir and aliases are new.
 		Requirements: state.Requirements{
 			Jail: func(spec apijail.Spec) (int, string) {
@@ -102,7 +96,7 @@ func simulate(hosts int) *simulation {
 	s := &simulation{config: testConfig(), disk: map[string][]byte{}, clock: time.Unix(1e9, 0)}
 	s.restart()
 	for i := range hosts {
-		s.hosts = append(s.hosts, must(s.join(fmt.Sprint("node-", i+1))))
+		s.hosts = append(s.hosts, must.Get(s.join(fmt.Sprint("node-", i+1))))
 	}
 	s.run(2)
 	return s
@@ -112,7 +106,7 @@ func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
 	h.heartbeat.Capability = apijail.CapabilityVersion
 	h.heartbeat.Address = netip.MustParseAddrPort("127.0.0.1:7621")
-	must(0, s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
+	must.Do(s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
 	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), NodeInfo: clusterapi.NodeInfo{Address: h.heartbeat.Address}}, time.Time{})
 	return h, err
 }
@@ -120,13 +114,13 @@ func (s *simulation) join(name string) (h *simulatedHost, err error) {
 func (s *simulation) restart() {
 	s.terms++
 	s.config.Clock = func() time.Time { return s.clock }
-	s.Cluster = must(load(s.config, strconv.Itoa(s.terms), s.disk))
+	s.Cluster = must.Get(load(s.config, strconv.Itoa(s.terms), s.disk))
 }
 
 // restore replaces the store as keel cluster import does.
 func (s *simulation) restore(backup map[string][]byte) {
 	s.disk = maps.Clone(backup)
-	must(0, state.MarkRestored(s.disk))
+	must.Do(state.MarkRestored(s.disk))
 	s.restart()
 }
 
@@ -320,7 +314,7 @@ func history(s *simulation, random *rand.Rand) error {
 		case 3:
 			h.cut = !h.cut
 		case 4:
-			must([]func(string) (bool, error){s.Nodes().Drain, s.Nodes().Uncordon, s.Nodes().Uncordon}[random.IntN(3)](h.name))
+			must.Get([]func(string) (bool, error){s.Nodes().Drain, s.Nodes().Uncordon, s.Nodes().Uncordon}[random.IntN(3)](h.name))
 		case 5:
 			_, _ = s.Services().Delete(name)
 			s.commit(s.Journal().TakeWrites())
@@ -341,7 +335,7 @@ func history(s *simulation, random *rand.Rand) error {
 	}
 	for _, h := range s.hosts {
 		h.cut = false
-		must(s.Nodes().Uncordon(h.name))
+		must.Get(s.Nodes().Uncordon(h.name))
 	}
 	s.run(40)
 	check()
@@ -352,7 +346,7 @@ func history(s *simulation, random *rand.Rand) error {
 	}
 	want := map[string]string{}
 	for name, doc := range acknowledged {
-		if status := must(s.Services().Get(name)); !status.Converged || !same(s.state.Services[name].Document, doc) {
+		if status := must.Get(s.Services().Get(name)); !status.Converged || !same(s.state.Services[name].Document, doc) {
 			return fmt.Errorf("an acknowledged write is not in effect: %+v", status)
 		}
 		for i := range s.state.Services[name].Indexes(false) {

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // A moveSimulation adds the content of volumes and the steps of moves to the machines. Its machines ignore
@@ -58,7 +59,7 @@ func (s *moveSimulation) deployDatabase(replicas int, version string) {
 	doc, image := serviceDoc("db", replicas, version)
 	doc.Spec.Template.Volumes = append(doc.Spec.Template.Volumes, apijail.Volume{Name: "log", MountPath: "/log"})
 
-	must(s.Services().Apply(doc, image))
+	must.Get(s.Services().Apply(doc, image))
 	s.commit(s.Journal().TakeWrites())
 }
 
@@ -278,7 +279,7 @@ func (s *moveSimulation) recoverReplica(name string) bool {
 		_, _ = s.Nodes().DeclareLost(h.name) // only a dead one can be
 	}
 
-	must(s.Secrets().Apply(secretDoc("backups", map[string]string{apijail.PasswordKey: "hunter2"})))
+	must.Get(s.Secrets().Apply(secretDoc("backups", map[string]string{apijail.PasswordKey: "hunter2"})))
 
 	plan, err := s.beginRecovery(RecoveryRequest{Volume: name + "-data", Secret: "backups"})
 	if err != nil {
@@ -294,7 +295,7 @@ func (s *moveSimulation) recoverReplica(name string) bool {
 		destination.rows[source.Volume] = s.acknowledged[source.Volume]
 	}
 
-	must(s.Recoveries().Complete(plan))
+	must.Get(s.Recoveries().Complete(plan))
 	s.commit(s.Journal().TakeWrites())
 
 	s.movers[plan.From].superseded[name] = true
@@ -364,7 +365,7 @@ func (s *moveSimulation) heal() error {
 	}
 
 	if s.working("db", "v2") != 2 {
-		return fmt.Errorf("the service has not recovered: %+v", must(s.Services().Get("db")))
+		return fmt.Errorf("the service has not recovered: %+v", must.Get(s.Services().Get("db")))
 	}
 
 	return nil
@@ -393,7 +394,7 @@ func moveUntil(t *testing.T, phase clusterapi.MovePhase) *moveSimulation {
 	s.deployDatabase(1, "v1")
 	s.run(8)
 
-	if move := must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"})); move.From != "node-1" || len(move.Volumes) != 2 {
+	if move := must.Get(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"})); move.From != "node-1" || len(move.Volumes) != 2 {
 		t.Fatalf("%+v", move)
 	}
 
@@ -402,7 +403,7 @@ func moveUntil(t *testing.T, phase clusterapi.MovePhase) *moveSimulation {
 	return s
 }
 
-func (s *moveSimulation) status() clusterapi.Move { return must(s.Moves().Get("db-0-data")) }
+func (s *moveSimulation) status() clusterapi.Move { return must.Get(s.Moves().Get("db-0-data")) }
 
 func (s *moveSimulation) runUntil(t *testing.T, phase clusterapi.MovePhase) {
 	t.Helper()
@@ -444,7 +445,7 @@ func TestMove_keepsTheOldCopyUntilTheJailIsReady(t *testing.T) {
 		t.Fatal("the old copy is used without a request")
 	}
 
-	must(s.Nodes().Remove("node-2", true))
+	must.Get(s.Nodes().Remove("node-2", true))
 	clear(s.hosts[1].machine.processes)
 	s.runUntil(t, clusterapi.MoveFailed)
 	s.run(5)
@@ -462,7 +463,7 @@ func TestMove_keepsTheNewCopyIfTheSourceHasLostItsOwn(t *testing.T) {
 	}
 
 	s.hosts[0].setPower(false)
-	must(s.Moves().Cancel("db-0-data"))
+	must.Get(s.Moves().Cancel("db-0-data"))
 	s.run(10)
 
 	clear(s.hosts[0].machine.volumes)
@@ -493,7 +494,7 @@ func TestMove_letsAnUpdateWait(t *testing.T) {
 	s.run(10)
 
 	if s.working("db", "v2") != 1 {
-		t.Errorf("%+v", must(s.Services().Get("db")))
+		t.Errorf("%+v", must.Get(s.Services().Get("db")))
 	}
 }
 
@@ -523,7 +524,7 @@ func TestMove_beginsBeforeANewVolumeIsListed(t *testing.T) {
 	s.beat(s.hosts[0], false)
 	s.reconcile()
 
-	must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
+	must.Get(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
 	s.runUntil(t, clusterapi.MoveDone)
 }
 
@@ -557,7 +558,7 @@ func TestMove_isPossibleAgainAfterItsSourceWasLost(t *testing.T) {
 	s.hosts[0].setPower(false)
 	s.runUntil(t, clusterapi.MoveReverting)
 
-	must(s.Nodes().DeclareLost("node-1"))
+	must.Get(s.Nodes().DeclareLost("node-1"))
 	s.run(5)
 
 	volumes := volumesOfReplica("db-0")

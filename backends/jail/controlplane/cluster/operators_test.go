@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // TestSoakOperators checks histories in which no jail and no host fails by itself. Whatever operators
@@ -65,7 +66,7 @@ func (s *simulation) endWith(version string) error {
 	for _, h := range s.hosts {
 		h.setAgent(true)
 		h.machine.noRegistry = false
-		must(s.Nodes().Uncordon(h.name))
+		must.Get(s.Nodes().Uncordon(h.name))
 	}
 
 	s.run(6)
@@ -97,10 +98,10 @@ func (s *simulation) operate(random *rand.Rand) string {
 	case 2:
 		// With less room, an update is documented to be one replica short.
 		for _, other := range s.hosts {
-			must(s.Nodes().Uncordon(other.name))
+			must.Get(s.Nodes().Uncordon(other.name))
 		}
 
-		must(s.Nodes().Drain(h.name))
+		must.Get(s.Nodes().Drain(h.name))
 
 		return "drain " + h.name
 	case 3:
@@ -109,7 +110,7 @@ func (s *simulation) operate(random *rand.Rand) string {
 
 		return fmt.Sprint("scale to ", replicas)
 	case 4:
-		must(s.Services().Restart("web", service.Image.Ref, clusterapi.Image{Ref: service.Image.Ref}))
+		must.Get(s.Services().Restart("web", service.Image.Ref, clusterapi.Image{Ref: service.Image.Ref}))
 		return "restart"
 	case 5:
 		h.machine.noRegistry = !h.machine.noRegistry
@@ -191,7 +192,7 @@ func (s *simulation) serveUntil(t *testing.T, done func() bool) {
 	t.Fatalf("the condition does not come true: %+v", s.Services().List())
 }
 
-func (s *simulation) webHasConverged() bool { return must(s.Services().Get("web")).Converged }
+func (s *simulation) webHasConverged() bool { return must.Get(s.Services().Get("web")).Converged }
 
 func (s *simulation) hostOf(jail string) *simulatedHost {
 	node := s.state.Jails[jail].Node
@@ -202,7 +203,7 @@ func (s *simulation) hostOf(jail string) *simulatedHost {
 func TestUpdate_duringAnotherKeepsTheGoodReplica(t *testing.T) {
 	s := serving(t, 1)
 	s.deploy("web", 1, "untried")
-	s.serveUntil(t, func() bool { return len(must(s.Services().Get("web")).Endpoints) == 2 })
+	s.serveUntil(t, func() bool { return len(must.Get(s.Services().Get("web")).Endpoints) == 2 })
 
 	generation := s.state.Jails["web-0"].Generation
 	s.deploy("web", 1, neverReady)
@@ -238,7 +239,7 @@ func TestUpdate_withoutReplicasProvesNothing(t *testing.T) {
 
 	s.deploy("web", 2, exitsLater)
 	contains(t, s.converge("web"), "true")
-	contains(t, must(s.Services().Get("web")).Failure, "revision 2 was rolled back to revision 1: web-")
+	contains(t, must.Get(s.Services().Get("web")).Failure, "revision 2 was rolled back to revision 1: web-")
 	contains(t, s.working("web", "v1"), "2")
 }
 
@@ -254,7 +255,7 @@ func TestUnreachableNode_getsNoTrafficAtAnAddressThatHasPassedOn(t *testing.T) {
 	s.deploy("web", 1, "v1")
 	contains(t, s.converge("web"), "true")
 
-	s.hosts = append(s.hosts, must(s.join("node-2")))
+	s.hosts = append(s.hosts, must.Get(s.join("node-2")))
 	host.setAgent(false)
 	s.run(10)
 
@@ -267,7 +268,7 @@ func TestDrain_ofAnUnprovenReplicaKeepsTheGoodOne(t *testing.T) {
 
 	s.deploy("web", 1, exitsLater)
 	s.run(3)
-	must(s.Nodes().Drain(s.hostOf("web-1").name))
+	must.Get(s.Nodes().Drain(s.hostOf("web-1").name))
 	s.serveUntil(t, s.webHasConverged)
 
 	contains(t, s.state.Jails["web-0"].Generation == generation, "true")
@@ -283,7 +284,7 @@ func TestRollback_beginsWithTheLatestRevision(t *testing.T) {
 	s.run(2)
 	s.restart()
 
-	must(s.Services().Undo("web", 0))
+	must.Get(s.Services().Undo("web", 0))
 	s.serveUntil(t, func() bool { return s.working("web", "v1") == 2 })
 	contains(t, s.working("web", "untried"), "0")
 }
@@ -300,9 +301,9 @@ func TestUpdate_waitsForTheMonitorOfASlowProbe(t *testing.T) {
 		FailureThreshold: 3,
 	}
 
-	must(s.Services().Apply(doc, image))
+	must.Get(s.Services().Apply(doc, image))
 	s.serveUntil(t, s.webHasConverged)
-	contains(t, must(s.Services().Get("web")).Failure, "was rolled back")
+	contains(t, must.Get(s.Services().Get("web")).Failure, "was rolled back")
 }
 
 func TestUpdate_stopsNoReplicaForOneThatFitsNowhere(t *testing.T) {

@@ -6,10 +6,11 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func (s *simulation) label(node, key, value string) {
-	must(s.Nodes().Label(node, clusterapi.LabelRequest{Set: map[string]string{key: value}}))
+	must.Get(s.Nodes().Label(node, clusterapi.LabelRequest{Set: map[string]string{key: value}}))
 }
 
 func selecting(key, value string) func(*apijail.Spec) {
@@ -30,9 +31,9 @@ func (s *simulation) applyService(name string, replicas int, image string, edits
 func TestNodeSelector(t *testing.T) {
 	s := simulate(3).useMachines()
 	s.label("node-1", "disk", "ssd-old")
-	must(0, s.applyService("web", 2, "v1", selecting("disk", "ssd")))
+	must.Do(s.applyService("web", 2, "v1", selecting("disk", "ssd")))
 	s.run(3)
-	contains(t, must(s.Services().Get("web")).Message, "no node fits: nodeSelector does not match (3)")
+	contains(t, must.Get(s.Services().Get("web")).Message, "no node fits: nodeSelector does not match (3)")
 
 	s.label("node-3", "disk", "ssd")
 	s.label("node-3", "zone", "a")
@@ -40,15 +41,15 @@ func TestNodeSelector(t *testing.T) {
 	s.restart()
 	contains(t, s.converge("web"), "true")
 	contains(t, s.nodesOf("web"), "[node-3 node-3]")
-	contains(t, must(s.Nodes().Get("node-3")).Labels, "map[disk:ssd zone:a]")
+	contains(t, must.Get(s.Nodes().Get("node-3")).Labels, "map[disk:ssd zone:a]")
 	contains(t, s.hosts[2].received.Jails["web-0"].Jail.Spec.NodeSelector, "map[]")
 
 	s.label("node-2", "disk", "ssd")
-	must(s.Nodes().Label("node-3", clusterapi.LabelRequest{Remove: []string{"disk"}}))
+	must.Get(s.Nodes().Label("node-3", clusterapi.LabelRequest{Remove: []string{"disk"}}))
 	s.run(10)
 	contains(t, s.nodesOf("web"), "[node-3 node-3]")
 
-	must(0, s.applyService("web", 2, "v2", selecting("disk", "ssd")))
+	must.Do(s.applyService("web", 2, "v2", selecting("disk", "ssd")))
 	contains(t, s.converge("web"), "true")
 	contains(t, s.nodesOf("web"), "[node-2 node-2]")
 
@@ -65,11 +66,11 @@ func TestRequests(t *testing.T) {
 
 	for want, resources := range tests {
 		s := simulate(1)
-		must(0, s.applyService("web", 1, "v1", func(spec *apijail.Spec) { spec.Resources = resources }))
+		must.Do(s.applyService("web", 1, "v1", func(spec *apijail.Spec) { spec.Resources = resources }))
 		s.run(3)
 		s.restart()
 
-		contains(t, must(s.Nodes().Get("node-1")).Committed, want)
+		contains(t, must.Get(s.Nodes().Get("node-1")).Committed, want)
 	}
 }
 
@@ -85,10 +86,10 @@ func TestSharedVolume_keepsItsJailsTogether(t *testing.T) {
 	s := simulate(3).useMachines()
 	s.hosts[0].machine.noRegistry = true // which must not send one of them elsewhere alone
 
-	must(0, s.applyService("writer", 2, "v1", sharing("", "uploads")))
-	must(0, s.applyService("reader", 1, "v1", sharing("", "uploads")))
+	must.Do(s.applyService("writer", 2, "v1", sharing("", "uploads")))
+	must.Do(s.applyService("reader", 1, "v1", sharing("", "uploads")))
 	s.run(1)
-	must(0, s.applyJail("backup", "", sharing("", "uploads")))
+	must.Do(s.applyJail("backup", "", sharing("", "uploads")))
 	s.run(10)
 
 	s.hosts[0].machine.noRegistry = false
@@ -101,16 +102,16 @@ func TestSharedVolume_keepsItsJailsTogether(t *testing.T) {
 func TestVolumeGroup_leavesRoomForAJailThatNeedsBoth(t *testing.T) {
 	for _, inOnePass := range []bool{true, false} {
 		s := simulate(3).useMachines()
-		must(0, s.applyService("a", 1, "v1", sharing("shop", "first")))
+		must.Do(s.applyService("a", 1, "v1", sharing("shop", "first")))
 
 		if !inOnePass {
 			s.run(5)
 			s.restart()
 		}
 
-		must(0, s.applyService("b", 1, "v1", sharing("shop", "second")))
+		must.Do(s.applyService("b", 1, "v1", sharing("shop", "second")))
 		s.run(5)
-		must(0, s.applyService("c", 1, "v1", sharing("shop", "first", "second")))
+		must.Do(s.applyService("c", 1, "v1", sharing("shop", "first", "second")))
 
 		contains(t, s.converge("c"), "true")
 	}
@@ -126,7 +127,7 @@ func (s *simulation) migrate(version string) {
 	job.Spec = apijail.Spec{Image: completes, RestartPolicy: apijail.OnFailure, Env: []apijail.EnvVar{{Value: version}}}
 	after("db", apijail.Ready)(&job.Spec)
 
-	must(s.Jails().Apply(&job, clusterapi.Image{Ref: completes}, "", false))
+	must.Get(s.Jails().Apply(&job, clusterapi.Image{Ref: completes}, "", false))
 }
 
 // migrated reports whether the job has really completed.
@@ -143,16 +144,16 @@ func (s *simulation) migrated(version string) bool {
 func TestDependencies_startInOrder(t *testing.T) {
 	s := simulate(3).useMachines()
 
-	must(0, s.applyService("web", 2, "v1", after("migrate", apijail.Completed)))
+	must.Do(s.applyService("web", 2, "v1", after("migrate", apijail.Completed)))
 	s.migrate("1")
 	s.run(60) // longer than the deadline
 
-	web := must(s.Services().Get("web"))
+	web := must.Get(s.Services().Get("web"))
 	contains(t, fmt.Sprintf("%v %q", s.running(), web.Failure), `map[] ""`)
 	contains(t, web.Message, "web-0: waiting for jail migrate to be completed")
-	contains(t, must(s.Jails().Get("migrate")).Message, "waiting for db, which is neither a service nor a jail")
+	contains(t, must.Get(s.Jails().Get("migrate")).Message, "waiting for db, which is neither a service nor a jail")
 
-	must(0, s.applyService("db", 1, startsSlowly))
+	must.Do(s.applyService("db", 1, startsSlowly))
 
 	for second := range 60 {
 		s.run(1)
@@ -173,26 +174,26 @@ func TestDependencies_startInOrder(t *testing.T) {
 
 func TestDependencies_holdUpOnlyAnUpdate(t *testing.T) {
 	s := simulate(3).useMachines()
-	must(0, s.applyService("db", 1, "v1"))
+	must.Do(s.applyService("db", 1, "v1"))
 	s.migrate("1")
-	must(0, s.applyService("web", 1, "v1", after("migrate", apijail.Completed)))
+	must.Do(s.applyService("web", 1, "v1", after("migrate", apijail.Completed)))
 	contains(t, s.converge("web"), "true")
 
-	must(0, s.applyService("db", 1, neverReady))
+	must.Do(s.applyService("db", 1, neverReady))
 	s.migrate("2")
 	s.run(5)
 
 	// A revision that has proved itself scales and moves.
-	must(0, s.applyService("web", 2, "v1", after("migrate", apijail.Completed)))
-	must(s.Nodes().Drain(s.hostOf("web-0").name))
+	must.Do(s.applyService("web", 2, "v1", after("migrate", apijail.Completed)))
+	must.Get(s.Nodes().Drain(s.hostOf("web-0").name))
 	s.run(30)
 	contains(t, s.webHasConverged(), "true")
 
-	must(0, s.applyService("web", 2, "v2", after("migrate", apijail.Completed)))
+	must.Do(s.applyService("web", 2, "v2", after("migrate", apijail.Completed)))
 	s.run(60)
 	contains(t, fmt.Sprint(s.working("web", "v1"), s.working("web", "v2"), s.migrated("2")), "2 0 false")
 
-	must(0, s.applyService("db", 1, "v2"))
+	must.Do(s.applyService("db", 1, "v2"))
 	contains(t, s.converge("web"), "true")
 	contains(t, fmt.Sprint(s.working("web", "v2"), s.migrated("2")), "2 true")
 }
@@ -201,7 +202,7 @@ func TestDependencies_holdUpOnlyAnUpdate(t *testing.T) {
 func TestAssignment_marksOnlyReplicas(t *testing.T) {
 	s := simulate(1).useMachines()
 	s.deploy("web", 1, "v1")
-	must(0, s.applyJail("app", ""))
+	must.Do(s.applyJail("app", ""))
 	contains(t, s.converge("web"), "true")
 
 	for name, want := range map[string]string{"web-0": "web", "app": ""} {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func (s *simulation) applyPorts(name, image string, ports ...apijail.ServicePort) error {
@@ -22,7 +23,7 @@ func TestPorts_changeWithoutAnUpdate(t *testing.T) {
 	s := deployed(t)
 	generation := s.state.Jails["web-0"].Generation
 
-	must(0, s.applyPorts("web", "v1", udp(80), tcp(80), tcp(443)))
+	must.Do(s.applyPorts("web", "v1", udp(80), tcp(80), tcp(443)))
 	contains(t, s.converge("web"), "true")
 	contains(t, s.hosts[0].network.Services["web"].Ports(), "[{80 false} {80 true} {443 false}]")
 	contains(t, s.state.Jails["web-0"].Generation == generation, "true")
@@ -32,15 +33,15 @@ func TestPorts_changeWithoutAnUpdate(t *testing.T) {
 	contains(t, second(s.Ingresses().Apply(ingress)), "has no TCP port 444")
 
 	ingress.Spec.Backend.Port = 443
-	must(s.Ingresses().Apply(ingress))
+	must.Get(s.Ingresses().Apply(ingress))
 
 	contains(t, s.applyPorts("web", "v1", tcp(80)), "ingress site uses port 443")
 }
 
 func TestPorts_withoutTCPThereIsNoDefaultProbe(t *testing.T) {
 	s := simulate(1).useMachines()
-	must(0, s.applyPorts("dns", "v1", udp(53)))
-	must(0, s.applyPorts("worker", "v1"))
+	must.Do(s.applyPorts("dns", "v1", udp(53)))
+	must.Do(s.applyPorts("worker", "v1"))
 
 	for _, name := range []string{"dns", "worker"} {
 		contains(t, s.converge(name), "true")
@@ -53,8 +54,8 @@ func TestNames_ofReplicasThatAreNotReadyAndOfAliases(t *testing.T) {
 	s := simulate(2).useMachines()
 	aliased := func(spec *apijail.Spec) { spec.Network = apijail.Network{Domain: "shop", Aliases: []string{"My_DB"}} }
 
-	must(0, s.applyService("peers", 2, neverReady, aliased))
-	must(0, s.applyJail("job", "", aliased))
+	must.Do(s.applyService("peers", 2, neverReady, aliased))
+	must.Do(s.applyJail("job", "", aliased))
 	s.run(5)
 
 	services := s.hosts[0].network.Services
@@ -67,7 +68,7 @@ func TestNames_ofReplicasThatAreNotReadyAndOfAliases(t *testing.T) {
 	contains(t, services["jail/job"].Addresses, s.hostOf("job").machine.processes["job"].address.String())
 	contains(t, s.hostOf("job").received.Jails["job"].Jail.Spec.DNSConfig.Searches, "[shop.svc.keel svc.keel]")
 
-	must(0, s.applyService("peers", 1, neverReady, aliased))
+	must.Do(s.applyService("peers", 1, neverReady, aliased))
 	s.run(10)
 	contains(t, len(s.hosts[0].network.Services["peers"].Addresses), "1")
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // withDatabase has it on node-1.
@@ -38,7 +39,7 @@ func TestDispute_changesNothingUntilAChoice(t *testing.T) {
 	contains(t, d.promote("node-2"), "may still write")
 	d.Return("node-1")
 
-	must(0, d.promote("node-2"))
+	must.Do(d.promote("node-2"))
 	d.run(5)
 	contains(t, d.Running(), "[node-2]")
 	contains(t, d.labels["node-1"].CheckCurrent(dbVolume), "has had epoch 2")
@@ -48,7 +49,7 @@ func TestChoice_refusals(t *testing.T) {
 	d := withDatabase(t)
 	contains(t, second(d.Volumes().PromoteEmpty(dbVolume)), "has a copy")
 
-	must(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-2"}))
+	must.Get(d.Moves().Begin(dbVolume, clusterapi.MoveRequest{To: "node-2"}))
 	contains(t, d.promote("node-1"), "is on its way")
 }
 
@@ -77,6 +78,6 @@ func TestRestore_keepsTheNewestCopyRunning(t *testing.T) {
 func TestRecovery_discardsNoOtherNewVolume(t *testing.T) {
 	plan := RecoveryPlan{Sources: []BackupSource{{Volume: "data", From: "data"}, {Volume: "new", From: "new", optional: true}, {Volume: "wal", From: "wal", optional: true}}}
 
-	chosen := must(plan.Choose(map[string][]jailapi.Backup{"data": {{ID: "1"}}, "wal": {{ID: "2"}}}, nil))
+	chosen := must.Get(plan.Choose(map[string][]jailapi.Backup{"data": {{ID: "1"}}, "wal": {{ID: "2"}}}, nil))
 	contains(t, fmt.Sprint(len(chosen), plan.Sources[1].Volume), "2wal")
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const (
@@ -18,7 +19,7 @@ func (s *simulation) deployWithLongProof(replicas int, image string) {
 	s.deploy("web", replicas, image, func(spec *apijail.ServiceSpec) { spec.MinReadySeconds = new(longProof) })
 }
 
-func (s *simulation) webFailure() string { return must(s.Services().Get("web")).Failure }
+func (s *simulation) webFailure() string { return must.Get(s.Services().Get("web")).Failure }
 
 func (s *simulation) webHasFailed() bool { return s.webFailure() != "" }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // otherHosts returns all hosts but one.
@@ -35,13 +36,13 @@ func TestRecovery_isCheckedAgainBeforeItCompletes(t *testing.T) {
 		},
 		{
 			name:      "a volume is no longer needed",
-			meanwhile: func(s *simulation, _ *simulatedHost) { must(0, s.Jails().Delete("writer", "")) },
+			meanwhile: func(s *simulation, _ *simulatedHost) { must.Do(s.Jails().Delete("writer", "")) },
 			want:      "have changed meanwhile",
 		},
 		{
 			name: "the volumes have been on another node",
 			meanwhile: func(s *simulation, bystander *simulatedHost) {
-				must(0, s.recover(RecoveryRequest{Volume: "files", Node: bystander.name}))
+				must.Do(s.recover(RecoveryRequest{Volume: "files", Node: bystander.name}))
 				s.run(4)
 				s.lose(bystander)
 			},
@@ -54,7 +55,7 @@ func TestRecovery_isCheckedAgainBeforeItCompletes(t *testing.T) {
 			others := s.otherHosts(home)
 
 			s.lose(home)
-			plan := must(s.beginRecovery(RecoveryRequest{Volume: "files", Node: others[0].name, Secret: "backups"}))
+			plan := must.Get(s.beginRecovery(RecoveryRequest{Volume: "files", Node: others[0].name, Secret: "backups"}))
 
 			tt.meanwhile(s, others[1])
 			s.run(8)
@@ -71,7 +72,7 @@ func TestRecovery_staysOnANodeThatWasInstalledAgain(t *testing.T) {
 	elsewhere := RecoveryRequest{Volume: "db-0-data", Node: s.otherHosts(home)[0].name}
 	contains(t, s.recover(elsewhere), "belongs on node "+home.name)
 
-	plan := must(s.beginRecovery(RecoveryRequest{Volume: "db-0-data"}))
+	plan := must.Get(s.beginRecovery(RecoveryRequest{Volume: "db-0-data"}))
 	s.state.ForgetVolume("db-0-data")
 	contains(t, second(s.Recoveries().Complete(plan)), "have changed meanwhile")
 }
@@ -85,8 +86,8 @@ func TestRecovery_takesTheVolumesOfAJailFromOneInstant(t *testing.T) {
 	s := withData()
 	s.lose(s.hostOf("writer"))
 
-	plan := must(s.Recoveries().Plan(RecoveryRequest{Volume: "files"}))
-	chosen := must(plan.Choose(map[string][]jailapi.Backup{
+	plan := must.Get(s.Recoveries().Plan(RecoveryRequest{Volume: "files"}))
+	chosen := must.Get(plan.Choose(map[string][]jailapi.Backup{
 		"files": parseBackups("files", "a1 a2"),
 		"index": parseBackups("index", "a1"),
 	}, nil))
@@ -139,7 +140,7 @@ func withReturnedNode() (*simulation, *simulatedHost) {
 	old := s.hostOf("db-0")
 
 	s.lose(old)
-	must(0, s.recover(RecoveryRequest{Volume: "db-0-data"}))
+	must.Do(s.recover(RecoveryRequest{Volume: "db-0-data"}))
 	s.converge("db")
 
 	old.cut = false
@@ -185,10 +186,10 @@ func TestLost_onlyIfALiveNodeSaysSo(t *testing.T) {
 
 func TestService_takesOverNoJailWithTheNameOfAReplica(t *testing.T) {
 	s := simulate(1)
-	must(0, s.applyJail("web-x", ""))
-	must(0, s.applyJail("db-0", ""))
+	must.Do(s.applyJail("web-x", ""))
+	must.Do(s.applyJail("db-0", ""))
 
-	must(0, s.applyService("web", 1, "v1"))
+	must.Do(s.applyService("web", 1, "v1"))
 	contains(t, s.applyService("db", 1, "v1"), "has the name of a replica")
 }
 

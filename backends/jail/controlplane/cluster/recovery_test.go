@@ -9,7 +9,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/test/cases"
+	"github.com/tlspu/keel/test/support/cases"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func backedUp(spec *apijail.Spec) {
@@ -21,11 +22,11 @@ func backedUp(spec *apijail.Spec) {
 // deployData runs the service db, and the jails reader and writer, which share one of their two volumes.
 func (s *simulation) deployData() *simulation {
 	values := map[string]string{apijail.RepositoryKey: "rest:http://backups", apijail.PasswordKey: "hunter2"}
-	must(s.Secrets().Apply(secretDoc("backups", values)))
+	must.Get(s.Secrets().Apply(secretDoc("backups", values)))
 
-	must(0, s.applyService("db", 1, "v1", backedUp))
-	must(0, s.applyJail("writer", "", sharing("", "files", "index"), backedUp))
-	must(0, s.applyJail("reader", "", sharing("", "files")))
+	must.Do(s.applyService("db", 1, "v1", backedUp))
+	must.Do(s.applyJail("writer", "", sharing("", "files", "index"), backedUp))
+	must.Do(s.applyJail("reader", "", sharing("", "files")))
 	s.converge("db")
 
 	return s
@@ -36,7 +37,7 @@ func (s *simulation) lose(h *simulatedHost) {
 	h.cut = true
 	s.run(6)
 
-	must(s.Nodes().DeclareLost(h.name))
+	must.Get(s.Nodes().DeclareLost(h.name))
 	s.run(3)
 }
 
@@ -231,7 +232,7 @@ func TestRecovery_needsALostNodeThatNobodyReaches(t *testing.T) {
 	contains(t, s.recover(request), "run keel cluster declare-lost "+home.name)
 
 	peer.cut = true
-	must(s.Nodes().DeclareLost(home.name))
+	must.Get(s.Nodes().DeclareLost(home.name))
 	s.run(2)
 	contains(t, s.recover(request), "node "+peer.name+" has yet to drop its route")
 
@@ -249,19 +250,19 @@ func TestLostNode_isOnlyReachedAgainOnceItsCopyHasStopped(t *testing.T) {
 	old := s.hostOf("db-0")
 
 	s.lose(old)
-	must(0, s.recover(RecoveryRequest{Volume: "db-0-data"}))
+	must.Do(s.recover(RecoveryRequest{Volume: "db-0-data"}))
 	s.converge("db")
 	s.restart()
 
 	old.cut = false
 	old.machine.agentDown = true // its heartbeats arrive, but its jails do not change
 	s.run(20)
-	contains(t, must(s.Nodes().Get(old.name)).Lost, "true")
+	contains(t, must.Get(s.Nodes().Get(old.name)).Lost, "true")
 	contains(t, s.checkOneWriter(), "<nil>")
 
 	old.machine.agentDown = false
 	s.run(4)
-	contains(t, must(s.Nodes().Get(old.name)).Status, "Alive")
+	contains(t, must.Get(s.Nodes().Get(old.name)).Status, "Alive")
 	contains(t, old.machine.processes["db-0"] == nil, "true")
 	contains(t, old.machine.volumes["db-0-data"], "true")
 }
@@ -273,7 +274,7 @@ func TestLostNode_thatReturnsDuringARecoveryKeepsItsJail(t *testing.T) {
 	s.lose(old)
 	contains(t, s.request(s.hosts[0], "db") && s.request(s.hosts[1], "db"), "false")
 
-	plan := must(s.beginRecovery(RecoveryRequest{Volume: "db-0-data"}))
+	plan := must.Get(s.beginRecovery(RecoveryRequest{Volume: "db-0-data"}))
 
 	old.cut = false
 	s.run(4)
@@ -288,7 +289,7 @@ func TestRecovery_discardsOnlyWhatIsNamed(t *testing.T) {
 		spec.Volumes = append(spec.Volumes, apijail.Volume{Name: "media", HostPath: "/srv/media"})
 	}
 
-	must(0, s.applyJail("indexer", s.hostOf("reader").name, sharing("", "files", "cache"), directory))
+	must.Do(s.applyJail("indexer", s.hostOf("reader").name, sharing("", "files", "cache"), directory))
 	s.run(4)
 	s.lose(s.hostOf("reader"))
 
@@ -311,7 +312,7 @@ func TestRecovery_sendsTheSecretOnlyToANodeThatFits(t *testing.T) {
 	home := s.hostOf("db-0")
 
 	s.label(home.name, "zone", "private")
-	must(0, s.applyService("db", 1, "v1", backedUp, selecting("zone", "private")))
+	must.Do(s.applyService("db", 1, "v1", backedUp, selecting("zone", "private")))
 	s.converge("db")
 	s.lose(home)
 
@@ -324,10 +325,10 @@ func TestRecovery_sendsTheSecretOnlyToANodeThatFits(t *testing.T) {
 
 func TestRecovery_doesNotSpreadAHaltedUpdate(t *testing.T) {
 	s := withData()
-	must(0, s.applyService("db", 2, "v1", backedUp))
+	must.Do(s.applyService("db", 2, "v1", backedUp))
 	s.converge("db")
 
-	must(0, s.applyService("db", 2, exitsAtOnce, backedUp))
+	must.Do(s.applyService("db", 2, exitsAtOnce, backedUp))
 	s.run(30)
 
 	spared := "db-0"
@@ -336,7 +337,7 @@ func TestRecovery_doesNotSpreadAHaltedUpdate(t *testing.T) {
 	}
 
 	s.lose(s.hostOf(spared))
-	must(0, s.recover(RecoveryRequest{Volume: spared + "-data"}))
+	must.Do(s.recover(RecoveryRequest{Volume: spared + "-data"}))
 	s.run(10)
 	contains(t, s.state.Jails[spared].Image.Ref, "v1")
 	contains(t, s.state.Ready(s.state.Jails[spared]), "true")
@@ -363,7 +364,7 @@ func TestRecovery_doesNotStartAVersionThatWasRolledBack(t *testing.T) {
 	s.run(4)
 	contains(t, s.recover(request), "jail writer has rolled an update back")
 
-	must(0, s.Jails().Delete("writer", ""))
+	must.Do(s.Jails().Delete("writer", ""))
 	s.run(3)
 
 	node := s.otherHosts(home)[0].name
@@ -371,7 +372,7 @@ func TestRecovery_doesNotStartAVersionThatWasRolledBack(t *testing.T) {
 		contains(t, s.recover(RecoveryRequest{Volume: volume, Secret: "backups", Node: node}), "<nil>")
 	}
 
-	must(0, s.applyJail("writer", "", sharing("", "files", "index"), backedUp))
+	must.Do(s.applyJail("writer", "", sharing("", "files", "index"), backedUp))
 	s.run(4)
 	contains(t, s.running()["writer"], node)
 	contains(t, s.checkNoEmptyStart(), "<nil>")
@@ -381,7 +382,7 @@ func TestRecovery_ofAReplicaThatHasTakenItsUpdateBack(t *testing.T) {
 	s := withData()
 	request := RecoveryRequest{Volume: "db-0-data"}
 
-	must(0, s.applyService("db", 1, neverReady, backedUp))
+	must.Do(s.applyService("db", 1, neverReady, backedUp))
 	s.run(6)
 	contains(t, s.hostOf("db-0").machine.processes["db-0"].image, neverReady)
 
@@ -389,7 +390,7 @@ func TestRecovery_ofAReplicaThatHasTakenItsUpdateBack(t *testing.T) {
 	s.lose(s.hostOf("db-0"))
 	contains(t, s.recover(request), "jail db-0 has rolled an update back")
 
-	must(0, s.applyService("db", 1, "v1", backedUp))
+	must.Do(s.applyService("db", 1, "v1", backedUp))
 	s.run(3)
 	contains(t, s.recover(request), "<nil>")
 
@@ -408,14 +409,14 @@ func TestRecovery_onANodeThatWasInstalledAgain(t *testing.T) {
 	s := withData()
 	home := s.hostOf("db-0")
 
-	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "false")
+	contains(t, must.Get(s.Volumes().Get("db-0-data")).Missing, "false")
 
 	s.reinstall(home)
-	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "true")
+	contains(t, must.Get(s.Volumes().Get("db-0-data")).Missing, "true")
 
 	contains(t, s.recover(RecoveryRequest{Volume: "db-0-data"}), "<nil>")
 	contains(t, s.converge("db"), "true")
-	contains(t, must(s.Volumes().Get("db-0-data")).Missing, "false")
+	contains(t, must.Get(s.Volumes().Get("db-0-data")).Missing, "false")
 	contains(t, s.running()["db-0"], home.name)
 	contains(t, s.checkNoEmptyStart(), "<nil>")
 }
@@ -435,7 +436,7 @@ func TestRecovery_inANewCluster(t *testing.T) {
 		contains(t, s.recover(tt.request), tt.want)
 	}
 
-	must(0, s.applyJail("app", "", sharing("", "old")))
+	must.Do(s.applyJail("app", "", sharing("", "old")))
 	s.run(4)
 	contains(t, s.running()["app"], "node-2")
 	contains(t, s.hosts[0].machine.created["old"], "0")
@@ -443,14 +444,14 @@ func TestRecovery_inANewCluster(t *testing.T) {
 
 func TestLostNode_discardsItsStandaloneJails(t *testing.T) {
 	s := withData()
-	must(0, s.applyJail("stateless", ""))
+	must.Do(s.applyJail("stateless", ""))
 	s.run(3)
 
 	old := s.hostOf("stateless")
-	must(0, s.applyJail("pinned", old.name))
+	must.Do(s.applyJail("pinned", old.name))
 	s.lose(old)
 
-	must(0, s.Jails().Delete("pinned", ""))
+	must.Do(s.Jails().Delete("pinned", ""))
 	s.run(3)
 	contains(t, s.state.Ready(s.state.Jails["stateless"]), "true")
 	contains(t, s.state.Jails["pinned"] == nil, "true")

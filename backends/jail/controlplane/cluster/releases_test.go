@@ -8,6 +8,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func (s *simulation) starts() (count int) {
@@ -150,7 +151,7 @@ func TestUpdate_staysAfterCrashesThatAreNotItsFault(t *testing.T) {
 		"the operator has returned to it": func(s *simulation) {
 			s.deploy("web", 1, "v3")
 			s.converge("web")
-			must(s.Services().Undo("web", 0))
+			must.Get(s.Services().Undo("web", 0))
 			s.converge("web")
 		},
 		"its database is down": func(s *simulation) {
@@ -270,11 +271,11 @@ func TestUpdate_changesThePortReplicaByReplica(t *testing.T) {
 	for _, step := range [][2]string{{neverReady, ":80]"}, {"v2", ":81]"}} {
 		s.deploy("web", 1, step[0], func(spec *apijail.ServiceSpec) { spec.Port = 81 })
 		s.run(1)
-		contains(t, must(s.Services().Get("web")).Endpoints, ":80]")
+		contains(t, must.Get(s.Services().Get("web")).Endpoints, ":80]")
 		contains(t, s.state.Jails["web-1"].Document.Metadata.Labels[clusterapi.NewPortLabel], "81")
 
 		s.serveUntil(t, s.webHasConverged)
-		contains(t, must(s.Services().Get("web")).Endpoints, step[1])
+		contains(t, must.Get(s.Services().Get("web")).Endpoints, step[1])
 	}
 }
 
@@ -287,7 +288,7 @@ func TestNeededImages_includeWhatARollbackNeeds(t *testing.T) {
 	}
 
 	s.state.Nodes["node-1"].Report.Images = []string{"good", "new", "old", "other"}
-	contains(t, must(s.Nodes().NeededImages("node-1")), "[good new]")
+	contains(t, must.Get(s.Nodes().NeededImages("node-1")), "[good new]")
 
 	s.restart()
 	contains(t, second(s.Nodes().NeededImages("node-1")), "has not reported")

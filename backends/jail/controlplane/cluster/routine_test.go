@@ -5,6 +5,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func withOneReplica(t *testing.T) *dataModel {
@@ -19,17 +20,17 @@ func TestBackupSettings_belongToNoRevision(t *testing.T) {
 	daily := func(spec *apijail.Spec) { spec.Volumes[0].Backup.Every = "24h" }
 	assigned := func() string { return d.home().received.Jails["db-0"].Jail.Spec.Volumes[0].Backup.Every }
 
-	must(0, d.applyService("db", 1, "v2", backedUp))
+	must.Do(d.applyService("db", 1, "v2", backedUp))
 	d.awaitUpdate()
 
 	generation := d.state.Jails["db-0"].Generation
 
-	must(0, d.applyService("db", 1, "v2", backedUp, daily))
+	must.Do(d.applyService("db", 1, "v2", backedUp, daily))
 	d.ChangeCredentials()
 	contains(t, assigned(), "24h")
 	contains(t, d.state.Jails["db-0"].Generation == generation, "true")
 
-	must(d.Services().Undo("db", 0))
+	must.Get(d.Services().Undo("db", 0))
 	d.awaitUpdate()
 	d.checkCredentials()
 	contains(t, assigned(), "24h")
@@ -41,17 +42,17 @@ func TestApprove_startsNoOldImageOnNewData(t *testing.T) {
 	node := d.home().name
 
 	d.BackUpStore()
-	must(0, d.applyService("db", 1, "v2", backedUp))
+	must.Do(d.applyService("db", 1, "v2", backedUp))
 	d.awaitUpdate()
 
 	d.restore(d.store)
 	d.run(6)
 	contains(t, d.Nodes().CheckImages(node), "jail db-0 would go from")
-	contains(t, must(d.Nodes().Get(node)).ApprovalObstacle, "--allow-image-change")
+	contains(t, must.Get(d.Nodes().Get(node)).ApprovalObstacle, "--allow-image-change")
 
-	must(0, d.applyService("db", 1, "v2", backedUp))
-	must(0, d.Nodes().CheckImages(node))
-	must(d.Nodes().Approve(node))
+	must.Do(d.applyService("db", 1, "v2", backedUp))
+	must.Do(d.Nodes().CheckImages(node))
+	must.Get(d.Nodes().Approve(node))
 	contains(t, d.state.Jails["db-0"].Image.Ref, "v2")
 }
 
@@ -63,7 +64,7 @@ func TestRecoveries_onlyALostVolumeContinues(t *testing.T) {
 		request.Volume = dbVolume
 		found, _, err := d.Recoveries().InPlace(request)
 
-		return must(found, err) == node
+		return must.Get(found, err) == node
 	}
 
 	contains(t, []bool{inPlace(RecoveryRequest{}), inPlace(RecoveryRequest{Node: "other"})}, "[true false]")
@@ -73,7 +74,7 @@ func TestRecoveries_onlyALostVolumeContinues(t *testing.T) {
 	d.run(3)
 	contains(t, inPlace(RecoveryRequest{}), "false")
 
-	plan := must(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume}))
+	plan := must.Get(d.Recoveries().Plan(RecoveryRequest{Volume: dbVolume}))
 	own := jailapi.Backup{Series: d.state.Volumes.Record(dbVolume).ID}
 	other := jailapi.Backup{ID: "01", Volume: "other", Series: "other"}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/identity"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // edit changes a copy of a host's jails, and delivers that report.
@@ -47,7 +48,7 @@ func TestSafety(t *testing.T) {
 			contains(t, s.applyJail("new", "", func(s *apijail.Spec) { s.Network.Bridge = "keel1" }), "only routes")
 			contains(t, s.Jails().Delete("web-0", ""), "is a replica")
 			contains(t, s.Jails().Delete("app", "node-2"), "is not on node")
-			must(0, s.Jails().Delete("app", ""))
+			must.Do(s.Jails().Delete("app", ""))
 			contains(t, s.applyJail("app", ""), "being deleted")
 		},
 		"conflicting services": func(t *testing.T, s *simulation) {
@@ -57,18 +58,18 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Services().Apply(doc, image)), "cannot change")
 			doc.Spec.Port, doc.Spec.Template.Volumes = 80, nil
 			contains(t, second(s.Services().Apply(doc, image)), "cannot change")
-			must(s.Services().Delete("web"))
+			must.Get(s.Services().Delete("web"))
 			contains(t, second(s.Services().Apply(serviceDoc("web", 1, "v1"))), "being deleted")
 		},
 		"conflicting moves": func(t *testing.T, s *simulation) {
 			contains(t, second(s.Moves().Begin("typo", clusterapi.MoveRequest{To: ""})), "no volume")
 			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "typo"})), "no node")
 
-			must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-1"}))
+			must.Get(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-1"}))
 			contains(t, len(s.state.Moves), "0")
 
 			move := s.state.AddMove(state.MoveRecord{Volumes: []string{"db-0-data"}, From: "node-1", To: "node-2"})
-			must(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
+			must.Get(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"}))
 			contains(t, len(s.state.Moves), "1")
 			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-1"})), "on its way")
 
@@ -76,7 +77,7 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Moves().Begin("db-0-data", clusterapi.MoveRequest{To: "node-2"})), "has failed")
 		},
 		"a volume on two nodes": func(t *testing.T, s *simulation) {
-			contains(t, must(s.Volumes().Locate("db-0-data", "")), "node-1")
+			contains(t, must.Get(s.Volumes().Locate("db-0-data", "")), "node-1")
 
 			for _, h := range s.hosts {
 				h.report.Volumes = []jailapi.Volume{{Name: "unrecorded"}}
@@ -90,7 +91,7 @@ func TestSafety(t *testing.T) {
 			spec := &apijail.Spec{ImagePullSecrets: []apijail.SecretRef{{Name: "registry"}}, NodeSelector: zone}
 			contains(t, s.Nodes().Resolvers("app", spec, "node-1"), "[]")
 
-			must(s.Nodes().Label("node-1", clusterapi.LabelRequest{Set: zone}))
+			must.Get(s.Nodes().Label("node-1", clusterapi.LabelRequest{Set: zone}))
 			contains(t, s.Nodes().Resolvers("app", spec, "node-1"), "[node-1]")
 
 			s.hosts[0].cut = true
@@ -100,7 +101,7 @@ func TestSafety(t *testing.T) {
 		"a restart that comes too late": func(t *testing.T, s *simulation) {
 			contains(t, second(s.Services().Restart("web", "v0", clusterapi.Image{})), "has just changed")
 
-			must(s.Services().Delete("web"))
+			must.Get(s.Services().Delete("web"))
 			contains(t, second(s.Services().Restart("web", "v1", clusterapi.Image{})), "being deleted")
 		},
 		"a new node with the address of a jail": func(t *testing.T, s *simulation) {
@@ -111,14 +112,14 @@ func TestSafety(t *testing.T) {
 			s.hosts[0].cut = true
 			s.run(8)
 			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "2" }), "which is Dead")
-			must(0, s.applyJail("new", "node-1"))
-			contains(t, must(s.Jails().Get("new")).Message, "no node fits: Dead")
+			must.Do(s.applyJail("new", "node-1"))
+			contains(t, must.Get(s.Jails().Get("new")).Message, "no node fits: Dead")
 			contains(t, second(s.Nodes().Approve("node-1")), "wait for its heartbeat")
-			contains(t, must(s.Jails().Get("app")).Phase, "Unknown")
+			contains(t, must.Get(s.Jails().Get("app")).Phase, "Unknown")
 			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:{127.0.0.1 } 10.0.131.0/24:{127.0.0.1 }] [10.0.131.1:80]")
 			contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
-			must(s.Nodes().Remove("node-1", true))
-			contains(t, must(s.Identities().Get("node-1")).Revoked, "true")
+			must.Get(s.Nodes().Remove("node-1", true))
+			contains(t, must.Get(s.Identities().Get("node-1")).Revoked, "true")
 		},
 		"a volume in use": func(t *testing.T, s *simulation) {
 			contains(t, s.Volumes().CheckUnused("db-0-data", "node-1"), "in use")
@@ -127,17 +128,17 @@ func TestSafety(t *testing.T) {
 		"a volume that the store lacks": func(t *testing.T, s *simulation) {
 			s.hosts[0].report.Volumes = []jailapi.Volume{{Name: "db-1-data"}}
 			s.run(2)
-			must(s.Services().Apply(serviceDoc("db", 2, "v1")))
+			must.Get(s.Services().Apply(serviceDoc("db", 2, "v1")))
 			s.run(2)
 			contains(t, s.running(), "db-1:node-1")
 		},
 		"a drain leaves jobs and pinned jails": func(t *testing.T, s *simulation) {
-			must(s.Nodes().Cordon("node-2"))
-			must(0, s.applyJail("job", "", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never }))
-			must(s.Nodes().Uncordon("node-2"))
-			must(s.Nodes().Drain("node-1"))
+			must.Get(s.Nodes().Cordon("node-2"))
+			must.Do(s.applyJail("job", "", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never }))
+			must.Get(s.Nodes().Uncordon("node-2"))
+			must.Get(s.Nodes().Drain("node-1"))
 			s.run(5)
-			n := must(s.Nodes().Get("node-1"))
+			n := must.Get(s.Nodes().Get("node-1"))
 			contains(t, fmt.Sprint(n.Jails, n.Leaving), "[app db-0 job] []")
 		},
 		"an endpoint outside the node's subnet": func(t *testing.T, s *simulation) {
@@ -146,10 +147,10 @@ func TestSafety(t *testing.T) {
 		},
 		"another generation is not ready": func(t *testing.T, s *simulation) {
 			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Generation-- })
-			contains(t, fmt.Sprint(must(s.Services().Get("web")).Endpoints, must(s.Jails().Get("web-0")).Ready), "[] false")
+			contains(t, fmt.Sprint(must.Get(s.Services().Get("web")).Endpoints, must.Get(s.Jails().Get("web-0")).Ready), "[] false")
 		},
 		"a deletion that the node has not completed": func(t *testing.T, s *simulation) {
-			must(0, s.Jails().Delete("app", ""))
+			must.Do(s.Jails().Delete("app", ""))
 			s.run(1)
 			for _, state := range []clusterapi.JailState{{Generation: 1}, {Status: jailapi.JailStatus{Phase: jailapi.Unknown}}} {
 				s.edit(s.hosts[0], "app", func(j *clusterapi.JailState) { *j = state })
@@ -159,36 +160,36 @@ func TestSafety(t *testing.T) {
 		"a node cannot serve the virtual IP": func(t *testing.T, s *simulation) {
 			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
 			s.run(2)
-			contains(t, must(s.Services().Get("web")), "false node node-1: port in use")
+			contains(t, must.Get(s.Services().Get("web")), "false node node-1: port in use")
 		},
 		"a node uses old endpoints": func(t *testing.T, s *simulation) {
-			must(s.Services().Apply(serviceDoc("web", 0, "v1")))
-			must(s.Services().Apply(serviceDoc("db", 2, "v1")))
+			must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+			must.Get(s.Services().Apply(serviceDoc("db", 2, "v1")))
 			h, old := s.hosts[0], s.hosts[0].heartbeat.Network
 			for range 6 {
 				h.heartbeat.Network = old
 				s.run(1)
 			}
 			contains(t, s.running(), "web-0")
-			contains(t, fmt.Sprint(s.monitor.Network().Services["web"].Replicas, must(s.Services().Get("db")).Converged), "[] false")
+			contains(t, fmt.Sprint(s.monitor.Network().Services["web"].Replicas, must.Get(s.Services().Get("db")).Converged), "[] false")
 			s.restart()
 			for range 3 {
 				h.heartbeat.Network = old
 				s.run(1)
 			}
-			contains(t, must(s.Services().Get("db")).Converged, "false")
+			contains(t, must.Get(s.Services().Get("db")).Converged, "false")
 		},
 		"an update withdraws a replica before it replaces it": func(t *testing.T, s *simulation) {
-			must(s.Services().Apply(serviceDoc("db", 1, "v2")))
+			must.Get(s.Services().Apply(serviceDoc("db", 1, "v2")))
 			s.run(3)
 			h := s.hosts[0]
-			contains(t, fmt.Sprint(must(s.Services().Get("db")).Endpoints, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
+			contains(t, fmt.Sprint(must.Get(s.Services().Get("db")).Endpoints, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
 		},
 		"a report from an earlier term confirms no deletion": func(t *testing.T, s *simulation) {
-			must(0, s.applyJail("late", "node-1"))
+			must.Do(s.applyJail("late", "node-1"))
 			s.reconcile()
 			s.beat(s.hosts[0], false) // it has yet to act on the response
-			must(0, s.Jails().Delete("late", ""))
+			must.Do(s.Jails().Delete("late", ""))
 			s.reconcile()
 			s.restart()
 			for _, h := range s.hosts {
@@ -198,17 +199,17 @@ func TestSafety(t *testing.T) {
 			contains(t, second(s.Jails().Get("late")), "<nil>")
 		},
 		"an ingress needs its ports": func(t *testing.T, s *simulation) {
-			must(0, s.applyJail("app", "", func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 443}} }))
-			must(s.Nodes().Cordon("node-2"))
-			must(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
+			must.Do(s.applyJail("app", "", func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 443}} }))
+			must.Get(s.Nodes().Cordon("node-2"))
+			must.Get(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
 			s.run(3)
-			contains(t, must(s.Ingresses().Get("site")).Message, "443 in use")
+			contains(t, must.Get(s.Ingresses().Get("site")).Message, "443 in use")
 		},
 		"a delta with another base": func(t *testing.T, s *simulation) {
 			h := s.hosts[0].heartbeat
 			h.ReportHash, h.ReportBase = "new", "lost"
 			for _, h.Report = range []*clusterapi.Report{nil, {Delta: new(clusterapi.Delta)}} {
-				contains(t, must(s.Heartbeats().Receive("node-1", h)).NeedReport, "true")
+				contains(t, must.Get(s.Heartbeats().Receive("node-1", h)).NeedReport, "true")
 			}
 		},
 		"a jail keeps an image that has lost its tag": func(t *testing.T, s *simulation) {
@@ -219,7 +220,7 @@ func TestSafety(t *testing.T) {
 			}
 			s.hosts[0].report.Images = []string{"old"}
 			s.run(2)
-			must(0, apply("old"))
+			must.Do(apply("old"))
 			s.hosts[0].report.Images = nil
 			s.run(2)
 			doc.Spec.Template.Resources.CPU = "2"
@@ -228,9 +229,9 @@ func TestSafety(t *testing.T) {
 		},
 		"a full subnet": func(t *testing.T, s *simulation) {
 			for i := range scheduler.MaxJailsPerNode {
-				must(0, s.applyJail(fmt.Sprint("j", i), "node-2", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "0.01", Memory: "8M"} }))
+				must.Do(s.applyJail(fmt.Sprint("j", i), "node-2", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "0.01", Memory: "8M"} }))
 			}
-			contains(t, must(s.Jails().Get("j252")).Message, "no free address")
+			contains(t, must.Get(s.Jails().Get("j252")).Message, "no free address")
 		},
 		"an unusable store": func(t *testing.T, s *simulation) {
 			other := s.config
@@ -244,7 +245,7 @@ func TestSafety(t *testing.T) {
 		"bad joins": func(t *testing.T, s *simulation) {
 			contains(t, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleControlPlane, TTL: 1}, time.Time{}), "the role")
 			contains(t, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: identity.MaxTokenTTL + 1}, time.Time{}), "at most 168h")
-			must(0, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
+			must.Do(s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
 			for want, r := range map[string]clusterapi.JoinRequest{
 				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
 				"Ed25519":         {Name: "a"},
@@ -256,21 +257,21 @@ func TestSafety(t *testing.T) {
 			}
 		},
 		"an ingress is only ready as stored": func(t *testing.T, s *simulation) {
-			must(s.Ingresses().Apply(ingressDoc("site", "a.example.com", "node-1")))
+			must.Get(s.Ingresses().Apply(ingressDoc("site", "a.example.com", "node-1")))
 			s.serveIngresses()
-			must(s.Ingresses().Apply(ingressDoc("site", "b.example.com", "node-1")))
-			contains(t, must(s.Ingresses().Get("site")).Ready, "false")
+			must.Get(s.Ingresses().Apply(ingressDoc("site", "b.example.com", "node-1")))
+			contains(t, must.Get(s.Ingresses().Get("site")).Ready, "false")
 			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
 			s.serveIngresses()
-			contains(t, must(s.Ingresses().Get("site")).Ready, "false")
+			contains(t, must.Get(s.Ingresses().Get("site")).Ready, "false")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := simulate(2)
-			must(s.Services().Apply(serviceDoc("db", 1, "v1")))
-			must(s.Services().Apply(serviceDoc("web", 1, "v1")))
+			must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
+			must.Get(s.Services().Apply(serviceDoc("web", 1, "v1")))
 			s.run(1)
-			must(0, s.applyJail("app", "node-1"))
+			must.Do(s.applyJail("app", "node-1"))
 			s.run(5)
 			run(t, s)
 		})
@@ -283,7 +284,7 @@ func TestApply_waitsForTheMoveOfItsVolumes(t *testing.T) {
 
 	s := simulate(2)
 	s.run(2)
-	must(0, s.applyJail("app", "node-1", withVolume))
+	must.Do(s.applyJail("app", "node-1", withVolume))
 	s.state.AddMove(state.MoveRecord{Volumes: []string{"files"}, From: "node-1", To: "node-2"})
 
 	contains(t, s.applyJail("app", "", withVolume, larger), "being moved")
@@ -293,7 +294,7 @@ func TestApply_waitsForTheMoveOfItsVolumes(t *testing.T) {
 
 func TestLocateImport_refusesASecondCopy(t *testing.T) {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
 	s.run(5)
 
 	contains(t, second(s.Volumes().LocateImport("db-0-data", "node-2")), "is on node node-1")

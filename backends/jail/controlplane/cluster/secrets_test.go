@@ -11,6 +11,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func secretDoc(name string, values map[string]string) *apijail.Secret {
@@ -24,7 +25,7 @@ func withPassword(spec *apijail.Spec) {
 
 // setPassword applies the Secret app, which also has a key that nothing refers to.
 func (s *simulation) setPassword(password string) jailapi.SecretChange {
-	change := must(s.Secrets().Apply(secretDoc("app", map[string]string{"password": password, "unused": "hunter2"})))
+	change := must.Get(s.Secrets().Apply(secretDoc("app", map[string]string{"password": password, "unused": "hunter2"})))
 	s.commit(s.Journal().TakeWrites())
 
 	return change
@@ -105,7 +106,7 @@ func TestSoakSecrets(t *testing.T) {
 			return fmt.Errorf("after %v: %w", steps, err)
 		}
 
-		if outdated := must(s.Secrets().Get("app")).Outdated; len(outdated) > 0 {
+		if outdated := must.Get(s.Secrets().Get("app")).Outdated; len(outdated) > 0 {
 			return fmt.Errorf("after %v: %v is outdated", steps, outdated)
 		}
 
@@ -117,7 +118,7 @@ func TestSecret_reachesOnlyItsNodesAndIsNotStoredInTheClear(t *testing.T) {
 	s := deployedWithSecret(t, 1)
 	s.setPassword("second-password")
 	contains(t, s.converge("web"), "true")
-	must(0, s.applyJail("app", s.hostOf("web-1").name, withPassword))
+	must.Do(s.applyJail("app", s.hostOf("web-1").name, withPassword))
 	s.run(10)
 
 	for _, h := range s.hosts {
@@ -156,15 +157,15 @@ func TestSecret_wrongValueIsRolledBack(t *testing.T) {
 	}
 
 	contains(t, s.passwords("web"), "[first-password first-password first-password]")
-	contains(t, must(s.Services().Get("web")).Failure, "was rolled back")
-	contains(t, must(s.Secrets().Get("app")).Outdated, "[service/web]")
+	contains(t, must.Get(s.Services().Get("web")).Failure, "was rolled back")
+	contains(t, must.Get(s.Secrets().Get("app")).Outdated, "[service/web]")
 
 	s.setPassword("second-password")
 	contains(t, s.converge("web"), "true")
 	contains(t, s.passwords("web"), "[second-password second-password second-password]")
 	contains(t, s.setPassword("second-password"), "{false []}")
 
-	must(s.Services().Undo("web", 0))
+	must.Get(s.Services().Undo("web", 0))
 	contains(t, s.converge("web"), "true")
 	contains(t, s.passwords("web"), "[first-password first-password first-password]")
 }
@@ -173,20 +174,20 @@ func TestSecret_staysWhileItIsUsed(t *testing.T) {
 	s := deployedWithSecret(t, 1)
 
 	onlyPassword := secretDoc("app", map[string]string{"password": "first-password"})
-	contains(t, must(s.Secrets().Apply(onlyPassword)), "{true []}")
+	contains(t, must.Get(s.Secrets().Apply(onlyPassword)), "{true []}")
 
 	contains(t, second(s.Secrets().Apply(secretDoc("app", nil))), "service/web would break, because key password")
 	contains(t, second(s.Secrets().Delete("app")), "is in use: delete or change service/web")
 
-	must(s.Services().Delete("web"))
-	must(s.Secrets().Delete("app"))
+	must.Get(s.Services().Delete("web"))
+	must.Get(s.Secrets().Delete("app"))
 	contains(t, s.applyJail("app", "", withPassword), "secret app does not exist")
 }
 
 func TestSecret_withoutTheKeyNothingStops(t *testing.T) {
-	for _, key := range []*secret.Key{nil, must(secret.ParseKey(secret.NewKeyText()))} {
+	for _, key := range []*secret.Key{nil, must.Get(secret.ParseKey(secret.NewKeyText()))} {
 		s := deployedWithSecret(t, 3)
-		must(0, s.Secrets().CheckReadable())
+		must.Do(s.Secrets().CheckReadable())
 
 		s.config.SecretKey = key
 		s.restart()
@@ -194,7 +195,7 @@ func TestSecret_withoutTheKeyNothingStops(t *testing.T) {
 
 		contains(t, s.passwords("web"), "[first-password first-password first-password]")
 		contains(t, s.webHasConverged(), "true")
-		contains(t, must(s.Secrets().Get("app")).Error, "--secret-key-file")
+		contains(t, must.Get(s.Secrets().Get("app")).Error, "--secret-key-file")
 		contains(t, s.Secrets().CheckReadable(), "secret app cannot be read")
 
 		if key == nil {
@@ -213,15 +214,15 @@ func TestSecret_withholdsNewValuesFromANodeThatHasLostItsLabel(t *testing.T) {
 	s.label("node-1", "trusted", "yes")
 	s.setPassword("first-password")
 
-	must(0, s.applyJail("app", "", withPassword, selecting("trusted", "yes")))
+	must.Do(s.applyJail("app", "", withPassword, selecting("trusted", "yes")))
 	contains(t, s.setPassword("second-password"), "{true [jail/app]}")
 
-	must(s.Nodes().Label("node-1", clusterapi.LabelRequest{Remove: []string{"trusted"}}))
+	must.Get(s.Nodes().Label("node-1", clusterapi.LabelRequest{Remove: []string{"trusted"}}))
 	contains(t, s.setPassword("third-password"), "{true []}")
 	s.run(3)
 
 	contains(t, s.hosts[0].machine.processes["app"].restartAt, "second-password")
-	contains(t, must(s.Secrets().Get("app")).Outdated, "[jail/app]")
+	contains(t, must.Get(s.Secrets().Get("app")).Outdated, "[jail/app]")
 }
 
 func TestLogin_isNotPartOfARevision(t *testing.T) {
@@ -230,7 +231,7 @@ func TestLogin_isNotPartOfARevision(t *testing.T) {
 
 	setLogin := func(password string) string {
 		config := `{"auths": {"registry.test": {"password": "` + password + `"}}}`
-		change := must(s.Secrets().Apply(secretDoc("registry", map[string]string{apijail.LoginKey: config})))
+		change := must.Get(s.Secrets().Apply(secretDoc("registry", map[string]string{apijail.LoginKey: config})))
 		contains(t, change, "{true []}")
 		s.run(3)
 
@@ -241,7 +242,7 @@ func TestLogin_isNotPartOfARevision(t *testing.T) {
 		doc, resolved := serviceDoc("db", 1, image)
 		doc.Spec.Template.ImagePullSecrets = []apijail.SecretRef{{Name: "registry"}}
 		doc.Spec.Template.NodeSelector = map[string]string{"trusted": "yes"}
-		must(s.Services().Apply(doc, resolved))
+		must.Get(s.Services().Apply(doc, resolved))
 
 		return &doc.Spec.Template
 	}
@@ -273,11 +274,11 @@ func TestSecret_losesAKeyIfItsUserIsAboutToChange(t *testing.T) {
 	renamed := secretDoc("app", map[string]string{"renamed": "second-password"})
 
 	contains(t, second(s.Secrets().Apply(renamed, "service/other")), "service/web would break")
-	contains(t, must(s.Secrets().Apply(renamed, "service/web")), "{true []}")
+	contains(t, must.Get(s.Secrets().Apply(renamed, "service/web")), "{true []}")
 	s.run(10)
 
 	contains(t, s.passwords("web"), "[first-password]")
-	contains(t, must(s.Secrets().Get("app")).Outdated, "[service/web]")
+	contains(t, must.Get(s.Secrets().Get("app")).Outdated, "[service/web]")
 }
 
 // An operator no longer trusts a node, and changes the password and the nodeSelector in one apply.
@@ -301,12 +302,12 @@ func TestSecret_waitsForTheDocumentOfItsUser(t *testing.T) {
 		}
 	}
 
-	must(s.Secrets().Apply(secretDoc("app", map[string]string{"password": "second-password"}), "service/web"))
+	must.Get(s.Secrets().Apply(secretDoc("app", map[string]string{"password": "second-password"}), "service/web"))
 	checkSuspect()
 
 	doc, image := s.Services().Stored("web")
 	doc.Spec.Template.NodeSelector = map[string]string{"trusted": "yes"}
-	must(s.Services().Apply(&doc, image))
+	must.Get(s.Services().Apply(&doc, image))
 	checkSuspect()
 
 	contains(t, s.converge("web"), "true")
@@ -320,7 +321,7 @@ func TestSecrets_Check_needsThemStoredOrPlanned(t *testing.T) {
 	var spec apijail.Spec
 	withPassword(&spec)
 
-	must(0, s.Secrets().Check(&spec, []*apijail.Secret{planned}))
+	must.Do(s.Secrets().Check(&spec, []*apijail.Secret{planned}))
 	contains(t, s.Secrets().Check(&spec, nil), "secret app does not exist")
 }
 
@@ -339,7 +340,7 @@ func TestResolvers_sendNoLoginToANodeThatDoesNotFit(t *testing.T) {
 func TestSecret_thatChangesGivesAJailANewGeneration(t *testing.T) {
 	s := simulate(1)
 	s.setPassword("first-password")
-	must(0, s.applyJail("app", "", withPassword))
+	must.Do(s.applyJail("app", "", withPassword))
 
 	before := s.state.Standalone["app"].Generation
 	s.setPassword("second-password")

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestManyUnreachableNodes_suspendAnUpdateAndItsDeadline(t *testing.T) {
@@ -30,7 +31,7 @@ func TestDrain_keepsTheCopyThatAnUnreachableNodeUses(t *testing.T) {
 	s.hosts[2].setAgent(false)
 	s.run(6)
 
-	must(s.Nodes().Drain(s.hostOf("web-0").name))
+	must.Get(s.Nodes().Drain(s.hostOf("web-0").name))
 	s.run(30)
 	contains(t, s.request(s.hosts[2], "web"), "true")
 }
@@ -38,7 +39,7 @@ func TestDrain_keepsTheCopyThatAnUnreachableNodeUses(t *testing.T) {
 func TestDrain_keepsTheCopyUntilAllNodesUseItsSuccessor(t *testing.T) {
 	s := serving(t, 1)
 	drained := s.hostOf("web-0")
-	must(s.Nodes().Drain(drained.name))
+	must.Get(s.Nodes().Drain(drained.name))
 
 	s.serveUntil(t, func() bool { return s.hostOf("web-0") != drained && s.state.Ready(s.state.Jails["web-0"]) })
 	contains(t, s.running()["web-0"], drained.name)
@@ -91,7 +92,7 @@ func TestSlowNode_keepsAReplicaWhoseVolumeItMayBeCreating(t *testing.T) {
 
 func TestRevokedNode_hasNoRouteAfterALeaderChange(t *testing.T) {
 	s := deployed(t)
-	must(s.Revoke("node-1"))
+	must.Get(s.Revoke("node-1"))
 	s.run(1)
 
 	s.hosts[0].cut = true
@@ -102,7 +103,7 @@ func TestRevokedNode_hasNoRouteAfterALeaderChange(t *testing.T) {
 
 func TestIngress_isNotReadyWithOnlyStandbyReplicas(t *testing.T) {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 1, "v1")))
 
 	edge := s.hosts[1]
 	edge.report.Ingress.ACME = true
@@ -110,7 +111,7 @@ func TestIngress_isNotReadyWithOnlyStandbyReplicas(t *testing.T) {
 
 	doc := ingressDoc("site", "example.com", edge.name)
 	doc.Spec.Backend.Service = "db"
-	must(s.Ingresses().Apply(doc))
+	must.Get(s.Ingresses().Apply(doc))
 	s.run(2)
 
 	edge.report.Ingress.States = map[string]clusterapi.IngressState{
@@ -118,11 +119,11 @@ func TestIngress_isNotReadyWithOnlyStandbyReplicas(t *testing.T) {
 	}
 
 	s.run(2)
-	contains(t, must(s.Ingresses().Get("site")).Ready, "true")
+	contains(t, must.Get(s.Ingresses().Get("site")).Ready, "true")
 
 	s.hosts[0].cut = true
 	s.run(8)
-	contains(t, must(s.Ingresses().Get("site")).Ready, "false")
+	contains(t, must.Get(s.Ingresses().Get("site")).Ready, "false")
 }
 
 func TestReplica_withoutAProbeGetsOneForItsPort(t *testing.T) {

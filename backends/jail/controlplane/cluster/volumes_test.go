@@ -6,19 +6,20 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestForget_onlyAnUnusedVolumeOnItsNode(t *testing.T) {
 	s := simulate(2)
 	doc, image := serviceDoc("db", 1, "v1")
 	doc.Spec.Template.Volumes = append(doc.Spec.Template.Volumes, apijail.Volume{Name: "log", MountPath: "/log"})
-	must(s.Services().Apply(doc, image))
+	must.Get(s.Services().Apply(doc, image))
 	s.run(5)
 
 	contains(t, s.Volumes().CheckUnused("db-0-log", "node-1"), "is in use")
 	contains(t, s.Volumes().Forget("db-0-log", "node-1"), "false")
 
-	must(s.Services().Delete("db"))
+	must.Get(s.Services().Delete("db"))
 	s.run(10)
 
 	contains(t, s.Volumes().Forget("db-0-log", "node-2"), "false")
@@ -27,7 +28,7 @@ func TestForget_onlyAnUnusedVolumeOnItsNode(t *testing.T) {
 
 func TestRemove_discardsOnlyWhatTheNodeHad(t *testing.T) {
 	s := simulate(2)
-	must(s.Services().Apply(serviceDoc("db", 2, "v1")))
+	must.Get(s.Services().Apply(serviceDoc("db", 2, "v1")))
 	s.run(10)
 
 	s.state.SetReport(s.state.Nodes["node-1"], &clusterapi.Report{Volumes: []jailapi.Volume{{Name: "db-0-data"}}})
@@ -37,8 +38,8 @@ func TestRemove_discardsOnlyWhatTheNodeHad(t *testing.T) {
 
 	s.state.Nodes["node-1"].Status = clusterapi.Dead
 	contains(t, second(s.Nodes().Remove("node-1", false)), "has the volumes db-0-data:")
-	must(s.Nodes().Remove("node-1", true))
+	must.Get(s.Nodes().Remove("node-1", true))
 
 	contains(t, s.state.Volumes.Recorded, "map[db-1-data:node-2]")
-	contains(t, must(s.Identities().Get("node-1")).Revoked, "true")
+	contains(t, must.Get(s.Identities().Get("node-1")).Revoked, "true")
 }

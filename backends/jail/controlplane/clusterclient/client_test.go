@@ -20,15 +20,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
 
 func expect[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
@@ -40,7 +33,7 @@ func expect[T any](t *testing.T, what string, got, want T) {
 
 // serve starts a server with a certificate of ca, and returns its address.
 func serve(t *testing.T, ca pki.Credentials, role string, handler http.HandlerFunc) string {
-	credentials := must(ca.Issue(role, clusterapi.ServerName, time.Now()))
+	credentials := must.Get(ca.Issue(role, clusterapi.ServerName, time.Now()))
 
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -62,10 +55,10 @@ func unreached(t *testing.T) http.HandlerFunc {
 	return func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s has reached the wrong server", r.URL) }
 }
 
-func newCA() pki.Credentials { return must(pki.NewCA(time.Now())) }
+func newCA() pki.Credentials { return must.Get(pki.NewCA(time.Now())) }
 
 func nodeClient(t *testing.T, ca pki.Credentials, servers ...string) *Client {
-	saved := Context{Name: "a", Servers: servers, Credentials: must(ca.Issue("node", "a", time.Now()))}
+	saved := Context{Name: "a", Servers: servers, Credentials: must.Get(ca.Issue("node", "a", time.Now()))}
 
 	client := New(saved, t.TempDir()+"/context", time.Minute)
 	t.Cleanup(client.Close)
@@ -122,31 +115,31 @@ func TestJoin_protectsTheTokenAndTheKey(t *testing.T) {
 	expect(t, "refuses an impostor", join(other, ca, "a", "hunter2", unreached(t)) != nil, true)
 	expect(t, "reports a refusal", join(ca, ca, "a", "hunter2", answer(401, nil)) != nil, true)
 
-	key := must(Load(path)).PublicKey()
-	grant := clusterapi.IssuedCertificate{Certificate: must(ca.Sign(key, "node", "a", time.Now()))}
+	key := must.Get(Load(path)).PublicKey()
+	grant := clusterapi.IssuedCertificate{Certificate: must.Get(ca.Sign(key, "node", "a", time.Now()))}
 
-	must(0, join(ca, ca, "a", "hunter2", answer(200, grant)))
-	must(0, join(ca, ca, "a", "hunter2", unreached(t)))
+	must.Do(join(ca, ca, "a", "hunter2", answer(200, grant)))
+	must.Do(join(ca, ca, "a", "hunter2", unreached(t)))
 	expect(t, "refuses another name", join(ca, ca, "b", "second", unreached(t)) != nil, true)
 	expect(t, "refuses another cluster", join(other, other, "a", "second", unreached(t)) != nil, true)
 
-	expect(t, "key", must(Load(path)).PublicKey(), key)
-	expect(t, "mode", must(os.Stat(path)).Mode(), 0o600)
-	expect(t, "stores the token", bytes.Contains(must(os.ReadFile(path)), []byte("hunter2")), false)
+	expect(t, "key", must.Get(Load(path)).PublicKey(), key)
+	expect(t, "mode", must.Get(os.Stat(path)).Mode(), 0o600)
+	expect(t, "stores the token", bytes.Contains(must.Get(os.ReadFile(path)), []byte("hunter2")), false)
 
 	const foreign = `{"formatVersion":1,"servers":["a"]}`
 
-	must(0, os.WriteFile(path, []byte(foreign), 0o600))
+	must.Do(os.WriteFile(path, []byte(foreign), 0o600))
 	expect(t, "refuses another file", join(ca, ca, "a", "second", unreached(t)) != nil, true)
-	expect(t, "that file", string(must(os.ReadFile(path))), foreign)
+	expect(t, "that file", string(must.Get(os.ReadFile(path))), foreign)
 }
 
 func TestRenew_savesTheCertificateWhenItIsDue(t *testing.T) {
 	ca := newCA()
-	must(0, nodeClient(t, ca, serve(t, ca, "controlplane", unreached(t))).Renew(t.Context(), time.Now()))
+	must.Do(nodeClient(t, ca, serve(t, ca, "controlplane", unreached(t))).Renew(t.Context(), time.Now()))
 
 	for status, want := range map[int]bool{200: true, 401: false} {
-		grant := clusterapi.IssuedCertificate{Certificate: must(ca.Issue("node", "a", time.Now())).Certificate}
+		grant := clusterapi.IssuedCertificate{Certificate: must.Get(ca.Issue("node", "a", time.Now())).Certificate}
 		client := nodeClient(t, ca, serve(t, ca, "controlplane", answer(status, grant)))
 
 		err := client.Renew(t.Context(), time.Now().Add(pki.Lifetime))

@@ -16,15 +16,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
 
 func expect[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
@@ -34,7 +27,7 @@ func expect[T any](t *testing.T, what string, got, want T) {
 	}
 }
 
-func newKey() *secret.Key { return must(secret.ParseKey(secret.NewKeyText())) }
+func newKey() *secret.Key { return must.Get(secret.ParseKey(secret.NewKeyText())) }
 
 func testSecret() *apijail.Secret {
 	return &apijail.Secret{
@@ -65,13 +58,13 @@ func newFixture() fixture {
 	}
 
 	records := new(state.Records)
-	journal := must(state.BeginTerm("term", ranges, records))
-	cluster := must(state.New(journal, ranges, state.CurrentRequirements(), newKey(), time.Now, records))
+	journal := must.Get(state.BeginTerm("term", ranges, records))
+	cluster := must.Get(state.New(journal, ranges, state.CurrentRequirements(), newKey(), time.Now, records))
 
 	f := fixture{beats: map[string]*clusterapi.Heartbeat{}}
 	for i, name := range []string{"a", "b", "c"} {
 		address := netip.MustParseAddrPort(fmt.Sprintf("192.0.2.%d:7621", i+1))
-		cluster.AddNode(state.NodeRecord{Name: name, Address: address, Subnet: must(cluster.FreeSubnet(name, netip.Prefix{}))})
+		cluster.AddNode(state.NodeRecord{Name: name, Address: address, Subnet: must.Get(cluster.FreeSubnet(name, netip.Prefix{}))})
 		f.beats[name] = &clusterapi.Heartbeat{Capability: 1, Address: address, Report: new(clusterapi.Report)}
 	}
 
@@ -80,12 +73,12 @@ func newFixture() fixture {
 		Volumes: []apijail.Volume{{Name: "data"}, {Name: "new"}},
 	}
 
-	must(0, cluster.SaveSecret(testSecret()))
+	must.Do(cluster.SaveSecret(testSecret()))
 	cluster.SaveJail(cluster.NewJail(state.JailRecord{
 		Document: apijail.Jail{Metadata: apijail.Metadata{Name: "db"}, Spec: spec},
 		Image:    clusterapi.Image{Ref: "app@sha256:00"},
 		Node:     "a",
-		Secrets:  must(cluster.Secrets.Bind(&spec, cluster.Secrets.Lookup)),
+		Secrets:  must.Get(cluster.Secrets.Bind(&spec, cluster.Secrets.Lookup)),
 	}))
 
 	f.beats["a"].Report.Volumes = []jailapi.Volume{{Name: "data"}}
@@ -114,19 +107,19 @@ func (f fixture) isRouted(node string) bool {
 
 func TestAssignments_haveOnlyWhatTheNodeNeeds(t *testing.T) {
 	f := newFixture()
-	db := must(f.send("a")).Assignments.Jails["db"]
+	db := must.Get(f.send("a")).Assignments.Jails["db"]
 
 	expect(t, "secrets", db.Secrets.Values, apijail.SecretValues{"db": {"password": []byte("hunter2")}})
 	expect(t, "required volumes", db.Volumes, []string{"data"})
 	expect(t, "image", db.Jail.Spec.Image, "app@sha256:00")
-	expect(t, "jails of b", len(must(f.send("b")).Assignments.Jails), 0)
+	expect(t, "jails of b", len(must.Get(f.send("b")).Assignments.Jails), 0)
 }
 
 func TestAssignments_keepTheNameOfWhatIsWithheld(t *testing.T) {
 	for why, edit := range map[string]func(*state.Jail){
 		"too old":        func(j *state.Jail) { j.Needs.Version = 2 },
 		"dependencies":   func(j *state.Jail) { j.Waiting = true },
-		"cannot be read": func(j *state.Jail) { j.Secrets = must(newKey().Seal("other")) },
+		"cannot be read": func(j *state.Jail) { j.Secrets = must.Get(newKey().Seal("other")) },
 		"successor":      func(j *state.Jail) { j.Node = "b" },
 	} {
 		f := newFixture()
@@ -137,7 +130,7 @@ func TestAssignments_keepTheNameOfWhatIsWithheld(t *testing.T) {
 		f.state.SaveJail(next)
 		f.round(0)
 
-		db := must(f.send("a")).Assignments.Jails["db"]
+		db := must.Get(f.send("a")).Assignments.Jails["db"]
 		if !strings.Contains(db.Withheld, why) || db.Jail != nil || db.Secrets.Values != nil {
 			t.Errorf("%s: got %+v", why, db)
 		}
@@ -156,12 +149,12 @@ func TestAssignments_ofIngresses(t *testing.T) {
 	f.round(0)
 
 	hasDocument := map[string]bool{}
-	for name, assignment := range must(f.send("a")).Assignments.Ingresses {
+	for name, assignment := range must.Get(f.send("a")).Assignments.Ingresses {
 		hasDocument[name] = assignment.Ingress != nil
 	}
 
 	expect(t, "a", hasDocument, map[string]bool{"served": true, "later": false})
-	expect(t, "b", len(must(f.send("b")).Assignments.Ingresses), 0)
+	expect(t, "b", len(must.Get(f.send("b")).Assignments.Ingresses), 0)
 }
 
 func TestStage_revealsNothingBeforeItIsDurable(t *testing.T) {
@@ -172,10 +165,10 @@ func TestStage_revealsNothingBeforeItIsDurable(t *testing.T) {
 	f.state.SaveJail(next)
 
 	publish := f.Stage()
-	expect(t, "before", len(must(f.send("a")).Assignments.Jails), 1)
+	expect(t, "before", len(must.Get(f.send("a")).Assignments.Jails), 1)
 
 	publish()
-	expect(t, "after", len(must(f.send("a")).Assignments.Jails), 0)
+	expect(t, "after", len(must.Get(f.send("a")).Assignments.Jails), 0)
 }
 
 func TestReceive_sendsNoAssignments(t *testing.T) {
@@ -217,8 +210,8 @@ func TestReceive_limitsDeltas(t *testing.T) {
 	f := newFixture()
 	f.beats["a"].Report = &clusterapi.Report{Delta: new(clusterapi.Delta), Problem: strings.Repeat("x", MaxDeltaBytes)}
 
-	expect(t, "first", must(f.send("a")).NeedReport, false)
-	expect(t, "second", must(f.send("a")).NeedReport, true)
+	expect(t, "first", must.Get(f.send("a")).NeedReport, false)
+	expect(t, "second", must.Get(f.send("a")).NeedReport, true)
 }
 
 func TestUnapprovedNode_waitsForAnOperator(t *testing.T) {
@@ -273,7 +266,7 @@ func TestCheckIsolated_needsEveryOtherNode(t *testing.T) {
 		f.round(0, node)
 	}
 
-	must(0, f.CheckIsolated(c))
+	must.Do(f.CheckIsolated(c))
 
 	f.round(nodeTimeout, "a")
 	expect(t, "isolated while b is unreachable", f.CheckIsolated(c) == nil, false)
@@ -332,7 +325,7 @@ func TestTransfers_nameTheKeyOfThePeerAndNoSecret(t *testing.T) {
 	f.round(0)
 
 	for node, want := range map[string]string{"a": "key-b", "b": "key-a", "c": ""} {
-		assignments := must(f.send(node)).Assignments
+		assignments := must.Get(f.send(node)).Assignments
 
 		expect(t, "peer of "+node, assignments.Transfers[move.ID].Peer.Key, want)
 		expect(t, node+" has secrets", bytes.Contains(encode(assignments), []byte("hunter")), node == "a")
@@ -340,7 +333,7 @@ func TestTransfers_nameTheKeyOfThePeerAndNoSecret(t *testing.T) {
 
 	f.state.AdvanceMove(move, clusterapi.MoveStopping, "")
 	f.round(0)
-	expect(t, "jails of the source", len(must(f.send("a")).Assignments.Jails), 0)
+	expect(t, "jails of the source", len(must.Get(f.send("a")).Assignments.Jails), 0)
 }
 
 func TestAssignments_haveLoginsOnlyForSelectedNodes(t *testing.T) {
@@ -349,7 +342,7 @@ func TestAssignments_haveLoginsOnlyForSelectedNodes(t *testing.T) {
 		node := f.state.Nodes["a"]
 		db := f.state.Jails["db"]
 		fields := `{"imagePullSecrets": [{"name": "db"}], "nodeSelector": ` + selector + `}`
-		must(0, json.Unmarshal([]byte(fields), &db.Document.Spec))
+		must.Do(json.Unmarshal([]byte(fields), &db.Document.Spec))
 
 		var all clusterapi.Assignments
 		f.addPull(&all, node, "private", &db.Document.Spec)
@@ -410,7 +403,7 @@ func TestUnapprovedNode_onlyLearnsWhoIsFenced(t *testing.T) {
 	f.SetRevoked(c, true)
 	f.round(0)
 
-	response := must(f.send("a"))
+	response := must.Get(f.send("a"))
 	expect(t, "fenced", fmt.Sprint(response.PendingApproval.Fenced), "["+c.Subnet.String()+"]")
 	expect(t, "sends nothing else", response.Assignments == nil && response.Network == nil, true)
 

@@ -6,11 +6,12 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestVolumes_tellEachNodeOnlyWhatIsSettledAndItsOwn(t *testing.T) {
 	f := newFixture()
-	must(0, f.state.SaveSecret(testSecret()))
+	must.Do(f.state.SaveSecret(testSecret()))
 
 	record := state.VolumeRecord{Node: "a", VolumeIdentity: jailapi.VolumeIdentity{ID: "x", Epoch: 1}}
 	record.Backup.Secret = testSecret().Metadata.Name

@@ -13,15 +13,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
 
 func expect[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
@@ -34,7 +27,7 @@ func expect[T any](t *testing.T, what string, got, want T) {
 var now = time.Unix(1_800_000_000, 0)
 
 func newRegistry(records *state.Records) *Registry {
-	return NewRegistry(must(state.BeginTerm("term", state.Ranges{}, records)), records)
+	return NewRegistry(must.Get(state.BeginTerm("term", state.Ranges{}, records)), records)
 }
 
 // nextTerm returns the registry of a leader that only has what r has stored.
@@ -48,7 +41,7 @@ func nextTerm(r *Registry) *Registry {
 		}
 	}
 
-	return newRegistry(must(state.Decode(stored)))
+	return newRegistry(must.Get(state.Decode(stored)))
 }
 
 func keyOf(name string) []byte { return fmt.Appendf(nil, "%32s", name) }
@@ -65,14 +58,14 @@ func populated() *Registry {
 		r.Set(identityOf(role, name))
 	}
 
-	must(r.Revoke("mallory"))
-	must(r.Revoke("stolen"))
+	must.Get(r.Revoke("mallory"))
+	must.Get(r.Revoke("stolen"))
 
 	return r
 }
 
 func addToken(r *Registry, secret, creator, role, node string) {
-	must(0, r.AddToken(secret, creator, clusterapi.TokenRequest{Role: role, Node: node, TTL: time.Hour}, now))
+	must.Do(r.AddToken(secret, creator, clusterapi.TokenRequest{Role: role, Node: node, TTL: time.Hour}, now))
 }
 
 func joinRequest(secret, role, name, key string) clusterapi.JoinRequest {
@@ -86,7 +79,7 @@ func joinRequest(secret, role, name, key string) clusterapi.JoinRequest {
 
 func TestAuthenticate(t *testing.T) {
 	r := nextTerm(populated())
-	must(0, r.Authenticate(pki.Peer{Name: "alice", Role: "operator", Key: keyOf("alice")}))
+	must.Do(r.Authenticate(pki.Peer{Name: "alice", Role: "operator", Key: keyOf("alice")}))
 
 	for what, peer := range map[string]pki.Peer{
 		"no certificate": {},
@@ -182,15 +175,15 @@ func TestAddToken_refuses(t *testing.T) {
 
 func TestTokens_areDeletedAtOnceAndForGood(t *testing.T) {
 	for what, remove := range map[string]func(*Registry){
-		"its creator is revoked": func(r *Registry) { must(r.Revoke("alice")) },
-		"its node is revoked":    func(r *Registry) { must(r.Revoke("a")) },
-		"by its ID":              func(r *Registry) { must(r.DeleteToken(tokenID(fingerprint("doomed")))) },
+		"its creator is revoked": func(r *Registry) { must.Get(r.Revoke("alice")) },
+		"its node is revoked":    func(r *Registry) { must.Get(r.Revoke("a")) },
+		"by its ID":              func(r *Registry) { must.Get(r.DeleteToken(tokenID(fingerprint("doomed")))) },
 	} {
 		r := populated()
 		addToken(r, "doomed", "alice", "node", "a")
 		addToken(r, "other", "bob", "node", "")
 
-		want := []clusterapi.Token{must(r.Token(tokenID(fingerprint("other"))))}
+		want := []clusterapi.Token{must.Get(r.Token(tokenID(fingerprint("other"))))}
 		remove(r)
 
 		expect(t, what, r.Tokens(), want)
@@ -211,7 +204,7 @@ func TestAddToken_prunesExpiredTokensAndStoresNoSecret(t *testing.T) {
 	request := clusterapi.TokenRequest{Role: "node", TTL: 90 * time.Minute}
 
 	for hour := range 3 {
-		must(0, r.AddToken(fmt.Sprint("hunter", hour), "alice", request, now.Add(time.Duration(hour)*time.Hour)))
+		must.Do(r.AddToken(fmt.Sprint("hunter", hour), "alice", request, now.Add(time.Duration(hour)*time.Hour)))
 	}
 
 	expect(t, "tokens", len(r.Tokens()), 2)
@@ -250,7 +243,7 @@ func TestRevoke_deletesEveryToken(t *testing.T) {
 		addToken(r, role, "alice", role, "")
 	}
 
-	must(r.Revoke("alice"))
+	must.Get(r.Revoke("alice"))
 	expect(t, "tokens", len(nextTerm(r).Tokens()), 0)
 }
 

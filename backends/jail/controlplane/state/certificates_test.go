@@ -14,6 +14,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestCertificate_comesOnlyFromTheNodeThatOrders(t *testing.T) {
@@ -22,8 +23,8 @@ func TestCertificate_comesOnlyFromTheNodeThatOrders(t *testing.T) {
 		template := &x509.Certificate{DNSNames: []string{host}}
 
 		return slices.Concat(
-			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))}),
-			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}))
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must.Get(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))}),
+			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must.Get(x509.MarshalPKCS8PrivateKey(key))}))
 	}
 	good := issue("a.test")
 
@@ -39,8 +40,8 @@ func TestCertificate_comesOnlyFromTheNodeThatOrders(t *testing.T) {
 		"too large":          {"a", clusterapi.Alive, slices.Concat(good, make([]byte, maxCertificate))},
 	} {
 		records := &Records{Nodes: map[string]NodeRecord{"a": {Name: "a"}, "b": {Name: "b"}}}
-		journal := must(BeginTerm("term", Ranges{}, records))
-		s := must(New(journal, Ranges{}, CurrentRequirements(), must(secret.ParseKey(secret.NewKeyText())), time.Now, records))
+		journal := must.Get(BeginTerm("term", Ranges{}, records))
+		s := must.Get(New(journal, Ranges{}, CurrentRequirements(), must.Get(secret.ParseKey(secret.NewKeyText())), time.Now, records))
 
 		record := IngressRecord{Node: "a", Others: []string{"b"}}
 		record.Document.Metadata.Name = "site"

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestFencedSubnets_areThoseSinceTheRestore(t *testing.T) {
@@ -11,9 +13,9 @@ func TestFencedSubnets_areThoseSinceTheRestore(t *testing.T) {
 	stored := map[string][]byte{NodePrefix + "a": Encode(NodeRecord{Name: "a", Subnet: subnet, Lost: true, Restored: true})}
 
 	load := func() *State {
-		records := must(Decode(stored))
+		records := must.Get(Decode(stored))
 
-		return must(New(must(BeginTerm("term", Ranges{}, records)), Ranges{}, CurrentRequirements(), nil, time.Now, records))
+		return must.Get(New(must.Get(BeginTerm("term", Ranges{}, records)), Ranges{}, CurrentRequirements(), nil, time.Now, records))
 	}
 	expect := func(when string, s *State, want int) {
 		if got := s.FencedSubnets.Subnets(); len(got) != want {
@@ -33,6 +35,6 @@ func TestFencedSubnets_areThoseSinceTheRestore(t *testing.T) {
 	s.Nodes["a"].Lost = false
 	expect("after its return", s, 0)
 
-	must(0, MarkRestored(stored))
+	must.Do(MarkRestored(stored))
 	expect("after another restore", load(), 0)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestDecode_tellsNewerFromCorrupt(t *testing.T) {
@@ -71,10 +72,10 @@ func TestMarkRestored_distrustsNodesAndDropsMoves(t *testing.T) {
 		MovePrefix + "1": Encode(MoveRecord{From: "a"}),
 		RestoringKey:     Encode(struct{}{}),
 	}
-	expect(t, "moves before", len(must(Decode(stored)).Moves), 1)
+	expect(t, "moves before", len(must.Get(Decode(stored)).Moves), 1)
 
-	must(0, MarkRestored(stored))
-	records := must(Decode(stored))
+	must.Do(MarkRestored(stored))
+	records := must.Get(Decode(stored))
 
 	expect(t, "restored", records.Nodes["a"].Restored, true)
 	expect(t, "moves", len(records.Moves), 0)

@@ -6,6 +6,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func listingEpoch(epoch uint64) *clusterapi.Report {
@@ -55,9 +56,9 @@ func TestMarkRestored_trustsNoVolume(t *testing.T) {
 	permitted := VolumeRecord{Node: "a", Empty: true, VolumeIdentity: jailapi.VolumeIdentity{ID: "x", Epoch: 2}}
 	stored := map[string][]byte{VolumePrefix + "data": Encode(permitted), RelocationKey: Encode(Relocation{})}
 
-	must(0, MarkRestored(stored))
+	must.Do(MarkRestored(stored))
 
-	records := must(Decode(stored))
+	records := must.Get(Decode(stored))
 	expect(t, "unconfirmed", records.Volumes["data"].Unconfirmed, true)
 	expect(t, "permission", records.Volumes["data"].ID, "")
 	expect(t, "relocation", records.Relocation, nil)

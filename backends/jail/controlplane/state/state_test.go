@@ -16,15 +16,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-
-	return value
-}
 
 func expect[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
@@ -34,7 +27,7 @@ func expect[T any](t *testing.T, what string, got, want T) {
 	}
 }
 
-func newKey() *secret.Key { return must(secret.ParseKey(secret.NewKeyText())) }
+func newKey() *secret.Key { return must.Get(secret.ParseKey(secret.NewKeyText())) }
 
 func testSecret() *apijail.Secret {
 	return &apijail.Secret{
@@ -65,10 +58,10 @@ func load(key *secret.Key, writes []store.Write) *State {
 		}
 	}
 
-	records := must(Decode(stored))
-	journal := must(BeginTerm(fmt.Sprint("term", len(writes)), testRanges, records))
+	records := must.Get(Decode(stored))
+	journal := must.Get(BeginTerm(fmt.Sprint("term", len(writes)), testRanges, records))
 
-	return must(New(journal, testRanges, CurrentRequirements(), key, time.Now, records))
+	return must.Get(New(journal, testRanges, CurrentRequirements(), key, time.Now, records))
 }
 
 // twoNodes has the live nodes a and b.
@@ -103,10 +96,10 @@ func reportOf(jail *Jail, status jailapi.JailStatus) *clusterapi.Report {
 
 func TestSecrets_needTheirKey(t *testing.T) {
 	s := twoNodes()
-	must(0, s.SaveSecret(testSecret()))
+	must.Do(s.SaveSecret(testSecret()))
 
-	record := JailRecord{Secrets: must(s.Secrets.Bind(&apijail.Spec{Env: passwordEnv()}, s.Secrets.Lookup))}
-	expect(t, "values", must(s.Secrets.Values(s.NewJail(record))), apijail.SecretValues{"db": {"password": []byte("hunter2")}})
+	record := JailRecord{Secrets: must.Get(s.Secrets.Bind(&apijail.Spec{Env: passwordEnv()}, s.Secrets.Lookup))}
+	expect(t, "values", must.Get(s.Secrets.Values(s.NewJail(record))), apijail.SecretValues{"db": {"password": []byte("hunter2")}})
 
 	writes := s.journal.TakeWrites()
 	expect(t, "stored as text or base64", regexp.MustCompile("hunter|aHVudGVy").Match(fmt.Appendf(nil, "%s", writes)), false)
@@ -134,7 +127,7 @@ func TestSecrets_needTheirKey(t *testing.T) {
 
 func TestLogins_onlyGoToSelectedNodes(t *testing.T) {
 	s := twoNodes()
-	must(0, s.SaveSecret(testSecret()))
+	must.Do(s.SaveSecret(testSecret()))
 
 	spec := &apijail.Spec{ImagePullSecrets: []apijail.SecretRef{{Name: "db"}}, NodeSelector: map[string]string{"zone": "in"}}
 

@@ -11,34 +11,28 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 func TestContract(t *testing.T) {
 	t.Run("bolt", func(t *testing.T) {
 		path := t.TempDir() + "/db"
-		contract(t, func() Store { return must(OpenBolt(path)) })
+		contract(t, func() Store { return must.Get(OpenBolt(path)) })
 	})
 	t.Run("etcd", func(t *testing.T) {
 		endpoint := parts.StartEtcd(t)
-		contract(t, func() Store { return must(OpenEtcd([]string{endpoint}, "/keel", nil)) })
+		contract(t, func() Store { return must.Get(OpenEtcd([]string{endpoint}, "/keel", nil)) })
 	})
 }
 
 func contract(t *testing.T, open func() Store) {
 	s, want := open(), map[string][]byte{"init": []byte("first"), "twice": []byte("2")}
-	if got := must(s.Init(t.Context(), "init", nil)); got != nil {
+	if got := must.Get(s.Init(t.Context(), "init", nil)); got != nil {
 		t.Errorf("a missing key is %q", got)
 	}
 	for _, value := range []string{"first", "second"} {
-		if got := must(s.Init(t.Context(), "init", []byte(value))); string(got) != "first" {
+		if got := must.Get(s.Init(t.Context(), "init", []byte(value))); string(got) != "first" {
 			t.Errorf("Init(%s) = %s", value, got)
 		}
 	}
@@ -78,9 +72,9 @@ func TestBolt_detectsCorruption(t *testing.T) {
 		"truncated": func(b []byte) []byte { return b[:2*os.Getpagesize()] },
 	} {
 		path := t.TempDir() + "/db"
-		s := must(OpenBolt(path))
-		must(s.Init(t.Context(), "volume", []byte("node-1")))
-		if err := errors.Join(s.Close(), os.WriteFile(path, damage(must(os.ReadFile(path))), 0o600)); err != nil {
+		s := must.Get(OpenBolt(path))
+		must.Get(s.Init(t.Context(), "volume", []byte("node-1")))
+		if err := errors.Join(s.Close(), os.WriteFile(path, damage(must.Get(os.ReadFile(path))), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		s, err := OpenBolt(path)
@@ -95,23 +89,23 @@ func TestBolt_detectsCorruption(t *testing.T) {
 
 func TestBolt_isPrivate(t *testing.T) {
 	path := t.TempDir() + "/db"
-	must(0, must(OpenBolt(path)).Close())
+	must.Do(must.Get(OpenBolt(path)).Close())
 
-	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
+	if mode := must.Get(os.Stat(path)).Mode(); mode != 0o600 {
 		t.Errorf("got the mode %v", mode)
 	}
 }
 
 func TestBolt_syncsAndReplacesNoDamagedRecord(t *testing.T) {
-	s := must(OpenBolt(t.TempDir() + "/db")).(boltStore)
-	t.Cleanup(func() { must(0, s.Close()) })
+	s := must.Get(OpenBolt(t.TempDir() + "/db")).(boltStore)
+	t.Cleanup(func() { must.Do(s.Close()) })
 
 	if s.NoSync || s.NoGrowSync {
 		t.Error("commits are not durable")
 	}
 
 	for _, damaged := range []string{"x", "longer than a checksum"} {
-		must(0, s.update(func(records *bbolt.Bucket) error { return records.Put([]byte("ca"), []byte(damaged)) }))
+		must.Do(s.update(func(records *bbolt.Bucket) error { return records.Put([]byte("ca"), []byte(damaged)) }))
 
 		if _, err := s.Init(t.Context(), "ca", []byte("new")); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v", damaged, err)
@@ -120,16 +114,16 @@ func TestBolt_syncsAndReplacesNoDamagedRecord(t *testing.T) {
 }
 
 func TestEtcd_readsOnlyItsOwnIntactRecords(t *testing.T) {
-	s := must(OpenEtcd([]string{parts.StartEtcd(t)}, "/keel", nil)).(etcdStore)
-	t.Cleanup(func() { must(0, s.Close()) })
+	s := must.Get(OpenEtcd([]string{parts.StartEtcd(t)}, "/keel", nil)).(etcdStore)
+	t.Cleanup(func() { must.Do(s.Close()) })
 
-	must(s.client.Put(t.Context(), "/keel/database/ca", "foreign"))
+	must.Get(s.client.Put(t.Context(), "/keel/database/ca", "foreign"))
 
-	if got := must(s.readAll(t.Context())); len(got) > 0 {
+	if got := must.Get(s.readAll(t.Context())); len(got) > 0 {
 		t.Errorf("got %q", got)
 	}
 
-	must(s.client.Put(t.Context(), "/keel/data/ca", "damaged"))
+	must.Get(s.client.Put(t.Context(), "/keel/data/ca", "damaged"))
 
 	_, readErr := s.readAll(t.Context())
 	_, initErr := s.Init(t.Context(), "ca", []byte("new"))

@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // These tests need a dedicated FreeBSD host: see docs/develop/testing.md. Each subtest

@@ -25,7 +25,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/netpaths"
+	"github.com/tlspu/keel/test/support/netpaths"
 )
 
 // A lab is the machines of a scenario. Each is a jail with its own network stack and pf, so the host stays as it is.

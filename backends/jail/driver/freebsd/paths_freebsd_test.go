@@ -14,7 +14,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
-	"github.com/tlspu/keel/test/netpaths"
+	"github.com/tlspu/keel/test/support/netpaths"
 )
 
 // denyByDefault passes port 80 "to any", as operators do who think only of the host.

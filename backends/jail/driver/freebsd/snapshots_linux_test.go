@@ -9,7 +9,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 // A snapshotPool is a real pool with Keel's dataset.

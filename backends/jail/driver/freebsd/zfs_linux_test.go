@@ -18,7 +18,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A zfsHost runs the driver's zfs commands on a real pool, in a mount namespace of its own.

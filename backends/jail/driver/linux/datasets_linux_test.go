@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // systemWith returns a system whose data directory a script has filled.

@@ -6,7 +6,8 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // An adoption has the snapshot "one" of project/data, whose file has since changed from old to new.
@@ -28,8 +29,8 @@ func adopt(t *testing.T) adoption {
 	t.Cleanup(func() { shell(t, "umount -R "+a.project) })
 
 	a.sh("mkdir data; echo old >data/file; head -c 2M /dev/urandom >data/large; chown 7 data")
-	must(t, a.Directories.Adopt(t.Context(), volumeA, a.project+"/data"))
-	must(t, a.take("one"))
+	must.NoError(t, a.Directories.Adopt(t.Context(), volumeA, a.project+"/data"))
+	must.NoError(t, a.take("one"))
 	a.sh("echo new >data/file; chown 8 data")
 
 	return a
@@ -56,9 +57,9 @@ func (a adoption) refused(err error, want string) {
 func (a adoption) newRoot() string {
 	const base, clone = "local/keel/base/empty", "local/keel/jails/web"
 
-	must(a.T, a.Datasets.Create(a.Context(), base, 0, nil))
-	must(a.T, a.Datasets.Clone(a.Context(), base, clone, 0))
-	must(a.T, a.Datasets.Mount(a.Context(), clone))
+	must.NoError(a.T, a.Datasets.Create(a.Context(), base, 0, nil))
+	must.NoError(a.T, a.Datasets.Clone(a.Context(), base, clone, 0))
+	must.NoError(a.T, a.Datasets.Mount(a.Context(), clone))
 	a.Cleanup(func() { a.sh("umount -R " + a.Datasets.Path(clone)) })
 
 	return a.Datasets.Path(clone)
@@ -67,18 +68,18 @@ func (a adoption) newRoot() string {
 func TestDirectories(t *testing.T) {
 	for name, test := range map[string]func(adoption){
 		"a restore can be undone and the directory outlives its dataset": func(a adoption) {
-			must(a.T, a.restore("one"))
+			must.NoError(a.T, a.restore("one"))
 			a.sh("grep old data/file; stat -c %u data | grep 7")
 
-			must(a.T, a.restore("before-one"))
-			must(a.T, a.Datasets.Destroy(a.Context(), volumeA))
+			must.NoError(a.T, a.restore("before-one"))
+			must.NoError(a.T, a.Datasets.Destroy(a.Context(), volumeA))
 			a.sh("grep new data/file; stat -c %u data | grep 8")
 		},
 		"a missing directory is not empty and can be restored": func(a adoption) {
 			a.sh("rm -r data")
 			a.refused(a.take("two"), "not found")
 
-			must(a.T, a.restore("one"))
+			must.NoError(a.T, a.restore("one"))
 			a.sh("grep old data/file")
 		},
 		"a symlink is not followed": func(a adoption) {
@@ -99,7 +100,7 @@ func TestDirectories(t *testing.T) {
 			a.sh("grep new data/file")
 		},
 		"a jail that mounts its parent prevents a restore": func(a adoption) {
-			must(a.T, a.Mounts.Mount(a.Context(), a.project, a.newRoot(), "/app", false))
+			must.NoError(a.T, a.Mounts.Mount(a.Context(), a.project, a.newRoot(), "/app", false))
 			a.refused(a.restore("one"), "stop that jail")
 		},
 		"an interrupted restore is completed before a jail sees it": func(a adoption) {
@@ -108,7 +109,7 @@ func TestDirectories(t *testing.T) {
 			a.refused(a.Mounts.Mount(a.Context(), a.project, a.newRoot(), "/app", false), "being restored")
 
 			a.sh("mount -o remount,rw .; rm data/large")
-			must(a.T, a.Snapshots.Recover(a.Context()))
+			must.NoError(a.T, a.Snapshots.Recover(a.Context()))
 			a.sh("grep old data/file; test -s data/large")
 		},
 	} {

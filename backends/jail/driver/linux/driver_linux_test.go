@@ -16,18 +16,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const dataDir = "/var/db/keel/data"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func shell(t *testing.T, script string) string {
 	t.Helper()
@@ -39,11 +33,11 @@ func shell(t *testing.T, script string) string {
 }
 
 func open(t *testing.T) driver.Driver {
-	must(t, os.MkdirAll("/var/db/keel/run", 0o700))
+	must.NoError(t, os.MkdirAll("/var/db/keel/run", 0o700))
 	runs, err := supervisor.Open(t.Context(), "/var/db/keel/run")
-	must(t, err)
+	must.NoError(t, err)
 	d, err := linux.New(linux.Options{DataDir: dataDir, RunDir: linux.RunDir, Runs: runs})
-	must(t, err)
+	must.NoError(t, err)
 	return d
 }
 
@@ -54,23 +48,23 @@ func openClean(t *testing.T) driver.Driver {
 	t.Cleanup(func() {
 		for _, name := range []string{"ka", "kb", "ka-b"} {
 			if err := d.Jails.Destroy(ctx, name); !errors.Is(err, driver.ErrNotFound) {
-				must(t, err)
+				must.NoError(t, err)
 			}
-			must(t, d.Jails.Forget(ctx, name))
-			must(t, d.Isolate(ctx, func(p *isolation.Policy) { p.RemoveJail(name) }))
+			must.NoError(t, d.Jails.Forget(ctx, name))
+			must.NoError(t, d.Isolate(ctx, func(p *isolation.Policy) { p.RemoveJail(name) }))
 		}
 		mounts, err := d.Mounts.List(ctx)
-		must(t, errors.Join(err, d.Network.Prune(ctx)))
+		must.NoError(t, errors.Join(err, d.Network.Prune(ctx)))
 		for _, m := range slices.Backward(mounts) {
 			if m.Source != "overlay" {
-				must(t, d.Mounts.Unmount(ctx, m.Target))
+				must.NoError(t, d.Mounts.Unmount(ctx, m.Target))
 			}
 		}
 		datasets, err := d.Datasets.List(ctx)
-		must(t, err)
+		must.NoError(t, err)
 		for name := range datasets {
 			if strings.Contains(name, "/test/") {
-				must(t, d.Datasets.Destroy(ctx, name))
+				must.NoError(t, d.Datasets.Destroy(ctx, name))
 			}
 		}
 		if left := shell(t, machine.JailLeaks); left != "" {
@@ -84,7 +78,7 @@ func openClean(t *testing.T) driver.Driver {
 // interruptStart returns the supervisor that a killed agent has detached for a command. That has not begun to run.
 func interruptStart(t *testing.T, name string, argv ...string) (late *exec.Cmd) {
 	runs, err := supervisor.Open(t.Context(), "/var/db/keel/run")
-	must(t, err)
+	must.NoError(t, err)
 
 	err = runs.Start(t.Context(), name, argv, func(_ context.Context, argv []string) error {
 		late = exec.CommandContext(t.Context(), argv[0], argv[1:]...)
@@ -126,7 +120,7 @@ func beginSession(t *testing.T, d driver.Driver, session driver.Command) <-chan 
 	}()
 
 	_, err := output.Read(make([]byte, 1))
-	must(t, err)
+	must.NoError(t, err)
 
 	return result
 }
@@ -134,7 +128,7 @@ func beginSession(t *testing.T, d driver.Driver, session driver.Command) <-chan 
 // beforeRunc runs a script before each call of runc whose arguments contain words.
 func beforeRunc(t *testing.T, words, script string) {
 	runc, err := exec.LookPath("runc")
-	must(t, err)
+	must.NoError(t, err)
 
 	wrapper := fmt.Sprintf(`#!/bin/sh
 case "$* " in *" %s "*) %s; esac
@@ -142,8 +136,8 @@ exec %s "$@"`, words, script, runc)
 
 	const firstInPath = "/usr/local/sbin/runc"
 
-	must(t, os.WriteFile(firstInPath, []byte(wrapper), 0o755))
-	t.Cleanup(func() { must(t, os.Remove(firstInPath)) })
+	must.NoError(t, os.WriteFile(firstInPath, []byte(wrapper), 0o755))
+	t.Cleanup(func() { must.NoError(t, os.Remove(firstInPath)) })
 }
 
 func traffic() *contract.Traffic {
@@ -182,7 +176,7 @@ const busybox = "local/keel/base/busybox"
 var sleep = []string{"/bin/sh", "-c", "until rm /exit 2>/dev/null; do sleep 0.05; done; exit 3"}
 
 func importBusybox(t *testing.T) {
-	must(t, open(t).Datasets.Create(t.Context(), busybox, 0, func(dir string) error {
+	must.NoError(t, open(t).Datasets.Create(t.Context(), busybox, 0, func(dir string) error {
 		return exec.Command("tar", "-xf", "/images/busybox.tar.gz", "-C", dir).Run()
 	}))
 }
@@ -190,9 +184,9 @@ func importBusybox(t *testing.T) {
 func start(t *testing.T, d driver.Driver, name string) {
 	root := "local/keel/test/" + name
 
-	must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
-	must(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path(root)}))
-	must(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
+	must.NoError(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
+	must.NoError(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path(root)}))
+	must.NoError(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
 }
 
 func testContract(t *testing.T) {
@@ -201,7 +195,7 @@ func testContract(t *testing.T) {
 		Talk:    []string{"/bin/sh", "-c", "cat; id -un >&2; exit 3"},
 		Restart: func(t *testing.T, _ driver.Driver) driver.Driver { return open(t) },
 		Exit: func(t *testing.T, d driver.Driver, name string) {
-			must(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
+			must.NoError(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
 		},
 		Foreign: func(t *testing.T, _ driver.Driver, name string) { shell(t, "ip link add "+name+"a type bridge") },
 		Traffic: traffic(),
@@ -219,8 +213,8 @@ func TestDriver(t *testing.T) {
 			d := openClean(t)
 			victim := t.TempDir()
 
-			must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
-			must(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
+			must.NoError(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
+			must.NoError(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
 			shell(t, fmt.Sprintf("cd %s; rm -rf dev; ln -s %s dev", d.Datasets.Path(root), victim))
 
 			streams := command.Streams{Out: io.Discard, Err: io.Discard}
@@ -237,19 +231,19 @@ func TestDriver(t *testing.T) {
 			if list, err := d.Jails.List(t.Context()); err != nil || !list["ka"].Alive {
 				t.Errorf("got %+v, %v, want it alive", list, err)
 			}
-			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
+			must.NoError(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
 			shell(t, "! pgrep -fx 'sleep 1234'")
 		})
 		t.Run("an interrupted start does not run after the jail was destroyed", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
-			must(t, d.Jails.Stop(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Stop(t.Context(), "ka"))
 			shell(t, "until test -h /var/db/keel/run/ka/last/exit; do :; done")
 
 			trace := t.TempDir() + "/trace"
 			late := interruptStart(t, "ka", "touch", trace)
 
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 			_ = late.Run() // it gives up
 
 			if _, err := os.Stat(trace); err == nil {
@@ -272,11 +266,11 @@ func TestDriver(t *testing.T) {
 			const root = "local/keel/test/ka"
 
 			d := openClean(t)
-			must(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
+			must.NoError(t, d.Datasets.Clone(t.Context(), busybox, root, 0))
 
 			config := driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root), Sandbox: driver.Sandbox{NoInit: true}}
-			must(t, d.Jails.Create(t.Context(), config))
-			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
+			must.NoError(t, d.Jails.Create(t.Context(), config))
+			must.NoError(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
 
 			ctx, cancel := context.WithCancel(t.Context())
 			r, w := io.Pipe()
@@ -287,7 +281,7 @@ func TestDriver(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 
-			must(t, runScript(t, d, "! grep -x 'PPid:.1' /proc/[0-9]*/status"))
+			must.NoError(t, runScript(t, d, "! grep -x 'PPid:.1' /proc/[0-9]*/status"))
 		})
 		t.Run("destroying a jail ends a session that has no container yet", func(t *testing.T) {
 			d := openClean(t)
@@ -296,7 +290,7 @@ func TestDriver(t *testing.T) {
 			beforeRunc(t, "run --bundle", "echo; exec sleep 4321")
 			result := beginSession(t, d, apart("true"))
 
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -fx 'sleep 4321'")
 
 			if err := <-result; err == nil || !strings.Contains(err.Error(), "the jail was stopped") {
@@ -320,14 +314,14 @@ func TestDriver(t *testing.T) {
 			}
 
 			shell(t, "echo >/tmp/resume")
-			must(t, <-destroyed)
+			must.NoError(t, <-destroyed)
 		})
 		t.Run("destroying a jail waits for no client of a session", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 
 			beginSession(t, d, apart("yes")) // nobody reads the rest
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -x yes")
 		})
 		t.Run("destroying a jail kills the containers that runc has lost", func(t *testing.T) {
@@ -337,7 +331,7 @@ func TestDriver(t *testing.T) {
 			beginSession(t, open(t), apart("echo; sleep 4321")) // of an earlier agent
 			shell(t, "cd "+linux.RunDir+"/jails/ka; rm -r runc pid")
 
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 			shell(t, "! pgrep -fx 'sleep (1234|4321)'")
 		})
 		t.Run("a terminal session that hangs in its start keeps no dead jail alive", func(t *testing.T) {
@@ -349,7 +343,7 @@ func TestDriver(t *testing.T) {
 				sh -c 'sleep 4321 & printf .; exec sleep 4321'`)
 			result := beginSession(t, d, driver.Command{Argv: []string{"sh"}, Terminal: "xterm"})
 
-			must(t, d.Jails.Stop(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Stop(t.Context(), "ka"))
 			shell(t, "timeout 20 sh -c 'until test -h /var/db/keel/run/ka/last/exit; do sleep 0.05; done'")
 
 			if err := <-result; err == nil || !strings.Contains(err.Error(), "the jail was stopped") {
@@ -366,27 +360,27 @@ func TestDriver(t *testing.T) {
 			}
 
 			leaveMount("main")
-			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
+			must.NoError(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
 
 			if list, err := d.Jails.List(t.Context()); err != nil || !list["ka"].Alive {
 				t.Errorf("got %+v, %v, want it alive", list, err)
 			}
 
 			leaveMount("exec1")
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 
 			leaveMount("exec2") // after an earlier Keel has failed to remove the rest
-			must(t, d.Jails.Forget(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Forget(t.Context(), "ka"))
 		})
 		t.Run("an unreadable run directory affects one jail", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 			start(t, d, "kb")
-			must(t, os.Symlink("damaged", "/var/db/keel/run/ka/last/exit"))
+			must.NoError(t, os.Symlink("damaged", "/var/db/keel/run/ka/last/exit"))
 			if list, err := d.Jails.List(t.Context()); err != nil || list["ka"].Unknown == "" || !list["kb"].Alive {
 				t.Errorf("got %+v, %v", list, err)
 			}
-			must(t, os.Remove("/var/db/keel/run/ka/last/exit"))
+			must.NoError(t, os.Remove("/var/db/keel/run/ka/last/exit"))
 			if err := d.Datasets.Destroy(t.Context(), busybox); !errors.Is(err, driver.ErrBusy) {
 				t.Errorf("destroying the image of a jail: %v", err)
 			}
@@ -395,7 +389,7 @@ func TestDriver(t *testing.T) {
 			const volume = "local/keel/test/volume"
 
 			d := openClean(t)
-			must(t, d.Datasets.Create(t.Context(), volume, 0, nil))
+			must.NoError(t, d.Datasets.Create(t.Context(), volume, 0, nil))
 			inside := d.Datasets.Path(volume) + "/backup"
 			shell(t, "mkdir /srv/precious "+inside+"; echo data >/srv/precious/file; mount --bind /srv/precious "+inside)
 
@@ -407,31 +401,31 @@ func TestDriver(t *testing.T) {
 			}
 
 			shell(t, "umount "+inside)
-			must(t, d.Datasets.Destroy(t.Context(), volume))
+			must.NoError(t, d.Datasets.Destroy(t.Context(), volume))
 		})
 		t.Run("removing limits waits for a process that is about to exit", func(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
-			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			must.NoError(t, d.Jails.Destroy(t.Context(), "ka"))
 
 			shell(t, `cd /sys/fs/cgroup; [ ! -d pids ] || cd pids; mkdir -p keel-jails/ka/late
 				sleep 0.5 >/dev/null 2>&1 & echo $! >keel-jails/ka/late/cgroup.procs`)
-			must(t, d.Jails.RemoveLimits(t.Context(), "ka"))
+			must.NoError(t, d.Jails.RemoveLimits(t.Context(), "ka"))
 		})
 		t.Run("damaged properties are repaired, unless they named an origin", func(t *testing.T) {
 			const volume = "local/keel/test/data"
 
 			d := openClean(t)
 			start(t, d, "ka")
-			must(t, d.Datasets.Create(t.Context(), volume, 1<<20, nil))
+			must.NoError(t, d.Datasets.Create(t.Context(), volume, 1<<20, nil))
 
 			ofRoot := dataDir + "/test+ka/meta.json"
 			defer shell(t, "mv /tmp/meta.json "+ofRoot)
 			shell(t, "cp "+ofRoot+" /tmp/meta.json; truncate -s 25 "+ofRoot+" "+dataDir+"/test+data/meta.json")
 
-			must(t, d.Datasets.SetQuota(t.Context(), volume, 2<<20))
+			must.NoError(t, d.Datasets.SetQuota(t.Context(), volume, 2<<20))
 			datasets, err := d.Datasets.List(t.Context())
-			must(t, err)
+			must.NoError(t, err)
 			if got := datasets[volume].Quota; got != 2<<20 {
 				t.Errorf("the quota is %d", got)
 			}
@@ -450,9 +444,9 @@ func TestDriver(t *testing.T) {
 			before := shell(t, "cat "+files)
 
 			jails, err := d.Jails.List(t.Context())
-			must(t, err)
+			must.NoError(t, err)
 			datasets, err := d.Datasets.List(t.Context())
-			must(t, err)
+			must.NoError(t, err)
 
 			for i, err := range []error{
 				errors.New(jails["ka"].Unknown),

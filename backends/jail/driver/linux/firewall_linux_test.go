@@ -16,8 +16,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // reloadFirewall does what nftables.service does. Its rule keeps the kernel tracking connections.
@@ -30,15 +31,15 @@ func attachEmptyJail(t *testing.T, d driver.Driver) {
 	const image = "local/keel/base/empty"
 	const root = "local/keel/test/ka"
 
-	must(t, d.Datasets.Create(t.Context(), image, 0, func(string) error { return nil }))
-	must(t, d.Datasets.Clone(t.Context(), image, root, 0))
-	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
-	must(t, d.Isolate(t.Context(), func(p *isolation.Policy) {
+	must.NoError(t, d.Datasets.Create(t.Context(), image, 0, func(string) error { return nil }))
+	must.NoError(t, d.Datasets.Clone(t.Context(), image, root, 0))
+	must.NoError(t, d.Jails.Create(t.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: d.Datasets.Path(root)}))
+	must.NoError(t, d.Isolate(t.Context(), func(p *isolation.Policy) {
 		p.SetJail("ka", isolation.Jail{Address: netip.MustParsePrefix("10.78.0.2/24")})
 		p.Services = map[string]isolation.Service{"echo": {VIP: echoService.Addr()}}
 	}))
-	must(t, d.Network.EnsureBridge(t.Context(), "keel0"))
-	must(t, d.Network.Attach(t.Context(), driver.Link{
+	must.NoError(t, d.Network.EnsureBridge(t.Context(), "keel0"))
+	must.NoError(t, d.Network.Attach(t.Context(), driver.Link{
 		Name:    "ka",
 		Jail:    "ka",
 		Bridge:  "keel0",
@@ -69,7 +70,7 @@ func echoCluster(t *testing.T, d driver.Driver) driver.Cluster {
 		},
 	}
 
-	must(t, d.ConfigureCluster(t.Context(), cluster, nil))
+	must.NoError(t, d.ConfigureCluster(t.Context(), cluster, nil))
 
 	traffic().Neighbour(t)
 	shell(t, "systemd-run nsenter --net=/run/netns/neighbour socat UDP-RECVFROM:7,fork PIPE")
@@ -101,7 +102,7 @@ func TestFirewall_repairsTheFlowsThatBeganWithoutIt(t *testing.T) {
 
 			shell(t, reloadFirewall)
 			echoes(t, server, 4001, 1)
-			must(t, d.ConfigureCluster(t.Context(), cluster, nil))
+			must.NoError(t, d.ConfigureCluster(t.Context(), cluster, nil))
 
 			if !echoes(t, server, 4001, 20) {
 				t.Errorf("%s does not answer a client that has kept its port", server)
@@ -119,7 +120,7 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 			t.Helper()
 
 			listed, err := d.Network.List(t.Context())
-			must(t, err)
+			must.NoError(t, err)
 
 			if !strings.Contains(listed.Blocked, want) || (want == "") != (listed.Blocked == "") {
 				t.Errorf("the warning is %q, want %q", listed.Blocked, want)
@@ -141,7 +142,7 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 		expectWarning("")
 
 		t.Log("those of a node do")
-		must(t, d.ConfigureCluster(t.Context(), echoCluster(t, d), nil)) // again, for the new uplink
+		must.NoError(t, d.ConfigureCluster(t.Context(), echoCluster(t, d), nil)) // again, for the new uplink
 
 		const remedy = `iifname "keel*" tcp dport 7625 accept and iifname "keel*" udp dport 7625 accept`
 		expectWarning("from jails to the cluster's DNS")
@@ -176,7 +177,7 @@ func TestPrerequisites_acceptTheRemedyForAnotherFirewall(t *testing.T) {
 			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`)
 
 		warning, err := firewall.Check(t.Context())
-		must(t, err)
+		must.NoError(t, err)
 
 		for _, rule := range []string{`iifname "keel*" accept`, `oifname "keel*" accept`} {
 			if !strings.Contains(warning, rule) {
@@ -244,7 +245,7 @@ func TestNetwork_reportsAMissingFilter(t *testing.T) {
 			shell(t, damage)
 
 			listed, err := d.Network.List(t.Context())
-			must(t, err)
+			must.NoError(t, err)
 
 			link := listed.Links["ka"]
 			if (link.Fault == "") != (damage == "") {
@@ -252,8 +253,8 @@ func TestNetwork_reportsAMissingFilter(t *testing.T) {
 			}
 
 			link.Gateway = apijail.Gateway(link.Address)
-			must(t, d.Network.EnsureBridge(t.Context(), link.Bridge))
-			must(t, d.Network.Attach(t.Context(), link))
+			must.NoError(t, d.Network.EnsureBridge(t.Context(), link.Bridge))
+			must.NoError(t, d.Network.Attach(t.Context(), link))
 		}
 	})
 }

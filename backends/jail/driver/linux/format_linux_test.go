@@ -3,7 +3,7 @@ package linux
 import (
 	"testing"
 
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func TestState_keepsItsKeys(t *testing.T) {

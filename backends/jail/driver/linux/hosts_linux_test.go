@@ -8,7 +8,8 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // runScript runs a script beside the command of the jail ka.
@@ -77,16 +78,16 @@ func TestDriver_whileRuntimesComeAndGo(t *testing.T) {
 		start(t, d, "ka")
 
 		shell(t, "mv /root/runc /usr/sbin")
-		must(t, runScript(t, d, "true"))
+		must.NoError(t, runScript(t, d, "true"))
 
 		start(t, d, "kb")
 		shell(t, "runc --root /run/keel-jails/jails/kb/runc state main")
 
 		shell(t, "rm /usr/bin/crun")
 		expectError(t, runScript(t, d, "true"), "crun, which is no longer installed")
-		must(t, d.Jails.Destroy(t.Context(), "kb"))
-		must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
-		must(t, runScript(t, d, "true"))
+		must.NoError(t, d.Jails.Destroy(t.Context(), "kb"))
+		must.NoError(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
+		must.NoError(t, runScript(t, d, "true"))
 
 		t.Run("too old", func(t *testing.T) {
 			beforeRunc(t, "--help", "echo --detach; exit")
@@ -111,8 +112,8 @@ func TestDriver_insideAUserNamespace(t *testing.T) {
 			d := openClean(t)
 			start(t, d, "ka")
 
-			must(t, runScript(t, d, "grep 65535 /proc/sys/net/ipv4/ping_group_range"))
-			must(t, runScript(t, d, "rm -r /etc; mkdir /etc; test ! -e /etc/passwd"))
+			must.NoError(t, runScript(t, d, "grep 65535 /proc/sys/net/ipv4/ping_group_range"))
+			must.NoError(t, runScript(t, d, "rm -r /etc; mkdir /etc; test ! -e /etc/passwd"))
 			expectError(t, d.CheckSandbox(t.Context(), driver.Sandbox{UserNamespace: true}), "set hostUsers: true")
 		})
 
@@ -137,7 +138,7 @@ func TestDriver_withLimitedCgroups(t *testing.T) {
 
 		d := openClean(t)
 		start(t, d, "ka")
-		must(t, d.Jails.SetLimits(t.Context(), "ka", driver.Limits{CPU: 50, Memory: 1 << 26, PIDs: 9}))
+		must.NoError(t, d.Jails.SetLimits(t.Context(), "ka", driver.Limits{CPU: 50, Memory: 1 << 26, PIDs: 9}))
 
 		if got, err := d.Jails.Limits(t.Context()); err != nil || got["ka"] != (driver.Limits{CPU: 50, PIDs: 9}) {
 			t.Errorf("got %+v, %v", got, err)
@@ -175,7 +176,7 @@ func TestDriver_withAppArmor(t *testing.T) {
 
 		shell(t, "echo 'keel-default (enforce)' >/sys/kernel/security/apparmor/profiles")
 		beforeRunc(t, "--pid-file", `exec grep -q '"apparmorProfile":"keel-default"' "$2"/../exec*/*.json`)
-		must(t, runScript(t, d, "true"))
+		must.NoError(t, runScript(t, d, "true"))
 
 		status, err := d.Jails.Exec(t.Context(), "ka", apart("true"), command.Streams{Out: io.Discard, Err: io.Discard})
 		if status != 0 || err != nil {

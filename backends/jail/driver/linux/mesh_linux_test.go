@@ -13,7 +13,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestRequireTunnel_takesNoNetworkFromTheHost(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // testVolumes runs on a host with an image of BusyBox.
@@ -19,18 +20,18 @@ func testVolumes(t *testing.T, image string) {
 	ctx := t.Context()
 	root := d.Datasets.Path(dataset)
 
-	must(t, d.Datasets.Clone(ctx, image, dataset, 0))
-	must(t, d.Datasets.Mount(ctx, dataset))
+	must.NoError(t, d.Datasets.Clone(ctx, image, dataset, 0))
+	must.NoError(t, d.Datasets.Mount(ctx, dataset))
 
 	shell(t, `mount --make-rshared /; cd /srv; mkdir -p media/disk data; mount -t tmpfs none media/disk; touch media/disk/film
 		mknod data/zero c 1 5 || grep -qw 65536 /proc/self/uid_map
 		mkfifo fifo; ln -s /etc link; echo boss:x:0:0::/:/bin/sh >passwd
 		cd `+root+`; ln -s ../../../../../../../mnt out; ln -s /proc kernel; ln -s /dev devices`)
 
-	must(t, d.Mounts.Mount(ctx, "/srv/media", root, "/out", true))
-	must(t, d.Mounts.Mount(ctx, "/srv/data", root, "/a/data", false))
+	must.NoError(t, d.Mounts.Mount(ctx, "/srv/media", root, "/out", true))
+	must.NoError(t, d.Mounts.Mount(ctx, "/srv/data", root, "/a/data", false))
 
-	must(t, d.Mounts.Mount(ctx, "/srv/passwd", root, "/etc/passwd", true))
+	must.NoError(t, d.Mounts.Mount(ctx, "/srv/passwd", root, "/etc/passwd", true))
 
 	for path, source := range map[string]string{
 		"/b": "/srv/link", "/c": "/srv/fifo", "/mnt": "/srv", "/kernel": "/srv", "/devices": "/srv", "/tmp": "/etc/passwd",
@@ -41,8 +42,8 @@ func testVolumes(t *testing.T, image string) {
 	}
 
 	sleep := driver.Command{Argv: []string{"sleep", "1d"}, User: "boss"}
-	must(t, d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root}))
-	must(t, d.Jails.Start(ctx, "ka", sleep))
+	must.NoError(t, d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root}))
+	must.NoError(t, d.Jails.Start(ctx, "ka", sleep))
 
 	for _, isApart := range []bool{true, false} {
 		var out, stderr strings.Builder

@@ -11,8 +11,9 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 // openIn returns a driver that can only be used for datasets and snapshots.
 func openIn(t *testing.T, dir string) driver.Driver {
 	d, err := linux.New(linux.Options{DataDir: dir, RunDir: t.TempDir()})
-	must(t, err)
+	must.NoError(t, err)
 
 	return d
 }
@@ -41,11 +42,11 @@ func TestSnapshots_withReflinks(t *testing.T) {
 	contract.Snapshots(t, contract.SnapshotHost{Driver: d, Pool: linux.Pool})
 
 	// Two copies of this would not fit.
-	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
+	must.NoError(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
 	shell(t, "fallocate -l 500M "+d.Datasets.Path(volumeA)+"/large")
 
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
-	must(t, d.Snapshots.Restore(t.Context(), driver.Restoration{Snapshot: "one", Volumes: []string{volumeA}, Keep: "two"}))
+	must.NoError(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
+	must.NoError(t, d.Snapshots.Restore(t.Context(), driver.Restoration{Snapshot: "one", Volumes: []string{volumeA}, Keep: "two"}))
 }
 
 func TestSnapshots_checkTheSpaceFirst(t *testing.T) {
@@ -58,9 +59,9 @@ func TestSnapshots_checkTheSpaceFirst(t *testing.T) {
 	d := openIn(t, dir)
 	file := d.Datasets.Path(volumeA) + "/file"
 
-	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
+	must.NoError(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
 	shell(t, "head -c 18M /dev/zero >"+file)
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
+	must.NoError(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
 
 	disturb := func() error { return errors.New("the jail was disturbed") }
 
@@ -90,8 +91,8 @@ func TestSnapshots_aMountedVolumeIsNotRestored(t *testing.T) {
 	parts.Need(t, "root", "mount")
 
 	d := openIn(t, t.TempDir())
-	must(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
-	must(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
+	must.NoError(t, d.Datasets.Create(t.Context(), volumeA, 0, nil))
+	must.NoError(t, d.Snapshots.Take(t.Context(), "one", []string{volumeA}, driver.TakeOptions{}))
 
 	inside := d.Datasets.Path(volumeA) + "/inside"
 	shell(t, "mkdir "+inside+"; mount -t tmpfs none "+inside)
@@ -132,7 +133,7 @@ func TestSnapshots_anInterruptedRestoreIsCompleted(t *testing.T) {
 			d := openIn(t, dir)
 			expectUnknown := func(want string) {
 				datasets, err := d.Datasets.List(t.Context())
-				must(t, err)
+				must.NoError(t, err)
 
 				if datasets[volumeA].Unknown != want || datasets[volumeB].Unknown != want {
 					t.Errorf("got %v, want Unknown %q", datasets, want)
@@ -140,7 +141,7 @@ func TestSnapshots_anInterruptedRestoreIsCompleted(t *testing.T) {
 			}
 
 			expectUnknown(driver.RestoreUnfinished)
-			must(t, d.Snapshots.Recover(t.Context()))
+			must.NoError(t, d.Snapshots.Recover(t.Context()))
 			expectUnknown("")
 
 			got := shell(t, "cd "+dir+"; cat volumes+?/fs/file snapshots/kept/*/fs/file | xargs")

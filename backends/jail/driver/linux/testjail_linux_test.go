@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
 )
 
 func prerequisite(name, stateDir string) driver.Prerequisite {

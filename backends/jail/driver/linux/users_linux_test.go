@@ -10,7 +10,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestUserNamespace(t *testing.T) { testUserNamespace(t, "crun") }
@@ -35,13 +36,13 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 		shell(t, "mknod -m 666 /dev/null2 c 1 3; mount --bind /dev/null2 /dev/null; mknod -m 660 /dev/private c 1 5")
 		shell(t, "mount -o remount,bind,noexec /run; touch /run/hosts") // as on Debian
 
-		must(t, d.Datasets.Create(ctx, image, 0, func(dir string) error {
+		must.NoError(t, d.Datasets.Create(ctx, image, 0, func(dir string) error {
 			return exec.Command("tar", "-xf", "/images/busybox.tar.gz", "-C", dir).Run()
 		}))
-		must(t, d.Datasets.Clone(ctx, image, clone, 0))
-		must(t, d.Datasets.Create(ctx, volume, 0, nil))
-		must(t, d.Mounts.Mount(ctx, d.Datasets.Path(volume), root, "/data", false))
-		must(t, d.Mounts.Mount(ctx, d.Datasets.Path(volume), root, "/view", true))
+		must.NoError(t, d.Datasets.Clone(ctx, image, clone, 0))
+		must.NoError(t, d.Datasets.Create(ctx, volume, 0, nil))
+		must.NoError(t, d.Mounts.Mount(ctx, d.Datasets.Path(volume), root, "/data", false))
+		must.NoError(t, d.Mounts.Mount(ctx, d.Datasets.Path(volume), root, "/view", true))
 
 		config := driver.Config{
 			Name:     "ka",
@@ -63,7 +64,7 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 			var out strings.Builder
 
 			_, err := d.Jails.Exec(ctx, "ka", c, command.Streams{Out: &out, Err: io.Discard})
-			must(t, err)
+			must.NoError(t, err)
 
 			return out.String()
 		}
@@ -73,9 +74,9 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 		for i, hostID := range []string{"2013265920", "0", "2013265920"} {
 			config.Sandbox.UserNamespace = hostID != "0"
 
-			must(t, d.Jails.Create(ctx, config))
-			must(t, d.Jails.Start(ctx, "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
-			must(t, d.Datasets.Mount(ctx, clone))
+			must.NoError(t, d.Jails.Create(ctx, config))
+			must.NoError(t, d.Jails.Start(ctx, "ka", driver.Command{Argv: []string{"sleep", "1234"}}))
+			must.NoError(t, d.Datasets.Mount(ctx, clone))
 
 			if i == 0 {
 				inside(apart("rm /bin/vi; touch /new /data/new; chown 71 /etc/group /new /data/new"))
@@ -91,10 +92,10 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 				t.Errorf("an ID beyond the range of %s: got %v", hostID, err)
 			}
 
-			must(t, d.Jails.Destroy(ctx, "ka"))
+			must.NoError(t, d.Jails.Destroy(ctx, "ka"))
 		}
 
-		must(t, d.Datasets.Mount(ctx, clone))
+		must.NoError(t, d.Datasets.Mount(ctx, clone))
 		expect(shell(t, "stat -c %u "+root+"/new "+d.Datasets.Path(volume)+"/new"), "71 71")
 
 		t.Log("what cannot work is refused")
@@ -105,8 +106,8 @@ func testUserNamespace(t *testing.T, uninstalled string) {
 			}
 		}
 
-		must(t, d.Mounts.Mount(ctx, "/sys/kernel", root, "/other", true))
-		must(t, d.Jails.Create(ctx, config))
+		must.NoError(t, d.Mounts.Mount(ctx, "/sys/kernel", root, "/other", true))
+		must.NoError(t, d.Jails.Create(ctx, config))
 
 		if err := d.Jails.Start(ctx, "ka", apart("true")); !strings.Contains(fmt.Sprint(err), "no idmapped mount") {
 			t.Errorf("got %v", err)

@@ -17,42 +17,36 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func disk(t *testing.T) (d memory.Disk, dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	runs := filepath.Join(dir, "run")
-	must(t, os.Mkdir(runs, 0o700))
+	must.NoError(t, os.Mkdir(runs, 0o700))
 	files, err := host.OpenTree(dir)
-	must(t, err)
+	must.NoError(t, err)
 	output, err := supervisor.Open(t.Context(), runs)
-	must(t, err)
-	t.Cleanup(func() { must(t, errors.Join(files.Close(), output.Close())) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, errors.Join(files.Close(), output.Close())) })
 	return memory.Disk{Files: files, Dir: dir, Pool: "tank", Runs: output}, dir
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func TestOpen_findsWhatWasThere(t *testing.T) {
 	disk, _ := disk(t)
 	m, err := memory.Open(disk, time.Now)
-	must(t, err)
+	must.NoError(t, err)
 	d := m.Driver()
-	must(t, m.AddImage(t.Context(), "tank/base"))
-	must(t, d.Datasets.Clone(t.Context(), "tank/base", "tank/web", 0))
-	must(t, d.Datasets.Create(t.Context(), "tank/v", 5, nil))
-	must(t, d.Mounts.Mount(t.Context(), "/tank/v", "/tank/web", "/v", false))
-	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "web", Root: "/tank/web"}))
-	must(t, d.Jails.Start(t.Context(), "web", driver.Command{}))
-	must(t, m.MarkExited(t.Context(), "web", 3))
+	must.NoError(t, m.AddImage(t.Context(), "tank/base"))
+	must.NoError(t, d.Datasets.Clone(t.Context(), "tank/base", "tank/web", 0))
+	must.NoError(t, d.Datasets.Create(t.Context(), "tank/v", 5, nil))
+	must.NoError(t, d.Mounts.Mount(t.Context(), "/tank/v", "/tank/web", "/v", false))
+	must.NoError(t, d.Jails.Create(t.Context(), driver.Config{Name: "web", Root: "/tank/web"}))
+	must.NoError(t, d.Jails.Start(t.Context(), "web", driver.Command{}))
+	must.NoError(t, m.MarkExited(t.Context(), "web", 3))
 	again, err := memory.Open(disk, time.Now)
-	must(t, err)
+	must.NoError(t, err)
 	if diff := cmp.Diff(m.Contents(), again.Contents()); diff != "" || len(again.Contents()) != 5 {
 		t.Errorf("%s\n%v", diff, again.Contents())
 	}
@@ -65,15 +59,15 @@ func TestOpen_findsWhatWasThere(t *testing.T) {
 func TestOpen_damaged(t *testing.T) {
 	disk, dir := disk(t)
 	for _, text := range []string{"", "{"} {
-		must(t, os.WriteFile(filepath.Join(dir, "memory.json"), []byte(text), 0o600))
+		must.NoError(t, os.WriteFile(filepath.Join(dir, "memory.json"), []byte(text), 0o600))
 		if _, err := memory.Open(disk, time.Now); err == nil || !strings.Contains(err.Error(), "remove the file to begin with an empty one") {
 			t.Errorf("%q: got %v", text, err)
 		}
 	}
-	must(t, os.Remove(filepath.Join(dir, "memory.json")))
+	must.NoError(t, os.Remove(filepath.Join(dir, "memory.json")))
 	m, err := memory.Open(disk, time.Now)
-	must(t, err)
-	must(t, os.Mkdir(filepath.Join(dir, "memory.json"), 0o700))
+	must.NoError(t, err)
+	must.NoError(t, os.Mkdir(filepath.Join(dir, "memory.json"), 0o700))
 	if err := m.AddImage(t.Context(), "x"); err == nil || !strings.Contains(err.Error(), "save the simulated host") {
 		t.Errorf("got %v", err)
 	}
@@ -86,17 +80,17 @@ func TestDisk_events(t *testing.T) {
 	open := func() *memory.Simulator {
 		t.Helper()
 		m, err := memory.Open(disk, func() time.Time { return now })
-		must(t, err)
+		must.NoError(t, err)
 		return m
 	}
-	must(t, disk.Image("base/x"))
+	must.NoError(t, disk.Image("base/x"))
 	if err := disk.Image("x"); err == nil || err.Error() != `image "x" must begin with base/, such as base/15.0-web` {
 		t.Errorf("got %v", err)
 	}
 	m := open()
 	d := m.Driver()
-	must(t, d.Datasets.Clone(t.Context(), "tank/keel/base/x", "tank/web", 0))
-	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/web"}))
+	must.NoError(t, d.Datasets.Clone(t.Context(), "tank/keel/base/x", "tank/web", 0))
+	must.NoError(t, d.Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/web"}))
 	if err := disk.Crash("db"); !errors.Is(err, driver.ErrNotFound) || !strings.HasSuffix(err.Error(), "has the jails [web]") {
 		t.Errorf("got %v", err)
 	}
@@ -106,17 +100,17 @@ func TestDisk_events(t *testing.T) {
 	ended := func(want int) {
 		t.Helper()
 		list, err := m.Driver().Jails.List(t.Context())
-		must(t, err)
+		must.NoError(t, err)
 		if j := list["keel-web"]; j.Alive || j.Exit == nil || *j.Exit != want {
 			t.Errorf("got %+v, want exit status %d", j, want)
 		}
 	}
-	must(t, d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/sbin/web"}}))
-	must(t, disk.Crash("web"))
+	must.NoError(t, d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/sbin/web"}}))
+	must.NoError(t, disk.Crash("web"))
 	ended(1)
 	m = open()
 	ended(1)
-	must(t, m.Driver().Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/exit", "3", "after", "5s"}}))
+	must.NoError(t, m.Driver().Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/exit", "3", "after", "5s"}}))
 	now = now.Add(4999 * time.Millisecond)
 	m = open()
 	if list, err := m.Driver().Jails.List(t.Context()); err != nil || !list["keel-web"].Alive {
@@ -125,7 +119,7 @@ func TestDisk_events(t *testing.T) {
 	now = now.Add(time.Millisecond)
 	ended(3)
 	var out bytes.Buffer
-	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, supervisor.Selection{Tail: -1}))
+	must.NoError(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, supervisor.Selection{Tail: -1}))
 	const want = `memory driver: /sbin/web was started, as a simulation
 memory driver: it crashed with status 1
 memory driver: /exit 3 after 5s was started, as a simulation
@@ -141,20 +135,20 @@ func TestOpen_completesAnInterruptedChangeOfFiles(t *testing.T) {
 
 	disk, dir := disk(t)
 	m, err := memory.Open(disk, time.Now)
-	must(t, err)
+	must.NoError(t, err)
 
 	datasets := m.Driver().Datasets
-	must(t, datasets.Create(t.Context(), volume, 0, func(dir string) error { return os.Mkdir(dir+"/new", 0o700) }))
+	must.NoError(t, datasets.Create(t.Context(), volume, 0, func(dir string) error { return os.Mkdir(dir+"/new", 0o700) }))
 
 	// The state was saved, and the old content is still in place. Other content was never saved.
 	path := datasets.Path(volume)
 	unsaved := fmt.Sprint(dir, "/memory/content/", m.Serial(volume)+1)
 
-	must(t, os.Rename(path, fmt.Sprint(dir, "/memory/content/", m.Serial(volume))))
-	must(t, errors.Join(os.MkdirAll(path+"/old", 0o700), os.MkdirAll(unsaved+"/dir", 0o700)))
+	must.NoError(t, os.Rename(path, fmt.Sprint(dir, "/memory/content/", m.Serial(volume))))
+	must.NoError(t, errors.Join(os.MkdirAll(path+"/old", 0o700), os.MkdirAll(unsaved+"/dir", 0o700)))
 
 	_, err = memory.Open(disk, time.Now)
-	must(t, err)
+	must.NoError(t, err)
 
 	if files, _ := filepath.Glob(dir + "/memory/*/*/*"); !slices.Equal(files, []string{path + "/new"}) {
 		t.Errorf("got %v", files)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver/memory"
-	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/support/contract"
 )
 
 func TestSnapshots_contract(t *testing.T) {

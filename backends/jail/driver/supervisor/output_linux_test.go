@@ -18,7 +18,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor/logfile"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func (fx fixture) selected(name string, selection supervisor.Selection) string {

@@ -12,23 +12,16 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // usedHost returns a default policy for a host on which jails could write to /uploads, /tls and /blog.
 func usedHost(t *testing.T) (p Policy, root string) {
 	root = t.TempDir()
 
 	for _, file := range strings.Fields("etc/shadow usr/Berlin mnt/media/a tls/archive/1.pem shop/certs/archive/1.pem shop/.env state/key") {
-		must(t, os.MkdirAll(path.Dir(root+"/"+file), 0o700))
-		must(t, os.WriteFile(root+"/"+file, nil, 0o600))
+		must.NoError(t, os.MkdirAll(path.Dir(root+"/"+file), 0o700))
+		must.NoError(t, os.WriteFile(root+"/"+file, nil, 0o600))
 	}
 
 	for link, target := range map[string]string{
@@ -47,16 +40,16 @@ func usedHost(t *testing.T) (p Policy, root string) {
 		"shop/certs/live/env":      "../../.env",
 		"state/volume/link":        "../key",
 	} {
-		must(t, os.MkdirAll(path.Dir(root+"/"+link), 0o700))
-		must(t, os.Symlink(target, root+"/"+link))
+		must.NoError(t, os.MkdirAll(path.Dir(root+"/"+link), 0o700))
+		must.NoError(t, os.Symlink(target, root+"/"+link))
 	}
 
 	files, err := host.OpenTree(root + "/state")
-	must(t, err)
-	t.Cleanup(func() { must(t, files.Close()) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, files.Close()) })
 
 	for _, dir := range []string{root + "/uploads", root + "/tls", root + "/blog", "/"} {
-		must(t, (&WritableDirs{Files: files}).Add(t.Context(), dir))
+		must.NoError(t, (&WritableDirs{Files: files}).Add(t.Context(), dir))
 		removeMark(dir) // as on a file system without extended attributes
 	}
 
@@ -131,8 +124,8 @@ func TestCheckHostPath_forRoot(t *testing.T) {
 
 	for _, name := range []string{"db.sock", "docker.sock", "state/agent.sock"} {
 		listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", name)
-		must(t, err)
-		t.Cleanup(func() { must(t, listener.Close()) })
+		must.NoError(t, err)
+		t.Cleanup(func() { must.NoError(t, listener.Close()) })
 	}
 
 	tests := []struct {
@@ -171,7 +164,7 @@ func TestCheckHostPath_forRoot(t *testing.T) {
 
 func TestCheckHostPath_trustsNoSymlinkWhileItsRecordIsUnreadable(t *testing.T) {
 	policy, root := usedHost(t)
-	must(t, os.WriteFile(root+"/state"+writableFile, []byte("{"), 0o600))
+	must.NoError(t, os.WriteFile(root+"/state"+writableFile, []byte("{"), 0o600))
 
 	if policy.CheckHostPath(&apijail.Jail{}, apijail.Volume{HostPath: root + "/uploads/file"}) == nil {
 		t.Error("the symlink was followed")
@@ -208,7 +201,7 @@ func TestPolicy_bindsWhomTheSettingNames(t *testing.T) {
 
 func TestHostSource_recognisesARenamedDirectory(t *testing.T) {
 	policy, root := usedHost(t)
-	must(t, os.Rename(root+"/uploads", root+"/moved"))
+	must.NoError(t, os.Rename(root+"/uploads", root+"/moved"))
 
 	isRefused := policy.HostSource(&apijail.Jail{}, root+"/moved/dir") == root+"/moved/dir"
 	if hasBirthTimes := volumefs.Identity(root) != ""; isRefused != hasBirthTimes {

@@ -8,6 +8,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestHosts_overASharedNetwork(t *testing.T) {
@@ -60,10 +61,10 @@ func TestDNS(t *testing.T) {
 
 	for _, tt := range tests {
 		file := t.TempDir() + "/resolv.conf"
-		must(t, os.WriteFile(file, []byte(tt.host), 0o600))
+		must.NoError(t, os.WriteFile(file, []byte(tt.host), 0o600))
 
 		got, err := tt.jail.DNS(tt.hostsDir, []string{file})
-		must(t, err)
+		must.NoError(t, err)
 
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)

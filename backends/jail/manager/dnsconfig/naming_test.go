@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func newJail(name, ip, bridge, domain string, aliases ...string) Jail {
@@ -31,7 +32,7 @@ func TestWriteHosts_keepsOtherJailsFromTakingAName(t *testing.T) {
 		newJail("db", "10.0.0.4", "", ""),
 		newJail("apart", "10.0.1.2", "other", "shop", "db"),
 	}
-	must(t, WriteHosts(dir, jails, true))
+	must.NoError(t, WriteHosts(dir, jails, true))
 
 	for i, want := range map[int][]string{
 		0: {"10.0.0.2 db", "10.0.0.2 shop-db", "10.0.0.3 blog-db"},
@@ -39,7 +40,7 @@ func TestWriteHosts_keepsOtherJailsFromTakingAName(t *testing.T) {
 		3: {"10.0.1.2 apart", "10.0.1.2 db"},
 	} {
 		data, err := os.ReadFile(jails[i].SharedHosts(dir))
-		must(t, err)
+		must.NoError(t, err)
 
 		var got []string
 		for line := range strings.Lines(string(data)) {
@@ -57,10 +58,10 @@ func TestWriteHosts_keepsOtherJailsFromTakingAName(t *testing.T) {
 func TestWriteHosts_prunesOnlyIfAllJailsAreKnown(t *testing.T) {
 	dir := t.TempDir()
 	jail := newJail("web", "10.0.0.2", "", "")
-	must(t, WriteHosts(dir, []Jail{jail}, true))
+	must.NoError(t, WriteHosts(dir, []Jail{jail}, true))
 
 	for _, complete := range []bool{false, true} {
-		must(t, WriteHosts(dir, nil, complete))
+		must.NoError(t, WriteHosts(dir, nil, complete))
 
 		if _, err := os.Stat(jail.SharedHosts(dir)); errors.Is(err, fs.ErrNotExist) != complete {
 			t.Errorf("complete = %v: Stat = %v", complete, err)
@@ -71,7 +72,7 @@ func TestWriteHosts_prunesOnlyIfAllJailsAreKnown(t *testing.T) {
 func TestResolvConf_skipsMissingButNotUnreadableFiles(t *testing.T) {
 	dir := t.TempDir()
 	file := dir + "/resolv.conf"
-	must(t, os.WriteFile(file, []byte("nameserver 127.0.0.53\nnameserver 192.0.2.1\n"), 0o600))
+	must.NoError(t, os.WriteFile(file, []byte("nameserver 127.0.0.53\nnameserver 192.0.2.1\n"), 0o600))
 
 	if got, err := ResolvConf(nil, []string{dir + "/missing", file}); got != "nameserver 192.0.2.1\n" {
 		t.Errorf("after a missing file: %q, %v", got, err)
@@ -107,21 +108,13 @@ func TestResolvConf_behindLocalUnbound(t *testing.T) {
 			dir := t.TempDir()
 			files := []string{dir + "/resolv.conf", dir + "/missing", dir + unboundForwardFile}
 
-			must(t, os.MkdirAll(dir+"/var/unbound", 0o700))
-			must(t, os.WriteFile(files[0], []byte("search example.com\nnameserver 127.0.0.1\n"), 0o600))
-			must(t, os.WriteFile(files[2], []byte(tt.forward), 0o600))
+			must.NoError(t, os.MkdirAll(dir+"/var/unbound", 0o700))
+			must.NoError(t, os.WriteFile(files[0], []byte("search example.com\nnameserver 127.0.0.1\n"), 0o600))
+			must.NoError(t, os.WriteFile(files[2], []byte(tt.forward), 0o600))
 
 			if got, err := ResolvConf(nil, files); got != tt.want || err != nil {
 				t.Errorf("got %q, %v; want %q", got, err, tt.want)
 			}
 		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/storage/confined"
-	"github.com/tlspu/keel/test/restictest"
+	"github.com/tlspu/keel/test/support/restictest"
 )
 
 // forgeID changes the ID in the repository's configuration, as anyone can who has its password. See "Keys,

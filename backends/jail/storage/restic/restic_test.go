@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
-	"github.com/tlspu/keel/test/restictest"
+	"github.com/tlspu/keel/test/support/parts"
+	"github.com/tlspu/keel/test/support/restictest"
 )
 
 const password = "correct-horse"

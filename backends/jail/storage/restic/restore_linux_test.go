@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestStore_refusesWhatWouldNotRestore(t *testing.T) {

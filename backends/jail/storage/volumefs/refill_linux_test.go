@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestRefill(t *testing.T) {
@@ -13,7 +14,7 @@ func TestRefill(t *testing.T) {
 	dir := t.TempDir()
 	shell(t, dir, "mkdir -p .keel-restore-interrupted/content; ln -s "+outside+" link; touch newer link/kept")
 
-	must(t, volumefs.Refill(t.Context(), dir, from))
+	must.NoError(t, volumefs.Refill(t.Context(), dir, from))
 	expectSame(t, from, dir)
 	shell(t, outside, "test -e kept")
 }
@@ -22,8 +23,8 @@ func TestMakeHostPath_followsNoSymlink(t *testing.T) {
 	dir := t.TempDir()
 	shell(t, dir, "mkdir outside; ln -s outside link; touch file")
 
-	must(t, volumefs.MakeHostPath(dir+"/a/b"))
-	must(t, volumefs.MakeHostPath(dir+"/file"))
+	must.NoError(t, volumefs.MakeHostPath(dir+"/a/b"))
+	must.NoError(t, volumefs.MakeHostPath(dir+"/file"))
 
 	if volumefs.MakeHostPath(dir+"/link/new") == nil {
 		t.Error("it has followed the symlink")

@@ -8,7 +8,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestRewind_keepsEverything(t *testing.T) {
@@ -18,7 +19,7 @@ func TestRewind_keepsEverything(t *testing.T) {
 	for _, damage := range []string{":", `chown -hR 9 .; chmod -R 777 .; setfattr -n user.added -v 1 .
 		find . -type f -size -9M -exec sh -c 'for f; do echo x 1<>"$f"; done' sh {} +`} {
 		shell(t, dir, damage)
-		must(t, volumefs.Rewind(t.Context(), dir, from))
+		must.NoError(t, volumefs.Rewind(t.Context(), dir, from))
 		expectSame(t, from, dir)
 	}
 }
@@ -33,8 +34,8 @@ func TestRewind_fromAnyTreeToAnyOther(t *testing.T) {
 		names := rapid.SampledFrom([]string{"a", "b", "c", "a/a", "a/b", "b/a"})
 
 		root, err := os.OpenRoot(dir)
-		must(t, err)
-		defer func() { must(t, root.Close()) }()
+		must.NoError(t, err)
+		defer func() { must.NoError(t, root.Close()) }()
 
 		// Many steps fail, such as a link to nothing.
 		for range rapid.IntRange(0, 20).Draw(r, "steps") {
@@ -65,7 +66,7 @@ func TestRewind_fromAnyTreeToAnyOther(t *testing.T) {
 		}
 	})
 
-	must(t, os.Remove(outside))
+	must.NoError(t, os.Remove(outside))
 }
 
 func TestRewind_hasNoLimitOfDepth(t *testing.T) {
@@ -75,7 +76,7 @@ func TestRewind_hasNoLimitOfDepth(t *testing.T) {
 
 	shell(t, dir, "mkdir -p old"+deep)
 	shell(t, from, "mkdir -p new"+deep)
-	must(t, volumefs.Rewind(t.Context(), dir, from))
+	must.NoError(t, volumefs.Rewind(t.Context(), dir, from))
 
 	if shell(t, dir, "find .") != shell(t, from, "find .") {
 		t.Error("the trees differ")
@@ -91,7 +92,7 @@ func TestRewind_keepsWhatIsNotItsBusiness(t *testing.T) {
 	}
 
 	shell(t, dir, "test -e file")
-	must(t, volumefs.Rewind(t.Context(), dir, t.TempDir()))
+	must.NoError(t, volumefs.Rewind(t.Context(), dir, t.TempDir()))
 	shell(t, dir, "test -e .zfs")
 
 	parts.Need(t, "root", "mount")
@@ -115,7 +116,7 @@ func TestRewindCost_countsOnlyTheDifferences(t *testing.T) {
 		t.Errorf("got %d, %v, want 2 MiB", cost, err)
 	}
 
-	must(t, volumefs.Rewind(t.Context(), dir+"/a", dir+"/b"))
+	must.NoError(t, volumefs.Rewind(t.Context(), dir+"/a", dir+"/b"))
 	shell(t, dir, "cmp -n 9M a/table b/table; cmp -i 1G -n 1M a/table b/table")
 }
 
@@ -140,6 +141,6 @@ func TestRewind_isNotMisledByTimesOrLinks(t *testing.T) {
 	dir := t.TempDir()
 	shell(t, dir, "mkdir a b; echo 0 >a/x; ln a/x a/y; echo 1 >b/x; echo 2 >b/y; touch -d @1 a/* b/*")
 
-	must(t, volumefs.Rewind(t.Context(), dir+"/a", dir+"/b"))
+	must.NoError(t, volumefs.Rewind(t.Context(), dir+"/a", dir+"/b"))
 	shell(t, dir, "diff -r a b")
 }

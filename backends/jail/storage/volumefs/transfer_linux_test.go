@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func reception(dir string) volumefs.ReceiveOptions {
@@ -36,7 +37,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 
 // transfer calls change once the receiver has caught up, and returns the bytes sent after that.
 func transfer(t *testing.T, from, to string, change func()) (remainder int64) {
-	must(t, os.Mkdir(to, 0o700))
+	must.NoError(t, os.Mkdir(to, 0o700))
 
 	reader, writer := io.Pipe()
 	input := &countingReader{Reader: reader}
@@ -53,7 +54,7 @@ func transfer(t *testing.T, from, to string, change func()) (remainder int64) {
 	})
 
 	err := volumefs.Receive(t.Context(), input, receiving)
-	must(t, errors.Join(err, reader.Close(), <-sent))
+	must.NoError(t, errors.Join(err, reader.Close(), <-sent))
 
 	return input.bytes.Load()
 }
@@ -87,10 +88,10 @@ func TestSend_sendsOnlyWhatHasChanged(t *testing.T) {
 		shell(t, parent, "mkdir volume; head -c 6M /dev/urandom >volume/large; truncate -s 1T volume/huge")
 
 		file, err := os.OpenFile(from+"/large", os.O_RDWR, 0)
-		must(t, err)
+		must.NoError(t, err)
 
 		mapped, err := unix.Mmap(int(file.Fd()), 0, 6<<20, unix.PROT_WRITE, unix.MAP_SHARED)
-		must(t, errors.Join(err, file.Close()))
+		must.NoError(t, errors.Join(err, file.Close()))
 
 		// Another write to this dirty page would leave the change time as it is.
 		mapped[3<<20]++
@@ -101,7 +102,7 @@ func TestSend_sendsOnlyWhatHasChanged(t *testing.T) {
 
 		remainder := transfer(t, from, to, func() {
 			mapped[3<<20]++
-			must(t, unix.Munmap(mapped))
+			must.NoError(t, unix.Munmap(mapped))
 		})
 
 		shell(t, parent, "cmp "+from+"/large "+to+"/large")
@@ -131,7 +132,7 @@ func TestReceive_refusesAnIncompleteOrOversizedStream(t *testing.T) {
 	close(quiet)
 
 	var stream bytes.Buffer
-	must(t, volumefs.Send(t.Context(), from, &stream, quiet))
+	must.NoError(t, volumefs.Send(t.Context(), from, &stream, quiet))
 
 	for _, missing := range []int{1, 512, 2048, 50 << 10, stream.Len()} {
 		cut := bytes.NewReader(stream.Bytes()[:stream.Len()-missing])
@@ -188,7 +189,7 @@ func TestReceive_containsAHostileSender(t *testing.T) {
 
 		archive := tar.NewWriter(&stream)
 		for _, header := range append(headers, op('E', ".", "")) {
-			must(t, archive.WriteHeader(&header))
+			must.NoError(t, archive.WriteHeader(&header))
 		}
 
 		if err := volumefs.Receive(t.Context(), &stream, reception(t.TempDir())); !errors.Is(err, volumefs.ErrBadArchive) {

@@ -23,16 +23,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
-
-func must(t testing.TB, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func shell(t testing.TB, dir, script string) string {
 	t.Helper()
@@ -89,7 +82,7 @@ func describeAttributes(t testing.TB, dir string) string {
 
 	buffer := make([]byte, 64<<10) // the kernel's limit for a list of names, and for a value
 
-	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+	must.NoError(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -128,7 +121,7 @@ func newVaried(t *testing.T, parent string) string {
 	parts.Need(t, "root", "setfacl", "setfattr", "setcap")
 
 	dir := parent + "/volume"
-	must(t, os.Mkdir(dir, 0o755))
+	must.NoError(t, os.Mkdir(dir, 0o755))
 	shell(t, dir, varied)
 
 	return dir
@@ -138,13 +131,13 @@ func newMirror(t testing.TB, from string) (mirror *volumefs.Mirror, to string) {
 	to = from + ".copy"
 
 	mirror, err := volumefs.NewMirror(t.Context(), []volumefs.Pair{{From: from, To: to}}, 0)
-	must(t, err)
+	must.NoError(t, err)
 
 	return mirror, to
 }
 
 // settle waits until a Mirror relies on the change times of the files that exist now.
-func settle(t testing.TB) { must(t, wait.Sleep(t.Context(), 1200*time.Millisecond)) }
+func settle(t testing.TB) { must.NoError(t, wait.Sleep(t.Context(), 1200*time.Millisecond)) }
 
 // onEachFileSystem runs a test with and without reflinks.
 func onEachFileSystem(t *testing.T, test func(t *testing.T, dir string)) {
@@ -168,10 +161,10 @@ func TestMirror_followsEveryKindOfChange(t *testing.T) {
 		settle(t)
 
 		mirror, to := newMirror(t, from)
-		must(t, mirror.Approach(t.Context()))
+		must.NoError(t, mirror.Approach(t.Context()))
 
 		shell(t, from, "mv back elsewhere")
-		must(t, mirror.Approach(t.Context()))
+		must.NoError(t, mirror.Approach(t.Context()))
 
 		shell(t, from, `
 			mv elsewhere back
@@ -185,7 +178,7 @@ func TestMirror_followsEveryKindOfChange(t *testing.T) {
 			setfattr -x user.note dir
 			chmod 600 fifo`)
 
-		must(t, mirror.Finish(t.Context()))
+		must.NoError(t, mirror.Finish(t.Context()))
 		expectSame(t, from, to)
 	})
 }
@@ -198,10 +191,10 @@ func TestMirror_leavesOnlyTheChangesForThePause(t *testing.T) {
 	settle(t)
 
 	mirror, to := newMirror(t, from)
-	must(t, mirror.Approach(t.Context()))
+	must.NoError(t, mirror.Approach(t.Context()))
 
 	shell(t, to, "echo marked >file")
-	must(t, mirror.Finish(t.Context()))
+	must.NoError(t, mirror.Finish(t.Context()))
 
 	if got := shell(t, to, "cat file"); got != "marked\n" {
 		t.Errorf("the file was copied again: %q", got)
@@ -215,21 +208,21 @@ func TestMirror_seesWritesThroughAMemoryMapping(t *testing.T) {
 		shell(t, parent, "mkdir volume; head -c 4096 /dev/zero >volume/file")
 
 		file, err := os.OpenFile(from+"/file", os.O_RDWR, 0)
-		must(t, err)
-		defer func() { must(t, file.Close()) }()
+		must.NoError(t, err)
+		defer func() { must.NoError(t, file.Close()) }()
 
 		memory, err := unix.Mmap(int(file.Fd()), 0, 4096, unix.PROT_WRITE, unix.MAP_SHARED)
-		must(t, err)
-		defer func() { must(t, unix.Munmap(memory)) }()
+		must.NoError(t, err)
+		defer func() { must.NoError(t, unix.Munmap(memory)) }()
 
 		memory[0] = 'a'
 		settle(t)
 
 		mirror, to := newMirror(t, from)
-		must(t, mirror.Approach(t.Context()))
+		must.NoError(t, mirror.Approach(t.Context()))
 
 		memory[0] = 'b'
-		must(t, mirror.Finish(t.Context()))
+		must.NoError(t, mirror.Finish(t.Context()))
 
 		if got := shell(t, to, "head -c 1 file"); got != "b" {
 			t.Errorf("the copy has %q", got)
@@ -262,7 +255,7 @@ func TestMirror_aJailCannotLeadItOutOfTheVolume(t *testing.T) {
 	mirror, to := newMirror(t, from)
 
 	for range 500 {
-		must(t, mirror.Approach(t.Context()))
+		must.NoError(t, mirror.Approach(t.Context()))
 
 		for _, name := range []string{"/dir", "/link"} {
 			info, err := os.Lstat(to + name)
@@ -288,16 +281,16 @@ func TestArchive_roundTrip(t *testing.T) {
 	shell(t, from, "setfattr -n trusted.overlay.opaque -v y empty; mknod device c 1 3")
 
 	var archive bytes.Buffer
-	must(t, volumefs.Export(t.Context(), from, &archive))
+	must.NoError(t, volumefs.Export(t.Context(), from, &archive))
 
 	shell(t, from, "setfattr -x trusted.overlay.opaque empty; touch -r . ../time; rm device; touch -r ../time .")
 
 	byTar := t.TempDir()
-	must(t, os.WriteFile(byTar+"/archive", archive.Bytes(), 0o600))
+	must.NoError(t, os.WriteFile(byTar+"/archive", archive.Bytes(), 0o600))
 	shell(t, byTar, "mkdir out; tar -xf archive -C out; cmp out/sparse "+from+"/sparse")
 
 	to := t.TempDir()
-	must(t, volumefs.Import(t.Context(), &archive, to, 2<<20))
+	must.NoError(t, volumefs.Import(t.Context(), &archive, to, 2<<20))
 	expectSame(t, from, to)
 }
 
@@ -308,7 +301,7 @@ func TestImport_readsWhatTarWrites(t *testing.T) {
 	archive := shell(t, from, "tar --format posix --sparse --xattrs --xattrs-include '*' -czf - .")
 
 	to := t.TempDir()
-	must(t, volumefs.Import(t.Context(), strings.NewReader(archive), to, 2<<20))
+	must.NoError(t, volumefs.Import(t.Context(), strings.NewReader(archive), to, 2<<20))
 	expectSame(t, from, to)
 }
 
@@ -319,7 +312,7 @@ func TestImport_refusesAnExportThatIsTruncatedAnywhere(t *testing.T) {
 	shell(t, from, "echo one >a; head -c 2048 /dev/zero >b; echo three >c")
 
 	var archive bytes.Buffer
-	must(t, volumefs.Export(t.Context(), from, &archive))
+	must.NoError(t, volumefs.Export(t.Context(), from, &archive))
 
 	for length := 0; length < archive.Len(); length += 256 {
 		err := volumefs.Import(t.Context(), bytes.NewReader(archive.Bytes()[:length]), t.TempDir(), 1<<20)
@@ -338,13 +331,13 @@ func archiveOf(t *testing.T, headers ...tar.Header) []byte {
 		header.Uid = os.Getuid()
 		header.Gid = os.Getgid()
 		header.Mode = 0o777
-		must(t, archive.WriteHeader(&header))
+		must.NoError(t, archive.WriteHeader(&header))
 
 		_, err := archive.Write(bytes.Repeat([]byte("x"), int(header.Size)))
-		must(t, err)
+		must.NoError(t, err)
 	}
 
-	must(t, archive.Close())
+	must.NoError(t, archive.Close())
 
 	return buffer.Bytes()
 }
@@ -361,7 +354,7 @@ func TestImport_refusesBadArchives(t *testing.T) {
 	var compressed bytes.Buffer
 	zipper := gzip.NewWriter(&compressed)
 	_, err := zipper.Write(complete)
-	must(t, errors.Join(err, zipper.Close()))
+	must.NoError(t, errors.Join(err, zipper.Close()))
 	compressed.Bytes()[compressed.Len()-6] ^= 1 // in the checksum
 
 	var many []tar.Header
@@ -419,7 +412,7 @@ func TestClear_followsNoSymlink(t *testing.T) {
 	parent := t.TempDir()
 	shell(t, parent, "mkdir -p volume/dir host; touch volume/.hidden volume/dir/file host/file; ln -s ../host volume/link")
 
-	must(t, volumefs.Clear(parent+"/volume"))
+	must.NoError(t, volumefs.Clear(parent+"/volume"))
 
 	if got := shell(t, parent, "find host volume"); got != "host\nhost/file\nvolume\n" {
 		t.Errorf("what is left:\n%s", got)
@@ -434,8 +427,8 @@ func TestImportAndReceive_dropTheAttributesOfAHost(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	must(t, volumefs.Import(t.Context(), bytes.NewReader(archiveOf(t, entry(tar.TypeDir))), dir, 1<<20))
-	must(t, volumefs.Receive(t.Context(), bytes.NewReader(archiveOf(t, entry('A'), entry('E'))), reception(dir)))
+	must.NoError(t, volumefs.Import(t.Context(), bytes.NewReader(archiveOf(t, entry(tar.TypeDir))), dir, 1<<20))
+	must.NoError(t, volumefs.Receive(t.Context(), bytes.NewReader(archiveOf(t, entry('A'), entry('E'))), reception(dir)))
 
 	if _, err := unix.Lgetxattr(dir, opaque, nil); err == nil {
 		t.Error("the directory has " + opaque)
@@ -446,11 +439,11 @@ func TestCopyAndTidy_keepEverythingButDevices(t *testing.T) {
 	from := newVaried(t, t.TempDir())
 	to := t.TempDir()
 
-	must(t, volumefs.Copy(t.Context(), from, to))
+	must.NoError(t, volumefs.Copy(t.Context(), from, to))
 	expectSame(t, from, to)
 
 	shell(t, to, "cp -p --sparse=never "+from+"/sparse .; mknod disk b 8 0")
-	must(t, volumefs.Tidy(to, true))
+	must.NoError(t, volumefs.Tidy(to, true))
 	shell(t, to, "touch -r "+from+" .")
 	expectSame(t, from, to)
 }
@@ -482,7 +475,7 @@ func TestImport_changesNoAttributeThroughASymlink(t *testing.T) {
 	before := shell(t, dir, "mkdir -m 700 host volume; [ $(id -u) != 0 ] || chown 7 host; "+show)
 	archive := archiveOf(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "implied/link", Linkname: dir + "/host"})
 
-	must(t, volumefs.Import(t.Context(), bytes.NewReader(archive), dir+"/volume", 1<<20))
+	must.NoError(t, volumefs.Import(t.Context(), bytes.NewReader(archive), dir+"/volume", 1<<20))
 
 	if after := shell(t, dir, show); after != before {
 		t.Errorf("got %s, want %s", after, before)
@@ -498,8 +491,8 @@ func TestOwner_isRestoredWithEveryBit(t *testing.T) {
 	shell(t, dir, "mkdir from to; chown 7:8 from; chmod 7710 from")
 
 	uid, gid, mode, err := volumefs.Owner(dir + "/from")
-	must(t, err)
-	must(t, volumefs.SetOwner(dir+"/to", uid, gid, mode))
+	must.NoError(t, err)
+	must.NoError(t, volumefs.SetOwner(dir+"/to", uid, gid, mode))
 
 	shell(t, dir, "test $(stat -c %u:%g:%a to) = 7:8:7710")
 }
@@ -511,7 +504,7 @@ func TestTidy_removesEveryDeviceAndFollowsNoSymlink(t *testing.T) {
 		dir := t.TempDir()
 		shell(t, dir, "mkdir a; mknod a/disk b 8 0; mknod a/mem c 1 1; ln -s missing link")
 
-		must(t, volumefs.Tidy(dir, digHoles))
+		must.NoError(t, volumefs.Tidy(dir, digHoles))
 		shell(t, dir, "rmdir a")
 	}
 }

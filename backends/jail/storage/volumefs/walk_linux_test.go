@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestWalkLive_isNotBlockedByADirectoryThatBecomesAFIFO(t *testing.T) {
@@ -17,8 +18,8 @@ func TestWalkLive_isNotBlockedByADirectoryThatBecomesAFIFO(t *testing.T) {
 	shell(t, dir, "mkdir a; mkfifo b")
 
 	root, err := os.OpenRoot(dir)
-	must(t, err)
-	t.Cleanup(func() { must(t, root.Close()) })
+	must.NoError(t, err)
+	t.Cleanup(func() { must.NoError(t, root.Close()) })
 
 	swap := func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || name != "a" {

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 func identity(id string, epoch uint64) jailapi.VolumeIdentity {

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // options returns the Options for a client of Events, NodeConfigs and NodeStates.

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // probingClient returns a client that uses probe as its readiness check.

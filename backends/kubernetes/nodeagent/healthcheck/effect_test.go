@@ -14,15 +14,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/test/support/must"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // expectError matches an error against a pattern. An empty one stands for nil.
 func expectError(t *testing.T, err error, pattern string) {
@@ -39,8 +32,8 @@ func write(t *testing.T, root string, all files) {
 	t.Helper()
 
 	for name, content := range all {
-		must(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
-		must(t, os.WriteFile(root+name, []byte(content), 0o644))
+		must.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		must.NoError(t, os.WriteFile(root+name, []byte(content), 0o644))
 	}
 }
 
@@ -69,7 +62,7 @@ func newHost(t *testing.T) string {
 		"/etc/default/grub":                  `GRUB_CMDLINE_LINUX="ro quiet pending"`,
 	})
 
-	must(t, errors.Join(os.Symlink(root, root+"/proc/7/root"), os.Symlink(root, root+"/proc/8/root")))
+	must.NoError(t, errors.Join(os.Symlink(root, root+"/proc/7/root"), os.Symlink(root, root+"/proc/8/root")))
 
 	return root
 }
@@ -107,7 +100,7 @@ func TestEffectChecks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			root := newHost(t)
 			before := Baseline{Boot: process.Boot(root)}
-			must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+			must.NoError(t, before.readFiles(root, &v1alpha1.Rollout{}))
 
 			write(t, root, tt.change)
 
@@ -142,14 +135,14 @@ func TestEffectChecks_protectTheNextStart(t *testing.T) {
 				"/bin/kubelet":  strings.Repeat("x", maxFileSize+1),
 				link:            "",
 			})
-			must(t, os.Chmod(root+"/bin/kubelet", 0o755))
+			must.NoError(t, os.Chmod(root+"/bin/kubelet", 0o755))
 
 			before := Baseline{Boot: process.Boot(root)}
-			must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+			must.NoError(t, before.readFiles(root, &v1alpha1.Rollout{}))
 
 			change := exec.CommandContext(t.Context(), "sh", "-c", command)
 			change.Dir = root
-			must(t, change.Run())
+			must.NoError(t, change.Run())
 
 			expectError(t, before.effectChecks(root, time.Now)[0].Run(t.Context(), true), want)
 		})
@@ -160,9 +153,9 @@ func TestEffectChecks_unreadableIsNotUnchanged(t *testing.T) {
 	for _, file := range []string{"/etc/default/kubelet", "/kubelet.d", "/etc/default/grub.d"} {
 		root := newHost(t)
 		before := Baseline{Boot: process.Boot(root)}
-		must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+		must.NoError(t, before.readFiles(root, &v1alpha1.Rollout{}))
 
-		must(t, os.Symlink(file, root+file))
+		must.NoError(t, os.Symlink(file, root+file))
 
 		expectError(t, errors.Join(health.RunAll(t.Context(), before.effectChecks(root, time.Now), true)...), file)
 		expectError(t, before.readFiles(root, &v1alpha1.Rollout{}), file)
@@ -181,10 +174,10 @@ func TestEffectChecks_ignoreTheDateOfAFile(t *testing.T) {
 	} {
 		root := newHost(t)
 		before := Baseline{Boot: process.Boot(root)}
-		must(t, before.readFiles(root, &v1alpha1.Rollout{}))
+		must.NoError(t, before.readFiles(root, &v1alpha1.Rollout{}))
 
 		write(t, root, files{"/kubelet.yaml": "", "/proc/7/stat": startedAt("71"), "/proc/uptime": tt.uptime})
-		must(t, os.Chtimes(root+"/kubelet.yaml", time.Time{}, time.Now().Add(tt.offset)))
+		must.NoError(t, os.Chtimes(root+"/kubelet.yaml", time.Time{}, time.Now().Add(tt.offset)))
 
 		expectError(t, before.effectChecks(root, time.Now)[0].Run(t.Context(), true), tt.want)
 	}

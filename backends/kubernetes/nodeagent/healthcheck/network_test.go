@@ -14,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 type podResult = v1alpha1.CheckPodResult
@@ -154,7 +155,7 @@ func TestCheckPod_silenceChangesNoVerdict(t *testing.T) {
 
 func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	must(t, err)
+	must.NoError(t, err)
 
 	n, c := healthyNetwork(listener.Addr().(*net.TCPAddr).Port)
 	n.survey(t.Context(), nil)
@@ -167,7 +168,7 @@ func TestPodPorts_areProbedOnAnEmptyNode(t *testing.T) {
 	expectError(t, runAll(t, n.checks()), "^pod ports .other node.* from another node$")
 
 	c.result.Connections = nil
-	must(t, listener.Close())
+	must.NoError(t, listener.Close())
 	expectError(t, runAll(t, n.checks()), "^pod ports .node.* cannot be reached\n.*no other node")
 }
 

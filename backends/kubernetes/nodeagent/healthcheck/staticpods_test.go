@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 const (
@@ -51,7 +52,7 @@ func newControlPlane(t *testing.T) *controlPlane {
 		write(t, c.root, files{"/" + name + ".crt": ""})
 
 		for _, file := range []string{"/manifests/" + name, "/" + name + ".crt"} {
-			must(t, os.Chtimes(c.root+file, c.now, c.now))
+			must.NoError(t, os.Chtimes(c.root+file, c.now, c.now))
 		}
 
 		c.run(name, true)
@@ -64,7 +65,7 @@ func newControlPlane(t *testing.T) *controlPlane {
 
 	c.now = c.now.Add(time.Second)
 	w.before, err = w.survey(t.Context(), "/manifests")
-	must(t, err)
+	must.NoError(t, err)
 
 	c.now = time.Now().Add(20 * time.Second)
 	c.check = w.checks()[0]
@@ -169,7 +170,7 @@ func TestStaticPods_eachHasItsOwnTimeToRestart(t *testing.T) {
 
 func TestStaticPods_changes(t *testing.T) {
 	remove := func(file string) func(*controlPlane) {
-		return func(c *controlPlane) { must(t, os.Remove(c.root+file)) }
+		return func(c *controlPlane) { must.NoError(t, os.Remove(c.root+file)) }
 	}
 	overwrite := func(file string) func(*controlPlane) {
 		return func(c *controlPlane) { write(t, c.root, files{file: "a: b: c"}) }
@@ -185,14 +186,14 @@ func TestStaticPods_changes(t *testing.T) {
 		"a removed component":     {remove("/manifests/" + scheduler), "no longer has a manifest.*decisive"},
 		"another removed pod":     {remove("/manifests/haproxy"), ""},
 		"a new pod":               {func(c *controlPlane) { c.edit("kube-vip", "") }, "kube-vip is not running"},
-		"a new mode":              {func(c *controlPlane) { must(t, os.Chmod(c.root+"/kube-apiserver.crt", 0o600)) }, ""},
+		"a new mode":              {func(c *controlPlane) { must.NoError(t, os.Chmod(c.root+"/kube-apiserver.crt", 0o600)) }, ""},
 		"an audit log":            {overwrite("/audit"), ""},
 		"an unread certificate":   {overwrite("/kube-apiserver.crt"), `has not read.*pkill -f \^kube-apiserver`},
 		"a removed certificate":   {remove("/kube-apiserver.crt"), "has not read"},
 		"a rewritten certificate": {func(c *controlPlane) { write(t, c.root, files{"/kube-apiserver.crt": ""}) }, ""},
 		"a large file":            {func(c *controlPlane) { write(t, c.root, files{"/manifests/db": strings.Repeat("x", maxFileSize+1)}) }, ""},
 		"a backup of the manifest": {func(c *controlPlane) {
-			must(t, os.Rename(c.root+"/manifests/haproxy", c.root+"/manifests/haproxy.bak"))
+			must.NoError(t, os.Rename(c.root+"/manifests/haproxy", c.root+"/manifests/haproxy.bak"))
 			c.edit("haproxy", "--typo")
 		}, "haproxy.bak declares the same pod.*decisive"},
 		"a certificate in use": {func(c *controlPlane) {

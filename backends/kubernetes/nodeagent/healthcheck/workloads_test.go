@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
 	"github.com/tlspu/keel/core/change/health"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 var errBroken = errors.New("broken")
@@ -85,7 +86,7 @@ func TestPullChecks(t *testing.T) {
 
 func TestNodeDNS(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	must(t, err)
+	must.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 
 	var code atomic.Int32
@@ -104,14 +105,14 @@ func TestNodeDNS(t *testing.T) {
 
 	const nsswitch = "/etc/nsswitch.conf"
 
-	must(t, os.Mkdir(r.root+nsswitch, 0o700))
+	must.NoError(t, os.Mkdir(r.root+nsswitch, 0o700))
 	expectError(t, resolving.Run(t.Context(), true), nsswitch)
-	must(t, os.Remove(r.root+nsswitch))
+	must.NoError(t, os.Remove(r.root+nsswitch))
 
 	for sources, want := range map[string]string{"files dns": "", "resolve": "", "files mdns4 # dns": "neither dns"} {
 		write(t, r.root, files{nsswitch: "hosts: " + sources + "\nnetworks: dns\n"})
 		expectError(t, resolving.Run(t.Context(), true), want)
-		must(t, os.Remove(r.root+nsswitch))
+		must.NoError(t, os.Remove(r.root+nsswitch))
 	}
 
 	code.Store(dns.RcodeServerFailure)

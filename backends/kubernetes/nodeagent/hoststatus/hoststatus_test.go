@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/hosttest"
+	"github.com/tlspu/keel/test/support/hosttest"
 )
 
 func TestStatus(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/test/golden"
+	"github.com/tlspu/keel/test/support/golden"
 )
 
 var noon = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)

@@ -17,8 +17,9 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/plugins/file"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // guarded is a setting with a precondition.
@@ -163,10 +164,10 @@ func TestBatch_rebootsOnceAfterAChange(t *testing.T) {
 		t.Fatal("the node did not reboot")
 	}
 
-	must(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
+	must.NoError(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
 
 	_, err := p.manager.store.watchdog("one").Check(t.Context())
-	must(t, err)
+	must.NoError(t, err)
 
 	if p.runBatch(v1alpha1.SlotSpec{}) {
 		t.Fatal("the node rebooted twice")
@@ -203,7 +204,7 @@ func TestTakeBaseline_requiresWhatWorkedBeforeTheDamage(t *testing.T) {
 	s.Damage.Node.Connectivity.Pods.Paths = []healthcheck.Path{{Check: v1alpha1.CheckService}}
 
 	h := healthChecker{env: nodetest.NewFixture(t).Env}
-	must(t, h.takeBaseline(t.Context(), &batch{members: []*state{s}}, nil))
+	must.NoError(t, h.takeBaseline(t.Context(), &batch{members: []*state{s}}, nil))
 
 	if len(s.Attempt.Node.Connectivity.Pods.Paths) == 0 {
 		t.Error("a retry would pass without the Service")
@@ -276,7 +277,7 @@ func TestDrain_keepsThePortsOfEvictedPods(t *testing.T) {
 	p.reportOn("one")
 
 	p.podPorts = nil
-	must(t, p.manager.Open(p.manager.host)) // as after a restart
+	must.NoError(t, p.manager.Open(p.manager.host)) // as after a restart
 	p.runBatch(p.both)
 
 	if !slices.Equal(p.probedPorts, []int{8080}) {

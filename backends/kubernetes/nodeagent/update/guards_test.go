@@ -17,17 +17,10 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 const withSecret = "secrets: [{namespace: ns, name: s, as: s}], rollout: {}"
 
@@ -36,7 +29,7 @@ func (n *node) attemptAtDesired() *state {
 	c := n.Desired("one")
 
 	revision, err := c.Revision()
-	must(n.t, err)
+	must.NoError(n.t, err)
 
 	s := n.manager.store.stateOf(c)
 	s.Attempt = &attempt{Revision: revision, Rollout: *c.Rollout}
@@ -116,7 +109,7 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 
 		a := &attempt{Rollout: v1alpha1.Rollout{HealthChecks: []string{"script"}}}
 
-		must(t, h.takeBaseline(t.Context(), &batch{members: []*state{{Attempt: a, Damage: damage}}}, nil))
+		must.NoError(t, h.takeBaseline(t.Context(), &batch{members: []*state{{Attempt: a, Damage: damage}}}, nil))
 
 		for _, applied := range []bool{false, true} {
 			if err := errors.Join(health.RunAll(t.Context(), h.checks(a), applied)...); (err != nil) != applied {
@@ -129,19 +122,19 @@ func TestTakeBaseline_excusesNeitherTyposNorEarlierDamage(t *testing.T) {
 func TestRecord_keepsNoCopyOfARemovedSecret(t *testing.T) {
 	n := newNode(t, "rollout: {}")
 	n.declare("{{ .Secrets.s.key }}", withSecret)
-	must(t, drift.Ensure(t.Context(), n.manager.host.Target("one", n.Desired("one")), drift.Options{}).Err)
+	must.NoError(t, drift.Ensure(t.Context(), n.manager.host.Target("one", n.Desired("one")), drift.Options{}).Err)
 
 	n.spec = "type: setting, params: {path: /etc/two, value: new}, prune: true, rollout: {}"
 	s := n.attemptAtDesired()
 	_ = n.manager.begin(t.Context(), n.batchOf(s), []*nodeconfig.Config{n.Desired("one")}) // there is no systemd
 
 	w := n.manager.store.watchdog("one")
-	must(t, n.manager.host.Tree.Preserve(t.Context(), w.Log(), host.Follow, "/etc/one"))
+	must.NoError(t, n.manager.host.Tree.Preserve(t.Context(), w.Log(), host.Follow, "/etc/one"))
 
 	n.manager.record(t.Context(), n.batchOf(s), s, watchdog.Committed, nil)
 
 	records, err := w.Log().Records()
-	must(t, err)
+	must.NoError(t, err)
 
 	hasCopy := slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.File != nil })
 	if hasCopy || s.Previous != nil || s.Irreversible == "" {
@@ -160,7 +153,7 @@ func TestRun_writesNothingOnceItIsDecided(t *testing.T) {
 		n := waitingNode(t)
 		r := &run{manager: n.manager, batch: n.batchOf(n.attemptAtDesired())}
 
-		must(t, r.watchdog.Save(t.Context(), string(watchdog.Aborted), watchdog.Update{}))
+		must.NoError(t, r.watchdog.Save(t.Context(), string(watchdog.Aborted), watchdog.Update{}))
 		tt.change(r)
 
 		if _, err := r.lock(t.Context()); !strings.Contains(fmt.Sprint(err), tt.wantErr) {
@@ -232,7 +225,7 @@ func TestRecordRollback_remembersEarlierDamage(t *testing.T) {
 	s.recordRollback(n.Env.Now(), watchdog.Result{Cause: "a test"}, nil)
 	s.Attempt = nil
 
-	must(t, n.manager.store.save(t.Context(), s))
+	must.NoError(t, n.manager.store.save(t.Context(), s))
 	n.expect(v1alpha1.PhaseFailed, "old")
 
 	n.declare("old", "rollout: {}")
@@ -299,7 +292,7 @@ func TestRun_quotesNoLogWhileItReplacesASecret(t *testing.T) {
 				s := n.attemptAtDesired()
 				s.Current = s.Attempt.Revision
 				s.Attempt = nil
-				must(t, n.manager.store.save(t.Context(), s))
+				must.NoError(t, n.manager.store.save(t.Context(), s))
 			}
 
 			n.spec = "type: next, params: {path: /etc/one, value: new}, services: [a.service], rollout: {}"

@@ -21,12 +21,13 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/test/contract"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 // node is the Catalog and the Coordinator of a Manager. Its host has no systemd, so an update
-// fails as soon as it begins, except with runUpdate. Package test/rollback covers the watchdog.
+// fails as soon as it begins, except with runUpdate. Package test/kuberollback covers the watchdog.
 type node struct {
 	*nodetest.Fixture
 	t         *testing.T
@@ -69,7 +70,7 @@ func (n *node) Sync(ctx context.Context) {
 	w := n.manager.store.watchdog(cmp.Or(n.slot.NodeConfig, "one"))
 
 	if phase, _ := w.Phase(); phase == watchdog.Aborted && n.stopAgent != nil {
-		must(n.t, w.Revert(ctx))
+		must.NoError(n.t, w.Revert(ctx))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // renaming returns a node on which "one" has updated /etc/one from "old" to "new", and "two" declares the same.
@@ -44,7 +45,7 @@ func TestRename_keepsTheUndo(t *testing.T) {
 			previous := p.reportOn("one").PreviousRevision
 
 			remove(p)
-			must(t, p.manager.host.RemoveInventory(t.Context(), "one"))
+			must.NoError(t, p.manager.host.RemoveInventory(t.Context(), "one"))
 			p.runBatch(v1alpha1.SlotSpec{ID: 2, NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision, Rollback: true})
 
 			content, _ := os.ReadFile(p.Env.Root + "/etc/one")
@@ -64,7 +65,7 @@ func TestRename_isNotAssumed(t *testing.T) {
 		return func(p *pair) {
 			s := p.manager.store.stateOf(p.Desired(name))
 			change(s)
-			must(p.t, p.manager.store.save(t.Context(), s))
+			must.NoError(p.t, p.manager.store.save(t.Context(), s))
 		}
 	}
 
@@ -97,7 +98,7 @@ func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 	// This is what each new agent does.
 	readTombstone := func() {
 		lists, err := p.manager.host.Inventories()
-		must(t, err)
+		must.NoError(t, err)
 
 		if p.tombstone != nil {
 			lists[0].Owner.UID = p.tombstone.UID
@@ -114,10 +115,10 @@ func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 		t.Fatalf("the node did not reboot: %+v", p.reportOn("one"))
 	}
 
-	must(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
+	must.NoError(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
 
 	_, err := p.manager.store.watchdog("one").Check(t.Context())
-	must(t, err)
+	must.NoError(t, err)
 
 	readTombstone()
 	p.runBatch(v1alpha1.SlotSpec{})

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // storedRevision returns the checked-in revision, whose format package nodeconfig checks.

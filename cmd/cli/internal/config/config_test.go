@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 type applySettings struct {
@@ -38,7 +40,7 @@ func (c loadCase) loadInto(t *testing.T, into any) (Loader, error) {
 	t.Helper()
 
 	path := t.TempDir() + "/keel.yaml"
-	must(t, os.WriteFile(path, []byte(c.file), 0o600))
+	must.NoError(t, os.WriteFile(path, []byte(c.file), 0o600))
 	t.Setenv("KEEL_CONFIG", path)
 
 	if name, value, ok := strings.Cut(c.env, "="); ok {
@@ -51,7 +53,7 @@ func (c loadCase) loadInto(t *testing.T, into any) (Loader, error) {
 
 	settings := SettingsOf("apply", into)
 	AddFlags(cmd, settings)
-	must(t, cmd.ParseFlags(strings.Fields(c.flags)))
+	must.NoError(t, cmd.ParseFlags(strings.Fields(c.flags)))
 
 	loader := Loader{Log: slog.New(slog.DiscardHandler)}
 	err := loader.Load(t.Context(), cmd, "apply", settings)
@@ -116,13 +118,5 @@ func TestLoad_findsBindings(t *testing.T) {
 				t.Errorf("got %s, %v, want %s", got, err, c.want)
 			}
 		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }

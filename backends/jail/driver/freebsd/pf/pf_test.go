@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tlspu/keel/test/golden"
-	"github.com/tlspu/keel/test/netpaths"
+	"github.com/tlspu/keel/test/support/golden"
+	"github.com/tlspu/keel/test/support/netpaths"
 )
 
 func TestRemedy(t *testing.T) {

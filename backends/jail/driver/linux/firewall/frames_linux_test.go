@@ -8,6 +8,7 @@ import (
 	"golang.org/x/net/bpf"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestLinkFilter(t *testing.T) {
@@ -58,10 +59,10 @@ func TestLinkFilter(t *testing.T) {
 		}
 
 		vm, err := bpf.NewVM(program)
-		must(t, err)
+		must.NoError(t, err)
 
 		verdict, err := vm.Run([]byte(tt.frame))
-		must(t, err)
+		must.NoError(t, err)
 
 		if passes := verdict != int(netlink.TC_ACT_SHOT); passes != tt.want {
 			t.Errorf("%s passes: %t", tt.name, passes)

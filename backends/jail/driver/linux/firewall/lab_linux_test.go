@@ -24,7 +24,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // A box is a network namespace that stands for a machine or a jail. It has servers on port 80.
@@ -38,20 +39,12 @@ type box struct {
 	datagrams sync.Map // those that it has received
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func newBox(t *testing.T, name, address string) *box {
 	parts.Need(t, "root", "ip")
 
 	var namespace *os.File
 
-	must(t, netthread.Run(func(*os.File) (err error) {
+	must.NoError(t, netthread.Run(func(*os.File) (err error) {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -77,7 +70,7 @@ func newBox(t *testing.T, name, address string) *box {
 
 func (b *box) do(f func() error) {
 	b.t.Helper()
-	must(b.t, netthread.In(b.path, f))
+	must.NoError(b.t, netthread.In(b.path, f))
 }
 
 func (b *box) sysctl(name, value string) {

@@ -18,8 +18,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/netpaths"
-	"github.com/tlspu/keel/test/statetest"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/netpaths"
+	"github.com/tlspu/keel/test/support/statetest"
 )
 
 // populate creates the jails of a scenario, and returns all machines by name.
@@ -170,7 +171,7 @@ func TestPaths_endWithTheirPermission(t *testing.T) {
 		t.Helper()
 
 		conn, err := p.dial("tcp4")
-		must(t, err)
+		must.NoError(t, err)
 
 		defer conn.Close() //nolint:errcheck // only a probe
 
@@ -317,7 +318,7 @@ func TestStatus_noticesEachChange(t *testing.T) {
 
 func TestConfig_isUnknownIfItsFileIsDamaged(t *testing.T) {
 	f := New(t.TempDir())
-	must(t, os.WriteFile(f.path, []byte("{"), 0o600))
+	must.NoError(t, os.WriteFile(f.path, []byte("{"), 0o600))
 
 	if _, err := f.Config(); err == nil {
 		t.Error("got no error")
@@ -340,10 +341,10 @@ func TestPublishedPort_getsTheFirstPacketOfANeighbour(t *testing.T) {
 		host.ip("neighbour flush dev keel0")
 
 		conn, err := open(blog, web).at("192.0.2.1:8080").dial("udp4")
-		must(t, err)
+		must.NoError(t, err)
 
 		_, err = conn.Write([]byte(when))
-		must(t, errors.Join(err, conn.Close()))
+		must.NoError(t, errors.Join(err, conn.Close()))
 
 		err = wait.Poll{Interval: time.Millisecond, Timeout: timeoutFor(true)}.Until(t.Context(), func() (bool, error) {
 			_, hasArrived := web.datagrams.Load(when)

@@ -10,6 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // setOtherFirewall replaces the operator's chain for forwarded packets.
@@ -188,11 +190,11 @@ func TestProbes_cannotBeForgedByAJail(t *testing.T) {
 
 	blog.do(func() error {
 		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_RAW)
-		must(t, err)
-		must(t, unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MARK, stamp))
+		must.NoError(t, err)
+		must.NoError(t, unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MARK, stamp))
 
 		forged := probe{id: 1, from: blog.address, to: netip.AddrPortFrom(db.address, 80)}
-		must(t, unix.Sendto(socket, forged.frame()[ipHeader:], 0, &unix.SockaddrInet4{Addr: db.address.As4()}))
+		must.NoError(t, unix.Sendto(socket, forged.frame()[ipHeader:], 0, &unix.SockaddrInet4{Addr: db.address.As4()}))
 
 		return unix.Close(socket)
 	})

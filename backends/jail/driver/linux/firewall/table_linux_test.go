@@ -9,6 +9,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func TestOutbound_usesNoPortOfAnotherServer(t *testing.T) {
@@ -63,7 +64,7 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 
 		return err
 	})
-	defer func() { must(t, errors.Join(tcp.Close(), udp.Close())) }()
+	defer func() { must.NoError(t, errors.Join(tcp.Close(), udp.Close())) }()
 
 	jail.do(func() error {
 		dialer := net.Dialer{Timeout: timeoutFor(true), LocalAddr: net.UDPAddrFromAddrPort(source)}
@@ -83,16 +84,16 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 
 	if network == "tcp" {
 		conn, err := tcp.Accept()
-		must(t, err)
-		must(t, conn.Close())
+		must.NoError(t, err)
+		must.NoError(t, conn.Close())
 
 		return conn.RemoteAddr().(*net.TCPAddr).AddrPort().Port()
 	}
 
-	must(t, udp.SetDeadline(time.Now().Add(timeoutFor(true))))
+	must.NoError(t, udp.SetDeadline(time.Now().Add(timeoutFor(true))))
 
 	_, sender, err := udp.ReadFromUDPAddrPort(make([]byte, 1))
-	must(t, err)
+	must.NoError(t, err)
 
 	return sender.Port()
 }
@@ -126,7 +127,7 @@ func TestReload_passesNoPacketThatIsUnderWay(t *testing.T) {
 	blog := host.jail("blog", app("blog"))
 
 	conn, err := closed(blog, db).dial("udp4")
-	must(t, err)
+	must.NoError(t, err)
 
 	var flood sync.WaitGroup
 
@@ -143,7 +144,7 @@ func TestReload_passesNoPacketThatIsUnderWay(t *testing.T) {
 		host.update(func(*Config) {})
 	}
 
-	must(t, conn.Close())
+	must.NoError(t, conn.Close())
 	flood.Wait()
 	expect(t, "afterwards", open(host.box, db))
 

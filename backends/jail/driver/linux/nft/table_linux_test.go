@@ -10,16 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // connectApart returns a connection to a new network namespace.
 func connectApart(t *testing.T) *nftables.Conn {
@@ -27,7 +20,7 @@ func connectApart(t *testing.T) *nftables.Conn {
 
 	var c *Conn
 
-	must(t, netthread.Run(func(*os.File) (err error) {
+	must.NoError(t, netthread.Run(func(*os.File) (err error) {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -65,10 +58,10 @@ func TestTable_noticesAndCorrectsEachDifference(t *testing.T) {
 	withChain.Chain("extra")(Accept())
 
 	written, err := want.Load(conn, nil)
-	must(t, err)
+	must.NoError(t, err)
 
 	digests, err := want.Digests(conn, written, nil)
-	must(t, err)
+	must.NoError(t, err)
 
 	for name, other := range map[string]*Table{
 		"one more source": admitting(Drop(), "192.0.2.1", "192.0.2.2"),
@@ -81,7 +74,7 @@ func TestTable_noticesAndCorrectsEachDifference(t *testing.T) {
 		for _, step := range []struct{ from, to *Table }{{want, other}, {other, want}} {
 			_, loadErr := step.to.Load(conn, step.from)
 			isLoaded, err := want.IsLoaded(conn, digests)
-			must(t, errors.Join(loadErr, err))
+			must.NoError(t, errors.Join(loadErr, err))
 
 			if isBack := step.to == want; isLoaded != isBack || want.Equal(step.to) != isBack {
 				t.Errorf("%s: corrected: %t; loaded: %t", name, isBack, isLoaded)

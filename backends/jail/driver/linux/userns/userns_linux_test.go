@@ -8,21 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestPool_givesEachJailItsOwnIDs(t *testing.T) {
 	dir := t.TempDir()
 	pool := Pool{Dir: dir + "/pool", Delegated: []string{dir + "/subuid", dir + "/missing"}}
-	must(t, os.WriteFile(dir+"/subuid", fmt.Appendf(nil, "alice:%d:%d\n", firstRange+Size, Size), 0o600))
+	must.NoError(t, os.WriteFile(dir+"/subuid", fmt.Appendf(nil, "alice:%d:%d\n", firstRange+Size, Size), 0o600))
 
 	claim := func(jail string, index Range) {
 		t.Helper()
@@ -34,10 +27,10 @@ func TestPool_givesEachJailItsOwnIDs(t *testing.T) {
 
 	claim("a", 0)
 	claim("b", 2)
-	must(t, pool.Release("b"))
+	must.NoError(t, pool.Release("b"))
 	claim("c", 2)
 
-	must(t, os.WriteFile(dir+"/all", []byte("root:1:4000000000\n"), 0o600))
+	must.NoError(t, os.WriteFile(dir+"/all", []byte("root:1:4000000000\n"), 0o600))
 
 	for _, file := range []string{dir + "/all", dir} {
 		if got, err := (Pool{Dir: pool.Dir, Delegated: []string{file}}).Claim("d"); err == nil {
@@ -47,7 +40,7 @@ func TestPool_givesEachJailItsOwnIDs(t *testing.T) {
 }
 
 func TestRange_check(t *testing.T) {
-	must(t, errors.Join(firstRange.Check(0, Size-1), Range(0).Check(Size)))
+	must.NoError(t, errors.Join(firstRange.Check(0, Size-1), Range(0).Check(Size)))
 
 	if firstRange.Check(0, Size) == nil {
 		t.Error("the root of the next jail was accepted")
@@ -59,14 +52,14 @@ func TestPool_exposesARootToItsJailOnly(t *testing.T) {
 
 	pool := Pool{Dir: t.TempDir()}
 	root := t.TempDir()
-	must(t, os.WriteFile(root+"/file", nil, 0o600))
+	must.NoError(t, os.WriteFile(root+"/file", nil, 0o600))
 
 	r, err := pool.Claim("a")
-	must(t, err)
+	must.NoError(t, err)
 
 	var parent unix.Stat_t
 
-	must(t, inOwnMountNamespace(func() error {
+	must.NoError(t, inOwnMountNamespace(func() error {
 		return errors.Join(pool.Expose(r, root), unix.Stat(pool.dir(r), &parent), pool.Release("a"), os.Remove(root+"/file"))
 	}))
 
@@ -84,8 +77,8 @@ func TestProbe_refusesAFileSystemWithoutIdmappedMounts(t *testing.T) {
 func TestClaim_sharesNoIDWithAnyDelegation(t *testing.T) {
 	dir := t.TempDir()
 	pool := Pool{Dir: dir + "/pool", Delegated: []string{dir + "/subuid", dir + "/subgid"}}
-	must(t, os.WriteFile(dir+"/subuid", fmt.Appendf(nil, "a:1:1\nb:%d:2\n", firstRange-1), 0o600))
-	must(t, os.WriteFile(dir+"/subgid", fmt.Appendf(nil, "c:%d:1\n", firstRange+2*Size-1), 0o600))
+	must.NoError(t, os.WriteFile(dir+"/subuid", fmt.Appendf(nil, "a:1:1\nb:%d:2\n", firstRange-1), 0o600))
+	must.NoError(t, os.WriteFile(dir+"/subgid", fmt.Appendf(nil, "c:%d:1\n", firstRange+2*Size-1), 0o600))
 
 	if got, err := pool.Claim("a"); got != firstRange+2*Size {
 		t.Errorf("got %d, %v, want the third range", got, err)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/wait"
-	"github.com/tlspu/keel/test/parts"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestMonitor(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func newLog(t *testing.T, path string) *Writer {
@@ -30,7 +32,7 @@ func outputIn(t *testing.T, path string) string {
 	t.Helper()
 
 	data, err := os.ReadFile(path)
-	must(t, err)
+	must.NoError(t, err)
 
 	var output strings.Builder
 	for line := range bytes.Lines(data) {
@@ -52,7 +54,7 @@ func TestWriter_createsAPrivateFile(t *testing.T) {
 	write(t, newLog(t, path), "password\n")
 
 	info, err := os.Stat(path)
-	must(t, err)
+	must.NoError(t, err)
 
 	if info.Mode() != 0o600 {
 		t.Errorf("mode = %v, want 0600", info.Mode())
@@ -61,7 +63,7 @@ func TestWriter_createsAPrivateFile(t *testing.T) {
 
 func TestWriter_keepsALineThatWasTruncated(t *testing.T) {
 	path := t.TempDir() + "/log"
-	must(t, os.WriteFile(path, []byte("cut"), 0o600))
+	must.NoError(t, os.WriteFile(path, []byte("cut"), 0o600))
 
 	w := newLog(t, path)
 	w.endLastLine()
@@ -80,8 +82,8 @@ func TestWriter_rotatesOnceAndBetweenLines(t *testing.T) {
 	write(t, w, long+"next\n")
 
 	older, err := os.Stat(path + OlderSuffix)
-	must(t, err)
-	must(t, newLog(t, path).rotate(older)) // a second Writer that comes too late
+	must.NoError(t, err)
+	must.NoError(t, newLog(t, path).rotate(older)) // a second Writer that comes too late
 
 	if got := outputIn(t, path+OlderSuffix); got != long {
 		t.Errorf("the older file has %d bytes of output, want %d", len(got), len(long))
@@ -100,19 +102,11 @@ func TestWriter_buffersUpToALimitAndReportsTheLoss(t *testing.T) {
 	write(t, w, kept)
 	write(t, w, "dropped")
 
-	must(t, os.Mkdir(dir, 0o700))
+	must.NoError(t, os.Mkdir(dir, 0o700))
 	w.Close()
 
 	rest, found := strings.CutPrefix(outputIn(t, dir+"/log"), kept)
 	if !found || !strings.HasPrefix(rest, "\nkeel: 7 bytes of output were lost") {
 		t.Errorf("buffered output kept: %v, followed by %.80q", found, rest)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }

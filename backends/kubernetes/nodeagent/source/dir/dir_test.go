@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/test/nodetest"
+	"github.com/tlspu/keel/test/support/nodetest"
 )
 
 const pollInterval = 2 * time.Second

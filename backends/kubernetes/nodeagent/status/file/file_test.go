@@ -11,16 +11,17 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 func newStore(t *testing.T) *Store {
 	t.Helper()
 
 	parent := t.TempDir()
-	must(t, os.Chmod(parent, 0o700))
+	must.NoError(t, os.Chmod(parent, 0o700))
 
 	st, err := Open(parent+"/status", t.TempDir(), slog.New(slog.DiscardHandler))
-	must(t, err)
+	must.NoError(t, err)
 	t.Cleanup(func() { _ = st.Close(t.Context()) })
 
 	return st
@@ -33,7 +34,7 @@ func success() v1alpha1.NodeStatus {
 func TestOpen_refusesTheConfigDirectory(t *testing.T) {
 	st := newStore(t)
 	link := t.TempDir() + "/config"
-	must(t, os.Symlink(st.dir, link))
+	must.NoError(t, os.Symlink(st.dir, link))
 
 	if _, err := Open(st.dir, link, st.log); err == nil || !strings.Contains(err.Error(), "must differ") {
 		t.Errorf("Open = %v, want a refusal", err)
@@ -43,7 +44,7 @@ func TestOpen_refusesTheConfigDirectory(t *testing.T) {
 func TestSave_backsUpACorruptStatusPrivately(t *testing.T) {
 	st := newStore(t)
 	path := st.path(nodeconfig.FileName("web"))
-	must(t, os.WriteFile(path, []byte("{cut"), 0o644))
+	must.NoError(t, os.WriteFile(path, []byte("{cut"), 0o644))
 
 	if _, ok := st.Current("web"); ok {
 		t.Error("a corrupt status is current")
@@ -57,7 +58,7 @@ func TestSave_backsUpACorruptStatusPrivately(t *testing.T) {
 
 	for _, name := range []string{st.dir, path, path + corruptSuffix} {
 		info, err := os.Stat(name)
-		must(t, err)
+		must.NoError(t, err)
 
 		if info.Mode()&0o077 != 0 {
 			t.Errorf("%s has mode %v", name, info.Mode())
@@ -72,24 +73,16 @@ func TestPrune_removesOnlyTheStatusesOfDeletedConfigs(t *testing.T) {
 	}
 
 	st.Save(t.Context(), "invalid", "", v1alpha1.NodeStatus{})
-	must(t, os.Rename(st.path("copy.json"), st.path("copy.bak")))
-	must(t, os.WriteFile(st.path("foreign.json"), []byte(`{"a": 1}`), 0o600))
+	must.NoError(t, os.Rename(st.path("copy.json"), st.path("copy.bak")))
+	must.NoError(t, os.WriteFile(st.path("foreign.json"), []byte(`{"a": 1}`), 0o600))
 
 	st.Prune([]string{"kept"})
 
 	got, err := st.tree.List(st.dir)
-	must(t, err)
+	must.NoError(t, err)
 
 	if diff := cmp.Diff([]string{"copy.bak", "foreign.json", "invalid.json", "kept.json"}, got); diff != "" {
 		t.Errorf("files (-want +got):\n%s", diff)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 

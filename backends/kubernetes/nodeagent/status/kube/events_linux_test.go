@@ -13,7 +13,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // eventsOn sends Events with the given access until the end of t.

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // metadata returns the response to a patch of a NodeConfig.

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 const (

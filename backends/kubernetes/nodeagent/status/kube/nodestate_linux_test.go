@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 func TestStore_node(t *testing.T) {

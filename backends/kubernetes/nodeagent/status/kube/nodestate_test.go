@@ -15,7 +15,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 const (

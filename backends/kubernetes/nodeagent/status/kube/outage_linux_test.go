@@ -7,8 +7,8 @@ import (
 	"time"
 
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/await"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // After an outage long enough for a long backoff, an edit arrives and a status is sent

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	"github.com/tlspu/keel/backends/nodeconfig/facts"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 // watcher is a running Cache with the options for a Store that uses it.

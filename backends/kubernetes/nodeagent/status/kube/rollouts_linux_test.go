@@ -7,7 +7,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 func TestAccept_revokedSlot(t *testing.T) {

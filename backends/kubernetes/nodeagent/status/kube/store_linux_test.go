@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/test/await"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 func TestStore_map(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
-	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/support/kubetest"
 )
 
 const statusPath = " PATCH /apis/keel.tlspu.io/v1alpha1/nodeconfigs/motd/status "

@@ -1,2 +1,0 @@
-// Package cluster measures the jail control plane and the service proxy, beside Nomad and HAProxy.
-package cluster

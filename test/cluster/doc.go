@@ -1,3 +1,0 @@
-// Package cluster tests the shipped image and manifests on a real Kubernetes cluster, using
-// the commands from the documentation.
-package cluster

@@ -1,2 +1,0 @@
-// Package manifests tests the manifests in deploy/kubernetes against a real API server.
-package manifests
