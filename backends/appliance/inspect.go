@@ -163,9 +163,9 @@ type inspection struct {
 }
 
 // inspect runs all readers and builds a valid spec from their readings.
-func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspection, err error) {
+func inspect(ctx context.Context, insp observe.Inspector, secrets string) (i inspection, err error) {
 	identityReader := observe.Reader{Path: "identity", Read: system.ReadIdentity}
-	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{identityReader}))
+	found, err := insp.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{identityReader}))
 	if err != nil {
 		return i, err
 	}
@@ -175,7 +175,7 @@ func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspec
 
 	header := fmt.Sprintf(
 		"# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n",
-		h.Root, drift.Text(identity.Value))
+		insp.Root, drift.Text(identity.Value))
 
 	i.secrets = secrets
 
@@ -205,8 +205,8 @@ func inspect(ctx context.Context, h observe.Inspector, secrets string) (i inspec
 			continue
 		}
 
-		h.Spec = i.spec
-		if err := checkDerived(ctx, h); err != nil {
+		insp.Spec = i.spec
+		if err := checkDerived(ctx, insp); err != nil {
 			i.omit(err, "appliance", "installation", "overlays", "firewall")
 			continue
 		}
@@ -248,14 +248,14 @@ func (i *inspection) generate() ([]byte, error) {
 }
 
 // checkDerived returns an error unless the host's overlays, Monit checks and firewall match what Keel derives from
-// h.Spec and the manifests. This keeps inspect from generating a spec that would drift immediately.
-func checkDerived(ctx context.Context, h observe.Inspector) error {
-	selection, err := selectOverlays(h)
+// insp.Spec and the manifests. This keeps inspect from generating a spec that would drift immediately.
+func checkDerived(ctx context.Context, insp observe.Inspector) error {
+	selection, err := selectOverlays(insp)
 	if err != nil {
 		return err
 	}
 
-	for _, t := range derived.Targets(h, selection) {
+	for _, t := range derived.Targets(insp, selection) {
 		r := drift.Check(ctx, t)
 		if r.Err != nil {
 			return r.Err

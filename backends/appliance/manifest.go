@@ -191,33 +191,33 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 func (s *manifestSettings) printDerived(
 	ctx context.Context,
 	env plugin.Env,
-	h observe.Inspector,
+	insp observe.Inspector,
 	chain *manifest.Chain,
 ) (err error) {
 	selection := chain.SelectDefaults(cmp.Or(s.Mode, "simple"))
 	if s.Mode == "" {
-		h.Spec, err = readSpec(ctx, env, s.Spec)
+		insp.Spec, err = readSpec(ctx, env, s.Spec)
 		if err != nil {
 			return err
 		}
 
-		if h.Spec == nil {
+		if insp.Spec == nil {
 			warn(env, s.Spec, "not found; using the default overlays of mode simple")
 		} else {
-			selection, err = chain.Select(h)
+			selection, err = chain.Select(insp)
 			if err != nil {
 				return inFile(s.Spec, err)
 			}
 		}
 	}
 
-	settings, monitProblem := monit.ReadSettings(h)
-	ruleset, closed, bridgeProblem := firewall.Desired(h, selection)
+	settings, monitProblem := monit.ReadSettings(insp)
+	ruleset, closed, bridgeProblem := firewall.Desired(insp, selection)
 	if problem := cmp.Or(monitProblem, bridgeProblem); problem != nil {
 		return report.Exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
 
-	checks, omitted := settings.RenderManifest(h.Spec, selection, monit.ReadServices(ctx, h))
+	checks, omitted := settings.RenderManifest(insp.Spec, selection, monit.ReadServices(ctx, insp))
 	for _, text := range slices.Concat(selection.Warnings, omitted, closed) {
 		warn(env, chain.Top().Name, text)
 	}

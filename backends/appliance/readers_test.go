@@ -50,10 +50,10 @@ func (f failingFS) Lstat(name string) (host.Info, error) {
 }
 
 // unknowns returns the Unknowns of all readers by path.
-func unknowns(t *testing.T, h observe.Inspector) map[string]drift.Unknown {
+func unknowns(t *testing.T, insp observe.Inspector) map[string]drift.Unknown {
 	all := map[string]drift.Unknown{}
 	for _, r := range readers() {
-		for _, entry := range r.Read(t.Context(), h) {
+		for _, entry := range r.Read(t.Context(), insp) {
 			if u, ok := entry.Value.(drift.Unknown); ok {
 				all[entry.Path.String()] = u
 			}

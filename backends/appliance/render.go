@@ -54,8 +54,8 @@ type resolver func(reference *document.Value) (string, error)
 
 // renderConf returns the content of inithooks.conf. If resolve is nil, secrets are masked.
 func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
-	h := observe.Inspector{Root: env.Root, Files: files}
-	container, problem := h.Exists(network.ContainerMarker)
+	insp := observe.Inspector{Root: env.Root, Files: files}
+	container, problem := insp.Exists(network.ContainerMarker)
 	if problem != nil {
 		return "", report.Exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}

@@ -59,42 +59,42 @@ func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) 
 // diffTargets returns the targets that compare the fields of a spec, including the derived ones. If the manifests are
 // missing or invalid, the overlays are reported as unknown. If the manifests are valid but the spec contradicts them,
 // diffTargets returns an error.
-func diffTargets(spec *apispec.Spec, h observe.Inspector) ([]drift.Target, error) {
-	h.Spec = spec
-	selection, err := selectOverlays(h)
+func diffTargets(spec *apispec.Spec, insp observe.Inspector) ([]drift.Target, error) {
+	insp.Spec = spec
+	selection, err := selectOverlays(insp)
 	if err != nil && selection == nil {
-		return append(targets(spec, h), derived.Unresolved(h, err)), nil
+		return append(targets(spec, insp), derived.Unresolved(insp, err)), nil
 	}
 
-	return append(targets(spec, h), derived.Targets(h, selection)...), err
+	return append(targets(spec, insp), derived.Targets(insp, selection)...), err
 }
 
-// selectOverlays loads the manifests of the appliance that h.Spec names, validates the spec against them, and returns
+// selectOverlays loads the manifests of the appliance that insp.Spec names, validates the spec against them, and returns
 // the desired state of each overlay. The selection is nil if the spec names no appliance or the manifests are unusable.
 // If only the spec is at fault, both a selection and an error are returned.
-func selectOverlays(h observe.Inspector) (*manifest.Selection, error) {
-	if !h.Spec.Has("appliance") {
+func selectOverlays(insp observe.Inspector) (*manifest.Selection, error) {
+	if !insp.Spec.Has("appliance") {
 		return nil, nil
 	}
 
-	h, release, err := h.Open()
+	insp, release, err := insp.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 
-	chain, err := manifest.Catalog{Host: h}.Chain(h.Spec.Text("appliance", "name"))
+	chain, err := manifest.Catalog{Host: insp}.Chain(insp.Spec.Text("appliance", "name"))
 	if err != nil {
 		return nil, report.Invalid(report.Named("appliance.name", err))
 	}
 
-	return chain.Select(h)
+	return chain.Select(insp)
 }
 
 // targets returns a target for each section that the spec declares or that has a reader, in the order of
 // apispec.Sections.
-func targets(spec *apispec.Spec, h observe.Inspector) []drift.Target {
-	h.Spec = spec
+func targets(spec *apispec.Spec, insp observe.Inspector) []drift.Target {
+	insp.Spec = spec
 	declared := map[string]drift.State{}
 	for _, entry := range spec.Entries() {
 		section := entry.Path[0]
@@ -107,7 +107,7 @@ func targets(spec *apispec.Spec, h observe.Inspector) []drift.Target {
 			continue // package derived compares these sections
 		}
 		if len(declared[section]) > 0 || len(readersOf(section)) > 0 {
-			all = append(all, &target{section: section, spec: spec, declared: declared[section], host: h})
+			all = append(all, &target{section: section, spec: spec, declared: declared[section], host: insp})
 		}
 	}
 

@@ -26,9 +26,9 @@ func opsTree() appliancetest.Tree {
 }
 
 // mismatches returns a line for each field that drifted or is unknown.
-func mismatches(t *testing.T, spec string, h observe.Inspector) (lines string) {
+func mismatches(t *testing.T, spec string, insp observe.Inspector) (lines string) {
 	t.Helper()
-	for _, x := range targets(appliancetest.ParseSpec(t, "version: 1\n"+spec), h) {
+	for _, x := range targets(appliancetest.ParseSpec(t, "version: 1\n"+spec), insp) {
 		if !strings.Contains(spec, x.ID()+":") {
 			continue
 		}
@@ -38,7 +38,7 @@ func mismatches(t *testing.T, spec string, h observe.Inspector) (lines string) {
 			}
 		}
 	}
-	return strings.ReplaceAll(lines, h.Root, "")
+	return strings.ReplaceAll(lines, insp.Root, "")
 }
 
 // TestVerdicts covers hosts that are easily misreported as in sync, or as drifted.

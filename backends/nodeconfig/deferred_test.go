@@ -47,7 +47,7 @@ func TestTarget_stoppedUnitIsNotStarted(t *testing.T) {
 // forgetful is a Setting that accepts a change without effect, as chmod on vfat.
 type forgetful struct{ nodetest.Setting }
 
-func (forgetful) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (forgetful) Observe(_ context.Context, r handler.Request) (declared, observed drift.State, err error) {
 	path := drift.Path{"mode"}
 	return drift.State{{Path: path, Value: "0600"}}, drift.State{{Path: path, Value: "0700"}}, nil
 }

@@ -15,13 +15,13 @@ import (
 // queryingHandler observes through a cached command.
 type queryingHandler struct{ nodetest.Setting }
 
-func (queryingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"value"}, Query: true})
+func (queryingHandler) Observe(ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+	out, err := r.Query.Run(ctx, command.Cmd{Argv: []string{"value"}, Query: true})
 	if err != nil {
 		return nil, nil, err
 	}
 	path := drift.Path{"value"}
-	return drift.State{{Path: path, Value: l.Params["value"]}}, drift.State{{Path: path, Value: string(out)}}, nil
+	return drift.State{{Path: path, Value: r.Params["value"]}}, drift.State{{Path: path, Value: string(out)}}, nil
 }
 
 // valueRunner serves the query of queryingHandler.

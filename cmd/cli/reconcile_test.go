@@ -101,10 +101,10 @@ func (manager) Name() string { return "manager" }
 
 func (manager) Validate(map[string]string) error { return nil }
 
-func (manager) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (manager) Observe(_ context.Context, r handler.Request) (declared, observed drift.State, err error) {
 	path := drift.Path{"package"}
-	declared = drift.State{{Path: path, Value: l.Params["package"]}}
-	data, err := l.Files.Read("/var/lib/manager", 1<<10)
+	declared = drift.State{{Path: path, Value: r.Params["package"]}}
+	data, err := r.Files.Read("/var/lib/manager", 1<<10)
 	switch {
 	case host.IsMissing(err):
 		return declared, drift.State{{Path: path}}, nil

@@ -19,16 +19,16 @@ import (
 // fake is a package manager with one command, fake. A fakeMachine runs it.
 type fake struct{}
 
-func (fake) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := query(ctx, l, "fake", "list")
+func (fake) Installed(ctx context.Context, r handler.Request, name string) (State, error) {
+	out, err := query(ctx, r, "fake", "list")
 	installed := parseFake(out)
 	rest, there := installed[name]
 	version, held, _ := strings.Cut(rest, " ")
 	return State{Package: Package{Version: version, Held: held != ""}, Present: there, Interrupted: installed["interrupted"], All: out}, err
 }
 
-func (fake) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := query(ctx, l, "fake", "newer")
+func (fake) Newer(ctx context.Context, r handler.Request) (map[string]string, error) {
+	out, err := query(ctx, r, "fake", "newer")
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
 		f := strings.Fields(line)
@@ -37,8 +37,8 @@ func (fake) Newer(ctx context.Context, l handler.Request) (map[string]string, er
 	return newer, err
 }
 
-func (fake) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := query(ctx, l, "fake", "offer", name)
+func (fake) Offer(ctx context.Context, r handler.Request, name string) (o Offer, err error) {
+	out, err := query(ctx, r, "fake", "offer", name)
 	if real, ok := strings.CutPrefix(out, "virtual "); ok {
 		return Offer{Providers: strings.Fields(real)}, err
 	}

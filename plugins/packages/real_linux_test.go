@@ -56,13 +56,13 @@ type installed struct {
 }
 
 // target manages one package. params has the form "name=curl hold=true".
-func (i *installed) target(m *handler.Executor, params string) drift.Planner {
+func (i *installed) target(e *handler.Executor, params string) drift.Planner {
 	spec := handler.Spec{ID: "sample", Handler: with(managers()), Params: map[string]string{}, Note: func(s string) { i.notes = append(i.notes, s) }}
 	for _, p := range strings.Fields(params) {
 		key, value, _ := strings.Cut(p, "=")
 		spec.Params[key] = value
 	}
-	return m.Target(spec)
+	return e.Target(spec)
 }
 
 func (i *installed) ensure(params string) drift.Result {

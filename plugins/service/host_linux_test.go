@@ -44,15 +44,15 @@ func boot(t *testing.T) *machine.Host {
 }
 
 // ensure runs one NodeConfig.
-func ensure(t *testing.T, m *handler.Executor, unit string, settings ...string) drift.Result {
+func ensure(t *testing.T, e *handler.Executor, unit string, settings ...string) drift.Result {
 	t.Helper()
 	params := map[string]string{"unit": unit}
 	for _, setting := range settings {
 		key, value, _ := strings.Cut(setting, "=")
 		params[key] = value
 	}
-	m.Forget()
-	return drift.Ensure(t.Context(), m.Target(handler.Spec{ID: "sample", Handler: New(), Params: params}), drift.Options{})
+	e.Forget()
+	return drift.Ensure(t.Context(), e.Target(handler.Spec{ID: "sample", Handler: New(), Params: params}), drift.Options{})
 }
 
 func TestHost_systemd(t *testing.T) {

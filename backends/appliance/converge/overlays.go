@@ -218,14 +218,14 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 }
 
 // digestHooks checks that the hooks are safe to run, and returns a digest of their names and contents.
-func digestHooks(h observe.Inspector, dir string, hooks []string) (string, error) {
+func digestHooks(insp observe.Inspector, dir string, hooks []string) (string, error) {
 	digest := sha256.New()
 	for _, hook := range hooks {
-		if err := manifest.CheckHook(h, dir, hook); err != nil {
+		if err := manifest.CheckHook(insp, dir, hook); err != nil {
 			return "", err
 		}
 
-		info, content, err := h.Files.Load(hook, true, 64<<20)
+		info, content, err := insp.Files.Load(hook, true, 64<<20)
 		if err != nil {
 			return "", err
 		}

@@ -34,13 +34,13 @@ func CheckFirewall(ctx context.Context, env plugin.Env, files map[string]string)
 }
 
 func checkRestoredFirewall(ctx context.Context, now, after observe.Inspector) error {
-	check := func(h observe.Inspector) error {
-		rules := firewall.Ruleset(conf.Lines(h.ReadFile(firewall.File).Text))
+	check := func(insp observe.Inspector) error {
+		rules := firewall.Ruleset(conf.Lines(insp.ReadFile(firewall.File).Text))
 		if len(rules) == 0 {
 			return nil
 		}
 
-		return firewall.CheckSSH(ctx, h, rules.Ports("tcp"))
+		return firewall.CheckSSH(ctx, insp, rules.Ports("tcp"))
 	}
 
 	if isOpen := check(now) == nil; isOpen {

@@ -21,8 +21,8 @@ import (
 )
 
 // readAccess reads the host's accounts and the settings that determine who can log in.
-func readAccess(h observe.Inspector) (access.LoginPolicy, error) {
-	return access.Read(access.Source{Files: h.Files, KeyFiles: keyFiles{h}, Now: h.Now()})
+func readAccess(insp observe.Inspector) (access.LoginPolicy, error) {
+	return access.Read(access.Source{Files: insp.Files, KeyFiles: keyFiles{insp}, Now: insp.Now()})
 }
 
 // keyFiles reads authorized_keys files for the lockout check. Like sshd, it accepts files that are not valid text.
@@ -40,20 +40,20 @@ func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
 
 // usersInSafeOrder returns the declared users, sorted so that those who will have the most access come first. If the
 // spec replaces one administrator with another, the new one is thus set up before the old one loses access.
-func usersInSafeOrder(h observe.Inspector) []string {
-	names := h.Spec.Keys("users")
+func usersInSafeOrder(insp observe.Inspector) []string {
+	names := insp.Spec.Keys("users")
 	if len(names) < 2 {
 		return names
 	}
 
-	h, release, err := h.Open()
+	insp, release, err := insp.Open()
 	if err != nil {
 		return names // the tasks will hit the same error and report it
 	}
 	defer release()
 
-	machine, _ := readAccess(h)
-	level := func(name string) access.Level { return machine.Level(declaredAccount(h.Spec, machine, name)) }
+	machine, _ := readAccess(insp)
+	level := func(name string) access.Level { return machine.Level(declaredAccount(insp.Spec, machine, name)) }
 
 	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(level(b), level(a)) })
 	return names

@@ -21,25 +21,25 @@ import (
 
 // Targets returns the targets that compare the derived settings, in the order in which they are reported. selection is
 // nil if the spec names no appliance.
-func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Target) {
+func Targets(insp observe.Inspector, selection *manifest.Selection) (all []drift.Target) {
 	add := func(id string, compare compareFunc) {
-		all = append(all, &target{id: id, host: h, selection: selection, compare: compare})
+		all = append(all, &target{id: id, host: insp, selection: selection, compare: compare})
 	}
 
 	if selection != nil {
-		all = append(all, &overlays{h, selection})
+		all = append(all, &overlays{insp, selection})
 		add("derived.monit", monitFile)
 		add("derived.monit.included", monitIncluded)
 	}
 
-	if h.Spec.Has("firewall") {
+	if insp.Spec.Has("firewall") {
 		add("derived.firewall", firewallFile)
 		add("derived.firewall.loaded", firewallLoaded)
 	}
 
-	if h.Spec.Bool("firewall", "enabled") {
+	if insp.Spec.Bool("firewall", "enabled") {
 		add("derived.firewall.persistent", firewallPersistent)
-		all = append(all, publicPorts{h, selection})
+		all = append(all, publicPorts{insp, selection})
 	}
 
 	return all
@@ -47,13 +47,13 @@ func Targets(h observe.Inspector, selection *manifest.Selection) (all []drift.Ta
 
 // Unresolved returns the target to use instead of Targets when the manifests are missing or invalid. It reports the
 // overlays as unknown, with cause as the reason.
-func Unresolved(h observe.Inspector, cause error) drift.Target {
+func Unresolved(insp observe.Inspector, cause error) drift.Target {
 	return &target{
 		id:   "overlays",
-		host: h,
+		host: insp,
 		compare: func(context.Context, observe.Inspector, *manifest.Selection) comparison {
 			return comparison{
-				declared: "those of appliance " + h.Spec.Text("appliance", "name"),
+				declared: "those of appliance " + insp.Spec.Text("appliance", "name"),
 				observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause)),
 			}
 		},
@@ -108,8 +108,8 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 
 // compareFile compares the content of the named file with want. description stands in for the content in reports. If
 // the caller could not render want, it passes the reason as problem, and the field is reported as unknown.
-func compareFile(h observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
-	file := h.ReadFile(name)
+func compareFile(insp observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
+	file := insp.ReadFile(name)
 	c := comparison{declared: description}
 	switch {
 	case problem != nil:
@@ -128,19 +128,19 @@ func compareFile(h observe.Inspector, name, description, want string, problem *d
 
 // linksTo returns true if name is a symlink to target, false if it is not, and a drift.Unknown if name cannot be
 // examined.
-func linksTo(h observe.Inspector, name, target string) any {
-	if _, problem := h.Exists(name); problem != nil {
+func linksTo(insp observe.Inspector, name, target string) any {
+	if _, problem := insp.Exists(name); problem != nil {
 		return *problem
 	}
 
-	actual, _ := h.Files.Readlink(name)
+	actual, _ := insp.Files.Readlink(name)
 	return actual == target
 }
 
-func monitFile(ctx context.Context, h observe.Inspector, s *manifest.Selection) comparison {
-	settings, problem := monit.ReadSettings(h)
-	want, _ := settings.RenderManifest(h.Spec, s, monit.ReadServices(ctx, h))
-	c := compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
+func monitFile(ctx context.Context, insp observe.Inspector, s *manifest.Selection) comparison {
+	settings, problem := monit.ReadSettings(insp)
+	want, _ := settings.RenderManifest(insp.Spec, s, monit.ReadServices(ctx, insp))
+	c := compareFile(insp, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
 	if c.texts.Name == "" {
 		return c
 	}
@@ -155,26 +155,26 @@ func monitFile(ctx context.Context, h observe.Inspector, s *manifest.Selection) 
 	return c
 }
 
-func monitIncluded(_ context.Context, h observe.Inspector, _ *manifest.Selection) comparison {
-	if !h.Spec.Has("monitor") {
+func monitIncluded(_ context.Context, insp observe.Inspector, _ *manifest.Selection) comparison {
+	if !insp.Spec.Has("monitor") {
 		return comparison{
 			declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"},
 		}
 	}
 
 	return comparison{
-		declared: h.Spec.Bool("monitor", "enabled"),
-		observed: linksTo(h, monit.ManifestLink, monit.ManifestFile),
+		declared: insp.Spec.Bool("monitor", "enabled"),
+		observed: linksTo(insp, monit.ManifestLink, monit.ManifestFile),
 	}
 }
 
-func firewallFile(_ context.Context, h observe.Inspector, s *manifest.Selection) (c comparison) {
-	if h.Spec.Bool("firewall", "enabled") {
-		want, _, problem := firewall.Desired(h, s)
-		return compareFile(h, firewall.File, "the ruleset apply renders", want.Script(), problem)
+func firewallFile(_ context.Context, insp observe.Inspector, s *manifest.Selection) (c comparison) {
+	if insp.Spec.Bool("firewall", "enabled") {
+		want, _, problem := firewall.Desired(insp, s)
+		return compareFile(insp, firewall.File, "the ruleset apply renders", want.Script(), problem)
 	}
 
-	file := h.ReadFile(firewall.File)
+	file := insp.ReadFile(firewall.File)
 	if file.Failed() {
 		c.observed = *file.Problem
 	} else if strings.HasPrefix(file.Text, firewall.Header) {
@@ -187,16 +187,16 @@ func firewallFile(_ context.Context, h observe.Inspector, s *manifest.Selection)
 // firewallLoaded compares the digest of the desired ruleset with that of the rules in the kernel. It computes the
 // digest from the loaded rules and ignores the digest in the table's comment, which would stay the same if someone
 // edited the rules with nft.
-func firewallLoaded(_ context.Context, h observe.Inspector, s *manifest.Selection) (c comparison) {
-	if !h.Live {
+func firewallLoaded(_ context.Context, insp observe.Inspector, s *manifest.Selection) (c comparison) {
+	if !insp.Live {
 		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
 	}
 
 	var want firewall.Ruleset
 	var problem *drift.Unknown
 
-	if h.Spec.Bool("firewall", "enabled") {
-		want, _, problem = firewall.Desired(h, s)
+	if insp.Spec.Bool("firewall", "enabled") {
+		want, _, problem = firewall.Desired(insp, s)
 		c.declared = want.Digest()
 	}
 
@@ -219,20 +219,20 @@ func firewallLoaded(_ context.Context, h observe.Inspector, s *manifest.Selectio
 	return c
 }
 
-func firewallPersistent(_ context.Context, h observe.Inspector, _ *manifest.Selection) comparison {
-	c := comparison{declared: true, observed: linksTo(h, firewall.UnitLink, firewall.UnitFile)}
-	unit := h.ReadFile(firewall.UnitFile)
-	if h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
+func firewallPersistent(_ context.Context, insp observe.Inspector, _ *manifest.Selection) comparison {
+	c := comparison{declared: true, observed: linksTo(insp, firewall.UnitLink, firewall.UnitFile)}
+	unit := insp.ReadFile(firewall.UnitFile)
+	if insp.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
 		c.observed = *unit.Problem
-	} else if unit.Text != firewall.Unit || h.ReadFile(firewall.DropInFile).Text != firewall.DropIn {
+	} else if unit.Text != firewall.Unit || insp.ReadFile(firewall.DropInFile).Text != firewall.DropIn {
 		c.observed = false
 	}
 
-	override, problem := firewall.UnitOverride(h)
+	override, problem := firewall.UnitOverride(insp)
 	if problem != nil {
 		c.observed = *problem
 	} else if override != "" {
-		c.observed = "a unit that " + h.DisplayPath(override) + " overrides"
+		c.observed = "a unit that " + insp.DisplayPath(override) + " overrides"
 	}
 
 	return c

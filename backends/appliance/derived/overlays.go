@@ -46,13 +46,13 @@ func (u Unit) In(state string) bool {
 
 // ReadUnits returns the state of the named units. On a booted host, it queries systemd. Otherwise, it derives FileState
 // from the symlinks in /etc/systemd/system, and Active is empty.
-func ReadUnits(ctx context.Context, h observe.Inspector, names []string) (units []Unit, err error) {
-	if len(names) > 0 && h.Booted() {
-		return queryUnits(ctx, h, names)
+func ReadUnits(ctx context.Context, insp observe.Inspector, names []string) (units []Unit, err error) {
+	if len(names) > 0 && insp.Booted() {
+		return queryUnits(ctx, insp, names)
 	}
 
 	for _, name := range names {
-		state, err := linkState(h, name)
+		state, err := linkState(insp, name)
 		if err != nil {
 			return nil, err
 		}
@@ -64,8 +64,8 @@ func ReadUnits(ctx context.Context, h observe.Inspector, names []string) (units 
 }
 
 // queryUnits asks systemd for the state of units.
-func queryUnits(ctx context.Context, h observe.Inspector, names []string) (units []Unit, err error) {
-	client := command.Systemd(h.Run)
+func queryUnits(ctx context.Context, insp observe.Inspector, names []string) (units []Unit, err error) {
+	client := command.Systemd(insp.Run)
 	states, err := client.Show(ctx, "UnitFileState,"+systemd.StateProperties, names...)
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func queryUnits(ctx context.Context, h observe.Inspector, names []string) (units
 
 		// systemd caches UnitFileState, so it misses links that were changed by hand.
 		if unit.FileState == "enabled" || unit.FileState == "disabled" {
-			unit.FileState, err = linkState(h, name)
+			unit.FileState, err = linkState(insp, name)
 			if err != nil {
 				return nil, err
 			}
@@ -103,14 +103,14 @@ func queryUnits(ctx context.Context, h observe.Inspector, names []string) (units
 	return units, nil
 }
 
-func linkState(h observe.Inspector, unit string) (string, error) {
+func linkState(insp observe.Inspector, unit string) (string, error) {
 	const dir = "/etc/systemd/system/"
-	if target, _ := h.Files.Readlink(dir + unit); target == "/dev/null" {
+	if target, _ := insp.Files.Readlink(dir + unit); target == "/dev/null" {
 		return "masked", nil
 	}
 
 	for _, pattern := range []string{"*.wants/", "*.requires/"} {
-		links, problem := h.GlobExisting(dir + pattern + unit)
+		links, problem := insp.GlobExisting(dir + pattern + unit)
 		if problem != nil {
 			return "", errors.New(problem.Reason)
 		}
@@ -124,8 +124,8 @@ func linkState(h observe.Inspector, unit string) (string, error) {
 
 // overlayState returns "enabled" or "disabled" if all units of the overlay are in that state. Otherwise it describes
 // each unit, as in "redis.service enabled and failed". It returns a drift.Unknown if the units cannot be read.
-func overlayState(ctx context.Context, h observe.Inspector, overlay *manifest.Manifest) any {
-	units, err := ReadUnits(ctx, h, overlay.Units())
+func overlayState(ctx context.Context, insp observe.Inspector, overlay *manifest.Manifest) any {
+	units, err := ReadUnits(ctx, insp, overlay.Units())
 	if err != nil {
 		return drift.UnknownFrom(err)
 	}
@@ -183,14 +183,14 @@ func (ov *overlays) Observe(ctx context.Context) (declared, observed drift.State
 }
 
 // ReadName reads the name of the installed appliance.
-func ReadName(_ context.Context, h observe.Inspector) []observe.Reading {
-	name, err := (manifest.Catalog{Host: h}).Top()
+func ReadName(_ context.Context, insp observe.Inspector) []observe.Reading {
+	name, err := (manifest.Catalog{Host: insp}).Top()
 	switch {
 	case err != nil:
 		problem := observe.Unknownf(drift.Malformed, "%s", report.OneLine(err))
 		return []observe.Reading{observe.Unreadable(problem, "appliance", "name")}
 	case name != "":
-		source := h.DisplayPath(manifest.Path(manifest.Appliance, name))
+		source := insp.DisplayPath(manifest.Path(manifest.Appliance, name))
 		return []observe.Reading{observe.Found(name, source, "appliance", "name")}
 	}
 
@@ -200,8 +200,8 @@ func ReadName(_ context.Context, h observe.Inspector) []observe.Reading {
 // ReadSelection reads the installation, overlays and firewall sections for keel inspect. The installation mode and the
 // state of an overlay without processes cannot be observed, so these values are copied from the spec installed on the
 // host.
-func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Reading) {
-	catalog := manifest.Catalog{Host: h}
+func ReadSelection(ctx context.Context, insp observe.Inspector) (all []observe.Reading) {
+	catalog := manifest.Catalog{Host: insp}
 	name, _ := catalog.Top() // ReadName reports the error
 
 	chain, err := catalog.Chain(name)
@@ -209,7 +209,7 @@ func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Read
 		return nil
 	}
 
-	file := h.ReadFile(apispec.DefaultPath)
+	file := insp.ReadFile(apispec.DefaultPath)
 	value, _ := document.ReadOne([]byte(file.Text))
 	installed, _ := apispec.Read(value) // nil if the spec is unreadable; a nil spec declares no fields
 
@@ -225,11 +225,11 @@ func ReadSelection(ctx context.Context, h observe.Inspector) (all []observe.Read
 		if len(o.Processes) == 0 {
 			carryOver("overlays", o.Name)
 		} else {
-			all = append(all, observe.Found(overlayState(ctx, h, o), "systemd", "overlays", o.Name))
+			all = append(all, observe.Found(overlayState(ctx, insp, o), "systemd", "overlays", o.Name))
 		}
 	}
 
-	ruleset := h.ReadFile(firewall.File)
+	ruleset := insp.ReadFile(firewall.File)
 	if ruleset.Failed() {
 		return append(all, observe.Unreadable(ruleset.Problem, "firewall"))
 	}

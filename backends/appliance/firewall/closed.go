@@ -37,15 +37,15 @@ func (r Ruleset) Opens(protocol string, port int) bool {
 }
 
 // Closed returns the listening sockets whose ports the ruleset does not open on all interfaces. Sockets on a loopback
-// address and the DHCPv6 client are not included. Closed returns nil unless h is the live system.
-func (r Ruleset) Closed(ctx context.Context, h observe.Inspector) ([]observe.Listener, error) {
+// address and the DHCPv6 client are not included. Closed returns nil unless insp inspects the live system.
+func (r Ruleset) Closed(ctx context.Context, insp observe.Inspector) ([]observe.Listener, error) {
 	const dhcpv6Client = 546
 
-	if !h.Live {
+	if !insp.Live {
 		return nil, nil
 	}
 
-	listeners, problem := h.Listeners(ctx)
+	listeners, problem := insp.Listeners(ctx)
 	if problem != nil {
 		return nil, errors.New("cannot list the ports that the ruleset would close: " + problem.Reason)
 	}
@@ -58,8 +58,8 @@ func (r Ruleset) Closed(ctx context.Context, h observe.Inspector) ([]observe.Lis
 
 // CheckTunnels returns an error if the ruleset closes the port of a tunnel, which may be the only way
 // to reach sshd. closed is the result of Closed.
-func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Inspector, closed []observe.Listener) error {
-	dialing, err := r.checkWireGuardFiles(ctx, h)
+func (r Ruleset) CheckTunnels(ctx context.Context, insp observe.Inspector, closed []observe.Listener) error {
+	dialing, err := r.checkWireGuardFiles(ctx, insp)
 	if err != nil {
 		return err
 	}
@@ -78,13 +78,13 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Inspector, closed [
 
 	// The socket of an in-kernel WireGuard device belongs to no process, so ask wg(8) for the ports. If wg fails and
 	// the host has such a device, assume that any closed UDP socket without a process is the tunnel's.
-	ports := h.Query(ctx, "wg", "show", "all", "listen-port")
+	ports := insp.Query(ctx, "wg", "show", "all", "listen-port")
 
 	inKernel := slices.IndexFunc(closed, func(l observe.Listener) bool {
 		return l.Protocol == "udp" && l.PID == 0
 	})
 
-	if !ports.OK() && inKernel >= 0 && hasWireGuardDevice(h) {
+	if !ports.OK() && inKernel >= 0 && hasWireGuardDevice(insp) {
 		return errTunnel(closed[inKernel].String())
 	}
 
@@ -102,11 +102,11 @@ func (r Ruleset) CheckTunnels(ctx context.Context, h observe.Inspector, closed [
 	return nil
 }
 
-func hasWireGuardDevice(h observe.Inspector) bool {
-	names, _ := h.Glob(sysfs + "*/uevent")
+func hasWireGuardDevice(insp observe.Inspector) bool {
+	names, _ := insp.Glob(sysfs + "*/uevent")
 
 	return slices.ContainsFunc(names, func(name string) bool {
-		return slices.Contains(conf.Lines(h.ReadFile(name).Text), "DEVTYPE=wireguard")
+		return slices.Contains(conf.Lines(insp.ReadFile(name).Text), "DEVTYPE=wireguard")
 	})
 }
 
@@ -115,8 +115,8 @@ func hasWireGuardDevice(h observe.Inspector) bool {
 //
 // A tunnel that has no ListenPort and connects to a peer's endpoint uses a random port. That port need not be open,
 // because the peer's replies belong to an established connection. Such ports are returned in dialing.
-func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Inspector) (dialing []string, err error) {
-	names, problem := h.Glob("/etc/wireguard/*.conf")
+func (r Ruleset) checkWireGuardFiles(ctx context.Context, insp observe.Inspector) (dialing []string, err error) {
+	names, problem := insp.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
 		return nil, errors.New(problem.Reason)
 	}
@@ -125,16 +125,16 @@ func (r Ruleset) checkWireGuardFiles(ctx context.Context, h observe.Inspector) (
 		device := strings.TrimSuffix(path.Base(name), ".conf")
 		link := "/etc/systemd/system/multi-user.target.wants/wg-quick@" + device + ".service"
 
-		inUse, _ := h.Exists("/sys/class/net/"+device, link)
+		inUse, _ := insp.Exists("/sys/class/net/"+device, link)
 
-		config, err := conf.ParseWireGuard(h.ReadFile(name).Text)
+		config, err := conf.ParseWireGuard(insp.ReadFile(name).Text)
 		if !inUse || err != nil {
 			continue
 		}
 
 		dialsOut := slices.ContainsFunc(config.Peers, func(p conf.Peer) bool { return p.Endpoint != "" })
 		if config.ListenPort == 0 && dialsOut {
-			dialing = append(dialing, conf.FirstWord(h.Query(ctx, "wg", "show", device, "listen-port").Text))
+			dialing = append(dialing, conf.FirstWord(insp.Query(ctx, "wg", "show", device, "listen-port").Text))
 		} else if config.ListenPort > 0 && !r.Opens("udp", config.ListenPort) {
 			return nil, errTunnel(fmt.Sprintf("udp port %d (%s)", config.ListenPort, device))
 		}

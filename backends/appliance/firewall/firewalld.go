@@ -23,7 +23,7 @@ var (
 // ClosedByFirewalld returns the ports, such as "80/tcp", that the ruleset opens to everyone but firewalld blocks. It
 // also returns the zone that it examined: the zone of the interface with the default route, or else the default zone.
 // No ports are returned if firewalld is not running.
-func (r Ruleset) ClosedByFirewalld(ctx context.Context, h observe.Inspector) (closed []string, zone string, problem *drift.Unknown) {
+func (r Ruleset) ClosedByFirewalld(ctx context.Context, insp observe.Inspector) (closed []string, zone string, problem *drift.Unknown) {
 	const (
 		notRunning = 252
 		// The ruleset opens this port only for DHCP replies. DHCP works under firewalld even if the zone does not list
@@ -31,23 +31,23 @@ func (r Ruleset) ClosedByFirewalld(ctx context.Context, h observe.Inspector) (cl
 		dhcpClient = " 68/udp"
 	)
 
-	if installed, problem := h.Exists("/usr/bin/firewall-cmd"); !installed || !h.Live {
+	if installed, problem := insp.Exists("/usr/bin/firewall-cmd"); !installed || !insp.Live {
 		return nil, "", problem
 	}
 
-	switch running, err := h.Succeeds(ctx, notRunning, "firewall-cmd", "--state"); {
+	switch running, err := insp.Succeeds(ctx, notRunning, "firewall-cmd", "--state"); {
 	case err != nil:
 		return nil, "", new(drift.UnknownFrom(err))
 	case !running:
 		return nil, "", nil
 	}
 
-	settings := h.Query(ctx, append([]string{"firewall-cmd", "--list-all"}, uplinkZone(ctx, h)...)...)
+	settings := insp.Query(ctx, append([]string{"firewall-cmd", "--list-all"}, uplinkZone(ctx, insp)...)...)
 	if !settings.OK() || strings.Contains(settings.Text, "target: ACCEPT") {
 		return nil, "", settings.Problem
 	}
 
-	open, problem := withServices(ctx, h, settings.Text, map[string]bool{})
+	open, problem := withServices(ctx, insp, settings.Text, map[string]bool{})
 	spans := firewalldPort.FindAllStringSubmatch(open+dhcpClient, -1)
 
 	for _, protocol := range []string{"tcp", "udp"} {
@@ -63,13 +63,13 @@ func (r Ruleset) ClosedByFirewalld(ctx context.Context, h observe.Inspector) (cl
 
 // uplinkZone returns the --zone flag of firewall-cmd for the interface with the default route. It returns nil if there
 // is no default route or the interface is not assigned to a zone.
-func uplinkZone(ctx context.Context, h observe.Inspector) (flags []string) {
-	device := routeDevice.FindStringSubmatch(h.Query(ctx, "ip", "route", "show", "default").Text)
+func uplinkZone(ctx context.Context, insp observe.Inspector) (flags []string) {
+	device := routeDevice.FindStringSubmatch(insp.Query(ctx, "ip", "route", "show", "default").Text)
 	if device == nil {
 		return nil
 	}
 
-	if zone := h.Query(ctx, "firewall-cmd", "--get-zone-of-interface="+device[1]); zone.OK() {
+	if zone := insp.Query(ctx, "firewall-cmd", "--get-zone-of-interface="+device[1]); zone.OK() {
 		return []string{"--zone=" + strings.TrimSpace(zone.Text)}
 	}
 
@@ -79,7 +79,7 @@ func uplinkZone(ctx context.Context, h observe.Inspector) (flags []string) {
 // withServices returns settings, which is output of firewall-cmd, followed by the definition of each service that it
 // names. The result therefore lists the ports of those services too. Services can include other services, and seen
 // records the ones that are already expanded.
-func withServices(ctx context.Context, h observe.Inspector, settings string, seen map[string]bool) (string, *drift.Unknown) {
+func withServices(ctx context.Context, insp observe.Inspector, settings string, seen map[string]bool) (string, *drift.Unknown) {
 	for _, list := range firewalldServices.FindAllStringSubmatch(settings, -1) {
 		for name := range strings.FieldsSeq(list[1] + list[2]) {
 			if seen[name] {
@@ -88,12 +88,12 @@ func withServices(ctx context.Context, h observe.Inspector, settings string, see
 
 			seen[name] = true
 
-			service := h.Query(ctx, "firewall-cmd", "--info-service="+name)
+			service := insp.Query(ctx, "firewall-cmd", "--info-service="+name)
 			if !service.OK() {
 				return "", service.Problem
 			}
 
-			definition, problem := withServices(ctx, h, service.Text, seen)
+			definition, problem := withServices(ctx, insp, service.Text, seen)
 			if problem != nil {
 				return "", problem
 			}

@@ -32,37 +32,37 @@ var (
 
 const sysfs = "/sys/class/net/"
 
-// Desired returns the ruleset that the host should have for h.Spec, including the rules that let containers and virtual
+// Desired returns the ruleset that the host should have for insp.Spec, including the rules that let containers and virtual
 // machines on local bridges use the host's DNS and DHCP servers.
 //
 // Bridges are created and deleted as their guests start and stop, which should not be reported as drift. So if the
 // installed ruleset is otherwise correct, Desired keeps its list of bridges, even those that no longer exist. A new
 // bridge alone changes the ruleset only if the host runs a DNS or DHCP server that the guests may need.
-func Desired(h observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
-	current, problem := guestBridges(h)
+func Desired(insp observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
+	current, problem := guestBridges(insp)
 	if problem != nil {
 		return nil, nil, problem
 	}
 
-	text := h.ReadFile(File).Text
+	text := insp.ReadFile(File).Text
 
 	var kept []string
 	for _, match := range bridgeRule.FindAllStringSubmatch(text, -1) {
-		if exists, _ := h.Exists(sysfs + match[1]); !exists || slices.Contains(current, match[1]) {
+		if exists, _ := insp.Exists(sysfs + match[1]); !exists || slices.Contains(current, match[1]) {
 			kept = append(kept, match[1])
 		}
 	}
 
 	hasNew := slices.ContainsFunc(current, func(name string) bool { return !slices.Contains(kept, name) })
-	needsRule := hasNew && servesGuests(h)
+	needsRule := hasNew && servesGuests(insp)
 
-	r, warnings = Render(h.Spec, s, kept)
+	r, warnings = Render(insp.Spec, s, kept)
 	if r.Script() == text && !needsRule {
 		return r, warnings, nil
 	}
 
 	bridges := slices.Compact(slices.Sorted(slices.Values(append(kept, current...))))
-	r, warnings = Render(h.Spec, s, bridges)
+	r, warnings = Render(insp.Spec, s, bridges)
 
 	return r, warnings, nil
 }
@@ -72,23 +72,23 @@ func Desired(h observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []
 //
 // Any drop-in in the unit's own directory is an override. Distributions put harmless settings in shared directories
 // such as service.d, so a drop-in there is an override only if it matches disablingSetting.
-func UnitOverride(h observe.Inspector) (string, *drift.Unknown) {
+func UnitOverride(insp observe.Inspector) (string, *drift.Unknown) {
 	own := path.Base(UnitFile) + ".d"
 
 	for _, base := range []string{"/etc", "/usr/local/lib", "/usr/lib"} {
 		for _, dir := range []string{own, "keel-.service.d", "service.d"} {
-			files, problem := h.Glob(path.Join(base, "systemd/system", dir, "*.conf"))
+			files, problem := insp.Glob(path.Join(base, "systemd/system", dir, "*.conf"))
 			if problem != nil {
 				return "", problem
 			}
 
 			for _, name := range files {
-				file := h.ReadFile(name)
+				file := insp.ReadFile(name)
 
 				switch {
 				case dir == own, disablingSetting.MatchString(file.Text):
 					return name, nil
-				case file.Failed() && h.ResolveLinks(name) != "/dev/null":
+				case file.Failed() && insp.ResolveLinks(name) != "/dev/null":
 					return "", file.Problem
 				}
 			}
@@ -99,8 +99,8 @@ func UnitOverride(h observe.Inspector) (string, *drift.Unknown) {
 }
 
 // servesGuests reports whether a DNS or DHCP server listens on an IPv4 address other than loopback.
-func servesGuests(h observe.Inspector) bool {
-	for _, line := range conf.Lines(h.ReadFile("/proc/net/udp").Text) {
+func servesGuests(insp observe.Inspector) bool {
+	for _, line := range conf.Lines(insp.ReadFile("/proc/net/udp").Text) {
 		columns := conf.Words(line)
 		if len(columns) < 2 {
 			continue
@@ -121,29 +121,29 @@ func servesGuests(h observe.Inspector) bool {
 
 // guestBridges returns the bridges that connect only local containers and virtual machines:
 // those without a default route whose ports are all veth or tap devices.
-func guestBridges(h observe.Inspector) (bridges []string, problem *drift.Unknown) {
-	if !h.Live {
+func guestBridges(insp observe.Inspector) (bridges []string, problem *drift.Unknown) {
+	if !insp.Live {
 		return nil, nil
 	}
 
-	dirs, problem := h.GlobExisting(sysfs + "*/bridge")
+	dirs, problem := insp.GlobExisting(sysfs + "*/bridge")
 	if len(dirs) == 0 {
 		return nil, problem
 	}
 
-	uplinks, problem := defaultRouteDevices(h)
+	uplinks, problem := defaultRouteDevices(insp)
 	if problem != nil {
 		return nil, problem
 	}
 
 	for _, dir := range dirs {
 		name := path.Base(path.Dir(dir))
-		ports, problem := h.List(sysfs + name + "/brif")
+		ports, problem := insp.List(sysfs + name + "/brif")
 		if problem != nil {
 			return nil, problem
 		}
 
-		external := slices.ContainsFunc(ports, func(port string) bool { return mayLeadOutside(h, port) })
+		external := slices.ContainsFunc(ports, func(port string) bool { return mayLeadOutside(insp, port) })
 		isLocal := !uplinks[name] && !external
 
 		if isLocal && deviceName.MatchString(name) && !dockerBridge.MatchString(name) {
@@ -155,7 +155,7 @@ func guestBridges(h observe.Inspector) (bridges []string, problem *drift.Unknown
 }
 
 // defaultRouteDevices returns the interfaces that have a default route of either family.
-func defaultRouteDevices(h observe.Inspector) (map[string]bool, *drift.Unknown) {
+func defaultRouteDevices(insp observe.Inspector) (map[string]bool, *drift.Unknown) {
 	tables := []struct {
 		file         string
 		deviceColumn int
@@ -167,7 +167,7 @@ func defaultRouteDevices(h observe.Inspector) (map[string]bool, *drift.Unknown) 
 
 	devices := map[string]bool{}
 	for _, table := range tables {
-		routes := h.ReadFile(table.file)
+		routes := insp.ReadFile(table.file)
 		if routes.Failed() {
 			return nil, routes.Problem
 		}
@@ -184,13 +184,13 @@ func defaultRouteDevices(h observe.Inspector) (map[string]bool, *drift.Unknown) 
 }
 
 // mayLeadOutside reports whether a bridge's port may be anything but a veth or tap device.
-func mayLeadOutside(h observe.Inspector, port string) bool {
-	if tap, _ := h.Exists(sysfs + port + "/tun_flags"); tap {
+func mayLeadOutside(insp observe.Inspector, port string) bool {
+	if tap, _ := insp.Exists(sysfs + port + "/tun_flags"); tap {
 		return false
 	}
 
-	physical, _ := h.Exists(sysfs + port + "/device")
-	uevent := h.ReadFile(sysfs + port + "/uevent")
+	physical, _ := insp.Exists(sysfs + port + "/device")
+	uevent := insp.ReadFile(sysfs + port + "/uevent")
 
 	return physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
 }
@@ -198,8 +198,8 @@ func mayLeadOutside(h observe.Inspector, port string) bool {
 // CheckSSH returns an error unless open contains every TCP port on which the SSH server listens now, or will listen
 // after a restart. Listeners on a loopback address are ignored. It also returns an error if the ports cannot be
 // determined.
-func CheckSSH(ctx context.Context, h observe.Inspector, open []int) error {
-	addresses, err := sshAddresses(ctx, h)
+func CheckSSH(ctx context.Context, insp observe.Inspector, open []int) error {
+	addresses, err := sshAddresses(ctx, insp)
 	if err != nil {
 		return fmt.Errorf("cannot determine the SSH port: %w", err)
 	}
@@ -223,18 +223,18 @@ func CheckSSH(ctx context.Context, h observe.Inspector, open []int) error {
 
 // sshAddresses returns the addresses on which an SSH server is configured to listen or is listening now, each as PORT
 // or ADDRESS:PORT.
-func sshAddresses(ctx context.Context, h observe.Inspector) ([]string, error) {
-	config, err := accounts.LoadSSHDConfig(h.Files)
+func sshAddresses(ctx context.Context, insp observe.Inspector) ([]string, error) {
+	config, err := accounts.LoadSSHDConfig(insp.Files)
 	if err != nil {
 		return nil, err
 	}
 
 	addresses := configuredSSHAddresses(config)
-	if !h.Live {
+	if !insp.Live {
 		return addresses, nil
 	}
 
-	sockets := h.Query(ctx, "ss", "-lntpH")
+	sockets := insp.Query(ctx, "ss", "-lntpH")
 	if !sockets.OK() {
 		return nil, errors.New(sockets.Problem.Reason)
 	}
@@ -252,23 +252,23 @@ func sshAddresses(ctx context.Context, h observe.Inspector) ([]string, error) {
 		}
 	}
 
-	if !h.Booted() {
+	if !insp.Booted() {
 		return addresses, nil
 	}
 
-	activated, err := activatedSSHAddresses(ctx, h)
+	activated, err := activatedSSHAddresses(ctx, insp)
 	return append(addresses, activated...), err
 }
 
 // activatedSSHAddresses returns the addresses on which systemd listens for a socket-activated SSH server.
-func activatedSSHAddresses(ctx context.Context, h observe.Inspector) (addresses []string, err error) {
-	custom, problem := h.Glob("/etc/systemd/system/*ssh*.socket")
+func activatedSSHAddresses(ctx context.Context, insp observe.Inspector) (addresses []string, err error) {
+	custom, problem := insp.Glob("/etc/systemd/system/*ssh*.socket")
 	if problem != nil {
 		return nil, errors.New(problem.Reason)
 	}
 
 	for _, unit := range append(custom, "ssh.socket", "sshd.socket", "dropbear.socket") {
-		listeners, err := command.Systemd(h.Run).Listeners(ctx, path.Base(unit))
+		listeners, err := command.Systemd(insp.Run).Listeners(ctx, path.Base(unit))
 		if err != nil {
 			return nil, err
 		}

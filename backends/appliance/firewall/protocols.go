@@ -12,8 +12,8 @@ import (
 // CheckProtocols returns an error if a program on the live host has a raw socket for an IP protocol without ports, such
 // as VRRP or OSPF. Every ruleset drops these protocols, and that can do harm: if two keepalived instances no longer
 // receive each other's VRRP packets, both claim the shared address.
-func CheckProtocols(h observe.Inspector) error {
-	if !h.Live {
+func CheckProtocols(insp observe.Inspector) error {
+	if !insp.Live {
 		return nil
 	}
 
@@ -29,7 +29,7 @@ func CheckProtocols(h observe.Inspector) error {
 	}
 
 	for _, table := range []string{"/proc/net/raw", "/proc/net/raw6"} {
-		sockets := h.ReadFile(table)
+		sockets := insp.ReadFile(table)
 		if sockets.Failed() {
 			return errors.New("cannot list the protocols that the ruleset would drop: " + sockets.Problem.Reason)
 		}

@@ -16,12 +16,12 @@ import (
 // ClosedByUFW returns the ports, such as "80/tcp", that the ruleset opens to everyone but ufw blocks for all IPv4
 // clients. These ports are unreachable, because a packet must pass both firewalls. If ufw opens a port to some clients
 // only, the restriction is assumed to be intended and the port is not returned.
-func (r Ruleset) ClosedByUFW(ctx context.Context, h observe.Inspector) (closed []string, problem *drift.Unknown) {
-	if installed, problem := h.Exists("/usr/sbin/ufw"); !installed || !h.Live {
+func (r Ruleset) ClosedByUFW(ctx context.Context, insp observe.Inspector) (closed []string, problem *drift.Unknown) {
+	if installed, problem := insp.Exists("/usr/sbin/ufw"); !installed || !insp.Live {
 		return nil, problem
 	}
 
-	listing := h.Query(ctx, "iptables", "-w", "-S")
+	listing := insp.Query(ctx, "iptables", "-w", "-S")
 	if !listing.OK() {
 		return nil, listing.Problem
 	}

@@ -42,11 +42,11 @@ func Record(spec *apispec.Spec) string {
 
 // readRecord reads RecordFile. It returns an empty record if the file is missing or invalid, or belongs to another
 // appliance. The only error is a format version that is newer than recordVersion.
-func readRecord(h observe.Inspector, appliance string) (record, error) {
+func readRecord(insp observe.Inspector, appliance string) (record, error) {
 	var last record
 
 	// After a value of another type, the decoder still fills the remaining fields.
-	err := yaml.Unmarshal([]byte(h.ReadFile(RecordFile).Text), &last)
+	err := yaml.Unmarshal([]byte(insp.ReadFile(RecordFile).Text), &last)
 
 	if last.Version > recordVersion {
 		return record{}, &statefile.NewerError{Name: RecordFile, Version: last.Version, Supported: recordVersion}
@@ -77,27 +77,27 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 	return s
 }
 
-// Select returns the state of each overlay according to h.Spec, with the manifests' defaults for overlays that the spec
+// Select returns the state of each overlay according to insp.Spec, with the manifests' defaults for overlays that the spec
 // omits. It returns an error if the overlays, secrets or options of the spec do not fit the chain.
-func (c *Chain) Select(h observe.Inspector) (*Selection, error) {
-	last, err := readRecord(h, c.Top().Name)
+func (c *Chain) Select(insp observe.Inspector) (*Selection, error) {
+	last, err := readRecord(insp, c.Top().Name)
 	if err != nil {
 		return nil, err
 	}
 
 	v := &validator{}
-	s := c.selectOverlays(v, h, last.Overlays)
-	c.checkSecrets(v, h)
-	c.checkOptions(v, h)
+	s := c.selectOverlays(v, insp, last.Overlays)
+	c.checkSecrets(v, insp)
+	c.checkOptions(v, insp)
 
-	problems := h.Spec.Get().Locate(nil, v.problems)
+	problems := insp.Spec.Get().Locate(nil, v.problems)
 	return s, report.Invalid(problems.Err())
 }
 
 // selectOverlays determines the state of each overlay, and records any problems in v. declaredBefore lists the overlays
 // that the spec declared at the last apply.
-func (c *Chain) selectOverlays(v *validator, h observe.Inspector, declaredBefore []string) *Selection {
-	spec := h.Spec
+func (c *Chain) selectOverlays(v *validator, insp observe.Inspector, declaredBefore []string) *Selection {
+	spec := insp.Spec
 
 	s := c.SelectDefaults(spec.Text("installation", "mode"))
 	for _, name := range spec.Keys("overlays") {
@@ -131,8 +131,8 @@ func (c *Chain) selectOverlays(v *validator, h observe.Inspector, declaredBefore
 	return s
 }
 
-func (c *Chain) checkSecrets(v *validator, h observe.Inspector) {
-	for _, name := range h.Spec.Keys("secrets") {
+func (c *Chain) checkSecrets(v *validator, insp observe.Inspector) {
+	for _, name := range insp.Spec.Keys("secrets") {
 		at := key("secrets", name)
 
 		secret, declared := c.secret(name)
@@ -141,29 +141,29 @@ func (c *Chain) checkSecrets(v *validator, h observe.Inspector) {
 
 		switch secret.Generate {
 		case "never":
-			v.require(!h.Spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
+			v.require(!insp.Spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
 		case "required":
-			v.require(!h.Spec.Has(at.Key("file")...), at, "must be generated: use generate: true")
+			v.require(!insp.Spec.Has(at.Key("file")...), at, "must be generated: use generate: true")
 		}
 	}
 }
 
-func (c *Chain) checkOptions(v *validator, h observe.Inspector) {
+func (c *Chain) checkOptions(v *validator, insp observe.Inspector) {
 	known := map[string]bool{}
 	for _, appliance := range c.Appliances {
 		for _, option := range appliance.Options {
 			known[option.Name] = true
 
 			at := key("app", "options", option.Name)
-			if h.Spec.Has(at...) {
-				v.problems.Check(at, option.check(h.Spec.Get(at...)))
+			if insp.Spec.Has(at...) {
+				v.problems.Check(at, option.check(insp.Spec.Get(at...)))
 			} else {
 				v.require(option.Default != nil, at, "is required by appliance %s", appliance.Name)
 			}
 		}
 	}
 
-	for _, name := range h.Spec.Keys("app", "options") {
+	for _, name := range insp.Spec.Keys("app", "options") {
 		v.require(known[name], key("app", "options", name), "unknown option: no manifest declares it")
 	}
 }

@@ -320,20 +320,20 @@ func (v *validator) check(at document.Path, c Check) {
 //
 // The owner of the root directory is trusted like root. This allows an unprivileged user to check their own copy of a
 // root file system.
-func CheckHook(h observe.Inspector, dir, file string) error {
-	target := h.ResolveLinks(file)
-	base := h.ResolveLinks(dir)
+func CheckHook(insp observe.Inspector, dir, file string) error {
+	target := insp.ResolveLinks(file)
+	base := insp.ResolveLinks(dir)
 	if path.Clean(file) != file || !within(target, base) {
 		return fmt.Errorf("hook %s must be inside %s", file, dir)
 	}
 
-	root, err := h.Files.Stat("/")
+	root, err := insp.Files.Stat("/")
 	if err != nil {
 		return err
 	}
 
 	for name := target; name != "/" && within(name, base); name = path.Dir(name) {
-		info, err := h.Files.Stat(name)
+		info, err := insp.Files.Stat(name)
 		if err != nil {
 			return err
 		}

@@ -48,15 +48,15 @@ type Settings struct {
 
 // ReadSettings reads Monit's control file and the files that it includes. Without a control file, it returns Debian's
 // defaults.
-func ReadSettings(h observe.Inspector) (Settings, *drift.Unknown) {
+func ReadSettings(insp observe.Inspector) (Settings, *drift.Unknown) {
 	s := Settings{Cycle: defaultCycle, Keel: "/usr/bin/keel"}
-	if packaged, _ := h.Exists(s.Keel); !packaged {
-		if local, _ := h.Exists("/usr/local/bin/keel"); local {
+	if packaged, _ := insp.Exists(s.Keel); !packaged {
+		if local, _ := insp.Exists("/usr/local/bin/keel"); local {
 			s.Keel = "/usr/local/bin/keel"
 		}
 	}
 
-	daemon, problem := h.Directives(ControlFile, "", func(text string) ([]conf.Directive, error) {
+	daemon, problem := insp.Directives(ControlFile, "", func(text string) ([]conf.Directive, error) {
 		s.configured = true
 		directives := conf.ParseMonitSettings(text)
 		for i, d := range directives {
@@ -94,8 +94,8 @@ func (s Settings) Includes(file string) bool {
 // Cycles converts minutes to a number of poll cycles, rounding up.
 func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / s.Cycle }
 
-// Running reports whether the Monit daemon is running. h must be a booted host. Running looks for the process instead
+// Running reports whether the Monit daemon is running. The host must be booted. Running looks for the process instead
 // of asking systemd, because systemd considers Debian's init script active even after Monit has exited.
-func Running(ctx context.Context, h observe.Inspector) (bool, error) {
-	return h.Succeeds(ctx, 1, "pidof", "-c", "monit")
+func Running(ctx context.Context, insp observe.Inspector) (bool, error) {
+	return insp.Succeeds(ctx, 1, "pidof", "-c", "monit")
 }

@@ -36,19 +36,19 @@ var (
 
 // ReadServices reads where the services of a host listen. It ignores read errors. If the listening sockets are unknown,
 // as on an offline root, existing checks keep their current addresses.
-func ReadServices(ctx context.Context, h observe.Inspector) Services {
+func ReadServices(ctx context.Context, insp observe.Inspector) Services {
 	s := Services{probed: map[string]string{}}
-	s.socketUnits, _ = h.List("/etc/systemd/system/sockets.target.wants")
+	s.socketUnits, _ = insp.List("/etc/systemd/system/sockets.target.wants")
 
-	if h.Live {
-		s.listeners, _ = h.Listeners(ctx)
+	if insp.Live {
+		s.listeners, _ = insp.Listeners(ctx)
 	}
 
-	for _, match := range probedAddress.FindAllStringSubmatch(h.ReadFile(ManifestFile).Text, -1) {
+	for _, match := range probedAddress.FindAllStringSubmatch(insp.ReadFile(ManifestFile).Text, -1) {
 		s.probed[match[1]] = match[2]
 	}
 
-	for _, match := range localhostEntry.FindAllStringSubmatch(h.ReadFile(observe.HostsFile).Text, -1) {
+	for _, match := range localhostEntry.FindAllStringSubmatch(insp.ReadFile(observe.HostsFile).Text, -1) {
 		if address, err := netip.ParseAddr(match[1]); err == nil {
 			s.localhost = append(s.localhost, address)
 		}
@@ -115,14 +115,14 @@ func (s Services) units(service string) string {
 // ListensElsewhere reports whether nothing listens on host and port, while a process of the unit accepts TCP
 // connections on another address or port. In that case the service has moved and the probe is out of date, so "keel
 // monit-restart" does not restart the unit.
-func ListensElsewhere(ctx context.Context, h observe.Inspector, unit, host string, port int) bool {
-	s := ReadServices(ctx, h)
+func ListensElsewhere(ctx context.Context, insp observe.Inspector, unit, host string, port int) bool {
+	s := ReadServices(ctx, insp)
 	if s.reaches(host, port) {
 		return false
 	}
 
 	return slices.ContainsFunc(s.listeners, func(l observe.Listener) bool {
-		cgroups := h.ReadFile(fmt.Sprintf("/proc/%d/cgroup", l.PID)).Text
+		cgroups := insp.ReadFile(fmt.Sprintf("/proc/%d/cgroup", l.PID)).Text
 		return l.Protocol == "tcp" && strings.Contains(cgroups, "/"+unit+"\n")
 	})
 }

@@ -29,8 +29,8 @@ type Status struct {
 }
 
 // ReadStatus asks the running Monit about the checks in Keel's files.
-func ReadStatus(ctx context.Context, h observe.Inspector) (s Status, problem *drift.Unknown) {
-	out := summary(ctx, h)
+func ReadStatus(ctx context.Context, insp observe.Inspector) (s Status, problem *drift.Unknown) {
+	out := summary(ctx, insp)
 	if !out.OK() {
 		return s, out.Problem
 	}
@@ -52,7 +52,7 @@ func ReadStatus(ctx context.Context, h observe.Inspector) (s Status, problem *dr
 		}
 	}
 
-	files := h.ReadFile(ChecksFile).Text + "\n" + h.ReadFile(ManifestLink).Text
+	files := insp.ReadFile(ChecksFile).Text + "\n" + insp.ReadFile(ManifestLink).Text
 	for _, match := range checkName.FindAllStringSubmatch(files, -1) {
 		name := match[1]
 		abbreviated := name[:min(len(name), nameColumn)]
@@ -69,10 +69,10 @@ func ReadStatus(ctx context.Context, h observe.Inspector) (s Status, problem *dr
 const nameColumn = 31
 
 // summary runs "monit summary". It retries for about five seconds, because Monit does not answer during a reload.
-func summary(ctx context.Context, h observe.Inspector) observe.Content {
+func summary(ctx context.Context, insp observe.Inspector) observe.Content {
 	const script = `for try in 1 2 3 4 5 6 7 8 9 10; do monit -B summary && exit; sleep 0.5; done; exit 1`
 
-	out := h.Query(ctx, "sh", "-c", script)
+	out := insp.Query(ctx, "sh", "-c", script)
 	if !out.OK() {
 		out.Problem = observe.Unknownf(out.Problem.Kind, "monit summary fails: check \"set httpd\" in %s", ControlFile)
 	}

@@ -222,8 +222,8 @@ func TestTarget_oddServices(t *testing.T) {
 			other.RestartService = "other.service"
 			if tt.unit.Type != "" {
 				w.systemd.Add(t, other.RestartService, tt.unit)
-				w.systemd.Change(t, func(d *contract.SystemdState) {
-					d.Units[other.RestartService].Fails = map[bool]int{true: 1}[tt.name == "fails"]
+				w.systemd.Change(t, func(s *contract.SystemdState) {
+					s.Units[other.RestartService].Fails = map[bool]int{true: 1}[tt.name == "fails"]
 				})
 			}
 			w.deliver(t, other, dropIn("A"))

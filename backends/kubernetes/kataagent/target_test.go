@@ -218,7 +218,7 @@ func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
 	fx := newFixture(t, t.TempDir())
 	hash := kata.Hash(dropIn("A"))
 	both(source("A"), both(manualEdit("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, fx)
-	fx.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
+	fx.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "inactive" })
 	otherWriter := &busyNode{&fakeAPI{fixture: fx}, func() { noRef(t, fx) }}
 	if res := ensure(t, fx.target(t, otherWriter, fx.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
 		t.Errorf("%v, want only %v", res.Err, errConflict)
@@ -238,7 +238,7 @@ func TestTarget_advice(t *testing.T) {
 		change func(*contract.SystemdState)
 		want   string
 	}{
-		{"masked", func(d *contract.SystemdState) { d.Units[service].Masked = true }, "unmask or stop it, or correct restartService in the KataConfig"},
+		{"masked", func(s *contract.SystemdState) { s.Units[service].Masked = true }, "unmask or stop it, or correct restartService in the KataConfig"},
 		{"no systemd", func(d *contract.SystemdState) { d.Chroot = true }, "run the agent in a privileged pod with hostPID"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -104,8 +104,8 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 
 // sync reads the source and returns the names of the affected entries. It returns no
 // changed entries until the catalog is ready, and then all of them.
-func (c *catalog) sync(ctx context.Context, h *nodeconfig.Applier, hostAvailable bool) (changed, deleted []string) {
-	c.host = h
+func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable bool) (changed, deleted []string) {
+	c.host = a
 
 	wasReady := c.ready()
 	changes, err := c.source.Changes(ctx)
@@ -124,7 +124,7 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Applier, hostAvailable
 		dirty[config.Name] = true
 	}
 
-	deleted = c.remove(changes.Deleted, h)
+	deleted = c.remove(changes.Deleted, a)
 	c.takeStale(dirty)
 
 	for _, key := range changes.Data {
@@ -135,10 +135,10 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Applier, hostAvailable
 		c.facts.invalidate()
 	}
 	if hostAvailable {
-		c.refreshFacts(ctx, h, dirty)
+		c.refreshFacts(ctx, a, dirty)
 	}
 	if c.facts.current != nil {
-		c.resolve(dirty, h.Claims)
+		c.resolve(dirty, a.Claims)
 	}
 
 	switch {
@@ -169,7 +169,7 @@ func (c *catalog) hasDocuments() bool {
 }
 
 // remove deletes entries with their claims, and returns the names that existed.
-func (c *catalog) remove(names []string, h *nodeconfig.Applier) (removed []string) {
+func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []string) {
 	for _, name := range names {
 		if _, ok := c.entries[name]; !ok {
 			continue
@@ -177,7 +177,7 @@ func (c *catalog) remove(names []string, h *nodeconfig.Applier) (removed []strin
 
 		delete(c.entries, name)
 		c.refs.set(name, nil)
-		h.Claims.Remove(name)
+		a.Claims.Remove(name)
 		removed = append(removed, name)
 	}
 
@@ -196,9 +196,9 @@ func (c *catalog) takeStale(dirty map[string]bool) {
 }
 
 // refreshFacts collects the facts if they are due, and adds the entries that a change affects to dirty.
-func (c *catalog) refreshFacts(ctx context.Context, h *nodeconfig.Applier, dirty map[string]bool) {
+func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty map[string]bool) {
 	previous := c.facts.current
-	if !c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
+	if !c.facts.refresh(ctx, c.source, &a.Tree.View, c.env.Now()) {
 		return
 	}
 
@@ -273,10 +273,10 @@ func (c *catalog) render(e entry) *nodeconfig.Config {
 }
 
 // hostChanged registers all claims with h and discards the facts of the previous host.
-func (c *catalog) hostChanged(h *nodeconfig.Applier) {
+func (c *catalog) hostChanged(a *nodeconfig.Applier) {
 	c.facts.invalidate()
 	for name, e := range c.entries {
-		h.Claims.Set(name, e.claimant())
+		a.Claims.Set(name, e.claimant())
 	}
 }
 

@@ -110,10 +110,10 @@ type recordingHandler struct {
 
 func (recordingHandler) Name() string { return "witness" }
 
-func (h recordingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	path := l.Params["path"]
+func (h recordingHandler) Observe(ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+	path := r.Params["path"]
 	h.saw[path] = append(h.saw[path], h.source.reads)
-	return h.Setting.Observe(ctx, l)
+	return h.Setting.Observe(ctx, r)
 }
 
 // The source is read between two runs, and never during one: all observations of a run

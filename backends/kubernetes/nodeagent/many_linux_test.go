@@ -34,9 +34,9 @@ func (counter) Validate(map[string]string) error { return nil }
 
 func (counter) Describe(map[string]string) handler.Resource { return handler.Resource{} }
 
-func (c counter) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (c counter) Observe(_ context.Context, r handler.Request) (declared, observed drift.State, err error) {
 	c.runs.Add(1)
-	c.newest.Store(l.Params["value"])
+	c.newest.Store(r.Params["value"])
 	return nil, nil, nil
 }
 

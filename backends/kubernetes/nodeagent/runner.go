@@ -98,8 +98,8 @@ func (r *runner) openHost(ctx context.Context) error {
 
 // loadState restores the claims of a host. It fails if a later release has stored claims or
 // revisions there: without them, the agent could purge files or update the node without a slot.
-func (r *runner) loadState(h *nodeconfig.Applier) error {
-	err := h.Claims.Load()
+func (r *runner) loadState(a *nodeconfig.Applier) error {
+	err := a.Claims.Load()
 	if statefile.IsNewer(err) {
 		return err
 	}
@@ -107,7 +107,7 @@ func (r *runner) loadState(h *nodeconfig.Applier) error {
 		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
 	}
 
-	return watchdog.CheckFormats(h.Tree)
+	return watchdog.CheckFormats(a.Tree)
 }
 
 func (r *runner) closeHost(ctx context.Context) {

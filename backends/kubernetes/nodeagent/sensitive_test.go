@@ -38,8 +38,8 @@ func (h leakingHandler) Ensure(ctx context.Context, c handler.Call) (bool, error
 	return h.Setting.Ensure(ctx, c)
 }
 
-func (h leakingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	params := l.Params
+func (h leakingHandler) Observe(ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+	params := r.Params
 	switch h.how {
 	case "fails to observe":
 		return nil, nil, errors.New("cannot compare " + params["value"])
@@ -49,7 +49,7 @@ func (h leakingHandler) Observe(ctx context.Context, l handler.Request) (declare
 		return drift.State{{Path: drift.Path{"value"}, Value: params["value"]}},
 			drift.State{{Path: drift.Path{"value"}, Value: drift.Unknown{Kind: drift.Offline, Reason: "is it " + params["value"] + "?"}, Note: params["value"]}}, nil
 	}
-	return h.Setting.Observe(ctx, l)
+	return h.Setting.Observe(ctx, r)
 }
 
 // markedConfig is sensitive by annotation and reads no Secret.

@@ -178,7 +178,7 @@ func (p planner) startSlot(n *Node, purpose v1alpha1.Purpose, revisions ...*revi
 	p.Status.LastSlotID++
 
 	first := revisions[0]
-	g := v1alpha1.SlotSpec{
+	s := v1alpha1.SlotSpec{
 		ID:         p.Status.LastSlotID,
 		Purpose:    purpose,
 		NodeConfig: first.NodeConfig,
@@ -189,14 +189,14 @@ func (p planner) startSlot(n *Node, purpose v1alpha1.Purpose, revisions ...*revi
 	}
 
 	for _, r := range revisions[1:] {
-		g.With = append(g.With, r.assigned())
+		s.With = append(s.With, r.assigned())
 	}
 
 	p.advance(v1alpha1.Slot{
 		Node:     n.Name,
 		NodeUID:  n.UID,
-		Spec:     g,
-		Draining: g.Disruption.Drains(),
+		Spec:     s,
+		Draining: s.Disruption.Drains(),
 		Since:    metav1.NewTime(p.Now),
 	})
 }

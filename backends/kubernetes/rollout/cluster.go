@@ -169,9 +169,9 @@ func RunsChecks(state *v1alpha1.NodeState) bool {
 
 // WithSlot returns the spec of a NodeState that delivers g. It keeps the slot that g replaces if
 // that was accepted, and forgets the slots of deleted NodeConfigs.
-func WithSlot(state *v1alpha1.NodeState, g v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
+func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
 	spec := state.Spec
-	spec.Slot = &g
+	spec.Slot = &s
 	spec.Accepted = nil
 
 	for name := range state.Status.Rollouts {

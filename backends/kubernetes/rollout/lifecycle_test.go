@@ -178,8 +178,8 @@ func (l *lifecycle) Wait() {
 	}
 }
 
-func (l *lifecycle) checkHarm(g v1alpha1.SlotSpec) {
-	for _, assigned := range g.Revisions() {
+func (l *lifecycle) checkHarm(s v1alpha1.SlotSpec) {
+	for _, assigned := range s.Revisions() {
 		if isBad(assigned) {
 			l.harmed[assigned.NodeConfig]++
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 // revisionsOf returns those revisions of a slot that still have a rollout.
-func (d *decider) revisionsOf(g v1alpha1.SlotSpec) (revisions []*revision) {
-	for _, assigned := range g.Revisions() {
+func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
+	for _, assigned := range s.Revisions() {
 		if r := d.revision(assigned.NodeConfig, assigned.Revision); r != nil {
 			revisions = append(revisions, r)
 		}
@@ -98,10 +98,10 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 }
 
 // endSlot notes that a node has reported the outcome of a slot.
-func (d *decider) endSlot(g v1alpha1.SlotSpec, n *Node) {
-	for _, r := range d.revisionsOf(g) {
+func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
+	for _, r := range d.revisionsOf(s) {
 		switch cause := n.Report(r.config).JoinError; {
-		case g.Purpose != v1alpha1.PurposeJoin:
+		case s.Purpose != v1alpha1.PurposeJoin:
 			r.LastProgressTime = new(metav1.NewTime(d.Now))
 		case cause != "":
 			r.postpone(n.Name, "it failed to join: "+cause, d.Now).FailedJoins++
@@ -133,9 +133,9 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 }
 
 // revoked reports whether the NodeState proves that the agent can no longer accept g.
-func revoked(n *Node, g v1alpha1.SlotSpec) bool {
+func revoked(n *Node, s v1alpha1.SlotSpec) bool {
 	delivered := n.State.Spec.Slot
-	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
+	return delivered != nil && delivered.ID == s.ID && delivered.Revoked
 }
 
 // advance takes a slot through cordon, drain and delivery, or revokes it.
@@ -196,9 +196,9 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 }
 
 // rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
-func rebootRequest(n *Node, g v1alpha1.SlotSpec) int64 {
-	request := n.State.Status.Rollouts[g.NodeConfig].RebootRequest
-	if g.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
+func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
+	request := n.State.Status.Rollouts[s.NodeConfig].RebootRequest
+	if s.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
 		return 0
 	}
 
@@ -207,14 +207,14 @@ func rebootRequest(n *Node, g v1alpha1.SlotSpec) int64 {
 
 // confirmReboot drains a node once more, because someone may have uncordoned it since the slot was delivered. It
 // returns the activity of the node.
-func (d *decider) confirmReboot(n *Node, g v1alpha1.SlotSpec) string {
-	remaining, attempted := d.Drains[g.ID]
+func (d *decider) confirmReboot(n *Node, s v1alpha1.SlotSpec) string {
+	remaining, attempted := d.Drains[s.ID]
 	if attempted && remaining == nil {
-		d.Reboots[n.Name] = rebootRequest(n, g)
+		d.Reboots[n.Name] = rebootRequest(n, s)
 		return "updating " + n.Name
 	}
 
-	d.Drain[n.Name] = g.ID
+	d.Drain[n.Name] = s.ID
 
 	activity := "draining " + n.Name + " before its reboot"
 	if attempted {

@@ -15,15 +15,15 @@ import (
 )
 
 // pretend makes the changes of commands, separated by semicolons, in a draft.
-func pretend(h *hosttest.Fake, draft *host.Draft, lines string) (changes []*host.AccountState) {
+func pretend(f *hosttest.Fake, draft *host.Draft, lines string) (changes []*host.AccountState) {
 	for line := range strings.SplitSeq(lines, ";") {
 		change, err := tools.Predict(draft, strings.Fields(line))
-		h.Must(err)
+		f.Must(err)
 
 		if change != nil {
 			change.Predicted = false
 			changes = append(changes, change)
-			h.Must(tools.AccountOf(change).Stage(draft, change.After))
+			f.Must(tools.AccountOf(change).Stage(draft, change.After))
 		}
 	}
 

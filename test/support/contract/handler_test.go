@@ -60,8 +60,8 @@ func (tl *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	return tl.ensure(tl, ctx, c)
 }
 
-func (tl *tool) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	return tl.observe(tl, ctx, l)
+func (tl *tool) Observe(ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+	return tl.observe(tl, ctx, r)
 }
 
 func validateTool(params map[string]string) error {
@@ -81,19 +81,19 @@ func has(ctx context.Context, run command.Runner, name string) (bool, error) {
 	return err == nil, err
 }
 
-func (tl *tool) look(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	if err := tl.validate(l.Params); err != nil {
+func (tl *tool) look(ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+	if err := tl.validate(r.Params); err != nil {
 		return nil, nil, err
 	}
-	installed, err := has(ctx, l.Query, l.Params["name"])
+	installed, err := has(ctx, r.Query, r.Params["name"])
 	if err != nil {
 		return nil, nil, err
 	}
-	text, err := l.Files.Read("/etc/tool", 1<<20)
+	text, err := r.Files.Read("/etc/tool", 1<<20)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, nil, err
 	}
-	return drift.State{newField(true, "installed"), newField(drift.NewSecret([]byte(l.Params["settings"])), "settings")},
+	return drift.State{newField(true, "installed"), newField(drift.NewSecret([]byte(r.Params["settings"])), "settings")},
 		drift.State{newField(installed, "installed"), newField(drift.NewSecret(text), "settings")}, nil
 }
 
@@ -202,9 +202,9 @@ func brokenHandlers() map[string]struct {
 			}
 		}, "outside of root: /etc"},
 		"treats a failed query as a result": {func(h *tool) {
-			h.observe = func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-				declared, observed, err = h.look(ctx, l)
-				if err != nil && h.validate(l.Params) == nil && ctx.Err() == nil {
+			h.observe = func(h *tool, ctx context.Context, r handler.Request) (declared, observed drift.State, err error) {
+				declared, observed, err = h.look(ctx, r)
+				if err != nil && h.validate(r.Params) == nil && ctx.Err() == nil {
 					declared = drift.State{newField(true, "installed")}
 					return declared, declared, nil
 				}

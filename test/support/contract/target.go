@@ -276,9 +276,9 @@ func targetFresh(t *testing.T, c Targets) {
 
 // skipped reports whether a declared Skip covers p.
 func skipped(declared drift.State, p drift.Path) bool {
-	return slices.ContainsFunc(declared, func(l drift.Field) bool {
-		_, skip := l.Value.(drift.Skip)
-		return skip && l.Path.Covers(p)
+	return slices.ContainsFunc(declared, func(f drift.Field) bool {
+		_, skip := f.Value.(drift.Skip)
+		return skip && f.Path.Covers(p)
 	})
 }
 

@@ -58,11 +58,11 @@ func (s Setting) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 }
 
 // Observe implements handler.Handler.
-func (s Setting) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (s Setting) Observe(_ context.Context, r handler.Request) (declared, observed drift.State, err error) {
 	s.Observations.Add(1)
 	path := drift.Path{"value"}
-	declared = drift.State{{Path: path, Value: l.Params["value"]}}
-	data, err := l.Files.Read(l.Params["path"], 1<<20)
+	declared = drift.State{{Path: path, Value: r.Params["value"]}}
+	data, err := r.Files.Read(r.Params["path"], 1<<20)
 
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

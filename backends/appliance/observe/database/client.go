@@ -28,7 +28,7 @@ type clientParser func(text string) (c client, invalid string)
 
 // ReadClient reads database.client from the configuration file of the first supported application that it finds.
 // WordPress and NodeBB are supported.
-func ReadClient(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadClient(_ context.Context, insp observe.Inspector) []observe.Reading {
 	apps := []struct {
 		files string
 		parse clientParser
@@ -39,14 +39,14 @@ func ReadClient(_ context.Context, h observe.Inspector) []observe.Reading {
 		{"/opt/nodebb/config.json", nodeBB},
 	}
 	for _, app := range apps {
-		names, problem := h.Glob(app.files)
+		names, problem := insp.Glob(app.files)
 		if problem != nil {
 			return unreadableClient(problem)
 		}
 
 		for _, name := range names {
-			if file := h.ReadFile(name); !file.Absent() {
-				return readClientFile(h, file, app.parse)
+			if file := insp.ReadFile(name); !file.Absent() {
+				return readClientFile(insp, file, app.parse)
 			}
 		}
 	}
@@ -54,7 +54,7 @@ func ReadClient(_ context.Context, h observe.Inspector) []observe.Reading {
 	return []observe.Reading{noReplicas()}
 }
 
-func readClientFile(h observe.Inspector, file observe.Content, parse clientParser) []observe.Reading {
+func readClientFile(insp observe.Inspector, file observe.Content, parse clientParser) []observe.Reading {
 	if !file.OK() {
 		return unreadableClient(file.Problem)
 	}
@@ -63,7 +63,7 @@ func readClientFile(h observe.Inspector, file observe.Content, parse clientParse
 	// The spec requires an address. localhost can mean either loopback address, so use the one that the spec declares.
 	if c.host == "localhost" {
 		c.host = "127.0.0.1"
-		if h.Spec.Text("database", "client", "primary", "host") == "::1" {
+		if insp.Spec.Text("database", "client", "primary", "host") == "::1" {
 			c.host = "::1"
 		}
 	}

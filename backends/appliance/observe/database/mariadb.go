@@ -13,9 +13,9 @@ import (
 
 // readMariaDB queries the running MariaDB server for its replication state, because the option files do not record the
 // server's role.
-func readMariaDB(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
+func readMariaDB(ctx context.Context, insp observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"mariadb", "--batch", "--execute"}
-	texts, problem := queryAll(ctx, h, client,
+	texts, problem := queryAll(ctx, insp, client,
 		`SHOW ALL REPLICAS STATUS\G`,
 		"SHOW REPLICA HOSTS",
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",

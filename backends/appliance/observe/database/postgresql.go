@@ -14,9 +14,9 @@ import (
 
 // readPostgreSQL queries the running PostgreSQL server for its replication state. Unless the server is a replica, it
 // also reads from pg_hba.conf which clients may replicate.
-func readPostgreSQL(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
+func readPostgreSQL(ctx context.Context, insp observe.Inspector) (s server, problem *drift.Unknown) {
 	client := []string{"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c"}
-	texts, problem := queryAll(ctx, h, client,
+	texts, problem := queryAll(ctx, insp, client,
 		"SELECT pg_is_in_recovery(), (SELECT count(*) FROM pg_stat_replication), current_setting('port')",
 		"SELECT conninfo FROM pg_stat_wal_receiver",
 		"SELECT current_setting('primary_conninfo')",
@@ -57,7 +57,7 @@ func readPostgreSQL(ctx context.Context, h observe.Inspector) (s server, problem
 
 	// The rules come from the file because pg_hba_file_rules drops quotes, which distinguish
 	// the keyword replication from a database of that name.
-	file := h.ReadFile(hbaFile)
+	file := insp.ReadFile(hbaFile)
 	rules, err := conf.ParseHBA(file.Text)
 	switch {
 	case !file.OK():

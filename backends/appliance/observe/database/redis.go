@@ -10,8 +10,8 @@ import (
 )
 
 // readRedis queries the running Redis server for its replication state, on the port that redis.conf specifies.
-func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *drift.Unknown) {
-	options, problem := redisConf(h)
+func readRedis(ctx context.Context, insp observe.Inspector) (s server, problem *drift.Unknown) {
+	options, problem := redisConf(insp)
 	if problem != nil {
 		return s, problem
 	}
@@ -24,7 +24,7 @@ func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *dri
 		}
 	}
 
-	texts, problem := queryAll(ctx, h, cli, "replication", "cluster", "server")
+	texts, problem := queryAll(ctx, insp, cli, "replication", "cluster", "server")
 	if problem != nil {
 		return s, problem
 	}
@@ -58,11 +58,11 @@ func readRedis(ctx context.Context, h observe.Inspector) (s server, problem *dri
 }
 
 // redisConf returns the port directives of redis.conf and of the files that it includes.
-func redisConf(h observe.Inspector) ([]conf.Directive, *drift.Unknown) {
+func redisConf(insp observe.Inspector) ([]conf.Directive, *drift.Unknown) {
 	name := "/etc/redis/redis.conf"
-	if exists, _ := h.Exists(name); !exists {
+	if exists, _ := insp.Exists(name); !exists {
 		name = "/etc/redis.conf"
 	}
 
-	return h.Directives(name, "", conf.ParseRedis)
+	return insp.Directives(name, "", conf.ParseRedis)
 }

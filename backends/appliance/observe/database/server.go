@@ -55,10 +55,10 @@ func engines() []engine {
 
 // ReadServer reads the fields below database.server from the installed database server. If no server is installed, it
 // returns no readings, which means that all those fields are absent.
-func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
+func ReadServer(ctx context.Context, insp observe.Inspector) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "server"}, names...) }
 
-	installed, binaries, problem := installedEngines(h)
+	installed, binaries, problem := installedEngines(insp)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, at()...)}
 	}
@@ -68,7 +68,7 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 
 	// If several engines are installed, read the one that the spec declares. Otherwise read the SQL server, on the
 	// assumption that Redis beside an SQL server is only a cache. Two SQL servers are ambiguous.
-	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
+	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == insp.Spec.Text(at("engine")...) })
 	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
 		problem := observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s",
 			strings.Join(binaries, ", "))
@@ -78,7 +78,7 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 	e := installed[max(i, 0)]
 	binary := binaries[max(i, 0)]
 
-	s, problem := e.read(ctx, h)
+	s, problem := e.read(ctx, insp)
 	if problem != nil {
 		problem = observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s",
 			e.name, binary, problem.Reason)
@@ -86,12 +86,12 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 	}
 
 	role := observe.Found(s.role, s.source, at("role")...)
-	role.Note = roleWarning(h.Spec.Text(at("role")...), s.role)
+	role.Note = roleWarning(insp.Spec.Text(at("role")...), s.role)
 
 	all := []observe.Reading{
 		observe.Found(e.name, binary, at("engine")...),
 		role,
-		listenAddresses(ctx, h, e, s.port),
+		listenAddresses(ctx, insp, e, s.port),
 	}
 
 	all = append(all, s.replication(e)...)
@@ -105,17 +105,17 @@ func ReadServer(ctx context.Context, h observe.Inspector) []observe.Reading {
 
 // installedEngines returns the engines that are installed on the host, in the order of engines(). binaries holds the
 // path of each engine's executable, for messages.
-func installedEngines(h observe.Inspector) (installed []engine, binaries []string, problem *drift.Unknown) {
+func installedEngines(insp observe.Inspector) (installed []engine, binaries []string, problem *drift.Unknown) {
 	for _, e := range engines() {
 		for _, pattern := range e.binaries {
-			names, problem := h.GlobExisting(pattern)
+			names, problem := insp.GlobExisting(pattern)
 			if problem != nil {
 				return nil, nil, problem
 			}
 
 			if len(names) > 0 {
 				installed = append(installed, e)
-				binaries = append(binaries, h.DisplayPath(names[0]))
+				binaries = append(binaries, insp.DisplayPath(names[0]))
 				break
 			}
 		}
@@ -210,14 +210,14 @@ func (s server) replication(e engine) []observe.Reading {
 }
 
 // listenAddresses returns the addresses that the server listens on.
-func listenAddresses(ctx context.Context, h observe.Inspector, e engine, port string) observe.Reading {
+func listenAddresses(ctx context.Context, insp observe.Inspector, e engine, port string) observe.Reading {
 	at := []string{"database", "server", "listen"}
 
 	if port == "" {
 		port = e.port
 	}
 
-	sockets := h.Query(ctx, "ss", "-lntH")
+	sockets := insp.Query(ctx, "ss", "-lntH")
 	if !sockets.OK() {
 		return observe.Unreadable(sockets.Problem, at...)
 	}
@@ -272,12 +272,12 @@ func localOrigin(s string) bool {
 
 // queryAll runs the command argv once for each query, concurrently, with the query as the last argument. It returns the
 // outputs in the order of the queries, or the problem of the first query that failed.
-func queryAll(ctx context.Context, h observe.Inspector, argv []string, queries ...string) ([]string, *drift.Unknown) {
+func queryAll(ctx context.Context, insp observe.Inspector, argv []string, queries ...string) ([]string, *drift.Unknown) {
 	results := make([]observe.Content, len(queries))
 	var all sync.WaitGroup
 	for i, query := range queries {
 		queryArgv := append(slices.Clone(argv), query)
-		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, queryArgv...) })
+		all.Go(func() { results[i] = insp.QueryTimeout(ctx, Timeout, queryArgv...) })
 	}
 
 	all.Wait()

@@ -13,17 +13,17 @@ import (
 // ifcfgInterfaces returns the interfaces that the ifcfg files of Red Hat and SUSE configure. Keel does not parse the
 // settings in these files. Each interface therefore has a Problem, so that its fields are reported as unknown instead
 // of absent.
-func ifcfgInterfaces(h observe.Inspector) (found []conf.Interface, problem *drift.Unknown) {
+func ifcfgInterfaces(insp observe.Inspector) (found []conf.Interface, problem *drift.Unknown) {
 	dir := "/etc/sysconfig/network-scripts"
 	// SUSE keeps the ifcfg files in this directory. On Red Hat, the same path is a regular file.
-	if info, err := h.Files.Stat("/etc/sysconfig/network"); err == nil && info.IsDir() {
+	if info, err := insp.Files.Stat("/etc/sysconfig/network"); err == nil && info.IsDir() {
 		dir = "/etc/sysconfig/network"
 	}
 
-	files, problem := h.Glob(dir + "/ifcfg-*")
+	files, problem := insp.Glob(dir + "/ifcfg-*")
 
 	for _, name := range files {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if !file.OK() {
 			return nil, file.Problem
 		}

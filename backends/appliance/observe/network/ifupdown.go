@@ -13,8 +13,8 @@ const interfacesFile = "/etc/network/interfaces"
 
 // loadStanzas returns the stanzas of /etc/network/interfaces, with each source statement replaced by the stanzas of the
 // included files. A missing file is treated as empty. If any file is unreadable, loadStanzas returns only a problem.
-func loadStanzas(h observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
-	r := interfacesReader{inspector: h}
+func loadStanzas(insp observe.Inspector) ([]conf.Stanza, *drift.Unknown) {
+	r := interfacesReader{inspector: insp}
 	if problem := r.file(interfacesFile, 0); problem != nil {
 		return nil, problem
 	}

@@ -23,19 +23,19 @@ const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
 
 // ReadManagedBy reads network.managed_by. The value is "host" if ContainerMarker exists, and "file" otherwise. The
 // field is unknown if no interface is configured.
-func ReadManagedBy(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadManagedBy(_ context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"network", "managed_by"}
-	uplinks, problem := configuredInterfaces(h)
+	uplinks, problem := configuredInterfaces(insp)
 	if len(uplinks) == 0 {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
-	inContainer, problem := h.Exists(ContainerMarker)
+	inContainer, problem := insp.Exists(ContainerMarker)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 	if inContainer {
-		return []observe.Reading{observe.Found("host", h.DisplayPath(ContainerMarker), at...)}
+		return []observe.Reading{observe.Found("host", insp.DisplayPath(ContainerMarker), at...)}
 	}
 
 	return []observe.Reading{observe.Found("file", uplinks[0].Source, at...)}
@@ -43,9 +43,9 @@ func ReadManagedBy(_ context.Context, h observe.Inspector) []observe.Reading {
 
 // ReadInterfaces reads the network interfaces that ifupdown, systemd-networkd, netplan or
 // NetworkManager configures.
-func ReadInterfaces(ctx context.Context, h observe.Inspector) []observe.Reading {
+func ReadInterfaces(ctx context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"network", "interfaces"}
-	uplinks, problem := configuredInterfaces(h)
+	uplinks, problem := configuredInterfaces(insp)
 	var all []observe.Reading
 
 	if problem != nil {
@@ -53,22 +53,22 @@ func ReadInterfaces(ctx context.Context, h observe.Inspector) []observe.Reading 
 	}
 
 	for _, i := range uplinks {
-		all = append(all, interfaceReadings(ctx, h, i)...)
+		all = append(all, interfaceReadings(ctx, insp, i)...)
 	}
 
 	if problem != nil && problem.Kind != drift.Absent {
 		return all
 	}
 
-	for _, name := range h.Spec.Keys(at...) {
+	for _, name := range insp.Spec.Keys(at...) {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			method := drift.Path{"network", "interfaces", name, family, "method"}
 			configured := func(r observe.Reading) bool {
 				return r.Path.Covers(method) && (len(r.Path) > len(at) || len(uplinks) > 0)
 			}
 
-			if h.Spec.Text(method...) == "none" && !slices.ContainsFunc(all, configured) {
-				all = append(all, observe.Found("none", h.DisplayPath(interfacesFile), method...))
+			if insp.Spec.Text(method...) == "none" && !slices.ContainsFunc(all, configured) {
+				all = append(all, observe.Found("none", insp.DisplayPath(interfacesFile), method...))
 			}
 		}
 	}
@@ -77,14 +77,14 @@ func ReadInterfaces(ctx context.Context, h observe.Inspector) []observe.Reading 
 }
 
 // interfaceReadings returns the readings for one address family of one interface.
-func interfaceReadings(ctx context.Context, h observe.Inspector, i conf.Interface) []observe.Reading {
+func interfaceReadings(ctx context.Context, insp observe.Inspector, i conf.Interface) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	if i.Name != "" {
 		at = append(at, i.Name)
 	}
 
-	if i.Start == "hotplug" && h.Live {
-		if exists, problem := h.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
+	if i.Start == "hotplug" && insp.Live {
+		if exists, problem := insp.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
 			absent := observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present",
 				i.Source, i.Name)
 			return []observe.Reading{observe.Unreadable(absent, at...)}
@@ -108,15 +108,15 @@ func interfaceReadings(ctx context.Context, h observe.Inspector, i conf.Interfac
 
 	method := field("method", i.Method)
 	if i.Family == "inet6" && i.Method == "dhcp" {
-		method = dhcpOrAuto(ctx, h, i, method)
+		method = dhcpOrAuto(ctx, insp, i, method)
 	}
 
-	all := []observe.Reading{startsAtBoot(ctx, h, i, method)}
+	all := []observe.Reading{startsAtBoot(ctx, insp, i, method)}
 	if i.Address.IsValid() {
-		all = append(all, runningAddress(ctx, h, i, field("address", i.Address.String())))
+		all = append(all, runningAddress(ctx, insp, i, field("address", i.Address.String())))
 	}
 	if i.Gateway.IsValid() {
-		all = append(all, runningGateway(ctx, h, i, field("gateway", i.Gateway.String())))
+		all = append(all, runningGateway(ctx, insp, i, field("gateway", i.Gateway.String())))
 	}
 	if i.Family == "inet6" && i.Method == "static" {
 		all = append(all, field("slaac", !i.NoSLAAC))
@@ -146,8 +146,8 @@ func undeclarable(i conf.Interface) *drift.Unknown {
 // dhcpOrAuto determines whether "inet6 dhcp" in interfaces(5) means DHCPv6 or SLAAC, because that method is written for
 // both. If a DHCPv6 lease exists, the method remains "dhcp". Otherwise, if the interface has an address from a router
 // advertisement, the method becomes "auto". With neither, the method is unknown.
-func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
-	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
+func dhcpOrAuto(ctx context.Context, insp observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
+	if !strings.HasPrefix(i.Source, insp.DisplayPath("/etc/network/")) {
 		return method // the other network managers have separate settings for DHCPv6 and SLAAC
 	}
 
@@ -156,7 +156,7 @@ func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, meth
 		dhclient = "/var/lib/dhcp/dhclient6*.leases"
 	)
 	for _, pattern := range []string{dhcpcd, dhclient} {
-		names, problem := h.Glob(pattern)
+		names, problem := insp.Glob(pattern)
 		if problem != nil {
 			return observe.Unreadable(problem, method.Path...)
 		}
@@ -166,15 +166,15 @@ func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, meth
 			ofAllInterfaces := len(parts) == 2 && parts[0] == "dhclient6"
 			applies := slices.Contains(parts, i.Name) || ofAllInterfaces
 
-			info, err := h.Files.Stat(name)
+			info, err := insp.Files.Stat(name)
 			if err == nil && info.Size() > 0 && applies {
-				method.Remark = h.DisplayPath(name) + " is a lease"
+				method.Remark = insp.DisplayPath(name) + " is a lease"
 				return method
 			}
 		}
 	}
 
-	result := h.Query(ctx, "ip", "-6", "addr", "show")
+	result := insp.Query(ctx, "ip", "-6", "addr", "show")
 	if address := advertised(result.Text, i.Name); address != "" {
 		method.Value = "auto"
 		method.Remark = result.Source + " shows " + address + ", from a router advertisement"
@@ -188,7 +188,7 @@ func dhcpOrAuto(ctx context.Context, h observe.Inspector, i conf.Interface, meth
 
 	problem := observe.Unknownf(drift.Unsupported,
 		"%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
-		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))
+		i.Source, i.Name, reason, insp.DisplayPath(dhcpcd), insp.DisplayPath(dhclient))
 
 	return observe.Unreadable(problem, method.Path...)
 }
@@ -216,8 +216,8 @@ func advertised(text, name string) string {
 // configuredInterfaces returns the interfaces in the host's configuration files. If ifup is installed, ifupdown's
 // configuration of an interface takes precedence over that of other network managers. If a problem is also returned,
 // the list may be incomplete. When no interface is configured, the problem has the kind drift.Absent.
-func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
-	stanzas, problem := loadStanzas(h)
+func configuredInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown) {
+	stanzas, problem := loadStanzas(insp)
 	if problem != nil {
 		return nil, problem
 	}
@@ -227,9 +227,9 @@ func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown
 	}
 
 	uplinks := conf.Interfaces(stanzas)
-	managed, other := managedInterfaces(h)
+	managed, other := managedInterfaces(insp)
 
-	ifup, problem := h.Exists("/sbin/ifup")
+	ifup, problem := insp.Exists("/sbin/ifup")
 	onlyManager := len(managed) == 0 && other == nil
 
 	switch {
@@ -241,13 +241,13 @@ func configuredInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown
 		return managed, other
 	}
 
-	if exists, _ := h.Exists(interfacesFile); !exists {
-		return nil, &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(interfacesFile) + " not present"}
+	if exists, _ := insp.Exists(interfacesFile); !exists {
+		return nil, &drift.Unknown{Kind: drift.Absent, Reason: insp.DisplayPath(interfacesFile) + " not present"}
 	}
 
 	return nil, &drift.Unknown{
 		Kind:   drift.Absent,
-		Reason: h.DisplayPath(interfacesFile) + " has no interface stanza besides lo",
+		Reason: insp.DisplayPath(interfacesFile) + " has no interface stanza besides lo",
 	}
 }
 
@@ -260,9 +260,9 @@ func besides(managed, known []conf.Interface) []conf.Interface {
 
 // managedInterfaces returns the interfaces that systemd-networkd, netplan, NetworkManager and ifcfg files configure. It
 // also returns a problem if the list may be incomplete.
-func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
-	found, networkdProblem := networkdInterfaces(h)
-	profiles, profileProblem := profileInterfaces(h)
+func managedInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown) {
+	found, networkdProblem := networkdInterfaces(insp)
+	profiles, profileProblem := profileInterfaces(insp)
 
 	for _, i := range profiles {
 		sameFamily := func(other conf.Interface) bool {
@@ -281,15 +281,15 @@ func managedInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 		return nil, networkdProblem // the networkd files that could not be evaluated may override the profiles
 	}
 
-	legacy, legacyProblem := ifcfgInterfaces(h)
+	legacy, legacyProblem := ifcfgInterfaces(insp)
 
 	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
 // startsAtBoot checks that the service that configures the interface is enabled. If the service is disabled,
 // startsAtBoot adds a running value to the method reading, which makes the field drift.
-func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
-	if !h.Booted() || i.Method == "manual" {
+func startsAtBoot(ctx context.Context, insp observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
+	if !insp.Booted() || i.Method == "manual" {
 		return method
 	}
 
@@ -301,12 +301,12 @@ func startsAtBoot(ctx context.Context, h observe.Inspector, i conf.Interface, me
 		unit = "networking.service"
 	// netplan's generator enables the service at boot, unless the service is masked.
 	case strings.Contains(i.Source, "/netplan/"):
-		if target, _ := h.Files.Readlink("/etc/systemd/system/" + unit); target != "/dev/null" {
+		if target, _ := insp.Files.Readlink("/etc/systemd/system/" + unit); target != "/dev/null" {
 			return method
 		}
 	}
 
-	enabled, err := h.StartsAtBoot(ctx, unit)
+	enabled, err := insp.StartsAtBoot(ctx, unit)
 	switch {
 	case err != nil:
 		return method.WithRunning(drift.UnknownFrom(err), "systemctl is-enabled")

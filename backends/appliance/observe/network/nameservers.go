@@ -25,13 +25,13 @@ func isStub(a netip.Addr) bool {
 //
 // A loopback address is a local resolver, and is omitted from the list. If the only resolver is systemd-resolved, its
 // upstream servers are reported instead. The upstream servers of other local resolvers are unknown.
-func ReadNameservers(_ context.Context, h observe.Inspector) []observe.Reading {
-	effective, problem := findNameservers(h)
-	configured, complete := profileNameservers(h)
+func ReadNameservers(_ context.Context, insp observe.Inspector) []observe.Reading {
+	effective, problem := findNameservers(insp)
+	configured, complete := profileNameservers(insp)
 
 	// The servers in a netplan or NetworkManager profile take effect only if systemd-resolved or NetworkManager writes
 	// resolv.conf.
-	manager := resolvConfManager(h, "/etc/resolv.conf", h.ReadFile("/etc/resolv.conf").Text)
+	manager := resolvConfManager(insp, "/etc/resolv.conf", insp.ReadFile("/etc/resolv.conf").Text)
 	applies := len(configured.servers) > 0 && (manager == "systemd-resolved" || manager == "NetworkManager")
 
 	notInEffect := slices.ContainsFunc(configured.servers, func(a netip.Addr) bool {
@@ -39,27 +39,27 @@ func ReadNameservers(_ context.Context, h observe.Inspector) []observe.Reading {
 	})
 
 	switch {
-	case applies && complete && !h.Live:
-		return []observe.Reading{configured.reading(h)}
+	case applies && complete && !insp.Live:
+		return []observe.Reading{configured.reading(insp)}
 	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, "network", "nameservers")}
 	case applies && (complete || notInEffect):
-		return []observe.Reading{configured.reading(h).WithRunning(effective.reading(h).Value, effective.source)}
+		return []observe.Reading{configured.reading(insp).WithRunning(effective.reading(insp).Value, effective.source)}
 	}
 
-	return []observe.Reading{effective.reading(h)}
+	return []observe.Reading{effective.reading(insp)}
 }
 
 // reading returns the reading of network.nameservers. If the spec lists exactly these servers in the order of the
 // files, that order is kept. Otherwise the IPv6 servers come first.
-func (all nameservers) reading(h observe.Inspector) observe.Reading {
+func (all nameservers) reading(insp observe.Inspector) observe.Reading {
 	// Specs conventionally list IPv6 first, but a spec that uses the order of the files must not drift.
 	equal := func(a netip.Addr, s string) bool {
 		declared, _ := netip.ParseAddr(s)
 		return a == declared
 	}
 
-	if !slices.EqualFunc(all.servers, h.Spec.Strings("network", "nameservers"), equal) {
+	if !slices.EqualFunc(all.servers, insp.Spec.Strings("network", "nameservers"), equal) {
 		slices.SortStableFunc(all.servers, func(a, b netip.Addr) int { return family(a) - family(b) })
 	}
 
@@ -81,13 +81,13 @@ type nameservers struct {
 	hint    string
 }
 
-func findNameservers(h observe.Inspector) (nameservers, *drift.Unknown) {
-	used, unused, problem := dnsOptions(h)
+func findNameservers(insp observe.Inspector) (nameservers, *drift.Unknown) {
+	used, unused, problem := dnsOptions(insp)
 	if problem != nil {
 		return nameservers{}, problem
 	}
 
-	file := h.ReadFile("/etc/resolv.conf")
+	file := insp.ReadFile("/etc/resolv.conf")
 	noFile := file.Absent() || (!file.OK() && file.Problem.Kind == drift.Offline)
 	if !file.OK() && (!noFile || len(used) == 0) {
 		return nameservers{}, file.Problem
@@ -110,10 +110,10 @@ func findNameservers(h observe.Inspector) (nameservers, *drift.Unknown) {
 			file.Source, addressStrings(local)[0]))
 		return nameservers{servers, source, joinHints(hints)}, nil
 	case len(servers) > 0 || len(local) == 0:
-		hints = append(hints, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
+		hints = append(hints, writtenBy(file.Source, resolvConfManager(insp, "/etc/resolv.conf", file.Text)))
 		return nameservers{servers, source, joinHints(hints)}, nil
 	case !slices.ContainsFunc(local, func(a netip.Addr) bool { return !isStub(a) }):
-		return upstream(h, file.Source, local[0])
+		return upstream(insp, file.Source, local[0])
 	}
 
 	return nameservers{}, observe.Unknownf(drift.Unsupported,
@@ -123,8 +123,8 @@ func findNameservers(h observe.Inspector) (nameservers, *drift.Unknown) {
 
 // upstream reads the servers that systemd-resolved forwards queries to. For messages, source names the resolv.conf that
 // lists stub, the local address of systemd-resolved.
-func upstream(h observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
-	file := h.ReadFile(upstreams)
+func upstream(insp observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
+	file := insp.ReadFile(upstreams)
 	switch {
 	case file.OK():
 		named, _ := resolvers(file.Source, file.Text)
@@ -132,7 +132,7 @@ func upstream(h observe.Inspector, source string, stub netip.Addr) (nameservers,
 		return nameservers{servers, file.Source, writtenBy(file.Source, "systemd-resolved")}, nil
 	case file.Absent():
 		kind := drift.Absent
-		if !h.Live {
+		if !insp.Live {
 			kind = drift.Offline
 		}
 
@@ -169,8 +169,8 @@ func family(a netip.Addr) int {
 // dnsOptions returns the servers in the dns-nameservers options of interfaces(5), in file order. These options take
 // effect only if a program such as resolvconf(8) passes them to the resolver. If no such program is installed,
 // dnsOptions returns no servers, and a hint that says why.
-func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drift.Unknown) {
-	statements, problem := loadStanzas(h)
+func dnsOptions(insp observe.Inspector) (found []server, hint string, problem *drift.Unknown) {
+	statements, problem := loadStanzas(insp)
 	if problem != nil {
 		return nil, "", problem
 	}
@@ -199,7 +199,7 @@ func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drif
 
 	// Look for a program that applies dns-nameservers: the resolvconf command (from resolvconf, openresolv or systemd),
 	// or ifupdown's script for systemd-resolved.
-	installed, problem := h.Exists("/sbin/resolvconf", "/usr/sbin/resolvconf", "/etc/network/if-up.d/resolved")
+	installed, problem := insp.Exists("/sbin/resolvconf", "/usr/sbin/resolvconf", "/etc/network/if-up.d/resolved")
 	if problem != nil {
 		return nil, "", problem
 	}
@@ -217,8 +217,8 @@ func dnsOptions(h observe.Inspector) (found []server, hint string, problem *drif
 // resolvConfManager returns the name of the program that generates the resolv.conf at the path name, whose content is
 // text. The program is recognized by the target of the symlink or by the comments in the file. The result is "" if no
 // program is recognized, in which case the file may be hand-written.
-func resolvConfManager(h observe.Inspector, name, text string) string {
-	target := h.ResolveLinks(name)
+func resolvConfManager(insp observe.Inspector, name, text string) string {
+	target := insp.ResolveLinks(name)
 	var comments strings.Builder
 	for line := range strings.Lines(text) {
 		line = strings.Trim(line, conf.Whitespace)

@@ -20,21 +20,21 @@ type networkFile struct {
 
 // networkdInterfaces returns the interfaces configured by systemd-networkd, and a problem
 // if the list may be incomplete. Vendor files under /usr contribute only drop-ins.
-func networkdInterfaces(h observe.Inspector) ([]conf.Interface, *drift.Unknown) {
-	files, problem := networkFiles(h)
+func networkdInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown) {
+	files, problem := networkFiles(insp)
 	if problem != nil {
 		return nil, problem
 	}
 
 	var names []string
-	if h.Live {
-		names, problem = h.List("/sys/class/net")
+	if insp.Live {
+		names, problem = insp.List("/sys/class/net")
 		if problem != nil {
 			return nil, problem
 		}
 	}
 
-	named, incomplete := matchedNames(files, h.Live)
+	named, incomplete := matchedNames(files, insp.Live)
 	names = append(names, named...)
 	slices.Sort(names)
 
@@ -88,20 +88,20 @@ func matchedNames(files []networkFile, live bool) (names []string, incomplete *d
 var addressSetting = regexp.MustCompile(`(?m)^\s*(Address|Gateway|DHCP|IPv6AcceptRA|Unmanaged)\s*=`)
 
 // networkFiles returns the files in the order in which systemd-networkd tries them.
-func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
+func networkFiles(insp observe.Inspector) ([]networkFile, *drift.Unknown) {
 	dirs := []string{"/etc/systemd/network", "/run/systemd/network", "/usr/lib/systemd/network"}
-	names, problem := layeredFiles(h, dirs[:2], "", ".network")
+	names, problem := layeredFiles(insp, dirs[:2], "", ".network")
 	if problem != nil {
 		return nil, problem
 	}
 
 	var files []networkFile
 	for _, name := range names {
-		if h.ResolveLinks(name) == "/dev/null" {
+		if insp.ResolveLinks(name) == "/dev/null" {
 			continue // a symlink to /dev/null masks the file
 		}
 
-		more, problem := layeredFiles(h, dirs, path.Base(name)+".d", ".conf")
+		more, problem := layeredFiles(insp, dirs, path.Base(name)+".d", ".conf")
 		if problem != nil {
 			return nil, problem
 		}
@@ -116,7 +116,7 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 
 		text := ""
 		for _, part := range parts {
-			file := h.ReadFile(part)
+			file := insp.ReadFile(part)
 			if !file.OK() {
 				return nil, file.Problem
 			}
@@ -125,10 +125,10 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 		}
 
 		if !isRendered {
-			files = append(files, networkFile{conf.ParseNetwork(text), h.DisplayPath(name)})
+			files = append(files, networkFile{conf.ParseNetwork(text), insp.DisplayPath(name)})
 		} else if addressSetting.MatchString(text) {
 			return nil, observe.Unknownf(drift.Unsupported, "%s overrides the addresses that netplan configures",
-				h.DisplayPath(path.Dir(more[0])))
+				insp.DisplayPath(path.Dir(more[0])))
 		}
 	}
 
@@ -138,11 +138,11 @@ func networkFiles(h observe.Inspector) ([]networkFile, *drift.Unknown) {
 // layeredFiles returns the paths of the files whose names end in suffix, sorted by file name. It searches the
 // subdirectory named by below in each of dirs, or dirs themselves if below is empty. As in systemd, a file hides the
 // files with the same name in later directories.
-func layeredFiles(h observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
+func layeredFiles(insp observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
 	pathOf := map[string]string{}
 	for _, dir := range dirs {
 		dir = path.Join(dir, below)
-		all, problem := h.List(dir)
+		all, problem := insp.List(dir)
 		if problem != nil {
 			return nil, problem
 		}

@@ -15,25 +15,25 @@ const keyfileDir = "/etc/NetworkManager/system-connections"
 
 // loadProfiles returns the profiles of netplan, followed by the profiles of NetworkManager in order of descending
 // priority. If several profiles match an interface, the earliest in this list applies.
-func loadProfiles(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
-	netplan, problem := loadNetplan(h)
+func loadProfiles(insp observe.Inspector) ([]conf.Profile, *drift.Unknown) {
+	netplan, problem := loadNetplan(insp)
 	if problem != nil {
 		return nil, problem
 	}
 
-	keyfiles, problem := loadKeyfiles(h)
+	keyfiles, problem := loadKeyfiles(insp)
 	return append(netplan, keyfiles...), problem
 }
 
-func loadNetplan(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
-	names, problem := layeredFiles(h, []string{"/run/netplan", "/etc/netplan", "/lib/netplan"}, "", ".yaml")
+func loadNetplan(insp observe.Inspector) ([]conf.Profile, *drift.Unknown) {
+	names, problem := layeredFiles(insp, []string{"/run/netplan", "/etc/netplan", "/lib/netplan"}, "", ".yaml")
 	if problem != nil {
 		return nil, problem
 	}
 
 	var netplan conf.Netplan
 	for _, name := range names {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if !file.OK() {
 			return nil, file.Problem
 		}
@@ -51,8 +51,8 @@ func loadNetplan(h observe.Inspector) ([]conf.Profile, *drift.Unknown) {
 	return profiles, nil
 }
 
-func loadKeyfiles(h observe.Inspector) (profiles []conf.Profile, problem *drift.Unknown) {
-	names, problem := h.Glob(keyfileDir + "/*")
+func loadKeyfiles(insp observe.Inspector) (profiles []conf.Profile, problem *drift.Unknown) {
+	names, problem := insp.Glob(keyfileDir + "/*")
 	if problem != nil {
 		return nil, problem
 	}
@@ -62,13 +62,13 @@ func loadKeyfiles(h observe.Inspector) (profiles []conf.Profile, problem *drift.
 			continue
 		}
 
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if !file.OK() {
 			return nil, file.Problem
 		}
 
-		info, err := h.Files.Stat(name)
-		if h.Live && err == nil && info.Mode()&0o077 != 0 {
+		info, err := insp.Files.Stat(name)
+		if insp.Live && err == nil && info.Mode()&0o077 != 0 {
 			return nil, observe.Unknownf(drift.Malformed, "NetworkManager ignores %s, because its mode is not 0600",
 				file.Source)
 		}
@@ -89,15 +89,15 @@ func loadKeyfiles(h observe.Inspector) (profiles []conf.Profile, problem *drift.
 
 // profileInterfaces returns the interfaces that netplan and NetworkManager configure, and a
 // problem if the list may be incomplete.
-func profileInterfaces(h observe.Inspector) (found []conf.Interface, incomplete *drift.Unknown) {
-	profiles, problem := loadProfiles(h)
+func profileInterfaces(insp observe.Inspector) (found []conf.Interface, incomplete *drift.Unknown) {
+	profiles, problem := loadProfiles(insp)
 	if problem != nil {
 		return nil, problem
 	}
 
 	claimedBy := map[string]conf.Profile{}
 	for _, profile := range profiles {
-		names, problem := selectedNames(h, profile)
+		names, problem := selectedNames(insp, profile)
 		if problem != nil {
 			incomplete = problem
 		}
@@ -127,28 +127,28 @@ func profileInterfaces(h observe.Inspector) (found []conf.Interface, incomplete 
 
 // selectedNames returns the names of the interfaces that a profile applies to. An offline root has no list of
 // interfaces, so the name is inferred from the profile if possible.
-func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem *drift.Unknown) {
+func selectedNames(insp observe.Inspector, p conf.Profile) (names []string, problem *drift.Unknown) {
 	isLiteral := p.Pattern != "" && !strings.ContainsAny(p.Pattern, "*?[")
 
 	switch {
-	case p.Name != "" && (p.MAC == "" || !h.Live):
+	case p.Name != "" && (p.MAC == "" || !insp.Live):
 		return []string{p.Name}, nil
-	case isLiteral && !h.Live:
+	case isLiteral && !insp.Live:
 		return []string{p.Pattern}, nil
-	case p.MAC != "" && !h.Live && !strings.Contains(p.ID, " "):
+	case p.MAC != "" && !insp.Live && !strings.Contains(p.ID, " "):
 		return []string{p.ID}, nil // cloud-init names each device after its interface
-	case !h.Live:
+	case !insp.Live:
 		return nil, observe.Unknownf(drift.Offline,
 			"the interfaces that the profile %s matches can only be determined on the live system", p.ID)
 	}
 
-	all, problem := h.List("/sys/class/net")
+	all, problem := insp.List("/sys/class/net")
 	for _, name := range all {
 		dir := "/sys/class/net/" + name
-		mac := conf.FirstWord(h.ReadFile(dir + "/address").Text)
+		mac := conf.FirstWord(insp.ReadFile(dir + "/address").Text)
 
 		// Skip a bond, bridge or VLAN, which would match because it shares the MAC address of its underlying interface.
-		ports, _ := h.Glob(dir + "/lower_*")
+		ports, _ := insp.Glob(dir + "/lower_*")
 		if name != "lo" && len(ports) == 0 && p.Matches(name, mac) {
 			names = append(names, name)
 		}
@@ -164,8 +164,8 @@ func selectedNames(h observe.Inspector, p conf.Profile) (names []string, problem
 
 // profileNameservers returns the name servers that netplan and NetworkManager configure. complete is false if DHCP or
 // the configuration of systemd-resolved may add more servers.
-func profileNameservers(h observe.Inspector) (found nameservers, complete bool) {
-	profiles, _ := loadProfiles(h) // ReadInterfaces reports the problem
+func profileNameservers(insp observe.Inspector) (found nameservers, complete bool) {
+	profiles, _ := loadProfiles(insp) // ReadInterfaces reports the problem
 	complete = true
 
 	for _, p := range profiles {
@@ -180,9 +180,9 @@ func profileNameservers(h observe.Inspector) (found nameservers, complete bool) 
 		found.servers = append(found.servers, p.Nameservers...)
 	}
 
-	global, _ := h.Glob("/etc/systemd/resolved.conf.d/*.conf")
+	global, _ := insp.Glob("/etc/systemd/resolved.conf.d/*.conf")
 	for _, name := range append(global, "/etc/systemd/resolved.conf") {
-		complete = complete && !strings.Contains(h.ReadFile(name).Text, "\nDNS=")
+		complete = complete && !strings.Contains(insp.ReadFile(name).Text, "\nDNS=")
 	}
 
 	found.servers, _ = split(found.servers)
@@ -192,16 +192,16 @@ func profileNameservers(h observe.Inspector) (found nameservers, complete bool) 
 // OwnAddresses returns the host's IP addresses: those that are currently assigned, those that the spec declares, and
 // those in the configuration files. The list may contain duplicates. Package converge uses the list to recognize the
 // host's own lines in /etc/hosts.
-func OwnAddresses(ctx context.Context, h observe.Inspector) (own []netip.Addr) {
-	texts := conf.Words(h.Query(ctx, "ip", "-brief", "addr", "show").Text)
-	for _, name := range h.Spec.Keys("network", "interfaces") {
+func OwnAddresses(ctx context.Context, insp observe.Inspector) (own []netip.Addr) {
+	texts := conf.Words(insp.Query(ctx, "ip", "-brief", "addr", "show").Text)
+	for _, name := range insp.Spec.Keys("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
-			texts = append(texts, h.Spec.Text("network", "interfaces", name, family, "address"))
+			texts = append(texts, insp.Spec.Text("network", "interfaces", name, family, "address"))
 		}
 	}
 
 	// Ignore any problem. If an address is missed, callers treat it as another host's and do not edit its lines.
-	configured, _ := configuredInterfaces(h)
+	configured, _ := configuredInterfaces(insp)
 	for _, i := range configured {
 		texts = append(texts, i.Address.String())
 	}

@@ -15,12 +15,12 @@ import (
 
 // runningAddress checks on the live system that the interface has the address in the reading r. If not, the interface's
 // current addresses become the running value of r, which makes the field drift.
-func runningAddress(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
-	if !h.Live {
+func runningAddress(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
+	if !insp.Live {
 		return r
 	}
 
-	out := h.Query(ctx, "ip", "-o", "addr", "show")
+	out := insp.Query(ctx, "ip", "-o", "addr", "show")
 	device, _, _ := strings.Cut(i.Name, ":") // eth0:1 is a label on eth0
 	var running []string
 
@@ -49,12 +49,12 @@ func runningAddress(ctx context.Context, h observe.Inspector, i conf.Interface, 
 
 // runningGateway checks on the live system that the gateway in the reading r is a default gateway of the interface. If
 // not, the interface's current default gateways become the running value of r, which makes the field drift.
-func runningGateway(ctx context.Context, h observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
-	if !h.Live {
+func runningGateway(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
+	if !insp.Live {
 		return r
 	}
 
-	out := h.Query(ctx, "ip", "-f", i.Family, "route", "show", "default")
+	out := insp.Query(ctx, "ip", "-f", i.Family, "route", "show", "default")
 	device, _, _ := strings.Cut(i.Name, ":")
 	var running []string
 
@@ -99,28 +99,28 @@ func wordAfter(words []string, key string) string {
 // when the peer roams.
 func runningWireGuard(
 	ctx context.Context,
-	h observe.Inspector,
+	insp observe.Inspector,
 	device string,
 	config conf.WireGuard,
 	all []observe.Reading,
 ) []observe.Reading {
-	if !h.Live {
+	if !insp.Live {
 		return all
 	}
 
-	if up, problem := h.Exists("/sys/class/net/" + device); !up && problem == nil {
+	if up, problem := insp.Exists("/sys/class/net/" + device); !up && problem == nil {
 		return append(all, wireGuardStatus("down", "state"))
 	}
 
-	allowedIPs, out := peerTable(ctx, h, device, "allowed-ips")
+	allowedIPs, out := peerTable(ctx, insp, device, "allowed-ips")
 	for i, r := range all {
 		switch r.Path[len(r.Path)-1] {
 		case "address":
-			all[i] = runningAddress(ctx, h, conf.Interface{Name: device, Family: "inet6"}, r)
+			all[i] = runningAddress(ctx, insp, conf.Interface{Name: device, Family: "inet6"}, r)
 		case "ipv4_address":
-			all[i] = runningAddress(ctx, h, conf.Interface{Name: device, Family: "inet"}, r)
+			all[i] = runningAddress(ctx, insp, conf.Interface{Name: device, Family: "inet"}, r)
 		case "listen_port":
-			all[i] = runningListenPort(ctx, h, device, r)
+			all[i] = runningListenPort(ctx, insp, device, r)
 		case "allowed_ips":
 			publicKey := r.Path[len(r.Path)-2]
 			if out.OK() {
@@ -131,7 +131,7 @@ func runningWireGuard(
 		}
 	}
 
-	all = append(all, handshakes(ctx, h, device, config.Peers)...)
+	all = append(all, handshakes(ctx, insp, device, config.Peers)...)
 
 	for _, peer := range config.Peers {
 		delete(allowedIPs, peer.PublicKey)
@@ -157,8 +157,8 @@ func wireGuardStatus(value string, keys ...string) observe.Reading {
 	return r
 }
 
-func runningListenPort(ctx context.Context, h observe.Inspector, device string, r observe.Reading) observe.Reading {
-	port := h.Query(ctx, "wg", "show", device, "listen-port")
+func runningListenPort(ctx context.Context, insp observe.Inspector, device string, r observe.Reading) observe.Reading {
+	port := insp.Query(ctx, "wg", "show", device, "listen-port")
 	if _, err := strconv.Atoi(strings.TrimSpace(port.Text)); err != nil && port.OK() {
 		port.Problem = observe.UnexpectedOutput(port)
 	}
@@ -167,8 +167,8 @@ func runningListenPort(ctx context.Context, h observe.Inspector, device string, 
 }
 
 // handshakes returns the age of the latest handshake with each peer.
-func handshakes(ctx context.Context, h observe.Inspector, device string, peers []conf.Peer) (found []observe.Reading) {
-	latest, _ := peerTable(ctx, h, device, "latest-handshakes")
+func handshakes(ctx context.Context, insp observe.Inspector, device string, peers []conf.Peer) (found []observe.Reading) {
+	latest, _ := peerTable(ctx, insp, device, "latest-handshakes")
 	for _, peer := range peers {
 		seconds, err := strconv.ParseInt(strings.Join(latest[peer.PublicKey], ""), 10, 64)
 		if err != nil {
@@ -177,7 +177,7 @@ func handshakes(ctx context.Context, h observe.Inspector, device string, peers [
 
 		age := "none"
 		if seconds != 0 {
-			elapsed := h.Now().Sub(time.Unix(seconds, 0))
+			elapsed := insp.Now().Sub(time.Unix(seconds, 0))
 			age = elapsed.Round(time.Second).String() + " ago"
 		}
 
@@ -189,9 +189,9 @@ func handshakes(ctx context.Context, h observe.Inspector, device string, peers [
 
 // peerTable runs "wg show DEVICE COLUMN", and returns the values for each peer by public key. The Content reports
 // whether the command failed. peerTable avoids "wg show dump", which would print the private key.
-func peerTable(ctx context.Context, h observe.Inspector, device, column string) (map[string][]string, observe.Content) {
+func peerTable(ctx context.Context, insp observe.Inspector, device, column string) (map[string][]string, observe.Content) {
 	const keyLength = 44
-	out := h.Query(ctx, "wg", "show", device, column)
+	out := insp.Query(ctx, "wg", "show", device, column)
 	table := map[string][]string{}
 
 	for _, line := range conf.Lines(out.Text) {

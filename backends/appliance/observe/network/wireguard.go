@@ -15,8 +15,8 @@ import (
 
 // ReadWireGuard reads network.overlay.wireguard from one file in /etc/wireguard. It prefers the file of the interface
 // that the spec declares, then wg0.conf, and then the first file by name. The readings never contain the private key.
-func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
-	names, problem := h.Glob("/etc/wireguard/*.conf")
+func ReadWireGuard(ctx context.Context, insp observe.Inspector) []observe.Reading {
+	names, problem := insp.Glob("/etc/wireguard/*.conf")
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, wireGuardPath()...)}
 	}
@@ -25,13 +25,13 @@ func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
 	}
 
 	name := names[0]
-	for _, device := range []string{"wg0", h.Spec.Text(wireGuardPath("interface")...)} {
+	for _, device := range []string{"wg0", insp.Spec.Text(wireGuardPath("interface")...)} {
 		if file := "/etc/wireguard/" + device + ".conf"; slices.Contains(names, file) {
 			name = file
 		}
 	}
 
-	file := h.ReadFile(name)
+	file := insp.ReadFile(name)
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(file.Problem, wireGuardPath()...)}
 	}
@@ -47,16 +47,16 @@ func ReadWireGuard(ctx context.Context, h observe.Inspector) []observe.Reading {
 
 	reading := found.add(device, "interface")
 	if len(names) > 1 {
-		reading.Hint = h.DisplayPath("/etc/wireguard") + " configures several interfaces, but the spec describes one"
+		reading.Hint = insp.DisplayPath("/etc/wireguard") + " configures several interfaces, but the spec describes one"
 	}
 
 	found.addAddress(config, "address", netip.Addr.Is6)
 	found.addAddress(config, "ipv4_address", netip.Addr.Is4)
-	found.addPort(h, config)
+	found.addPort(insp, config)
 	found.addKey(config, device)
 	found.addPeers(config)
 
-	return runningWireGuard(ctx, h, device, config, found.all)
+	return runningWireGuard(ctx, insp, device, config, found.all)
 }
 
 // wireGuardPath returns the path of a field below network.overlay.wireguard in the spec.
@@ -91,11 +91,11 @@ func (r *wireGuardReadings) addAddress(config conf.WireGuard, key string, inFami
 	}
 }
 
-func (r *wireGuardReadings) addPort(h observe.Inspector, config conf.WireGuard) {
+func (r *wireGuardReadings) addPort(insp observe.Inspector, config conf.WireGuard) {
 	switch {
 	case config.ListenPort > 0:
 		r.add(int64(config.ListenPort), "listen_port")
-	case h.Spec.Has(wireGuardPath()...) && !h.Spec.Has(wireGuardPath("listen_port")...):
+	case insp.Spec.Has(wireGuardPath()...) && !insp.Spec.Has(wireGuardPath("listen_port")...):
 		r.add(drift.Skip{Reason: "neither the spec nor " + r.source + " sets a port"}, "listen_port")
 	}
 }

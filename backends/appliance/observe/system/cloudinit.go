@@ -11,16 +11,16 @@ import (
 )
 
 // CheckHostsOwner returns an error if cloud-init rewrites /etc/hosts at each boot.
-func CheckHostsOwner(h observe.Inspector) error {
+func CheckHostsOwner(insp observe.Inspector) error {
 	const main = "/etc/cloud/cloud.cfg"
 
-	installed, _ := h.Exists(main)
-	disabled, _ := h.Exists("/etc/cloud/cloud-init.disabled")
+	installed, _ := insp.Exists(main)
+	disabled, _ := insp.Exists("/etc/cloud/cloud-init.disabled")
 	if !installed || disabled {
 		return nil
 	}
 
-	dropIns, _ := h.Glob(main + ".d/*.cfg")
+	dropIns, _ := insp.Glob(main + ".d/*.cfg")
 	instance := []string{"/var/lib/cloud/instance/vendor-cloud-config.txt", "/var/lib/cloud/instance/cloud-config.txt"}
 
 	source := ""
@@ -32,7 +32,7 @@ func CheckHostsOwner(h observe.Inspector) error {
 			Modules     []any `yaml:"cloud_init_modules"`
 		}
 
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if yaml.Unmarshal([]byte(file.Text), &config) != nil {
 			continue // cloud-init also skips a file that is not valid YAML
 		}

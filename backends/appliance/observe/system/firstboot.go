@@ -14,9 +14,9 @@ import (
 
 // ReadSecrets returns a reading for each secret that the host needs, so that inspect can write references to secret
 // files. The readings contain only the names of the secrets, never the values.
-func ReadSecrets(_ context.Context, h observe.Inspector) []observe.Reading {
-	variables := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
-	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
+func ReadSecrets(_ context.Context, insp observe.Inspector) []observe.Reading {
+	variables := conf.Assignments(insp.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
+	database, _ := insp.Exists("/etc/mysql", "/etc/postgresql")
 	var all []observe.Reading
 
 	secrets := []struct {
@@ -40,8 +40,8 @@ func ReadSecrets(_ context.Context, h observe.Inspector) []observe.Reading {
 
 // ReadApp reads the app section from the APP_ variables in /etc/inithooks.conf, which configure the application at the
 // first boot. Variables that may be secrets are omitted.
-func ReadApp(_ context.Context, h observe.Inspector) []observe.Reading {
-	file := h.ReadFile(inithooksConf)
+func ReadApp(_ context.Context, insp observe.Inspector) []observe.Reading {
+	file := insp.ReadFile(inithooksConf)
 	switch {
 	case file.Absent(): // the file may have been deleted after the first boot
 		return nil
@@ -85,8 +85,8 @@ func MayBeSecret(name, value string) bool {
 
 // ReadChannels reads monitor.notify, the channels that receive alerts. A URL may be a credential, so the readings never
 // contain a URL or a token. The generated spec refers to a secret file instead.
-func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
-	file := h.ReadFile("/etc/keel/monitor.json")
+func ReadChannels(_ context.Context, insp observe.Inspector) []observe.Reading {
+	file := insp.ReadFile("/etc/keel/monitor.json")
 	if file.Absent() {
 		return nil
 	}
@@ -150,9 +150,9 @@ func ReadChannels(_ context.Context, h observe.Inspector) []observe.Reading {
 
 // ReadIdentity reads the name, version, release and architecture of the appliance's image from /etc/turnkey_version. It
 // returns one reading with a description, which inspect puts in the header of the generated spec.
-func ReadIdentity(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadIdentity(_ context.Context, insp observe.Inspector) []observe.Reading {
 	identity := "unknown appliance"
-	name := conf.FirstWord(h.ReadFile("/etc/turnkey_version").Text)
+	name := conf.FirstWord(insp.ReadFile("/etc/turnkey_version").Text)
 	for _, prefix := range []string{"turnkey-", "keel-"} {
 		parts := strings.Split(strings.TrimPrefix(name, prefix), "-")
 		n := len(parts)

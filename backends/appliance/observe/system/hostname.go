@@ -22,18 +22,18 @@ const KernelHostname = "/proc/sys/kernel/hostname"
 
 // ReadHostname reads instance.hostname from /etc/hostname, which sets the name at boot. On the live system, it also
 // reads the kernel's current host name.
-func ReadHostname(_ context.Context, h observe.Inspector) []observe.Reading {
-	name, problem := hostname(h)
+func ReadHostname(_ context.Context, insp observe.Inspector) []observe.Reading {
+	name, problem := hostname(insp)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "instance", "hostname")}
 	}
 
-	r := observe.Found(name, h.DisplayPath("/etc/hostname"), "instance", "hostname")
-	if !h.Live {
+	r := observe.Found(name, insp.DisplayPath("/etc/hostname"), "instance", "hostname")
+	if !insp.Live {
 		return []observe.Reading{r}
 	}
 
-	kernel := h.ReadFile(KernelHostname)
+	kernel := insp.ReadFile(KernelHostname)
 	if kernel.OK() {
 		r = r.WithRunning(conf.FirstWord(kernel.Text), kernel.Source)
 	} else if kernel.Failed() {
@@ -45,8 +45,8 @@ func ReadHostname(_ context.Context, h observe.Inspector) []observe.Reading {
 
 // hostname returns the host name in /etc/hostname, which is the first word of the first line that is not a comment. If
 // the file is missing or empty, the problem has the kind drift.Unset, which allows apply to write the file.
-func hostname(h observe.Inspector) (string, *drift.Unknown) {
-	file := h.ReadFile("/etc/hostname")
+func hostname(insp observe.Inspector) (string, *drift.Unknown) {
+	file := insp.ReadFile("/etc/hostname")
 	if file.Absent() {
 		file.Problem.Kind = drift.Unset
 	}
@@ -82,18 +82,18 @@ func unprintable(r rune) bool {
 
 // ReadFQDN reads instance.fqdn, the host's fully qualified name. It tries these sources in order: /etc/hosts, "hostname
 // -f" on the live system, and the host name itself if that includes a domain.
-func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
+func ReadFQDN(ctx context.Context, insp observe.Inspector) []observe.Reading {
 	fqdn := func(value any, source string) observe.Reading {
 		return observe.Found(value, source, "instance", "fqdn")
 	}
 
-	name, problem := hostname(h)
+	name, problem := hostname(insp)
 	if problem != nil {
 		problem = observe.Unknownf(problem.Kind, "no hostname to look up: %s", problem.Reason)
 		return []observe.Reading{fqdn(*problem, "")}
 	}
 
-	hosts := h.ReadFile(observe.HostsFile)
+	hosts := insp.ReadFile(observe.HostsFile)
 	if hosts.Failed() {
 		// /etc/hosts takes precedence over the other sources, so they cannot stand in for an unreadable file.
 		return []observe.Reading{fqdn(*hosts.Problem, "")}
@@ -104,14 +104,14 @@ func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
 		return []observe.Reading{fqdn(full, hosts.Source)}
 	}
 
-	result := queryFQDN(ctx, h)
+	result := queryFQDN(ctx, insp)
 	reported := conf.FirstWord(result.Text)
 	if result.OK() && qualified(reported) {
 		return []observe.Reading{fqdn(reported, result.Source)}
 	}
 
 	if found.line == 0 && qualified(name) {
-		full := fqdn(name, h.DisplayPath("/etc/hostname"))
+		full := fqdn(name, insp.DisplayPath("/etc/hostname"))
 		full.Remark = "the host name has a domain"
 		return []observe.Reading{full}
 	}
@@ -130,16 +130,16 @@ func ReadFQDN(ctx context.Context, h observe.Inspector) []observe.Reading {
 }
 
 // queryFQDN runs "hostname -f", unless that could send a DNS query.
-func queryFQDN(ctx context.Context, h observe.Inspector) observe.Content {
-	services, problem := nameServices(h, "hosts")
+func queryFQDN(ctx context.Context, insp observe.Inspector) observe.Content {
+	services, problem := nameServices(insp, "hosts")
 	onlyFiles := problem == nil && slices.Equal(services, []string{"files"})
-	if h.Live && !onlyFiles {
+	if insp.Live && !onlyFiles {
 		problem := observe.Unknownf(drift.Unsupported, "hostname -f not run: according to %s it could query DNS",
-			h.DisplayPath(nsswitch))
+			insp.DisplayPath(nsswitch))
 		return observe.Content{Source: "hostname -f", Problem: problem}
 	}
 
-	result := h.Query(ctx, "hostname", "-f")
+	result := insp.Query(ctx, "hostname", "-f")
 	if result.OK() && len(conf.Words(result.Text)) > 1 { // several words are an error message, not a name
 		result.Problem = observe.UnexpectedOutput(result)
 	}

@@ -21,21 +21,21 @@ const maxZoneFile = 1 << 20
 
 // ReadTimezone reads locale.timezone, the time zone that libc uses. That is the zone of /etc/localtime, or UTC if the
 // file is missing.
-func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadTimezone(_ context.Context, insp observe.Inspector) []observe.Reading {
 	const link = "/etc/localtime"
 
-	timezoneFile := h.ReadFile("/etc/timezone")
+	timezoneFile := insp.ReadFile("/etc/timezone")
 	named := conf.FirstWord(strings.Join(conf.Lines(timezoneFile.Text), "\n"))
 
-	target, _ := h.Files.Readlink(link)
+	target, _ := insp.Files.Readlink(link)
 	_, zone, linked := strings.Cut(target, "zoneinfo/")
-	_, content, err := h.Files.Load(link, true, maxZoneFile)
+	_, content, err := insp.Files.Load(link, true, maxZoneFile)
 	missing := host.IsMissing(err)
 
-	installed, _ := h.Exists(ZoneInfo)
-	isCopy := !installed && !h.Live // the root may be a copy of /etc only, without the zone files
+	installed, _ := insp.Exists(ZoneInfo)
+	isCopy := !installed && !insp.Live // the root may be a copy of /etc only, without the zone files
 
-	r := observe.Found("UTC", h.DisplayPath(link), "locale", "timezone")
+	r := observe.Found("UTC", insp.DisplayPath(link), "locale", "timezone")
 	switch {
 	case err != nil && !missing:
 		r.Value = *observe.ReadError(r.Source, err)
@@ -49,14 +49,14 @@ func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 			r.Value = *timezoneFile.Problem
 		} else if named == "" {
 			r.Value = *observe.Unknownf(drift.Unset, "neither %s nor %s specifies a zone",
-				h.DisplayPath(link), timezoneFile.Source)
+				insp.DisplayPath(link), timezoneFile.Source)
 		}
 	case missing:
 		r.Unlisted = true
 		r.Hint = r.Source + " is missing or a dangling symlink, so libc uses UTC"
 		return []observe.Reading{r}
 	default:
-		identifyZone(h, &r, content, h.Spec.Text(r.Path...), named)
+		identifyZone(insp, &r, content, insp.Spec.Text(r.Path...), named)
 	}
 
 	if zone, ok := r.Value.(string); ok && named != "" && named != zone {
@@ -69,13 +69,13 @@ func ReadTimezone(_ context.Context, h observe.Inspector) []observe.Reading {
 // identifyZone handles an /etc/localtime that is a copy of a zone file instead of a symlink. It sets r.Value to the
 // first candidate zone whose file equals content. If no candidate matches, the value is "a copy of another zone". If
 // there is no candidate file to compare with, the value is unknown.
-func identifyZone(h observe.Inspector, r *observe.Reading, content []byte, candidates ...string) {
+func identifyZone(insp observe.Inspector, r *observe.Reading, content []byte, candidates ...string) {
 	r.Value = *observe.Unknownf(drift.Unsupported,
 		"%s is not a symlink into %s, and there is no zone to compare its content with",
 		r.Source, ZoneInfo)
 
 	for _, name := range candidates {
-		_, want, _ := h.Files.Load(path.Join(ZoneInfo, name), true, maxZoneFile)
+		_, want, _ := insp.Files.Load(path.Join(ZoneInfo, name), true, maxZoneFile)
 		if want == nil || content == nil {
 			continue
 		}
@@ -92,9 +92,9 @@ func identifyZone(h observe.Inspector, r *observe.Reading, content []byte, candi
 
 // ReadLang reads locale.lang, the LANG variable of new sessions. It tries /etc/default/locale first, and then
 // /etc/locale.conf, which systemd and newer Debian releases use.
-func ReadLang(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadLang(_ context.Context, insp observe.Inspector) []observe.Reading {
 	for _, name := range []string{"/etc/default/locale", "/etc/locale.conf"} {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if file.Absent() {
 			continue
 		}

@@ -15,20 +15,20 @@ import (
 // Undeliverable returns the reason why the host cannot deliver mail to address, together with a remedy. The result is
 // "" if no obstacle is found or the host is not booted. Undeliverable examines only the local mail configuration and
 // sends no mail, so it cannot detect that a remote server would reject the address.
-func Undeliverable(ctx context.Context, h observe.Inspector, address string) (string, *drift.Unknown) {
-	if !h.Booted() {
+func Undeliverable(ctx context.Context, insp observe.Inspector, address string) (string, *drift.Unknown) {
+	if !insp.Booted() {
 		return "", nil
 	}
 
-	if sendmail, problem := h.Exists("/usr/sbin/sendmail"); !sendmail {
+	if sendmail, problem := insp.Exists("/usr/sbin/sendmail"); !sendmail {
 		return "no mail server is installed: apt-get install postfix", problem
 	}
 
-	if postfix, problem := h.Exists("/usr/sbin/postconf"); !postfix {
+	if postfix, problem := insp.Exists("/usr/sbin/postconf"); !postfix {
 		return "", problem
 	}
 
-	out := h.Query(ctx, "postconf", "-x",
+	out := insp.Query(ctx, "postconf", "-x",
 		"alias_maps", "default_transport", "mydestination", "myorigin", "transport_maps",
 		"virtual_alias_maps", "virtual_mailbox_domains", "luser_relay", "mailbox_transport", "fallback_transport")
 	if !out.OK() {
@@ -51,7 +51,7 @@ func Undeliverable(ctx context.Context, h observe.Inspector, address string) (st
 		}
 	}
 
-	if reason, problem := bypassesAliases(ctx, h, settings, address); reason != "" || problem != nil {
+	if reason, problem := bypassesAliases(ctx, insp, settings, address); reason != "" || problem != nil {
 		return reason, problem
 	}
 
@@ -73,7 +73,7 @@ func Undeliverable(ctx context.Context, h observe.Inspector, address string) (st
 	isLocal := slices.Contains(destinations, domain)
 
 	switch {
-	case isLocal && !isRecipient(h, user):
+	case isLocal && !isRecipient(insp, user):
 		return "Postfix delivers " + domain + " locally, and has no recipient " + user + ": add an alias", nil
 	case !isLocal && sendsNothing:
 		return "Postfix sends no mail to other hosts: run postconf -e default_transport=smtp, and reload it", nil
@@ -87,7 +87,7 @@ func Undeliverable(ctx context.Context, h observe.Inspector, address string) (st
 // alias. The keys are tried as described under TABLE SEARCH ORDER in virtual(5).
 func bypassesAliases(
 	ctx context.Context,
-	h observe.Inspector,
+	insp observe.Inspector,
 	settings map[string]string,
 	address string,
 ) (string, *drift.Unknown) {
@@ -98,11 +98,11 @@ func bypassesAliases(
 
 	origin := settings["myorigin"]
 	if strings.HasPrefix(origin, "/") { // Debian's Postfix accepts the path of a file that contains the name
-		origin = conf.FirstWord(h.ReadFile(origin).Text)
+		origin = conf.FirstWord(insp.ReadFile(origin).Text)
 	}
 
 	for _, key := range []string{"root@" + origin, "root", "@" + origin} {
-		out := h.Query(ctx, append([]string{"postmap", "-q", key}, tables...)...)
+		out := insp.Query(ctx, append([]string{"postmap", "-q", key}, tables...)...)
 
 		switch {
 		case out.OK():
@@ -132,14 +132,14 @@ func postfixList(value string) []string { return strings.Fields(strings.ReplaceA
 
 // isRecipient reports whether name is a mail alias, an existing user, or a user that the spec declares. It also returns
 // true if the users cannot be listed completely, for example because they come from LDAP.
-func isRecipient(h observe.Inspector, name string) bool {
-	_, isAlias := conf.ParseAliases(h.ReadFile(AliasesFile).Text)[name]
-	if isAlias || h.Spec.Has("users", name) {
+func isRecipient(insp observe.Inspector, name string) bool {
+	_, isAlias := conf.ParseAliases(insp.ReadFile(AliasesFile).Text)[name]
+	if isAlias || insp.Spec.Has("users", name) {
 		return true
 	}
 
-	users, err := accounts.Users().Load(h.Files)
-	if err != nil || checkAccountSources(h, users) != nil {
+	users, err := accounts.Users().Load(insp.Files)
+	if err != nil || checkAccountSources(insp, users) != nil {
 		return true
 	}
 
@@ -149,13 +149,13 @@ func isRecipient(h observe.Inspector, name string) bool {
 
 // deliverableAlerts checks that the host can deliver mail to the address in r, the reading of security.alerts. If not,
 // it adds a running value to r, which makes the field drift. Only a single address is checked, not a list.
-func deliverableAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
+func deliverableAlerts(ctx context.Context, insp observe.Inspector, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
 		return r
 	}
 
-	reason, problem := Undeliverable(ctx, h, address)
+	reason, problem := Undeliverable(ctx, insp, address)
 	switch {
 	case problem != nil:
 		return r.WithRunning(*problem, "postconf")

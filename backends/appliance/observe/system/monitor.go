@@ -15,8 +15,8 @@ import (
 
 // ReadMonitor reads monitor.enabled and monitor.checks from monit.ChecksFile. On a booted host, it also verifies that
 // Monit is running the checks.
-func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
-	file := h.ReadFile(monit.ChecksFile)
+func ReadMonitor(ctx context.Context, insp observe.Inspector) []observe.Reading {
+	file := insp.ReadFile(monit.ChecksFile)
 	if file.Absent() {
 		r := observe.Found(false, file.Source, "monitor", "enabled")
 		r.Remark = "no Monit checks are installed"
@@ -38,7 +38,7 @@ func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 		return []observe.Reading{observe.Unreadable(problem, "monitor")}
 	}
 
-	settings, problem := monit.ReadSettings(h)
+	settings, problem := monit.ReadSettings(insp)
 	enabled := observe.Found(true, file.Source, "monitor", "enabled")
 
 	edited := slices.IndexFunc(services, func(s conf.MonitService) bool {
@@ -50,12 +50,12 @@ func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 		enabled.Value = *problem
 	case !settings.Includes(monit.ChecksFile):
 		enabled.Value = false
-		enabled.Hint = fmt.Sprintf("%s does not include %s", h.DisplayPath(monit.ControlFile), file.Source)
+		enabled.Hint = fmt.Sprintf("%s does not include %s", insp.DisplayPath(monit.ControlFile), file.Source)
 	case edited >= 0:
 		enabled.Value = "true, but " + services[edited].Name + " has an unexpected alert command"
-	case h.Booted():
+	case insp.Booted():
 		var invalid *drift.Unknown
-		enabled, invalid = runningMonit(ctx, h, enabled)
+		enabled, invalid = runningMonit(ctx, insp, enabled)
 		if invalid != nil {
 			return []observe.Reading{observe.Unreadable(invalid, "monitor")}
 		}
@@ -66,8 +66,8 @@ func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 		c.service(s)
 	}
 
-	if h.Booted() && enabled.Value == true && enabled.Running == nil {
-		c.all = append(c.all, monitStatus(ctx, h))
+	if insp.Booted() && enabled.Value == true && enabled.Running == nil {
+		c.all = append(c.all, monitStatus(ctx, insp))
 	}
 
 	return c.all
@@ -75,14 +75,14 @@ func ReadMonitor(ctx context.Context, h observe.Inspector) []observe.Reading {
 
 // monitStatus returns the reading of monitor.status, which drifts if the running Monit has not loaded one of Keel's
 // checks or has stopped monitoring one.
-func monitStatus(ctx context.Context, h observe.Inspector) observe.Reading {
+func monitStatus(ctx context.Context, insp observe.Inspector) observe.Reading {
 	const want = "all checks run"
 
 	r := observe.Found(want, "monit summary", "monitor", "status")
 	r.Unlisted = true
 	r.Expected = want
 
-	status, problem := monit.ReadStatus(ctx, h)
+	status, problem := monit.ReadStatus(ctx, insp)
 	switch {
 	case problem != nil:
 		r.Value = *problem
@@ -97,8 +97,8 @@ func monitStatus(ctx context.Context, h observe.Inspector) observe.Reading {
 
 // runningMonit adds the daemon's state to the reading of monitor.enabled. It returns a problem
 // if Monit rejects its configuration.
-func runningMonit(ctx context.Context, h observe.Inspector, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
-	running, err := monit.Running(ctx, h)
+func runningMonit(ctx context.Context, insp observe.Inspector, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
+	running, err := monit.Running(ctx, insp)
 	if err != nil {
 		enabled.Value = drift.UnknownFrom(err)
 		return enabled, nil
@@ -110,16 +110,16 @@ func runningMonit(ctx context.Context, h observe.Inspector, enabled observe.Read
 
 	// Run "monit -t" only if the daemon is running. Monit creates files on its first run, and a reader must not change
 	// the host.
-	if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() {
+	if syntax := insp.Query(ctx, "monit", "-t"); !syntax.OK() {
 		return enabled, syntax.Problem
 	}
 
 	marker := observe.PendingFile("monitor")
-	if pending, _ := h.Exists(marker); pending {
+	if pending, _ := insp.Exists(marker); pending {
 		enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", marker)
 	}
 
-	atBoot, err := h.StartsAtBoot(ctx, monit.Unit)
+	atBoot, err := insp.StartsAtBoot(ctx, monit.Unit)
 	if err != nil {
 		enabled.Value = drift.UnknownFrom(err)
 	} else if !atBoot {

@@ -21,22 +21,22 @@ const AliasesFile = "/etc/aliases"
 
 // ReadAlerts reads security.alerts, the remote addresses that receive root's mail. The value "skip" means that root's
 // mail is only delivered locally.
-func ReadAlerts(ctx context.Context, h observe.Inspector) []observe.Reading {
-	file := h.ReadFile(AliasesFile)
+func ReadAlerts(ctx context.Context, insp observe.Inspector) []observe.Reading {
+	file := insp.ReadFile(AliasesFile)
 	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
-	elsewhere, _ := h.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
+	elsewhere, _ := insp.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
 
 	switch {
 	case file.Failed(), file.Absent() && elsewhere:
 		r.Value = *file.Problem
 	default:
-		r.Value = rootRecipients(h, conf.ParseAliases(file.Text))
-		if h.Live && StaleAliases(h) {
-			r = runningAlerts(ctx, h, r)
+		r.Value = rootRecipients(insp, conf.ParseAliases(file.Text))
+		if insp.Live && StaleAliases(insp) {
+			r = runningAlerts(ctx, insp, r)
 		}
 
 		if r.Running == nil || r.Running.Value == r.Value {
-			r = deliverableAlerts(ctx, h, r)
+			r = deliverableAlerts(ctx, insp, r)
 		}
 	}
 
@@ -49,37 +49,37 @@ func ReadAlerts(ctx context.Context, h observe.Inspector) []observe.Reading {
 }
 
 // StaleAliases reports whether Postfix's compiled alias database, /etc/aliases.db, is older than /etc/aliases.
-func StaleAliases(h observe.Inspector) bool {
-	source, errSource := h.Files.Stat(AliasesFile)
-	compiled, errCompiled := h.Files.Stat(AliasesFile + ".db")
-	postfix, _ := h.Exists("/usr/sbin/postalias")
+func StaleAliases(insp observe.Inspector) bool {
+	source, errSource := insp.Files.Stat(AliasesFile)
+	compiled, errCompiled := insp.Files.Stat(AliasesFile + ".db")
+	postfix, _ := insp.Exists("/usr/sbin/postalias")
 
 	return postfix && errSource == nil && errCompiled == nil && compiled.ModTime().Before(source.ModTime())
 }
 
 // runningAlerts adds root's recipients in the compiled alias database to r as the running value. Postfix reads that
 // database, not /etc/aliases.
-func runningAlerts(ctx context.Context, h observe.Inspector, r observe.Reading) observe.Reading {
-	out := h.Query(ctx, "postalias", "-s", AliasesFile)
+func runningAlerts(ctx context.Context, insp observe.Inspector, r observe.Reading) observe.Reading {
+	out := insp.Query(ctx, "postalias", "-s", AliasesFile)
 	if !out.OK() {
 		return r.WithRunning(*out.Problem, out.Source)
 	}
 
-	return r.WithRunning(rootRecipients(h, conf.ParseAliases(out.Text)), out.Source)
+	return r.WithRunning(rootRecipients(insp, conf.ParseAliases(out.Text)), out.Source)
 }
 
 // rootRecipients returns the value of security.alerts for the given aliases. The value is a comma-separated list of the
 // remote addresses that receive root's mail, "skip" if there are none, or a drift.Unknown if Keel cannot determine
 // where the mail is delivered.
-func rootRecipients(h observe.Inspector, aliases map[string]conf.Alias) any {
-	source := h.DisplayPath(AliasesFile)
+func rootRecipients(insp observe.Inspector, aliases map[string]conf.Alias) any {
+	source := insp.DisplayPath(AliasesFile)
 
 	addresses, local, err := recipients(aliases, "root")
 	if err != nil {
 		return *observe.Unknownf(drift.Malformed, "%s %v", source, err)
 	}
 
-	if problem := checkForwardFiles(h, local); problem != nil {
+	if problem := checkForwardFiles(insp, local); problem != nil {
 		return *problem
 	}
 
@@ -96,17 +96,17 @@ func rootRecipients(h observe.Inspector, aliases map[string]conf.Alias) any {
 
 // checkForwardFiles returns a problem if one of the named users has a .forward file. Such a file may send the mail
 // elsewhere, and Keel does not read it.
-func checkForwardFiles(h observe.Inspector, names []string) *drift.Unknown {
+func checkForwardFiles(insp observe.Inspector, names []string) *drift.Unknown {
 	if len(names) == 0 {
 		return nil
 	}
 
-	users, err := accounts.Users().Load(h.Files)
+	users, err := accounts.Users().Load(insp.Files)
 	if host.IsMissing(err) {
 		return nil
 	}
 	if err != nil {
-		return observe.ReadError(h.DisplayPath("/etc/passwd"), err)
+		return observe.ReadError(insp.DisplayPath("/etc/passwd"), err)
 	}
 
 	for entry := range users.Entries() {
@@ -115,11 +115,11 @@ func checkForwardFiles(h observe.Inspector, names []string) *drift.Unknown {
 		}
 
 		file := path.Join("/", entry[5], ".forward")
-		exists, problem := h.Exists(file)
+		exists, problem := insp.Exists(file)
 		if exists {
 			problem = &drift.Unknown{
 				Kind:   drift.Unsupported,
-				Reason: h.DisplayPath(file) + " forwards root's mail, which keel does not follow",
+				Reason: insp.DisplayPath(file) + " forwards root's mail, which keel does not follow",
 			}
 		}
 
@@ -167,7 +167,7 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 // ReadFirstBootUpdates reads security.updates_at_first_boot, which is "force" if the first boot installed security
 // updates and "skip" otherwise. If inithooks has no record of that choice, the value is inferred from whether cron-apt
 // or unattended-upgrades installs updates automatically.
-func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadFirstBootUpdates(_ context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"security", "updates_at_first_boot"}
 	setting := func(text string) string { return conf.Assignments(text, "SEC_UPDATES")["SEC_UPDATES"] }
 
@@ -194,7 +194,7 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Read
 		{"/etc/apt/apt.conf.d/20auto-upgrades", proxy, forceIf(`Unattended-Upgrade "1"`)},
 	}
 	for _, trace := range traces {
-		file := h.ReadFile(trace.file)
+		file := insp.ReadFile(trace.file)
 		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, at...)}
 		}
@@ -206,38 +206,38 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Inspector) []observe.Read
 		}
 	}
 
-	r := observe.Found("skip", h.DisplayPath("/etc/cron-apt"), at...)
+	r := observe.Found("skip", insp.DisplayPath("/etc/cron-apt"), at...)
 	r.Remark = "no update schedule, used as a proxy"
 	return []observe.Reading{r}
 }
 
 // ReadHub reads hub.api_key by checking whether the host is registered with the hub. It only tests whether the key
 // files exist, and never reads the key.
-func ReadHub(_ context.Context, h observe.Inspector) []observe.Reading {
+func ReadHub(_ context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"hub", "api_key"}
-	key, problem := h.Exists("/etc/keel/secrets/cloud_api_key")
+	key, problem := insp.Exists("/etc/keel/secrets/cloud_api_key")
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
 	if key {
-		r := observe.Found(nil, h.DisplayPath("/etc/keel/secrets/cloud_api_key"), at...)
+		r := observe.Found(nil, insp.DisplayPath("/etc/keel/secrets/cloud_api_key"), at...)
 		r.Secret = "cloud_api_key"
 		return []observe.Reading{r}
 	}
 
 	const registration = "/var/lib/tklbam/sub_apikey"
-	registered, problem := h.Exists(registration)
+	registered, problem := insp.Exists(registration)
 	switch {
 	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	case registered:
 		problem = observe.Unknownf(drift.Unsupported, "%s shows that the machine is registered; its key is never read",
-			h.DisplayPath(registration))
+			insp.DisplayPath(registration))
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
-	r := observe.Found("skip", h.DisplayPath(registration), at...)
+	r := observe.Found("skip", insp.DisplayPath(registration), at...)
 	r.Remark = "the machine is not registered"
 	return []observe.Reading{r}
 }

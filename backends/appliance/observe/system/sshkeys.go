@@ -21,29 +21,29 @@ type keyPolicy struct {
 }
 
 // loadKeyPolicy reads sshd's configuration and the users' password entries, without running any command.
-func loadKeyPolicy(h observe.Inspector) keyPolicy {
-	config, err := accounts.LoadSSHDConfig(h.Files)
+func loadKeyPolicy(insp observe.Inspector) keyPolicy {
+	config, err := accounts.LoadSSHDConfig(insp.Files)
 
-	p := keyPolicy{config: config, trust: access.NewFileTrust(h.Files, config)}
-	p.passwords, _ = accounts.LoadPasswords(h.Files) // ignore errors, because only root may read the shadow file
+	p := keyPolicy{config: config, trust: access.NewFileTrust(insp.Files, config)}
+	p.passwords, _ = accounts.LoadPasswords(insp.Files) // ignore errors, because only root may read the shadow file
 
 	if err != nil {
-		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
+		p.problem = observe.ReadError(insp.DisplayPath(accounts.SSHDConfigFile), err)
 	}
 
 	return p
 }
 
 // readKeyPolicy is like loadKeyPolicy, but also checks that sshd's configuration is valid and in effect.
-func readKeyPolicy(ctx context.Context, h observe.Inspector) keyPolicy {
-	p := loadKeyPolicy(h)
+func readKeyPolicy(ctx context.Context, insp observe.Inspector) keyPolicy {
+	p := loadKeyPolicy(insp)
 
 	// "sshd -t" is the most reliable validation, but it fails if /run/sshd does not exist.
-	ready, _ := h.Exists("/run/sshd")
+	ready, _ := insp.Exists("/run/sshd")
 	switch {
 	case p.problem != nil:
-	case ready && h.Live:
-		p.problem = checkRunningSSHD(ctx, h, p.config)
+	case ready && insp.Live:
+		p.problem = checkRunningSSHD(ctx, insp, p.config)
 	case p.config.Unrecognized != nil:
 		p.problem = observe.Unknownf(drift.Malformed, "%v", p.config.Unrecognized)
 	}
@@ -53,13 +53,13 @@ func readKeyPolicy(ctx context.Context, h observe.Inspector) keyPolicy {
 
 // checkRunningSSHD returns a problem if "sshd -t" rejects the configuration, or if the running sshd was started with
 // arguments that differ from those now configured for its service.
-func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.SSHDConfig) *drift.Unknown {
-	if syntax := h.Query(ctx, append([]string{"sshd", "-t"}, config.Arguments()...)...); !syntax.OK() {
+func checkRunningSSHD(ctx context.Context, insp observe.Inspector, config accounts.SSHDConfig) *drift.Unknown {
+	if syntax := insp.Query(ctx, append([]string{"sshd", "-t"}, config.Arguments()...)...); !syntax.OK() {
 		return syntax.Problem
 	}
 
-	pid := strings.TrimSpace(h.ReadFile("/run/sshd.pid").Text)
-	title := h.ProcessFile(pid, "cmdline")
+	pid := strings.TrimSpace(insp.ReadFile("/run/sshd.pid").Text)
+	title := insp.ProcessFile(pid, "cmdline")
 	if !strings.HasPrefix(title, "sshd: ") {
 		return nil // sshd is not running, or is started on demand
 	}
@@ -72,13 +72,13 @@ func checkRunningSSHD(ctx context.Context, h observe.Inspector, config accounts.
 }
 
 // authorizedKeys returns the reading of the keys that sshd accepts for a user, including the options of each key.
-func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) observe.Reading {
+func (p keyPolicy) authorizedKeys(insp observe.Inspector, user access.Account) observe.Reading {
 	r := observe.Found(nil, "", "users", user.Name, "authorized_keys")
 	var keys, sources []string
 	files, err := p.config.KeyFiles(user.Name, user.Home, user.UID)
 
 	for _, name := range files {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if file.Absent() {
 			continue
 		}
@@ -88,7 +88,7 @@ func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) obse
 
 		sources = append(sources, file.Source)
 
-		if reason := p.rejects(h, user, name); reason != "" {
+		if reason := p.rejects(insp, user, name); reason != "" {
 			keys = append(keys, "(a file that sshd ignores)")
 			r.Hint = reason
 			continue
@@ -112,12 +112,12 @@ func (p keyPolicy) authorizedKeys(h observe.Inspector, user access.Account) obse
 
 	// If sshd denies the user's login, the field becomes unknown, and apply does not write unknown fields. Skip that
 	// check if the spec declares an empty list of keys, so that the keys of such a user can still be revoked.
-	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
+	revoked := insp.Spec.Get(r.Path...) != nil && len(insp.Spec.Strings(r.Path...)) == 0
 	if err == nil && keys != nil && !revoked {
 		err = p.config.CheckLogin(user.Name, user.UID, user.AllGroups())
 
 		if password, known := p.passwords[user.Name]; known && err == nil {
-			err = p.config.CheckAccount(user.Name, password, h.Now())
+			err = p.config.CheckAccount(user.Name, password, insp.Now())
 		}
 	}
 
@@ -158,15 +158,15 @@ func listKeys(text string) (keys []string, hasOtherLines bool) {
 }
 
 // rejects returns the reason why sshd ignores a key file, such as unsafe permissions, or "" if sshd uses the file.
-func (p keyPolicy) rejects(h observe.Inspector, user access.Account, file string) string {
+func (p keyPolicy) rejects(insp observe.Inspector, user access.Account, file string) string {
 	cause := p.trust.Distrusts(user, file)
 
 	switch {
 	case cause == nil:
 		return ""
 	case cause.Err != nil:
-		return observe.ReadError(h.DisplayPath(cause.Path), cause.Err).Reason
+		return observe.ReadError(insp.DisplayPath(cause.Path), cause.Err).Reason
 	}
 
-	return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(cause.Path), cause.Info.Mode().Perm(), cause.Info.UID)
+	return fmt.Sprintf("%s has mode %04o and owner %d", insp.DisplayPath(cause.Path), cause.Info.Mode().Perm(), cause.Info.UID)
 }

@@ -43,7 +43,7 @@ func TestReadUsers_countsOnlyTheKeysThatSSHDAccepts(t *testing.T) {
 
 	for want, change := range map[string]func(*hosttest.Fake){
 		strings.TrimSpace(key):       func(*hosttest.Fake) {},
-		"a file that sshd ignores":   func(h *hosttest.Fake) { h.Must(os.Chmod(h.Root+hosttest.Keys, 0o666)) },
+		"a file that sshd ignores":   func(f *hosttest.Fake) { f.Must(os.Chmod(f.Root+hosttest.Keys, 0o666)) },
 		"unrecognized key on line 1": func(h *hosttest.Fake) { h.Write(hosttest.Keys, key[:40]) },
 		"unrecognized key on line 2": func(h *hosttest.Fake) { h.Write(hosttest.Keys, "\nhunter2 "+key) },
 	} {

@@ -20,23 +20,23 @@ const maxUsers = 10000
 // ReadUsers reads the SSH keys, the shell and the groups of each account in /etc/passwd. The readings of an account
 // without SSH keys are marked Unlisted, so that system accounts appear only if the spec declares them. The reading of
 // root's keys is always listed.
-func ReadUsers(ctx context.Context, h observe.Inspector) []observe.Reading {
-	source := h.DisplayPath("/etc/passwd")
-	users, err := accounts.Users().Load(h.Files)
+func ReadUsers(ctx context.Context, insp observe.Inspector) []observe.Reading {
+	source := insp.DisplayPath("/etc/passwd")
+	users, err := accounts.Users().Load(insp.Files)
 	if err != nil {
 		return []observe.Reading{observe.Unreadable(observe.ReadError(source, err), "users")}
 	}
 
 	var all []observe.Reading
-	if elsewhere := checkAccountSources(h, users); elsewhere != nil {
+	if elsewhere := checkAccountSources(insp, users); elsewhere != nil {
 		all = append(all, observe.Unreadable(elsewhere, "users"))
 	}
 
-	policy := readKeyPolicy(ctx, h)
-	groups := readGroupFile(h)
+	policy := readKeyPolicy(ctx, insp)
+	groups := readGroupFile(insp)
 
 	seen := users.Irregular()
-	for _, name := range h.Spec.Keys("users") {
+	for _, name := range insp.Spec.Keys("users") {
 		if seen[name] {
 			problem := observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name)
 			all = append(all, observe.Unreadable(problem, "users", name))
@@ -55,7 +55,7 @@ func ReadUsers(ctx context.Context, h observe.Inspector) []observe.Reading {
 			return []observe.Reading{observe.Unreadable(problem, "users")}
 		}
 
-		keys := policy.authorizedKeys(h, groups.account(entry))
+		keys := policy.authorizedKeys(insp, groups.account(entry))
 		shell := shellReading(source, name, entry[6])
 		member := groups.membership(name, entry[3])
 
@@ -88,12 +88,12 @@ type groupFile struct {
 	irregular map[string]bool     // the users that appear in malformed lines
 }
 
-func readGroupFile(h observe.Inspector) groupFile {
-	groups, err := accounts.Groups().Load(h.Files)
+func readGroupFile(insp observe.Inspector) groupFile {
+	groups, err := accounts.Groups().Load(insp.Files)
 	groupsOf, nameOf := memberships(groups)
 
 	return groupFile{
-		source:    h.DisplayPath("/etc/group"),
+		source:    insp.DisplayPath("/etc/group"),
 		err:       err,
 		groupsOf:  groupsOf,
 		nameOf:    nameOf,
@@ -165,15 +165,15 @@ func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map
 
 // checkAccountSources returns a problem if the host may have accounts that /etc/passwd does not list. Such accounts
 // come from the "+" lines of compat mode, or from a name service such as LDAP.
-func checkAccountSources(h observe.Inspector, users accounts.List) *drift.Unknown {
+func checkAccountSources(insp observe.Inspector, users accounts.List) *drift.Unknown {
 	if users.Compat() {
 		return &drift.Unknown{
 			Kind:   drift.Unsupported,
-			Reason: h.DisplayPath("/etc/passwd") + " includes accounts of another source (+)",
+			Reason: insp.DisplayPath("/etc/passwd") + " includes accounts of another source (+)",
 		}
 	}
 
-	services, problem := nameServices(h, "passwd")
+	services, problem := nameServices(insp, "passwd")
 	if problem != nil {
 		return problem
 	}
@@ -183,7 +183,7 @@ func checkAccountSources(h observe.Inspector, users accounts.List) *drift.Unknow
 		isAction := service[0] == '['
 		if !isLocal && !isAction {
 			return observe.Unknownf(drift.Unsupported, "%s also takes accounts from %s, which keel does not query",
-				h.DisplayPath(nsswitch), service)
+				insp.DisplayPath(nsswitch), service)
 		}
 	}
 
@@ -194,8 +194,8 @@ const nsswitch = "/etc/nsswitch.conf"
 
 // nameServices returns the services that nsswitch.conf(5) lists for a database such as "passwd" or "hosts". The result
 // includes actions in brackets, such as [NOTFOUND=return].
-func nameServices(h observe.Inspector, database string) (services []string, problem *drift.Unknown) {
-	file := h.ReadFile(nsswitch)
+func nameServices(insp observe.Inspector, database string) (services []string, problem *drift.Unknown) {
+	file := insp.ReadFile(nsswitch)
 	if file.Failed() {
 		return nil, file.Problem
 	}

@@ -25,13 +25,13 @@ const (
 // ReadACME reads whether the host serves a valid certificate for the domains that dehydrated is configured for. It also
 // reads those domains and the challenge type. If no such certificate is served and another ACME client such as certbot
 // is set up, tls.acme is unknown. The readings never contain a private key.
-func ReadACME(_ context.Context, h observe.Inspector) []observe.Reading {
-	found := readDehydrated(h)
+func ReadACME(_ context.Context, insp observe.Inspector) []observe.Reading {
+	found := readDehydrated(insp)
 	if found[0].Value != false {
 		return found
 	}
 
-	if other := checkOtherClients(h); other != nil {
+	if other := checkOtherClients(insp); other != nil {
 		return []observe.Reading{observe.Unreadable(other, "tls", "acme")}
 	}
 
@@ -40,7 +40,7 @@ func ReadACME(_ context.Context, h observe.Inspector) []observe.Reading {
 
 // readDehydrated returns the readings below tls.acme according to dehydrated's configuration. The result is never
 // empty. The first reading is either tls.acme.enabled, or an unknown value for the whole section.
-func readDehydrated(h observe.Inspector) []observe.Reading {
+func readDehydrated(insp observe.Inspector) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
 	off := func(source, remark string) observe.Reading {
 		r := observe.Found(false, source, at("enabled")...)
@@ -48,19 +48,19 @@ func readDehydrated(h observe.Inspector) []observe.Reading {
 		return r
 	}
 
-	exists, problem := h.Exists("/etc/dehydrated")
+	exists, problem := insp.Exists("/etc/dehydrated")
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "tls", "acme")}
 	}
 
 	if !exists {
-		return []observe.Reading{off(h.DisplayPath("/etc/dehydrated"), "no ACME client is set up")}
+		return []observe.Reading{off(insp.DisplayPath("/etc/dehydrated"), "no ACME client is set up")}
 	}
 
 	var domains []string
 	var sources []string
 	for _, name := range []string{"/etc/dehydrated/confconsole.domains.txt", "/etc/dehydrated/domains.txt"} {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, "tls", "acme")}
 		}
@@ -78,14 +78,14 @@ func readDehydrated(h observe.Inspector) []observe.Reading {
 	}
 
 	return []observe.Reading{
-		certificate(h, domains),
-		challenge(h),
+		certificate(insp, domains),
+		challenge(insp),
 		observe.Found(domains, sources[0], at("domains")...),
 	}
 }
 
 // checkOtherClients returns a problem if another ACME client is set up.
-func checkOtherClients(h observe.Inspector) *drift.Unknown {
+func checkOtherClients(insp observe.Inspector) *drift.Unknown {
 	clients := []struct {
 		name  string
 		files string
@@ -95,14 +95,14 @@ func checkOtherClients(h observe.Inspector) *drift.Unknown {
 		{"lego", "/etc/lego/certificates/*.json"},
 	}
 	for _, client := range clients {
-		names, problem := h.Glob(client.files)
+		names, problem := insp.Glob(client.files)
 		if problem != nil {
 			return problem
 		}
 
 		if len(names) > 0 {
 			return observe.Unknownf(drift.Unsupported, "%s requests certificates, see %s; keel reads only dehydrated",
-				client.name, h.DisplayPath(names[0]))
+				client.name, insp.DisplayPath(names[0]))
 		}
 	}
 
@@ -126,10 +126,10 @@ func dehydratedDomains(text string) (domains []string) {
 	return domains
 }
 
-func challenge(h observe.Inspector) observe.Reading {
+func challenge(insp observe.Inspector) observe.Reading {
 	at := []string{"tls", "acme", "challenge"}
 	for _, name := range []string{"/etc/dehydrated/confconsole.config", "/etc/dehydrated/config"} {
-		file := h.ReadFile(name)
+		file := insp.ReadFile(name)
 		if file.Failed() {
 			return observe.Unreadable(file.Problem, at...)
 		}
@@ -146,15 +146,15 @@ func challenge(h observe.Inspector) observe.Reading {
 		}
 	}
 
-	r := observe.Found("http-01", h.DisplayPath("/etc/dehydrated/config"), at...)
+	r := observe.Found("http-01", insp.DisplayPath("/etc/dehydrated/config"), at...)
 	r.Remark = "the default of dehydrated"
 	return r
 }
 
 // certificate returns the reading of tls.acme.enabled. The value is true if the served certificate is not self-signed,
 // is currently valid, and covers all the domains. The chain of trust is not verified.
-func certificate(h observe.Inspector, domains []string) observe.Reading {
-	file := h.ReadFile(servedCertificate)
+func certificate(insp observe.Inspector, domains []string) observe.Reading {
+	file := insp.ReadFile(servedCertificate)
 	r := observe.Found(false, file.Source, "tls", "acme", "enabled")
 	if file.Absent() {
 		r.Remark = "no certificate is served"
@@ -170,7 +170,7 @@ func certificate(h observe.Inspector, domains []string) observe.Reading {
 		return observe.Unreadable(observe.Unknownf(drift.Malformed, "%s %v", file.Source, err), r.Path...)
 	}
 
-	now := h.Now()
+	now := insp.Now()
 
 	uncovered := slices.DeleteFunc(slices.Clone(domains), func(domain string) bool {
 		return covered(leaf, domain)

@@ -23,9 +23,9 @@ type evaluation struct {
 }
 
 // awaits reports whether the node is in the phase that a slot requires.
-func (e evaluation) awaits(g v1alpha1.SlotSpec) bool {
+func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
-	if g.Rollback {
+	if s.Rollback {
 		required = v1alpha1.PhaseUpdated
 	}
 

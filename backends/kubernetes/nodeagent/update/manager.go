@@ -99,17 +99,17 @@ type OutdatedError struct {
 func (e *OutdatedError) Error() string { return e.Message }
 
 // Open loads the state of a host. Call it before any other method.
-func (m *Manager) Open(h *nodeconfig.Applier) (err error) {
-	m.host = h
+func (m *Manager) Open(a *nodeconfig.Applier) (err error) {
+	m.host = a
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
 	m.health = healthChecker{env: m.Env, checker: m.NodeChecker}
-	m.store, err = openStore(h.Tree, m.Env, m.owns)
+	m.store, err = openStore(a.Tree, m.Env, m.owns)
 
 	m.soakMonitor = &soakMonitor{
 		env:        m.Env,
 		catalog:    m.Catalog,
-		host:       h,
+		host:       a,
 		store:      m.store,
 		health:     m.health,
 		soaks:      map[string]*soak{},
@@ -251,15 +251,15 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 }
 
 // update acts on a slot unless any part of it is outdated, and returns the NodeConfigs that must run.
-func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
-	bt := &batch{watchdog: m.store.watchdog(g.NodeConfig)}
+func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
+	bt := &batch{watchdog: m.store.watchdog(s.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
 
 	var configs []*nodeconfig.Config
 
 	m.host.Handlers.Forget()
 
-	for _, assigned := range g.Revisions() {
+	for _, assigned := range s.Revisions() {
 		name := assigned.NodeConfig
 
 		c := m.Catalog.Desired(name)
@@ -267,16 +267,16 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
 			return nil
 		}
 
-		spec := rolloutUnder(g, c)
-		if spec.Paused && !g.Rollback {
+		spec := rolloutUnder(s, c)
+		if spec.Paused && !s.Rollback {
 			return nil
 		}
 
 		e := m.evaluate(ctx, c)
-		if !e.awaits(g) || (m.Coordinator != nil && !e.report.Concerns(assigned.Revision)) {
+		if !e.awaits(s) || (m.Coordinator != nil && !e.report.Concerns(assigned.Revision)) {
 			m.publish(name, &e.report) // makes the controller revoke the slot
 
-			if e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback {
+			if e.report.Phase == v1alpha1.PhaseUpdated && !s.Rollback {
 				return []string{name}
 			}
 
@@ -286,7 +286,7 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
 		e.state.Attempt = &attempt{
 			Revision:      e.revision,
 			Generation:    c.Generation,
-			Slot:          g,
+			Slot:          s,
 			Rollout:       spec,
 			CheckSettings: c.Rollout.CheckSettings(),
 		}
@@ -297,11 +297,11 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
 	}
 
 	if m.Coordinator != nil {
-		if g.Disruption != bt.disruption() {
+		if s.Disruption != bt.disruption() {
 			return nil // the controller sees the edit too, and revokes the slot
 		}
 
-		if err := m.Coordinator.Accept(ctx, g, reports); err != nil {
+		if err := m.Coordinator.Accept(ctx, s, reports); err != nil {
 			m.Env.Log.Warn("failed to accept a slot", "target", bt.String(), "err", err)
 			return nil
 		}
@@ -314,12 +314,12 @@ func (m *Manager) update(ctx context.Context, g v1alpha1.SlotSpec) []string {
 
 // rolloutUnder returns the spec.rollout that counts for a slot. Of a deleted NodeConfig, a node knows only the
 // one of its last run, and the controller the final one. They would never agree.
-func rolloutUnder(g v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
+func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
 
 	if c.Deleted {
 		spec.Paused = false
-		spec.Disruption = g.Disruption
+		spec.Disruption = s.Disruption
 	}
 
 	return spec

@@ -224,7 +224,7 @@ func (n *node) runUpdate() (rebooted bool) {
 }
 
 // runBatch is runUpdate for any slot.
-func (n *node) runBatch(g v1alpha1.SlotSpec) (rebooted bool) {
+func (n *node) runBatch(s v1alpha1.SlotSpec) (rebooted bool) {
 	ctx, shutdown := context.WithCancel(n.t.Context())
 	defer shutdown()
 	n.stopAgent = shutdown
@@ -245,7 +245,7 @@ func (n *node) runBatch(g v1alpha1.SlotSpec) (rebooted bool) {
 		n.t.Fatal(err)
 	}
 	n.restart()
-	n.slot = g
+	n.slot = s
 	n.manager.Advance(ctx, nil)
 	n.slot.ID = 0
 	return rebooted

@@ -110,8 +110,8 @@ func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 
 	readTombstone()
 
-	g := v1alpha1.SlotSpec{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
-	if !p.runBatch(g) {
+	s := v1alpha1.SlotSpec{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
+	if !p.runBatch(s) {
 		t.Fatalf("the node did not reboot: %+v", p.reportOn("one"))
 	}
 

@@ -235,8 +235,8 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 }
 
 // target returns the target of the update. The history gets the checks that passed before it.
-func (s *state) target(h *nodeconfig.Applier, c *nodeconfig.Config) drift.Planner {
-	target := h.Target(c.Name, c)
+func (s *state) target(a *nodeconfig.Applier, c *nodeconfig.Config) drift.Planner {
+	target := a.Target(c.Name, c)
 
 	return transaction.WithDocument(target, func() *history.Document {
 		d := transaction.DocumentOf(target)

@@ -67,7 +67,7 @@ func (st *Store) RebootConfirmed(request int64) bool {
 
 // Accept writes reports together with the ID of the slot. The write is conditional, so
 // either the agent accepts a slot or the controller revokes it, but never both.
-func (st *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
+func (st *Store) Accept(ctx context.Context, s v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
 	st.sending.Lock()
 	defer st.sending.Unlock()
 
@@ -75,7 +75,7 @@ func (st *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[st
 	base := cmp.Or(st.state.object, &v1alpha1.NodeState{})
 	st.mu.Unlock()
 
-	if open, _ := base.OpenSlot(); !open.Equal(g) {
+	if open, _ := base.OpenSlot(); !open.Equal(s) {
 		return errors.New("the slot was revoked")
 	}
 
@@ -84,7 +84,7 @@ func (st *Store) Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[st
 		next.Status.Rollouts = map[string]v1alpha1.NodeRollout{}
 	}
 
-	next.Status.AcceptedSlotID = g.ID
+	next.Status.AcceptedSlotID = s.ID
 	maps.Copy(next.Status.Rollouts, reports)
 
 	patch := client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
