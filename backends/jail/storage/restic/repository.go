@@ -53,6 +53,10 @@ func (r Repository) Create(ctx context.Context) error {
 			return &failure{message: "the file system that /etc/fstab has for the repository is not mounted"}
 		}
 
+		if err := checkNotNested(dir); err != nil {
+			return err
+		}
+
 		if err := os.MkdirAll(dir, 0o700); err != nil { //nolint:forbidigo // as restic would, outside a sandbox
 			return &failure{message: r.Config.redact(err.Error())}
 		}
