@@ -272,7 +272,7 @@ func (c *catalog) render(e entry) *nodeconfig.Config {
 	return config
 }
 
-// hostChanged registers all claims with h and discards the facts of the previous host.
+// hostChanged registers all claims with the new Applier, and discards the facts of the previous host.
 func (c *catalog) hostChanged(a *nodeconfig.Applier) {
 	c.facts.invalidate()
 	for name, e := range c.entries {
