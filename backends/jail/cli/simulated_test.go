@@ -1,0 +1,195 @@
+package cli_test
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/backends/jail/agent"
+	"github.com/tlspu/keel/backends/jail/cli"
+	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/must"
+)
+
+// A simulatedHost is a real jail agent with the memory driver. Its volumes are real directories.
+type simulatedHost struct {
+	t   *testing.T
+	dir string
+}
+
+// startSimulatedHost starts an agent that has the given images, and stops it with the test.
+func startSimulatedHost(t *testing.T, images ...string) *simulatedHost {
+	dir, err := os.MkdirTemp("", "keel") // t.TempDir may be too long for a socket
+	must.NoError(t, err)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+
+	h := &simulatedHost{t: t, dir: dir}
+
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+
+	go func() {
+		defer close(ended)
+
+		const settings = "--driver=memory --state-dir=$DIR/state --node-id=test --metrics-addr=0 --health-addr=0 --min-ready=1ms"
+		if _, err := h.run(ctx, "jail-agent "+settings); err != nil {
+			t.Errorf("the agent has failed: %v", err)
+		}
+	}()
+
+	t.Cleanup(func() {
+		stop()
+		<-ended
+	})
+
+	await.Until(t, "the agent's socket", func() bool {
+		_, err := os.Stat(h.socket())
+		return err == nil
+	})
+
+	for _, image := range images {
+		h.importImage(image)
+	}
+
+	return h
+}
+
+// importImage gives the agent an image of its own with the name localhost/NAME:1, and the VOLUME /cache.
+func (h *simulatedHost) importImage(short string) {
+	ref := "localhost/" + short + ":1"
+	config := v1.ConfigFile{
+		OS:           "linux",
+		Architecture: runtime.GOARCH,
+		Config:       v1.Config{Cmd: []string{"/" + short}, Volumes: map[string]struct{}{"/cache": {}}},
+	}
+
+	image := must.Get(mutate.ConfigFile(empty.Image, &config))
+	image = must.Get(mutate.AppendLayers(image, must.Get(random.Layer(1, types.DockerLayer))))
+	must.NoError(h.t, tarball.WriteToFile(h.dir+"/image.tar", must.Get(name.NewTag(ref)), image))
+
+	h.succeed("image import " + ref + " $DIR/image.tar")
+}
+
+func (h *simulatedHost) socket() string { return h.dir + "/run/agent.sock" }
+
+// run runs a command line, in which $DIR is the host's directory, and flags have the form --NAME or --NAME=VALUE.
+func (h *simulatedHost) run(ctx context.Context, line string) (out string, err error) {
+	return runLine(ctx, strings.ReplaceAll(line, "$DIR", h.dir)+" --socket="+h.socket())
+}
+
+func (h *simulatedHost) succeed(line string) string {
+	h.t.Helper()
+
+	out, err := h.run(h.t.Context(), line)
+	if err != nil {
+		h.t.Fatalf("keel %s: %v\n%s", line, err, out)
+	}
+
+	return out
+}
+
+// get decodes an answer of the agent, without the help of the client that is being tested.
+func (h *simulatedHost) get(path string, into any) {
+	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", h.socket()) }
+	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+
+	answer := must.Get(client.Get("http://keel" + path))
+	defer answer.Body.Close() //nolint:errcheck // read-only
+
+	must.NoError(h.t, yaml.Unmarshal(must.Get(io.ReadAll(answer.Body)), into))
+}
+
+// runLine does the work of package cmd/cli, which a backend may not import. "delete KIND NAME" calls Kind.Delete.
+func runLine(ctx context.Context, line string) (string, error) {
+	commands := slices.Concat(cli.Commands(), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
+
+	for _, kind := range cli.Kinds() {
+		commands = append(commands, plugin.Command{
+			Name:     "delete " + strings.ToLower(kind.Name),
+			Settings: kind.Settings,
+			Run:      func(ctx context.Context, env plugin.Env, _ any) error { return kind.Delete(ctx, env, env.Args[0]) },
+		})
+	}
+
+	var command plugin.Command
+
+	for _, candidate := range commands {
+		if strings.HasPrefix(line, candidate.Name+" ") && len(candidate.Name) > len(command.Name) {
+			command = candidate
+		}
+	}
+
+	var out strings.Builder
+
+	env := plugin.Env{
+		Settings: command.Settings(),
+		In:       strings.NewReader(""),
+		Out:      &out,
+		Err:      io.Discard,
+		Log:      slog.New(slog.DiscardHandler),
+		Now:      time.Now,
+	}
+
+	for word := range strings.FieldsSeq(strings.TrimPrefix(line, command.Name)) {
+		if flag, isFlag := strings.CutPrefix(word, "--"); isFlag {
+			setFlag(env.Settings, flag)
+		} else {
+			env.Args = append(env.Args, word)
+		}
+	}
+
+	err := command.Run(ctx, env, env.Settings)
+
+	return out.String(), err
+}
+
+// setFlag takes NAME or NAME=VALUE. Like package cmd/cli, it finds the field by its tag, and prefers the outermost.
+func setFlag(settings any, flag string) {
+	name, value, _ := strings.Cut(flag, "=")
+	fields := reflect.ValueOf(settings).Elem()
+
+	var index []int
+
+	for _, field := range reflect.VisibleFields(fields.Type()) {
+		if field.Tag.Get("flag") == name && (index == nil || len(field.Index) < len(index)) {
+			index = field.Index
+		}
+	}
+
+	if index == nil && name == "socket" {
+		return // the command does not talk to an agent
+	}
+
+	switch field := fields.FieldByIndex(index).Addr().Interface().(type) {
+	case *bool:
+		*field = true
+	case *string:
+		*field = value
+	case *[]string:
+		*field = append(*field, value)
+	case *time.Duration:
+		*field = must.Get(time.ParseDuration(value))
+	default:
+		panic("there is no flag --" + name)
+	}
+}
