@@ -12,8 +12,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// checkBreaks returns an error for line breaks that only YAML knows, CR without LF among
-// them: the parser would replace them silently.
+// checkBreaks rejects unusual characters that YAML treats as line breaks, such as CR without LF. The parser would
+// silently replace them.
 func checkBreaks(text []byte) error {
 	hasOtherBreaks := slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool {
 		return bytes.Contains(text, []byte(end))
@@ -46,7 +46,7 @@ func checkBreaks(text []byte) error {
 	return nil
 }
 
-// endsInCR reports for each line of text whether it ends in CR LF; nil means none does.
+// endsInCR reports for each line of text whether the line ends in CR LF. It returns nil if text contains no CR.
 func endsInCR(text []byte) (lines []bool) {
 	if bytes.IndexByte(text, '\r') < 0 {
 		return nil
@@ -62,8 +62,8 @@ func endsInCR(text []byte) (lines []bool) {
 	return lines
 }
 
-// checkBlocks returns an error for a block scalar whose lines end in CR: YAML reads
-// each as LF. crs is the result of endsInCR.
+// checkBlocks rejects a block scalar in n with a line that ends in CR LF, because YAML would silently drop the CR. crs
+// is the result of endsInCR.
 func checkBlocks(crs []bool, n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode && n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
 		first := min(n.Line, len(crs))
@@ -89,8 +89,8 @@ var (
 	errorLine     = regexp.MustCompile(`^line (\d+): `)
 )
 
-// explain returns a clearer error than the YAML parser's, without parts of the text,
-// which may contain a Secret.
+// explain rewrites an error of the YAML parser to be clearer and to suggest a fix. The result never quotes text, which
+// may contain a Secret.
 func explain(err error, text []byte) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	message = unknownAnchor.ReplaceAllString(message,
@@ -110,7 +110,7 @@ func explain(err error, text []byte) error {
 	mayBeTab := strings.Contains(message, "tab character") || strings.Contains(message, "any token")
 	if found != nil && mayBeTab {
 		number, _ := strconv.Atoi(found[1])     // the pattern matches only digits
-		for at := number; at < number+3; at++ { // the parser's number may be too small
+		for at := number; at < number+3; at++ { // the parser may report an earlier line
 			if bytes.Contains(indent(text, at), []byte("\t")) {
 				return fmt.Errorf("not valid YAML: line %d: a tab, indent with spaces", at)
 			}
@@ -120,7 +120,7 @@ func explain(err error, text []byte) error {
 	return fmt.Errorf("not valid YAML: %s%s", message, advice)
 }
 
-// indent returns the spaces and tabs at the beginning of a line, counted from 1.
+// indent returns the leading spaces and tabs of a line of text. Lines are counted from 1.
 func indent(text []byte, line int) []byte {
 	for ; line > 1; line-- {
 		_, text, _ = bytes.Cut(text, []byte("\n"))

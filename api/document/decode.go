@@ -10,27 +10,30 @@ import (
 	"sync"
 )
 
-// A Decoder decodes documents into structs. It is strict and reports all problems at
-// once.
+// A Decoder decodes documents into structs. It is strict, and reports all problems at once.
 //
-// Keys are named by yaml or json tags. A field without omitempty is required; null
-// means that the key is missing. Types must match: a string is a value that every YAML
-// reader takes for a string, a bool is true or false, and map[string]string accepts any
-// key. A type with the method Number also accepts a number, as written. A map with the method
-// AcceptsListsAndBools also accepts true, false, and a list of strings as its lines. A *Value accepts
-// any value.
+// The yaml or json tag of a field names its key. A field without omitempty is required, and a key whose value is null
+// is treated as missing. Values must match the type of the field:
+//
+//   - A string accepts only what every YAML version reads as a string. See [Value.IsString].
+//   - A string type with the method Number also accepts a number, and stores it as it was written.
+//   - A bool accepts true or false.
+//   - A map[string]string accepts any key.
+//   - A map type with the method AcceptsListsAndBools also accepts true, false and lists of strings as values. The
+//     items of a list are joined with newlines.
+//   - A *Value accepts any value.
 type Decoder struct {
-	// Secret keeps the text of the document out of messages, except for known keys.
+	// Secret keeps the text of the document out of error messages, except for the names of known keys.
 	Secret bool
 	// Optional makes every key optional.
 	Optional bool
-	// Scalars has decoders for other types.
+	// Scalars holds the parsers for custom types, such as durations.
 	Scalars map[reflect.Type]ScalarType
 }
 
 // A ScalarType tells a Decoder how to parse a custom Go type, such as a duration, from the text of a YAML scalar.
 type ScalarType struct {
-	Must  string // "must be a duration": the message for an invalid text
+	Must  string // the message for an invalid text, such as "must be a duration"
 	Parse func(text string) (any, error)
 }
 
@@ -41,17 +44,19 @@ type Ignored struct{}
 // error, with the reason from the field's "refuse" tag.
 type Refused struct{}
 
-// Decode fills the struct that into points to, as far as v is valid.
+// Decode decodes v into the struct that into points to, and returns all problems. Valid fields are set even if other
+// fields have problems.
 func (d Decoder) Decode(v *Value, into any) Problems {
 	r := reader{Decoder: d}
 	r.value(v, reflect.ValueOf(into).Elem(), make(Path, 0, usualDepth))
 	return r.problems
 }
 
-// usualDepth is the room for keys in a new path.
+// usualDepth is the initial capacity of the path that a reader extends.
 const usualDepth = 4
 
-// A reader extends its path in place, so a problem gets a copy.
+// A reader holds the state of one call of Decode. It appends to the current path in place, so each problem must store
+// its own copy of the path.
 type reader struct {
 	Decoder
 	problems Problems
@@ -62,7 +67,7 @@ func (r *reader) fail(v *Value, code Code, path Path, reason string) {
 	hasSuspectKey := len(path) > 0 && (aboutKey || !isPlainKey(path[len(path)-1]))
 
 	if r.Secret && hasSuspectKey {
-		path = path[:len(path)-1] // the key may be misplaced text
+		path = path[:len(path)-1] // the key may be a misplaced part of the secret
 		if code == Repeated {
 			reason = "a key " + reason
 		}
@@ -169,7 +174,8 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 	to.Set(m)
 }
 
-// asText returns a boolean or a list of strings as a string, and any other value as it is.
+// asText converts a boolean or a list of strings to a string Value, joining the items of a list with newlines. It
+// returns any other value unchanged.
 func (r *reader) asText(v *Value, path Path) *Value {
 	if v.IsString() {
 		return v
@@ -299,7 +305,8 @@ func (r *reader) field(k, value *Value, to reflect.Value, f field, path Path) {
 	}
 }
 
-// known lists the valid keys that have an effect, and the key that was probably meant.
+// known returns the end of an error message that lists the valid keys, without the ignored and refused ones. If key
+// looks like a typo, the message also suggests the key that was probably meant.
 func (r *reader) known(key string, fields []field) string {
 	var names, read []string
 	for _, f := range fields {
@@ -319,8 +326,7 @@ func (r *reader) known(key string, fields []field) string {
 	return list
 }
 
-// keys calls each for the keys of a mapping. It returns false for other kinds of
-// values.
+// keys calls each for every entry of a mapping. If v is not a mapping, it reports a problem and returns false.
 func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 	if v.Kind != Mapping {
 		r.fail(v, WrongType, path, "must be a mapping of keys to values")
@@ -339,8 +345,8 @@ func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 	return true
 }
 
-// eachKey calls each for the keys of a mapping in order. It calls fail, if set, for a
-// repeated key and for a key that is not a scalar.
+// eachKey calls each for the entries of a mapping in order. It skips repeated keys and keys that are not scalars, and
+// reports them to fail, which may be nil.
 func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each func(k, value *Value)) {
 	if fail == nil {
 		fail = func(*Value, Code, Path, string) {}
@@ -362,8 +368,8 @@ func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each fu
 	}
 }
 
-// hint describes how to write a value as a string. It repeats only short values, such as a
-// mode, a port or a boolean: a longer one may be a secret.
+// hint returns the end of an error message that tells the user how to write v as a string. It quotes only short values,
+// such as a mode, a port or a boolean, because a longer value may be a secret.
 func (r *reader) hint(path Path, v *Value) string {
 	switch {
 	case v.Kind == Mapping && len(v.Entries) > 0 && v.Entries[0].Key.Kind == Mapping: // {{ .Node.Name }}
@@ -405,7 +411,8 @@ func (r *reader) hint(path Path, v *Value) string {
 	return ", write " + asText
 }
 
-// isPlainKey reports whether a key is valid in a ConfigMap or Secret.
+// isPlainKey reports whether a key consists only of characters that are valid in the keys of a ConfigMap or Secret. It
+// also allows the brackets of a list index.
 func isPlainKey(key string) bool {
 	return !strings.ContainsFunc(key, func(r rune) bool {
 		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.[]", r)

@@ -1,9 +1,10 @@
-// Package document reads YAML and JSON written by an operator. Read returns documents
-// as values with positions, Decoder decodes them into structs, and Problems lists all
-// errors at once.
+// Package document reads the YAML and JSON that an operator writes, and reports errors with their positions in the
+// file. [Read] parses a text into one [Value] for each document, a [Decoder] decodes a Value into a struct, and
+// [Problems] collects all errors so that they can be reported at once. The API packages and the backends use it to read
+// their specs.
 //
-// Validation is separate from reading: it returns problems with paths, and Value.Locate
-// adds their positions in the file.
+// Validation is separate from reading. A validator works on the decoded struct and returns problems with paths, and
+// [Value.Locate] then adds their positions in the file.
 package document
 
 import (
@@ -16,13 +17,12 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Read returns the documents of text in order, without those that are empty. The items of
-// a List, as kubectl prints several objects, are separate documents. A document that
-// begins with { or [ and is valid JSON is read as JSON. Size, depth and aliases are limited
-// before anything is expanded.
+// Read parses text and returns its documents in order, skipping empty ones. The items of a List, which is how kubectl
+// prints several objects, are returned as separate documents. A document that begins with { or [ and is valid JSON is
+// read as JSON. The limits on size, depth and aliases are checked before any alias is expanded.
 //
-// If any part of text is not valid YAML in UTF-8, or exceeds a limit, Read returns an
-// error and no documents: the rest may be incomplete. Errors contain no part of text.
+// If any part of text is not valid YAML in UTF-8, or exceeds a limit, Read returns an error and no documents, because
+// the remaining documents may be incomplete. Errors never quote text, which may contain secrets.
 func Read(text []byte) (docs []*Value, err error) {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return nil, errors.New("is UTF-16, not UTF-8")
@@ -69,7 +69,7 @@ func (p piece) parse() (docs []*Value, err error) {
 	}
 }
 
-// items returns the documents in v: none if it is null, and the items of a List.
+// items returns the documents that v stands for: none if v is null, the items if v is a List, and otherwise v itself.
 func (v *Value) items() (items []*Value, err error) {
 	kind := v.Get("kind")
 	switch {
@@ -95,7 +95,7 @@ func (v *Value) items() (items []*Value, err error) {
 	return list.Items, v.Locate(read, problems).Err()
 }
 
-// ReadOne returns the only document of text, or nil if text is empty.
+// ReadOne is like [Read] for a text that may contain at most one document. It returns nil if text is empty.
 func ReadOne(text []byte) (*Value, error) {
 	docs, err := Read(text)
 	switch {
@@ -114,8 +114,7 @@ func ReadOne(text []byte) (*Value, error) {
 	return docs[0], nil
 }
 
-// A builder converts nodes of the parser to values. An alias becomes the same Value as
-// its anchor.
+// A builder converts the nodes of the YAML parser to Values. An alias becomes the same *Value as its anchor.
 type builder struct {
 	made        map[*yaml.Node]*Value
 	linesBefore int

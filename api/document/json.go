@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// plainJSON rewrites each JSON document in text so that a YAML parser reads it
-// correctly: the escape \/, surrogate pairs, and characters of strings for which unfit
-// is true. Line breaks do not move. Other documents are returned unchanged.
+// plainJSON rewrites the JSON documents in text so that the YAML parser reads them correctly. It replaces the escape \/
+// and surrogate pairs by the characters that they stand for, and escapes the characters for which needsEscape is true.
+// Line numbers do not change, and documents that are not JSON are returned unchanged.
 func plainJSON(text []byte) []byte {
 	mayHaveJSON := bytes.IndexByte(text, '{') >= 0 || bytes.IndexByte(text, '[') >= 0
 	if !mayHaveJSON {
@@ -24,14 +24,15 @@ func plainJSON(text []byte) []byte {
 	}
 
 	plain := make([]byte, 0, len(text))
-	for part := range bytes.SplitAfterSeq(text, []byte("\n---")) { // not inside JSON: its strings contain no line breaks
+	// This never splits a JSON document, because JSON strings cannot contain line breaks.
+	for part := range bytes.SplitAfterSeq(text, []byte("\n---")) {
 		plain = append(plain, plainDocument(part)...)
 	}
 
 	return plain
 }
 
-// plainDocument is plainJSON for one document and the marker after it.
+// plainDocument applies plainJSON to one document, which may be followed by a "---" marker.
 func plainDocument(part []byte) []byte {
 	body := bytes.TrimPrefix(part, []byte("---"))
 	body = bytes.TrimSuffix(body, []byte("\n---"))
@@ -48,7 +49,7 @@ func plainDocument(part []byte) []byte {
 	return slices.Concat(part[:at], escapeJSON(start), part[at+len(start):])
 }
 
-// escapeJSON is plainJSON for valid JSON.
+// escapeJSON does the rewriting for plainJSON. text must be valid JSON.
 func escapeJSON(text []byte) []byte {
 	plain := make([]byte, 0, len(text))
 	for len(text) > 0 {
@@ -84,8 +85,8 @@ func escapeJSON(text []byte) []byte {
 	return plain
 }
 
-// needsEscape reports whether a JSON string may contain r, but a YAML string only as an
-// escape: YAML refuses it or reads it as a line break.
+// needsEscape reports whether r may appear literally in a JSON string, but must be escaped in a YAML string. YAML
+// either rejects such a character or reads it as a line break.
 func needsEscape(r rune) bool {
 	switch r {
 	case '\u2028', '\u2029', '\ufeff', '\ufffe', '\uffff':
@@ -95,7 +96,7 @@ func needsEscape(r rune) bool {
 	return 0x7f <= r && r <= 0x9f
 }
 
-// escaped returns the code of the \uXXXX escape at the start of text, or 0.
+// escaped returns the value of the \uXXXX escape at the start of text, or 0 if there is no such escape.
 func escaped(text []byte) rune {
 	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
 		return 0

@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	// maxMarks limits the values that the YAML parser creates, at about 200 bytes each.
-	// A text of 16 MiB then needs at most ten times its size.
+	// maxMarks limits the number of values that the YAML parser creates, each of which takes about 200 bytes. With this
+	// limit, parsing a text of 16 MiB needs at most ten times that much memory.
 	maxMarks = 1 << 18
 	// maxDepth is the maximum nesting of lists and mappings.
 	maxDepth = 64
-	// maxExpanded is the maximum number of values in a document with all aliases
-	// replaced.
+	// maxExpanded is the maximum number of values in a document after all aliases are expanded.
 	maxExpanded = 100_000
 )
 
-// checkSize returns an error before parsing if a text may contain more than maxMarks
-// values. It counts the characters that begin or end a value, also in quotes and
-// block scalars, which only the parser can distinguish. A %TAG directive is an error
-// because parsing many of them takes quadratic time.
+// checkSize rejects a text that may contain more than maxMarks values, before the text is parsed. It estimates the
+// number by counting the characters that begin or end a value. The estimate can be too high, because only the parser
+// could skip such characters inside quotes and block scalars.
+//
+// checkSize also rejects %TAG directives, because parsing many of them takes quadratic time.
 func checkSize(text []byte) error {
 	if bytes.HasPrefix(text, []byte("%TAG")) || bytes.Contains(text, []byte("\n%TAG")) {
 		return errors.New("contains a %TAG directive; remove it, and the tags that need it")
@@ -53,14 +53,14 @@ func checkSize(text []byte) error {
 	return nil
 }
 
-// A measure counts the values of a document as if its aliases were replaced.
+// A measure counts the values of a document as if its aliases were expanded.
 type measure struct {
-	from  int                // line in which the document begins
-	sizes map[*yaml.Node]int // of anchors; 0 while counting
+	from  int                // the line on which the document begins
+	sizes map[*yaml.Node]int // the number of values in each anchor; 0 while it is being counted
 }
 
-// check returns an error if a document is too deep, too large with its aliases, or
-// contains itself.
+// check rejects a document that is nested too deeply, is too large once its aliases are expanded, or has an alias that
+// refers to itself.
 func (m *measure) check(n *yaml.Node) error {
 	_, err := m.size(n, 0)
 	return err

@@ -1,8 +1,8 @@
 package document
 
-// Merged returns v with its merge keys (<<) resolved, so that each mapping has each key
-// once. A key beside << takes precedence; among several merged mappings the first one
-// does. Problems are repeated keys, keys that are not scalars, and unknown tags.
+// Merged returns a copy of v with the merge keys (<<) resolved, so that no mapping contains a key twice. A key that is
+// written in the mapping itself overrides a merged key. If several merged mappings contain a key, the first mapping
+// wins. The returned problems include repeated keys, keys that are not scalars, and unknown tags.
 func (v *Value) Merged() (*Value, Problems) {
 	m := merger{}
 	return m.value(v, nil), m.problems
@@ -32,7 +32,7 @@ func (m *merger) value(v *Value, path Path) *Value {
 		made.Entries = m.entries(v, path)
 	default:
 		if _, ok := v.Scalar(); !ok {
-			// The tag may be a password that lacks quotes.
+			// The message does not show the tag, which may really be an unquoted password that begins with "!".
 			m.fail(v, WrongType, path, "is not a valid value of its tag; put a value that begins with ! in quotes")
 		}
 

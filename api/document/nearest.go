@@ -8,15 +8,15 @@ func Nearest(name string, names []string) string {
 	return nearest(name, names, len(name)/3+2)
 }
 
-// Typo returns the name in names that is within two letters of name, or "". It ignores
-// names of two letters, which are within two letters of many words.
+// Typo returns the entry of names that differs from name by at most two letters, or "". It ignores entries of one or
+// two letters, because many unrelated words are that close to them.
 func Typo(name string, names []string) string {
 	long := slices.DeleteFunc(slices.Clone(names), func(candidate string) bool { return len(candidate) <= 2 })
 	return nearest(name, long, 3)
 }
 
-// nearest returns the first of the names with the smallest distance from name, if that
-// is below least, or "".
+// nearest returns the entry of names with the smallest edit distance from name, or "" if no distance is below least. In
+// a tie, the first entry wins.
 func nearest(name string, names []string, least int) string {
 	best := ""
 	for _, candidate := range names {
@@ -29,8 +29,8 @@ func nearest(name string, names []string, least int) string {
 	return best
 }
 
-// distance returns how many letters to insert, delete, replace or swap with the next
-// one to turn a into b.
+// distance returns the number of edits that turn a into b. An edit inserts, deletes or replaces a letter, or swaps two
+// adjacent letters.
 func distance(a, b string) int {
 	before := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)

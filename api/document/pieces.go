@@ -7,17 +7,17 @@ import (
 	"sync"
 )
 
-// minPiece is the size from which a text is worth a goroutine, in bytes.
+// minPiece is the smallest amount of text, in bytes, that is worth parsing in its own goroutine.
 const minPiece = 16 << 10
 
-// A piece is one or more whole documents of a text.
+// A piece is a part of a text that consists of one or more whole documents.
 type piece struct {
 	text        []byte
 	linesBefore int
 }
 
-// cut divides a text into pieces that are longer than size, except for the last one. YAML allows the line "---"
-// in no scalar, so finding it takes no parser.
+// cut splits a text at "---" lines into pieces that are longer than size, except for the last piece. YAML does not
+// allow that line inside a scalar, so it can be found without parsing.
 func cut(text []byte, size int) (pieces []piece) {
 	lines := 0
 
@@ -37,7 +37,7 @@ func cut(text []byte, size int) (pieces []piece) {
 	return append(pieces, piece{text: text, linesBefore: lines})
 }
 
-// parseInPieces parses the pieces of a text concurrently.
+// parseInPieces splits a text into pieces of about size bytes, and parses them concurrently.
 func parseInPieces(text []byte, size int) ([]*Value, error) {
 	whole := piece{text: text}
 
@@ -56,7 +56,8 @@ func parseInPieces(text []byte, size int) ([]*Value, error) {
 
 	parsers.Wait()
 
-	// The error of a piece has the wrong line, and may come from the cut, as after a directive.
+	// Parse the whole text again to get the right error. The line number in a piece's error is relative to that piece,
+	// and the split itself may have caused the error, for example by separating a directive from its document.
 	if errors.Join(errs...) != nil {
 		return whole.parse()
 	}

@@ -11,14 +11,14 @@ import (
 // A Code identifies the validation rule that a Problem violates. Use errors.Is to find it in an error.
 type Code string
 
-// Codes of problems found while reading.
+// The codes of the problems that are found while reading a document.
 const (
 	Syntax    Code = "syntax" // not YAML, or not exactly one document
 	Repeated  Code = "repeated key"
 	Unknown   Code = "unknown key"
 	Missing   Code = "missing key"
 	WrongType Code = "type"
-	Invalid   Code = "invalid" // breaks a rule without its own code
+	Invalid   Code = "invalid" // violates a rule that has no code of its own
 )
 
 func (c Code) Error() string { return string(c) }
@@ -29,7 +29,7 @@ type Problem struct {
 	Path   Path   // empty for the whole document
 	Line   int    // in the file, from 1; 0 if unknown
 	Column int    // from 1; 0 if unknown or not needed
-	Value  string // as written; empty if it must not be shown
+	Value  string // the value as the user wrote it; empty if it must not be shown
 	Reason string // what is wrong, and what is valid
 }
 
@@ -55,7 +55,7 @@ func (p Problem) Error() string {
 	return b.String()
 }
 
-// Is reports whether target is the Code.
+// Is reports whether target is the problem's Code, so that errors.Is can match a Code.
 func (p Problem) Is(target error) bool { return target == p.Code }
 
 // limit is the maximum number of problems listed for a document.
@@ -64,20 +64,20 @@ const limit = 100
 // Problems are the errors in a document.
 type Problems []Problem
 
-// Add appends a problem.
+// Add appends a problem with the code Invalid. The reason is formatted as by fmt.Sprintf.
 func (ps *Problems) Add(path Path, format string, args ...any) {
 	*ps = append(*ps, Problem{Code: Invalid, Path: path, Reason: fmt.Sprintf(format, args...)})
 }
 
-// Check appends err as a problem at path, unless it is nil.
+// Check appends err as a problem at path. It does nothing if err is nil.
 func (ps *Problems) Check(path Path, err error) {
 	if err != nil {
 		ps.Add(path, "%s", err.Error())
 	}
 }
 
-// Err returns the problems as one error, sorted by position, one line each. It shortens
-// a long list. Without problems it returns nil.
+// Err returns the problems as one error with a line for each, sorted by position. It lists the first 100 problems and
+// counts the rest. It returns nil if there are no problems.
 func (ps Problems) Err() error {
 	sorted := slices.Clone(ps)
 	slices.SortStableFunc(sorted, func(a, b Problem) int {
@@ -96,9 +96,11 @@ func (ps Problems) Err() error {
 	return errors.Join(errs...)
 }
 
-// Locate adds positions in the file to the problems of a typed value that was decoded
-// from v. It returns them together with the problems of reading. It omits problems of
-// values that could not be read.
+// Locate combines the problems from decoding v (read) with the problems from validating the decoded struct (problems),
+// and adds the position in the file to each validation problem.
+//
+// It omits validation problems for values that could not be decoded. For example, a port that "must be a whole number"
+// is not also reported as out of range.
 func (v *Value) Locate(read, problems Problems) Problems {
 	all := slices.Clone(read)
 	finder := finder{}
@@ -120,11 +122,11 @@ func (v *Value) Locate(read, problems Problems) Problems {
 	return all
 }
 
-// A finder finds values by path. It indexes the keys of mappings, because a mapping may
-// have many keys and a problem for each.
+// A finder looks up values by path. It builds an index of each mapping's keys, because a linear search would be slow
+// for a mapping with many keys and a problem for each.
 type finder map[*Value]map[string]*Value
 
-// at returns the value at a path below v, or the last existing value on the way.
+// at returns the value at a path below v. If that value is missing, it returns the closest parent that exists.
 func (f finder) at(v *Value, path Path) *Value {
 	for _, name := range path {
 		below := f.get(v, name)
@@ -148,7 +150,7 @@ func (f finder) get(v *Value, key string) *Value {
 	keys := f[v]
 	if keys == nil {
 		keys = make(map[string]*Value, len(v.Entries))
-		for _, e := range slices.Backward(v.Entries) { // the first value of a repeated key
+		for _, e := range slices.Backward(v.Entries) { // backward, so the first of repeated keys wins
 			keys[e.Key.Text] = e.Value
 		}
 

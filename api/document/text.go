@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// Quote quotes a value for a message, and shortens a long one.
+// Quote quotes a value for a message. It truncates a value that is longer than 128 bytes.
 func Quote(s string) string {
 	const limit = 128
 	if len(s) > limit {
@@ -17,7 +17,7 @@ func Quote(s string) string {
 	return fmt.Sprintf("%q", s)
 }
 
-// Cut shortens s to at most limit bytes, between two characters, and marks the cut.
+// Cut truncates s to at most limit bytes without splitting a character. A truncated result ends in "…".
 func Cut(s string, limit int) string {
 	const mark = "…"
 

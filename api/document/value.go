@@ -20,17 +20,17 @@ const (
 )
 
 // A Value is one node of a parsed document (a scalar, a list or a mapping), with its position in the file. Do not
-// change it: aliases share Values.
+// modify a Value, because an anchor and all its aliases share it.
 type Value struct {
 	Kind  Kind
-	plain bool // a scalar without quotes, block or tag
+	plain bool // true for a scalar that is not quoted, not a block and not tagged
 	// Tag is the short form of the YAML tag: !!str, !!int, !!map.
 	Tag     string
-	Text    string   // a scalar as written, without quotes and escapes
-	Items   []*Value // of a List
-	Entries []Entry  // of a Mapping, in document order; keys may be repeated
-	// Line and Column are the position in the file, from 1. Column is 0 if the line is
-	// enough: outside of {}, [] and JSON.
+	Text    string   // the text of a Scalar, with quotes removed and escapes resolved
+	Items   []*Value // the items of a List
+	Entries []Entry  // the entries of a Mapping, in document order; keys may be repeated
+	// Line and Column are the position in the file, counted from 1. Column is only set inside {}, [] and JSON.
+	// Elsewhere it is 0, because the line is enough to find the value.
 	Line   int
 	Column int
 }
@@ -41,7 +41,8 @@ type Entry struct {
 	Value *Value
 }
 
-// Get returns the value of the first matching key of a Mapping, or nil.
+// Get returns the value for a key of a Mapping, or nil if the key is missing or v is nil. If the key is repeated, Get
+// returns the first value.
 func (v *Value) Get(key string) *Value {
 	if v == nil {
 		return nil
@@ -58,8 +59,8 @@ func (v *Value) Get(key string) *Value {
 // IsNull reports whether v is null.
 func (v *Value) IsNull() bool { return v.Kind == Scalar && v.Tag == "!!null" }
 
-// IsString reports whether every YAML reader takes v for a string. The API server reads
-// YAML 1.1, where a plain yes or off is a boolean; in YAML 1.2 it is a string.
+// IsString reports whether v is a string in both YAML 1.1 and YAML 1.2. The two versions differ: the Kubernetes API
+// server reads YAML 1.1, where an unquoted yes or off is a boolean, while YAML 1.2 reads these words as strings.
 func (v *Value) IsString() bool {
 	if v.Kind != Scalar || v.Tag != "!!str" {
 		return false
@@ -71,9 +72,9 @@ func (v *Value) IsString() bool {
 	return !isOldBoolean
 }
 
-// Scalar returns the value of a scalar under the core schema of YAML 1.2: nil, string,
-// bool, int64 or float64. Dates, and numbers that fit neither int64 nor a finite
-// float64, stay text. ok is false if Text does not match Tag.
+// Scalar returns the Go value of a scalar under the core schema of YAML 1.2: nil, string, bool, int64 or float64. Dates
+// are returned as strings, and so are numbers that fit neither int64 nor a finite float64. ok is false if Tag is
+// unknown, or Text is not valid for Tag.
 func (v *Value) Scalar() (value any, ok bool) {
 	switch v.Tag {
 	case "!!null":
@@ -92,7 +93,7 @@ func (v *Value) Scalar() (value any, ok bool) {
 	return nil, false
 }
 
-// number returns a bool or a number as one of Scalar's types.
+// number converts a decoded bool or number to one of the types that Scalar returns.
 func (v *Value) number(value any) any {
 	switch n := value.(type) {
 	case bool:
@@ -111,8 +112,8 @@ func (v *Value) number(value any) any {
 	return v.Text
 }
 
-// Plain returns v as Go values: those of Scalar, []any and map[string]any. Resolve
-// merge keys first, see Merged.
+// Plain converts v to ordinary Go values: []any for a list, map[string]any for a mapping, and the result of
+// [Value.Scalar] for a scalar. It does not resolve merge keys (<<), so call [Value.Merged] first.
 func (v *Value) Plain() any {
 	switch v.Kind {
 	case List:
@@ -135,8 +136,8 @@ func (v *Value) Plain() any {
 	return value
 }
 
-// A Path leads from a document to a value: keys of mappings, and "[2]" for the third
-// item of a list.
+// A Path identifies a value in a document. Each element is the key of a mapping or a list index in brackets, such as
+// "[2]" for the third item.
 type Path []string
 
 // Item returns the path of an item in the list at p.
@@ -145,7 +146,7 @@ func (p Path) Item(i int) Path { return p.Key("[" + strconv.Itoa(i) + "]") }
 // Key returns the path of a key in the mapping at p.
 func (p Path) Key(name string) Path { return append(slices.Clip(p), name) }
 
-// String formats the path: spec.services[2].
+// String formats the path for a message, as in spec.services[2].
 func (p Path) String() string {
 	var b strings.Builder
 	for i, name := range p {

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A certificate is the working state of one goroutine. Without hosts it is no longer wanted.
+// A certificate holds the working state of the goroutine that manages one certificate. If Hosts is empty, the
+// certificate is no longer wanted, and the goroutine only cleans up.
 type certificate struct {
 	*Manager
 	Request
@@ -22,7 +23,7 @@ type certificate struct {
 	state    state
 	settings dns01.Settings
 	provider dns01.Provider
-	removed  bool // its files are gone
+	removed  bool // the files have been deleted, so the goroutine can end
 
 	cleanup    drift.BackoffState
 	cleanupErr error
@@ -33,15 +34,16 @@ func backoff() drift.Backoff {
 }
 
 const (
-	// Let's Encrypt's longest limit lasts a week.
+	// maxRetryAfter caps the CA's Retry-After. The longest rate limit of Let's Encrypt lasts a week.
 	maxRetryAfter = 8 * 24 * time.Hour
-	// The bounds of RFC 9773, section 4.3.2.
+	// These intervals say how often to ask the CA for renewal advice. The bounds are from RFC 9773, section 4.3.2.
 	minRefresh     = time.Minute
 	defaultRefresh = 6 * time.Hour
 	maxRefresh     = 24 * time.Hour
 )
 
-// pending reports whether a time is still ahead. One beyond limit was saved with a wrong clock.
+// pending reports whether t is still in the future. It ignores a time that is more than limit ahead, because such a
+// time must have been saved while the clock was wrong.
 func (c *certificate) pending(t time.Time, limit time.Duration) bool {
 	left := t.Sub(c.Now())
 	return left > 0 && left <= limit
@@ -51,13 +53,14 @@ func sorted(names []string) []string { return slices.Sorted(slices.Values(names)
 
 func (c *certificate) current() bool { return c.fits(c.pair) }
 
-// fits reports whether a certificate, which may be nil, has the hosts and comes from the configured CA. A host that
-// does not order has no say in the CA.
+// fits reports whether pair, which may be nil, is for the requested hosts, and has the configured CA and key version.
+// With Passive, only the hosts matter, because the host that orders chooses the CA.
 func (c *certificate) fits(pair *Pair) bool {
 	return pair != nil && pair.HasHosts(c.Hosts) && (c.Passive || bytes.HasPrefix(pair.PEM, c.header()))
 }
 
-// status reports err, or else the error of the last order, or else that of the last clean-up.
+// status returns the current Status. LastError is err if that is not nil, or else the error of the last order, or else
+// the error of the last attempt to remove TXT records.
 func (c *certificate) status(err error) Status {
 	status := Status{Pair: c.pair, Current: c.current()}
 
@@ -74,7 +77,8 @@ func (c *certificate) status(err error) Status {
 	return status
 }
 
-// reconcile does whatever is due. The error of an order is saved instead of returned.
+// reconcile does whatever is due: it orders, renews or deletes the certificate, and removes leftover TXT records. If an
+// order fails, the error is saved in the state instead of being returned.
 func (c *certificate) reconcile(ctx context.Context) error {
 	if err := c.load(); err != nil {
 		return err
@@ -103,9 +107,10 @@ func (c *certificate) reconcile(ctx context.Context) error {
 
 	switch {
 	case len(c.Hosts) == 0, c.Passive:
-		// Only its TXT records were left to do.
+		// Nothing is ordered here. Only the TXT records had to be removed.
 	case c.current() && c.renewalTime(ctx).After(c.Now()):
-		// Not reset by the order itself, or a CA whose certificates are always due would cause a loop.
+		// Reset the back-off here and not after a successful order. Otherwise a CA whose new certificates are
+		// immediately due for renewal would cause a tight loop of orders.
 		c.state.Backoff = drift.BackoffState{}
 		c.state.LastError = ""
 	case backoff().Ready(c.state.Backoff, c.Now()) && !c.pending(c.state.RetryAfter, maxRetryAfter):
@@ -115,7 +120,8 @@ func (c *certificate) reconcile(ctx context.Context) error {
 	return c.save(ctx)
 }
 
-// configure creates the provider, and resets the delays that were caused by other inputs.
+// configure creates the DNS provider. If the request or the settings have changed, it also resets the delays that
+// earlier failures caused, so that a corrected configuration is tried at once.
 func (c *certificate) configure(ctx context.Context) error {
 	if err := c.openProvider(ctx); err != nil {
 		return err
@@ -177,8 +183,8 @@ func (c *certificate) removeIfExpired() error {
 	return nil
 }
 
-// renewalTime returns a time in the CA's suggested window, or else the start of the last third
-// of the lifetime.
+// renewalTime returns when the certificate should be renewed. That is a time in the window that the CA suggests.
+// Without usable advice, it is the start of the last third of the certificate's lifetime.
 func (c *certificate) renewalTime(ctx context.Context) time.Time {
 	leaf := c.pair.Leaf
 	if serial := leaf.SerialNumber.String(); serial != c.state.Serial {
@@ -191,7 +197,7 @@ func (c *certificate) renewalTime(ctx context.Context) time.Time {
 		c.refreshAdvice(ctx)
 	}
 
-	// Advice that leaves no time for retries is ignored.
+	// Ignore advice that falls in the last sixth of the lifetime, because it would leave too little time for retries.
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
 	advice := c.state.Renewal
 	if advice.advised() && advice.Selected.Before(leaf.NotAfter.Add(-lifetime/6)) {
@@ -201,7 +207,7 @@ func (c *certificate) renewalTime(ctx context.Context) time.Time {
 	return leaf.NotAfter.Add(-lifetime / 3)
 }
 
-// refreshAdvice asks the CA when to renew. If it has no usable answer, the previous one stays.
+// refreshAdvice asks the CA when to renew (RFC 9773). If the CA gives no usable answer, the previous advice is kept.
 func (c *certificate) refreshAdvice(ctx context.Context) {
 	info, err := c.client(new(time.Time)).GetRenewalInfo(ctx, c.pair.Leaf)
 
@@ -222,8 +228,8 @@ func (c *certificate) refreshAdvice(ctx context.Context) {
 	}
 }
 
-// attempt places one order. It saves the back-off first, so that neither a crash loop nor a full
-// disk uses up the CA's rate limits.
+// attempt places one order and stores the result. It saves the back-off before it contacts the CA, so that neither a
+// crash loop nor a full disk can use up the CA's rate limits.
 func (c *certificate) attempt(ctx context.Context) error {
 	select {
 	case c.orders <- struct{}{}:
@@ -254,7 +260,7 @@ func (c *certificate) attempt(ctx context.Context) error {
 		c.state.Backoff = backoff().Started(before, c.Now())
 	}
 
-	// The outcome is saved first, because the provider may take long.
+	// Save the outcome before removing the TXT records, because the DNS provider may be slow.
 	outcomeErr := c.save(ctx)
 	c.removeRecords(ctx)
 	cleanupErr := c.save(ctx)
@@ -266,12 +272,12 @@ func (c *certificate) attempt(ctx context.Context) error {
 	return cleanupErr
 }
 
-// removeRecords removes the saved TXT records, and keeps those that fail for a retry. It goes on
-// briefly after ctx is done.
+// removeRecords asks the DNS provider to remove the saved TXT records. Records that cannot be removed remain in the
+// state for a retry. When ctx is done, the removal continues for a short grace period.
 func (c *certificate) removeRecords(ctx context.Context) {
 	const grace = 5 * time.Second
 
-	if c.provider == nil { // they stay until one is configured again
+	if c.provider == nil { // keep the records until a provider is configured again
 		return
 	}
 

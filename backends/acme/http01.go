@@ -13,11 +13,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// serveTimeout leaves time to pull the image of the web server.
+// serveTimeout limits the wait for the web server to serve a challenge. It is long enough to pull the server's image
+// first.
 const serveTimeout = 5 * time.Minute
 
-// A Challenge is a pending HTTP-01 challenge (RFC 8555, section 8.3). Both strings only have
-// letters, digits and "/._-".
+// A Challenge is a pending HTTP-01 challenge (RFC 8555, section 8.3). Path and Response contain only letters, digits
+// and the characters "/._-", so they are safe to put in the configuration of a web server.
 type Challenge struct {
 	Path     string
 	Response string
@@ -25,7 +26,7 @@ type Challenge struct {
 	served wait.Signal
 }
 
-// Served lets the order continue. Call it once port 80 has the Response at the Path.
+// Served lets the order continue. Call it once the web server on port 80 answers requests for Path with Response.
 func (c *Challenge) Served() { c.served.Notify() }
 
 // Challenges returns the HTTP-01 challenges that must be served before the order of a certificate can continue.
@@ -50,16 +51,17 @@ func (m *Manager) setChallenges(name string, challenges []*Challenge) {
 	m.changed.Notify()
 }
 
-// An httpSolver publishes the challenges of one order together, so that they need one reload.
+// An httpSolver solves the HTTP-01 challenges of one order. It publishes them all at once, so that the web server has
+// to reload only once.
 type httpSolver struct {
 	*certificate
 
 	pending   []*Challenge
-	published int // how many of them
+	published int // how many of pending are already being served
 }
 
 func (s *httpSolver) Present(_ context.Context, challenge acme.Challenge) error {
-	// These go into the configuration of a web server.
+	// Validate the token, because it becomes part of the configuration of a web server.
 	safe := regexp.MustCompile(`^[A-Za-z0-9_-]{1,128}$`)
 	if !safe.MatchString(challenge.Token) {
 		return errors.New("the CA sent a malformed token")
@@ -99,5 +101,5 @@ func (s *httpSolver) Wait(ctx context.Context, _ acme.Challenge) error {
 	}
 }
 
-// CleanUp leaves the challenges until the order has ended.
+// CleanUp does nothing. certificate.order withdraws all challenges when the order has ended.
 func (*httpSolver) CleanUp(context.Context, acme.Challenge) error { return nil }

@@ -1,7 +1,11 @@
-// Package acme obtains and renews certificates with DNS-01 or HTTP-01 challenges (RFC 8555, RFC 9773).
+// Package acme obtains and renews TLS certificates with DNS-01 or HTTP-01 challenges (RFC 8555, RFC 9773).
 //
-// A certificate has two files. NAME.pem holds its key and chain, so that one rename replaces
-// both. NAME.json holds its schedule, and the TXT records that may still exist.
+// The Ingress controller of the jail agent passes a [Request] for each certificate to a [Manager], and gets back a
+// [Status] with the issued [Pair].
+//
+// Each certificate is stored in two files. NAME.pem holds both the key and the chain, so that one rename replaces them
+// together. NAME.json holds the schedule for retries and renewal, and the TXT records that may still have to be
+// removed.
 package acme
 
 import (
@@ -22,35 +26,38 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// LetsEncrypt is the production directory of Let's Encrypt.
+// LetsEncrypt is the URL of the production ACME directory of Let's Encrypt.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
 // Options configure a [Manager]: where it stores certificates, which CA it asks, and which DNS provider it uses.
 type Options struct {
-	Files     *host.Tree     // a private directory
-	Directory string         // the URL of the CA
-	Roots     *x509.CertPool // for the CA's API; nil: the system's
-	// Provider is nil if none is configured. Orders then use HTTP-01: see [Manager.Challenges].
+	Files     *host.Tree     // a private directory for certificates and account keys
+	Directory string         // the URL of the CA's ACME directory
+	Roots     *x509.CertPool // the roots that verify the CA's API; nil means the system's
+	// Provider creates the DNS provider for DNS-01 challenges. If it is nil, orders use HTTP-01; see
+	// [Manager.Challenges].
 	Provider dns01.Factory
-	// Settings is called again and again, so that corrected credentials need no restart.
+	// Settings returns the settings of the DNS provider. It is called on every pass, so that corrected credentials take
+	// effect without a restart.
 	Settings           func(context.Context) (dns01.Settings, error)
-	Resolvers          []string // HOST[:PORT] of recursive servers; empty: the host's
+	Resolvers          []string // HOST[:PORT] of recursive DNS servers; empty means the host's
 	PropagationTimeout time.Duration
 	Log                *slog.Logger
 	Now                func() time.Time
 }
 
-// A Request describes a certificate. Hosts are in lower case, and may be wildcards.
+// A Request describes a certificate that the caller wants. Hosts must be in lower case, and may include wildcards.
 type Request struct {
 	Hosts []string
 	Email string
 
-	// KeyVersion replaces the certificate and its key whenever it changes.
+	// KeyVersion forces a new certificate with a new key whenever its value changes.
 	KeyVersion int
 
-	// Shared is the Pair.PEM of another host with the same Request, or nil.
+	// Shared is the Pair.PEM that another host has obtained for the same Request, or nil. The Manager can adopt that
+	// certificate instead of ordering its own.
 	Shared []byte
-	// Passive leaves all orders to that host.
+	// Passive means that this host never orders the certificate, and relies on Shared instead.
 	Passive bool
 }
 
@@ -58,7 +65,8 @@ type Request struct {
 type Status struct {
 	// Pair is the stored certificate, or nil. It may be expired, or lack requested hosts.
 	Pair *Pair
-	// Current is true if Pair comes from the configured CA and has the requested hosts.
+	// Current is true if Pair is for the requested hosts, and has the configured CA and key version. For a Passive
+	// request, only the hosts are compared.
 	Current   bool
 	LastError string
 }
@@ -73,10 +81,10 @@ type Manager struct {
 	changed   wait.Signal
 	accounts  sync.Mutex
 
-	publicRoots *x509.CertPool // nil: the system's
+	publicRoots *x509.CertPool // the roots for isTrusted; nil means the system's
 
 	challengesMu sync.Mutex
-	challenges   map[string][]*Challenge // by certificate
+	challenges   map[string][]*Challenge // by certificate name
 
 	workers map[string]*worker
 	listed  bool
@@ -114,9 +122,11 @@ func NewManager(o Options) *Manager {
 	}
 }
 
-// Sync sets the wanted certificates, and returns their status without waiting for the network.
-// Work continues until ctx is done. Names must be DNS labels. Other certificates are kept until
-// they expire, so that requesting one again needs no order. Sync is not safe for concurrent use.
+// Sync sets the wanted certificates, and returns their status without waiting for the network. Orders and renewals
+// continue in the background until ctx is done. The keys of wanted must be DNS labels.
+//
+// A certificate that is no longer wanted is kept until it expires, so that requesting it again needs no new order. Sync
+// is not safe for concurrent use.
 func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[string]Status {
 	all := m.unfinished()
 	maps.Copy(all, wanted)
@@ -138,11 +148,13 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 	return statuses
 }
 
-// unfinished returns an empty request for each certificate that still has a worker or files.
+// unfinished returns an empty Request for each certificate that still has a running worker or files on disk. It also
+// forgets the workers that have ended.
 func (m *Manager) unfinished() map[string]Request {
 	all := map[string]Request{}
 
-	// An earlier process may have left files. Later ones all come from a worker.
+	// List the directory only once, to find the files of an earlier process. Any file that is created later has a
+	// worker.
 	if !m.listed {
 		files, err := m.Files.List("/")
 		m.listed = err == nil
@@ -166,10 +178,10 @@ func (m *Manager) unfinished() map[string]Request {
 	return all
 }
 
-// Changed receives a value when Sync would return something new.
+// Changed returns a channel that receives a value when Sync or Challenges would return something new.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
-// Wait returns when all work has stopped. Cancel the context of Sync first.
+// Wait blocks until all background work has stopped. Cancel the context that was passed to Sync first.
 func (m *Manager) Wait() { m.running.Wait() }
 
 func (m *Manager) start(ctx context.Context, c *certificate, previous *worker) *worker {
@@ -213,7 +225,8 @@ func (m *Manager) publish(name string, w *worker, s Status) {
 	m.changed.Notify()
 }
 
-// describe formats an error that may quote a server or a script.
+// describe formats an error for Status.LastError. The error may quote a server or a script, so describe redacts the
+// secrets, and cuts the text to one line of limited length.
 func describe(err error, secrets dns01.Settings) string {
 	const limit = 1000
 	text := secrets.Redact(report.OneLine(err))

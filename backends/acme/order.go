@@ -20,7 +20,7 @@ const (
 	requestTimeout  = 30 * time.Second
 	providerTimeout = time.Minute
 	orderTimeout    = 15 * time.Minute // in addition to the propagation timeout
-	// maxRecords bounds the records that await removal. It is enough for two full orders.
+	// maxRecords limits how many TXT records the state keeps for removal. It is enough for two orders of maximum size.
 	maxRecords = 200
 )
 
@@ -28,7 +28,8 @@ type transportFunc func(*http.Request) (*http.Response, error)
 
 func (f transportFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// client returns a client that stores the Retry-After of an error response, which acmez drops.
+// client returns an ACME client. When an error response has a Retry-After header, the client stores that time in
+// retryAfter, because acmez does not pass it on.
 func (m *Manager) client(retryAfter *time.Time) *acme.Client {
 	transport := transportFunc(func(req *http.Request) (*http.Response, error) {
 		res, err := m.transport.RoundTrip(req)
@@ -62,7 +63,8 @@ func parseRetryAfter(header string, now time.Time) time.Time {
 	return now.Add(min(delay, maxRetryAfter))
 }
 
-// account registers the account. For a known key, the CA returns the existing one.
+// account registers the account for c.Email with the CA. If the CA already knows the key, it returns the existing
+// account.
 func (c *certificate) account(ctx context.Context, client *acme.Client) (acme.Account, error) {
 	c.accounts.Lock()
 	defer c.accounts.Unlock()
@@ -79,7 +81,8 @@ func (c *certificate) account(ctx context.Context, client *acme.Client) (acme.Ac
 	})
 }
 
-// order obtains a certificate for a new key. It leaves its TXT records in the state.
+// order generates a new key and obtains a certificate for it. It leaves the TXT records that it added in the state, for
+// the caller to remove.
 func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout+c.PropagationTimeout)
 	defer cancel()
@@ -115,11 +118,13 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 		return nil, err
 	}
 
-	// Only its own account may replace a certificate, which may be that of another host.
+	// Only the account that ordered a certificate may name it as replaced, and the current certificate may come from
+	// another host's account. The PEM file therefore records the account.
 	owner := []byte("# Account " + digest(account.Location) + "\n")
 	isOwn := c.current() && bytes.Contains(c.pair.PEM, owner)
 
-	// This exempts a renewal from rate limits. A retry omits it, in case the CA objected to it.
+	// Naming the replaced certificate exempts a renewal from rate limits. A retry omits the name, in case the CA
+	// rejected the last order because of it.
 	if isOwn && c.state.Renewal.advised() && c.state.LastError == "" {
 		params.Replaces = c.pair.Leaf
 	}
@@ -145,7 +150,8 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	return pair, nil
 }
 
-// cause drops the steps and URLs that acmez puts before the CA's explanation.
+// cause reduces an error of acmez to the CA's own explanation, if there is one. It drops the steps and URLs that acmez
+// puts in front.
 func cause(err error) error {
 	if problem, ok := errors.AsType[acme.Problem](err); ok {
 		return fmt.Errorf("the CA responded with %w", problem)
@@ -153,7 +159,7 @@ func cause(err error) error {
 	return err
 }
 
-// A solver publishes the challenges of one order.
+// A solver solves the DNS-01 challenges of one order, by adding TXT records through the DNS provider.
 type solver struct {
 	*certificate
 	records map[string]dns01.Record // by challenge URL
@@ -166,7 +172,8 @@ func (s *solver) Present(ctx context.Context, challenge acme.Challenge) (err err
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
 
-	// The credentials may be valid for other names, which the CA must not be able to choose.
+	// Accept only the requested hosts. The DNS credentials may also be valid for other names, and the CA must not be
+	// able to make Keel write records for those.
 	host := challenge.Identifier.Value
 	if !slices.Contains(s.Hosts, host) && !slices.Contains(s.Hosts, "*."+host) {
 		return fmt.Errorf("the CA sent a challenge for %q, which was not requested", host)
@@ -197,5 +204,5 @@ func (s *solver) Wait(ctx context.Context, challenge acme.Challenge) error {
 	return s.err
 }
 
-// CleanUp leaves the records to removeRecords, which also runs after a crash.
+// CleanUp does nothing. removeRecords removes the TXT records instead, because it also runs after a crash.
 func (*solver) CleanUp(context.Context, acme.Challenge) error { return nil }

@@ -15,11 +15,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A resolver finds zones through recursive servers. It queries TXT records only from
-// authoritative servers, because a cache would remember their absence.
+// A resolver finds the zone for a TXT record, and checks whether the record has been published. It finds zones through
+// recursive servers. It queries the TXT record itself only from authoritative servers, because a recursive server would
+// cache the answer that the record does not exist.
 type resolver struct {
-	servers []string // empty: those of the host
-	port    string   // of authoritative servers
+	servers []string // the recursive servers; empty means those in /etc/resolv.conf
+	port    string   // the port of authoritative servers
 }
 
 const (
@@ -27,7 +28,8 @@ const (
 	maxCNAMEs    = 10
 )
 
-// exchange succeeds only with a definite response, which includes NXDOMAIN.
+// exchange sends one DNS query over UDP, and repeats it over TCP if that fails or the response is truncated. It returns
+// an error unless the response is definite: either success or NXDOMAIN.
 func exchange(ctx context.Context, server, name string, kind uint16, recurse bool) (res *dns.Msg, err error) {
 	query := new(dns.Msg).SetQuestion(name, kind)
 	query.RecursionDesired = recurse
@@ -49,7 +51,8 @@ func exchange(ctx context.Context, server, name string, kind uint16, recurse boo
 	return res, nil
 }
 
-// lookup returns the first field of each record that the name itself has.
+// lookup asks the recursive servers for the records of one type, and returns the first data field of each, such as the
+// address of an A record.
 func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values []string, err error) {
 	if len(r.servers) == 0 {
 		config, err := dns.ClientConfigFromFile("/etc/resolv.conf")
@@ -72,7 +75,8 @@ func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values 
 		}
 
 		for _, rr := range res.Answer {
-			// Addresses may come through a CNAME, but another name's zone is not ours.
+			// Follow a CNAME only for addresses. Any other record, such as an SOA, would describe the zone of the
+			// CNAME's target instead of this name.
 			header := rr.Header()
 			isAddress := kind == dns.TypeA || kind == dns.TypeAAAA
 			relevant := isAddress || strings.EqualFold(header.Name, name)
@@ -114,8 +118,8 @@ func (r resolver) locate(ctx context.Context, name string) (dns01.Record, error)
 	return dns01.Record{}, fmt.Errorf("no DNS zone contains %s: check the host name and dns-resolver", name)
 }
 
-// delegation returns the target of a name's CNAME, or "". It ignores a wildcard CNAME, which
-// points at a web server and stops applying once the TXT record exists.
+// delegation returns the target of a name's CNAME, or "" if there is none. It ignores a CNAME that comes from a
+// wildcard, because such a CNAME points at a web server, and stops applying to the name once the TXT record exists.
 func (r resolver) delegation(ctx context.Context, name string) (string, error) {
 	target, err := r.lookup(ctx, name, dns.TypeCNAME)
 	if len(target) == 0 {
@@ -149,7 +153,7 @@ func (r resolver) check(ctx context.Context, record dns01.Record) error {
 
 func (r resolver) checkServer(ctx context.Context, server string, record dns01.Record) error {
 	addresses, err := r.lookup(ctx, server, dns.TypeA)
-	if err == nil && len(addresses) == 0 { // many hosts have no IPv6 route
+	if err == nil && len(addresses) == 0 { // use IPv6 only as a fallback, because many hosts have no IPv6 route
 		addresses, err = r.lookup(ctx, server, dns.TypeAAAA)
 	}
 	if err == nil && len(addresses) == 0 {

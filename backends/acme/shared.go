@@ -12,19 +12,21 @@ func (p *Pair) HasHosts(hosts []string) bool {
 	return slices.Equal(sorted(p.Leaf.DNSNames), sorted(hosts))
 }
 
-// adoptShared stores the certificate of another host in place of an order, unless the own one is better.
+// adoptShared stores the certificate that another host has shared, which saves an order. It keeps this host's own
+// certificate if the shared one is unusable, older, or less trusted.
 func (c *certificate) adoptShared(ctx context.Context) error {
 	if c.Shared == nil || (c.pair != nil && bytes.Equal(c.pair.PEM, c.Shared)) {
 		return nil
 	}
 
-	shared, _ := ParsePair(c.Shared) // the host that orders replaces a damaged one
+	shared, _ := ParsePair(c.Shared) // if it is damaged, the host that orders will replace it
 	if !c.isUsable(shared) {
 		return nil
 	}
 
 	if c.isUsable(c.pair) {
-		// A restored control plane offers an older one, and a compromised host one that it has signed itself.
+		// A control plane that was restored from a backup may offer an older certificate, and a compromised host may
+		// offer a self-signed one. Accept an older certificate only if it is trusted and the current one is not.
 		isOlder := shared.Leaf.NotBefore.Before(c.pair.Leaf.NotBefore)
 		losesTrust := c.isTrusted(c.pair) && !c.isTrusted(shared)
 		gainsTrust := c.isTrusted(shared) && !c.isTrusted(c.pair)

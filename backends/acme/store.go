@@ -26,7 +26,7 @@ type Pair struct {
 	Leaf *x509.Certificate
 }
 
-// ParsePair parses PEM. It fails unless data has a certificate and its key.
+// ParsePair parses PEM data. It fails unless the data contains both a certificate and the matching private key.
 func ParsePair(data []byte) (*Pair, error) {
 	parsed, err := tls.X509KeyPair(data, data)
 	if err != nil {
@@ -38,29 +38,33 @@ func ParsePair(data []byte) (*Pair, error) {
 
 // state is the content of NAME.json.
 type state struct {
-	// Backoff and LastError apply while the request and settings have the digest Inputs.
+	// Inputs is a digest of the request and the settings. Backoff is reset when Inputs changes. LastError is the error
+	// of the last order.
 	Inputs    string             `json:"inputs"`
 	Backoff   drift.BackoffState `json:"backoff"`
 	LastError string             `json:"lastError"`
 
-	// RetryAfter is the CA's demand. It applies while the CA and hosts have the digest Order.
+	// RetryAfter is the time before which the CA does not want another order. It is reset when Order, the digest of the
+	// CA and the hosts, changes.
 	Order      string    `json:"order"`
 	RetryAfter time.Time `json:"retryAfter"`
 
-	// Renewal is the CA's advice for the certificate with this serial number.
+	// Renewal is the CA's advice for the certificate whose serial number is Serial. NextRefresh is when to ask for new
+	// advice.
 	Serial      string    `json:"serial"`
 	Renewal     renewal   `json:"renewal"`
 	NextRefresh time.Time `json:"nextRefresh"`
 
-	// Records are saved before they are added, and dropped after they have been removed.
+	// Records lists the TXT records that may exist. A record is saved here before it is added to DNS, and is dropped
+	// only after it has been removed, so a crash cannot leave an unknown record behind.
 	Records []dns01.Record `json:"records"`
 }
 
-// A renewal is the window in which the CA suggests renewing. It is zero without such advice.
+// A renewal is the window in which the CA suggests renewing a certificate. It is zero if the CA has given no advice.
 type renewal struct {
 	Start    time.Time `json:"start"`
 	End      time.Time `json:"end"`
-	Selected time.Time `json:"selected"` // at random, once for each window
+	Selected time.Time `json:"selected"` // a random time in the window, chosen once for each window
 }
 
 func (r renewal) advised() bool { return !r.Start.IsZero() }
@@ -76,13 +80,14 @@ func digest(values ...any) string {
 }
 
 func (m *Manager) write(ctx context.Context, name string, data []byte) error {
-	// An issued certificate must not be lost to a shutdown.
+	// Ignore cancellation, so that a shutdown cannot lose a certificate that has just been issued.
 	_, err := m.Files.Put(context.WithoutCancel(ctx), name, bytes.NewReader(data), host.Attr{Private: true})
 	return err
 }
 
-// load reads both files. Damaged content is replaced later. A read error or a newer format stops
-// all work, but the certificate is still served.
+// load reads NAME.pem and NAME.json. It treats a damaged file as missing, so the file is replaced later. A read error
+// or a newer format is returned and stops all work on the certificate, but a certificate that was already loaded is
+// still served.
 func (c *certificate) load() error {
 	data, err := c.Files.Read(c.name+".pem", maxFile)
 	if err != nil && !host.IsMissing(err) {
@@ -107,12 +112,14 @@ func (c *certificate) load() error {
 	return nil
 }
 
-// save is not interrupted by a shutdown, which would lose TXT records and the back-off.
+// save writes NAME.json. It ignores the cancellation of ctx, because a shutdown would otherwise lose the list of TXT
+// records and the back-off.
 func (c *certificate) save(ctx context.Context) error {
 	return stateFormat().Save(context.WithoutCancel(ctx), c.Files, c.name+".json", c.state, host.Attr{})
 }
 
-// header is the first line of NAME.pem. It makes a change of the CA or of the key's version replace the certificate.
+// header returns the first line of NAME.pem, which names the CA and the key version. If either changes, the stored file
+// no longer has this header, and a new certificate is ordered.
 func (c *certificate) header() []byte {
 	line := "# Issued by " + c.Directory
 	if c.KeyVersion != 0 {

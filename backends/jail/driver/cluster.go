@@ -10,34 +10,36 @@ import (
 
 // Cluster describes the routes, virtual IPs and tunnels that a host must have as a node of a cluster.
 type Cluster struct {
-	Jails    netip.Prefix                `json:"jails"`    // the range of the whole cluster
-	Services netip.Prefix                `json:"services"` // the range of the virtual IPs
+	Jails    netip.Prefix                `json:"jails"`    // the address range of all jails in the cluster
+	Services netip.Prefix                `json:"services"` // the address range of the virtual IPs
 	Subnet   netip.Prefix                `json:"subnet"`   // this node's part of Jails
-	Routes   map[netip.Prefix]netip.Addr `json:"routes"`   // to the other nodes
+	Routes   map[netip.Prefix]netip.Addr `json:"routes"`   // the next hop for the subnet of each other node
 	VIPs     []netip.Addr                `json:"vips"`
 
-	// Frontends are ordered by address. A simulation ignores them.
+	// Frontends is sorted by address. The memory driver ignores it.
 	Frontends []Frontend `json:"-"`
 
-	// Mesh takes the place of Routes in an encrypted network.
+	// Mesh replaces Routes if the cluster's network is encrypted. Otherwise it is nil.
 	Mesh *Mesh `json:"-"`
 }
 
-// A Mesh is the WireGuard tunnels from this node to all others.
+// A Mesh describes the WireGuard tunnels from this node to all other nodes.
 type Mesh struct {
-	Address    netip.Addr // at which the others reach this node
+	Address    netip.Addr // where the other nodes reach this node
 	PrivateKey []byte
 	Peers      map[netip.Prefix]clusterapi.NodeRoute
 }
 
-// TunnelInterface carries the Mesh. It does not begin with "keel", because such a name is that of a bridge of jails.
+// TunnelInterface is the name of the WireGuard interface of the Mesh. The name must not begin with "keel", because that
+// prefix identifies the bridges of jails.
 const TunnelInterface = "wg-keel"
 
-// TunnelOverhead is the size in bytes of the IPv6, UDP and WireGuard headers. A peer can roam from IPv4 to IPv6.
+// TunnelOverhead is the size in bytes of the IPv6, UDP and WireGuard headers that the tunnel adds to a packet. It
+// always assumes IPv6, because a peer can roam from IPv4 to IPv6.
 const TunnelOverhead = 80
 
-// RelayPort is where the proxy listens on every virtual IP of a Linux host. The kernel sends it the
-// connections to the Frontends, so that their ports stay free for the programs of the host.
+// RelayPort is the port on which the proxy listens on every virtual IP of a Linux host. The kernel redirects
+// connections from the Frontends to this port, so the ports of the services remain free for the host's own programs.
 const RelayPort = 7625
 
 // A Frontend is one port of a service's virtual IP, such as 10.79.0.2:80, with the replicas that get its connections.
@@ -45,22 +47,24 @@ type Frontend struct {
 	Address  netip.AddrPort `json:"address"`
 	Protocol string         `json:"protocol"` // "tcp" or "udp"
 
-	// Replicas get the new flows of jails in turn, straight from the kernel. If there are none, and for
-	// the host itself, the proxy gets those of TCP.
+	// Replicas lists the replicas to which the kernel sends new flows from jails, round-robin and without the proxy.
+	// The proxy handles the TCP connections if this list is empty, and those that the host itself opens.
 	Replicas []netip.AddrPort `json:"replicas,omitempty"`
 
-	// Draining replicas only keep their flows. Those to a replica in neither list are cleared.
+	// Draining lists the replicas that keep their existing flows but get no new ones. The driver clears the flows to
+	// any replica that is in neither list.
 	Draining []netip.AddrPort `json:"draining,omitempty"`
 }
 
-// A Flow stands for all connections from a Frontend to one replica.
+// A Flow identifies all connections of one protocol from a virtual IP to one replica.
 type Flow struct {
 	VIP     netip.Addr
 	Replica netip.Addr
 	UDP     bool
 }
 
-// EndedFlows returns the flows that a change of the frontends must clear.
+// EndedFlows returns the flows to replicas that are listed in before but not in after. A driver must clear these flows
+// from its firewall when it changes the frontends.
 func EndedFlows(before, after []Frontend) (ended []Flow) {
 	handled := map[Flow]bool{}
 	for _, flow := range flowsOf(after) {
@@ -91,7 +95,8 @@ func flowsOf(frontends []Frontend) (flows []Flow) {
 	return flows
 }
 
-// DirectAddress returns the Frontend through which an Ingress reaches a service without the proxy.
+// DirectAddress returns the address of the extra Frontend through which an Ingress reaches a service without the proxy.
+// It is the service's virtual IP with port 7626, or 7627 if the service itself uses 7626.
 func DirectAddress(service netip.AddrPort) netip.AddrPort {
 	port := uint16(RelayPort + 1)
 	if port == service.Port() {
@@ -101,7 +106,7 @@ func DirectAddress(service netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(service.Addr(), port)
 }
 
-// AliasChanges compares the virtual IPs with the addresses of the bridge.
+// AliasChanges returns the virtual IPs to add to and remove from a bridge that currently has the given addresses.
 func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix) {
 	for _, vip := range c.VIPs {
 		if alias := netip.PrefixFrom(vip, 32); !slices.Contains(bridge, alias) {
@@ -118,7 +123,7 @@ func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix
 	return add, remove
 }
 
-// Sockets connect the service proxy to a simulated network.
+// Sockets connects the service proxy to the simulated network of the memory driver.
 type Sockets interface {
 	// Listen opens a TCP listener. It fails unless the host has the address.
 	Listen(netip.AddrPort) (*net.TCPListener, error)

@@ -20,7 +20,7 @@ type Listings struct {
 	Network  func(context.Context) (Net, error)
 }
 
-// Listings returns the complete listings.
+// Listings returns the functions that list the whole host. See Driver.Narrow for a cheaper alternative.
 func (d Driver) Listings() Listings {
 	return Listings{
 		Jails:    d.Jails.List,
@@ -31,18 +31,19 @@ func (d Driver) Listings() Listings {
 	}
 }
 
-// A Scope limits [Listings] to the objects of one jail, which is faster than listing the whole host. Such listings
-// still have the addresses of all interfaces, and the state of the firewall if the jail's link exists.
+// A Scope limits [Listings] to the objects of one jail, which is faster than listing the whole host. The narrowed
+// listings still include the addresses of all interfaces. They include the state of the firewall if the jail's link
+// exists.
 type Scope struct {
 	Jail      string
 	Link      string
 	Datasets  []string
-	Root      string // the path of a root, for its volumes
+	Root      string // the path of the root whose mounts are listed
 	AllMounts bool
 }
 
-// NamesBelow returns the names of the jails or volumes whose datasets begin with parent, sorted.
-// Others may have created datasets inside those.
+// NamesBelow returns the sorted names of the jails or volumes whose datasets have the prefix parent. It skips datasets
+// that do not yield a valid name, such as a child dataset that an operator has created inside a volume.
 func NamesBelow(all map[string]Dataset, parent string) (names []string) {
 	for _, dataset := range slices.Sorted(maps.Keys(all)) {
 		if name, ok := strings.CutPrefix(dataset, parent); ok && apijail.CheckName(name) == nil {

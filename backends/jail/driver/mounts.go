@@ -7,16 +7,17 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-// Sources of a Mounted that are no path.
+// Values of storage.Mount.Source that are not paths.
 const (
-	// Tmpfs is that of every mount of that type.
+	// Tmpfs is the source of every tmpfs mount.
 	Tmpfs = "tmpfs"
-	// Replaced is that of a volume whose path now leads to another file or directory, or to none.
+	// Replaced is the source of a volume whose path no longer leads to the file or directory that was mounted.
 	Replaced = "a replaced file or directory"
 )
 
-// CheckMount reports whether source is mounted at target, or why it cannot be. The processes of
-// other jails could change a path in a volume that they share.
+// CheckMount reports whether source is already mounted at target, given the mounts in list. It returns an error if
+// source cannot be mounted there: when something else is mounted at or below target, or when target lies inside a
+// shared volume. In a shared volume, the processes of another jail could change where the path leads.
 func CheckMount(list []storage.Mount, source, root, target string) (there bool, err error) {
 	top := ""
 	for _, one := range list {
@@ -37,7 +38,7 @@ func CheckMount(list []storage.Mount, source, root, target string) (there bool, 
 		switch {
 		case strings.HasPrefix(one.Target, target+"/"):
 			return false, fmt.Errorf("%s is mounted in it, at %s: %w", one.Source, one.Target, ErrExists)
-		case one.Source == Tmpfs: // each is another file system
+		case one.Source == Tmpfs: // every tmpfs is a separate file system, so it is never shared
 		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
 			for _, other := range list {
 				if other.Source == one.Source && other.Target != one.Target {

@@ -11,12 +11,12 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// bindsBesideWildcard is true where a TCP port on one address and the same port on all addresses do
-// not conflict. Go sets SO_REUSEADDR for TCP, but not for UDP.
+// bindsBesideWildcard is true on systems where a program can bind a TCP port on one address while another program
+// listens on the same port on all addresses. This applies only to TCP, because Go does not set SO_REUSEADDR for UDP.
 const bindsBesideWildcard = runtime.GOOS == "freebsd"
 
-// CheckPort returns an error if a program of this host listens on a port, so that publishing it
-// would divert that program's clients. Virtual IPs do not count, because they are never forwarded.
+// CheckPort returns an error if a program on this host already listens on the port, because publishing the port would
+// divert that program's clients. It ignores virtual IPs, because published ports are never forwarded on those.
 func CheckPort(port apijail.Port) error {
 	addresses, err := PublishedAddresses(port)
 	if err != nil {
@@ -29,7 +29,7 @@ func CheckPort(port apijail.Port) error {
 		}
 	}
 
-	// Otherwise, a listener on all addresses has made one of those fail already.
+	// The binds above did not detect a listener on all addresses if the system allows both at once.
 	if bindsBesideWildcard && port.Network() == "tcp" {
 		return TryPort(port, netip.IPv4Unspecified())
 	}
@@ -37,7 +37,8 @@ func CheckPort(port apijail.Port) error {
 	return nil
 }
 
-// PublishedAddresses returns the hostIP of a port, or the IPv4 addresses of the host that it stands for.
+// PublishedAddresses returns the addresses on which a port is published. That is the port's hostIP, or, if hostIP is
+// empty or 0.0.0.0, every IPv4 address of the host except the virtual IPs.
 func PublishedAddresses(port apijail.Port) ([]netip.Addr, error) {
 	if only := port.Address(); only.IsValid() && only != netip.IPv4Unspecified() {
 		return []netip.Addr{only}, nil
@@ -81,7 +82,7 @@ func virtualIPs() (map[netip.Prefix]bool, error) {
 	return virtual, err
 }
 
-// TryPort binds a port on one address, and releases it.
+// TryPort tests whether a host port is free on one address, by binding and then releasing it.
 func TryPort(port apijail.Port, address netip.Addr) (err error) {
 	target := netip.AddrPortFrom(address, uint16(port.HostPort))
 	network := PortRelay{Protocol: port.Network(), Listen: target}.Network()
@@ -100,8 +101,8 @@ func TryPort(port apijail.Port, address netip.Addr) (err error) {
 	return socket.Close()
 }
 
-// SourcePorts returns the longest range of ephemeral ports in which none is published. Jails connect to other
-// machines from those.
+// SourcePorts returns the longest range of ephemeral ports that contains no published port. Jails use this range as
+// source ports when they connect to other machines.
 func SourcePorts(published []apijail.Port, protocol string) (first, last uint16) {
 	const lowest = 32768
 
@@ -125,7 +126,8 @@ func SourcePorts(published []apijail.Port, protocol string) (first, last uint16)
 	return uint16(taken[widest-1] + 1), uint16(taken[widest] - 1)
 }
 
-// CheckSourcePorts refuses published ports that would leave all jails of a host few connections.
+// CheckSourcePorts returns an error if the published ports leave fewer than 4096 [SourcePorts]. All jails of a host
+// share that range, so a smaller one would allow too few outgoing connections.
 func CheckSourcePorts(published []apijail.Port) error {
 	const minimum = 4096
 

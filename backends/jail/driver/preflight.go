@@ -17,16 +17,16 @@ type Prerequisite struct {
 	Name  string
 	Check Check
 
-	// Optional is set if only one feature needs it. The check then cannot fail the preflight.
+	// Optional is true if only one feature needs the prerequisite. The preflight then succeeds even if the check fails.
 	Optional bool
 }
 
-// A Check tests one [Prerequisite]. It returns the remedy, or "" if the prerequisite is met. It leaves nothing
-// behind. An error means that the result is unknown.
+// A Check tests one [Prerequisite], and must not leave changes on the host. It returns what the operator must do, or ""
+// if the prerequisite is met. An error means that the result is unknown.
 type Check func(context.Context) (remedy string, err error)
 
-// UnusedSubnet requires that no interface of this host, except Keel's bridges, has an address
-// whose network overlaps subnet. The agent would refuse every jail in that subnet.
+// UnusedSubnet returns the prerequisite that subnet does not overlap the network of any interface on this host, other
+// than Keel's bridges. If it does overlap, the agent refuses every jail in that subnet.
 func UnusedSubnet(subnet netip.Prefix) Prerequisite {
 	return Prerequisite{
 		Name:  "subnet",
@@ -63,7 +63,7 @@ const (
 	CheckOK      = "ok"
 	CheckMissing = "missing"
 	CheckUnknown = "unknown"
-	CheckAbsent  = "absent" // of an optional prerequisite
+	CheckAbsent  = "absent" // an optional prerequisite is not met, or could not be checked
 )
 
 // A CheckResult is one line of a preflight report.
@@ -75,8 +75,8 @@ type CheckResult struct {
 
 var denied = regexp.MustCompile(`(?i)operation not permitted|permission denied`)
 
-// Preflight runs all checks and prints their results. It returns exit code 14 if something is
-// missing, or else 13 if something is unknown.
+// Preflight runs all checks and prints their results. It returns a [report.ExitError] with code 14 if a required
+// prerequisite is missing. If none is missing but one could not be checked, the code is 13.
 func Preflight(ctx context.Context, out io.Writer, asJSON bool, all []Prerequisite) error {
 	var results []CheckResult
 	code := 0

@@ -7,19 +7,22 @@ import (
 
 // A Quarantine blocks all connections to a jail, even from its host and from other jails, as during an updateTrial.
 type Quarantine interface {
-	// Impose isolates an attached jail that has no process yet. That lasts until Lift, or until the jail is
-	// destroyed, but Network.Attach may end it too. The jail can still reach others if Dialer is not nil.
+	// Impose isolates a jail that is attached but has no processes yet. The isolation lasts until Lift is called or the
+	// jail is destroyed. A call of Network.Attach may also end it. On systems where Dialer returns a function, the jail
+	// can still open outgoing connections.
 	Impose(ctx context.Context, l Link) error
 
-	// Lift ends the isolation. A jail that is not isolated or does not exist is not an error.
+	// Lift ends the isolation. It also succeeds if the jail is not isolated or does not exist.
 	Lift(ctx context.Context, l Link) error
 
-	// EnableLoopback lets a jail that is never attached reach itself at 127.0.0.1.
+	// EnableLoopback brings up 127.0.0.1 in a jail that is never attached to a bridge, so that its processes can reach
+	// each other.
 	EnableLoopback(ctx context.Context, jail string) error
 
-	// Dialer returns the way for probes to reach an isolated jail. It is nil if the system has none.
+	// Dialer returns a function with which probes can connect to an isolated jail, or nil if the system cannot provide
+	// one.
 	Dialer(l Link) DialFunc
 }
 
-// A DialFunc is like [net.Dialer.DialContext], for an IP address and a port.
+// A DialFunc is like [net.Dialer.DialContext], but address must be an IP address with a port, not a host name.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)

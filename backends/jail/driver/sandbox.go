@@ -9,7 +9,7 @@ import (
 // A Sandbox holds the security settings of a jail, such as its capabilities, devices and user namespace. See the fields
 // of apijail.Spec.
 type Sandbox struct {
-	// NoInit makes the command itself PID 1.
+	// NoInit runs the command itself as PID 1, without an init process.
 	NoInit          bool                 `json:"noInit,omitempty"`
 	UserNamespace   bool                 `json:"userNamespace,omitempty"`
 	Capabilities    apijail.Capabilities `json:"capabilities,omitzero"`
@@ -22,19 +22,19 @@ type Sandbox struct {
 	TTY             bool                 `json:"tty,omitempty"`
 	Groups          []string             `json:"groups,omitempty"`
 
-	// With HostNetwork, the jail still has its own network stack and link, but its processes do not use them.
+	// With HostNetwork, the jail still has its own network stack and link, but its processes use the host's network.
 	HostNetwork bool `json:"hostNetwork,omitempty"`
 	HostPID     bool `json:"hostPID,omitempty"`
 	Privileged  bool `json:"privileged,omitempty"`
 }
 
-// Unsupported returns an ErrUnsupported for a field of a spec, such as "devices".
+// Unsupported returns an error that wraps ErrUnsupported and names a field of the spec, such as "devices".
 func Unsupported(field, remedy string) error {
 	return fmt.Errorf("spec.%s is %w: %s", field, ErrUnsupported, remedy)
 }
 
-// TmpfsOptions returns the mount options for the mode and size of a valid tmpfs. Both systems spell
-// them alike.
+// TmpfsOptions returns the mount options for the mode and size of a tmpfs that has been validated. Linux and FreeBSD
+// use the same syntax.
 func TmpfsOptions(t apijail.Tmpfs) string {
 	mode, _ := t.Perm()
 	options := fmt.Sprintf("mode=%04o", uint32(mode))
@@ -46,6 +46,6 @@ func TmpfsOptions(t apijail.Tmpfs) string {
 	return options
 }
 
-// Idle returns the arguments of a command that only waits. Every jail on Linux has this program, catatonit. Another
-// driver replaces it.
+// Idle returns the arguments of a command that does nothing but wait. The program is catatonit, which every jail on
+// Linux has at /dev/init. Other drivers recognize these arguments and substitute their own command.
 func Idle() []string { return []string{"/dev/init", "-P"} }

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/task"
 )
 
-// Share serializes the calls that concern more than one jail, as Driver requires.
+// Share wraps a driver so that several goroutines can use it. It serializes the calls that affect more than one jail,
+// as [Driver] requires.
 func Share(d Driver) Driver {
 	network := sharedNetwork{network: d.Network, lock: task.NewLock()}
 	configureCluster := d.ConfigureCluster
@@ -38,9 +39,9 @@ func Share(d Driver) Driver {
 	return d
 }
 
-// sharedNetwork allows one call at a time. Bridges, their gateways and the firewall belong to all
-// jails: Prune would remove the gateway of a link that is being attached, and List would report a
-// firewall that is being replaced as modified.
+// sharedNetwork allows only one Network call at a time, because all jails share the bridges, their gateways and the
+// firewall. Without the lock, Prune could remove the gateway of a link that is being attached, and List could report
+// the firewall as modified while it is being replaced.
 type sharedNetwork struct {
 	network Network
 	lock    task.Lock
@@ -80,8 +81,8 @@ func (n sharedNetwork) Prune(ctx context.Context) error {
 	return n.lock.With(ctx, func() error { return n.network.Prune(ctx) })
 }
 
-// sharedMounts allows one Mount at a time, because it first checks that no other jail has mounted
-// the volume that contains the mount point.
+// sharedMounts allows only one Mount at a time. Mount first checks that no other jail has mounted the volume that
+// contains the mount point, and a concurrent Mount could invalidate that check.
 type sharedMounts struct {
 	Mounts
 
@@ -97,7 +98,7 @@ type sharedDatasets struct {
 	Datasets
 
 	mu   sync.Mutex
-	busy map[string]chan struct{} // by dataset; closed at the end of the call
+	busy map[string]chan struct{} // by dataset; the channel is closed when Create returns
 }
 
 func (d *sharedDatasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
@@ -114,7 +115,8 @@ func (d *sharedDatasets) Create(ctx context.Context, name string, quota int64, f
 	return d.Datasets.Create(ctx, name, quota, fill)
 }
 
-// claim returns nil if the caller may create the dataset, and otherwise what to wait for.
+// claim reserves a dataset for the caller and returns nil. If another Create has reserved the dataset, claim returns a
+// channel that is closed when that call ends.
 func (d *sharedDatasets) claim(name string) <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,18 +16,18 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A blobCache keeps the compressed layers of pulled images, so that no byte is downloaded twice. Where
-// layers are stacked, it keeps each only until that is unpacked. Its directory has these files:
+// A blobCache stores the compressed layers of pulled images, so that nothing is downloaded twice. If the driver stacks
+// layers, a compressed layer is deleted as soon as it is unpacked. The directory contains these files:
 //
-//	LAYER        the layer with this digest, or as much of it as has arrived
-//	LAYER+IMAGE  an empty file for each image that has the layer
+//	LAYER        the layer with this digest, or the part that has been downloaded so far
+//	LAYER+IMAGE  a claim: an empty file for each image that uses the layer
 //
-// Nothing is synced, because the digest of a layer is checked whenever it is used.
+// The files are never synced, because the digest of a layer is checked whenever the layer is used.
 type blobCache struct {
 	dir string
 
 	mu      sync.Mutex
-	reading map[string]bool // by layer
+	reading map[string]bool // the layers that a pull has locked, by digest
 }
 
 func openBlobCache(dir string) (*blobCache, error) {
@@ -38,7 +38,7 @@ func (c *blobCache) path(layer v1.Hash) string { return c.dir + "/" + layer.Hex 
 
 func (c *blobCache) remove(layer v1.Hash) error { return os.Remove(c.path(layer)) }
 
-// size returns how many bytes of a layer are here.
+// size returns how many bytes of a layer are in the cache.
 func (c *blobCache) size(layer v1.Hash) int64 {
 	info, err := os.Stat(c.path(layer))
 	if err != nil {
@@ -59,7 +59,7 @@ func (c *blobCache) missing(layers []v1.Descriptor) (bytes int64) {
 	return bytes
 }
 
-// claim records that an image has these layers, which keeps them from being removed.
+// claim records that an image uses these layers, so that release does not remove them.
 func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +73,8 @@ func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	return nil
 }
 
-// release withdraws the claims of the images that gone selects by their ID, and removes the layers that have no
-// other. It returns their size.
+// release removes the claims of the images for whose ID gone returns true. It then deletes the layers that are neither
+// claimed nor being read, and returns their total size in bytes.
 func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,7 +109,7 @@ func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) 
 	return freed, err
 }
 
-// lock waits until no other pull reads a layer.
+// lock waits until no other pull is reading a layer, and then locks the layer until unlock is called.
 func (c *blobCache) lock(ctx context.Context, layer v1.Hash) (unlock func(), err error) {
 	err = wait.Poll{Interval: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
 		c.mu.Lock()
@@ -131,9 +131,9 @@ func (c *blobCache) lock(ctx context.Context, layer v1.Hash) (unlock func(), err
 	return unlock, err
 }
 
-// use passes a layer to consume, which must check its digest. It calls download unless the layer is complete.
-// What has arrived is kept if the download is interrupted, and removed after any other error. The caller holds
-// the layer's lock.
+// use passes a layer to consume, which must check the layer's digest. It calls download unless the whole layer is
+// cached. If the download is interrupted, the partial file is kept so that the next attempt can resume. After any other
+// error, the file is removed. The caller must hold the layer's lock.
 func (c *blobCache) use(
 	ctx context.Context,
 	layer v1.Descriptor,
@@ -156,7 +156,8 @@ func (c *blobCache) use(
 		}
 		defer body.Close() //nolint:errcheck // read-only
 
-		// A resumed download begins with the bytes that are here, and writes them again.
+		// A resumed download first replays the cached bytes (see resumingTransport), so the file is always written from
+		// its start.
 		remote.from = body
 		content = io.TeeReader(remote, file)
 	}
@@ -173,7 +174,7 @@ func (c *blobCache) use(
 	return err
 }
 
-// A watchedReader remembers how far it came.
+// A watchedReader records how many bytes were read, and whether a read returned an error, including io.EOF.
 type watchedReader struct {
 	from   io.Reader
 	count  int64

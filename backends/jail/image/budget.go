@@ -13,13 +13,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 )
 
-// A budget is the disk space that one image may take. It is safe for concurrent use.
+// A budget tracks how much disk space one image may still use while it is unpacked. It is safe for concurrent use.
 type budget struct {
 	left     atomic.Int64 // bytes
 	exceeded error
 }
 
-// newBudget leaves MinFreeSpace, and the given bytes for what is written elsewhere.
+// newBudget returns the budget for one image: Options.MaxSize, or less if the disk is short of space. It keeps
+// storage.MinFreeSpace free, plus elsewhere bytes for data that is not charged to the budget, such as downloads.
 func (s *Store) newBudget(ctx context.Context, elsewhere int64) (*budget, error) {
 	free, err := s.o.Driver.Datasets.Free(ctx)
 	available := free - storage.MinFreeSpace - elsewhere
@@ -38,8 +39,8 @@ func (s *Store) newBudget(ctx context.Context, elsewhere int64) (*budget, error)
 	return b, err
 }
 
-// unpack extracts an archive in a confined child process, and charges the budget for it. Every archive of an image
-// passes through here, whether it was pulled or imported.
+// unpack extracts an archive in a confined child process, and charges the extracted size to the budget. Every archive
+// of an image is extracted by this method, whether the image was pulled or imported.
 func (b *budget) unpack(ctx context.Context, from io.Reader, to imagefs.Archive) error {
 	to.MaxSize = b.left.Load()
 

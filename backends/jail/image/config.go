@@ -24,14 +24,15 @@ type Healthcheck struct {
 	StartIntervalSeconds int `json:"startIntervalSeconds,omitempty"`
 }
 
-// The defaults of a Dockerfile.
+// The defaults of a Dockerfile's HEALTHCHECK instruction.
 const (
 	defaultHealthInterval = 30 * time.Second
 	defaultHealthTimeout  = 30 * time.Second
 	defaultHealthRetries  = 3
 )
 
-// newHealthcheck returns nil for an image without one, and for HEALTHCHECK NONE.
+// newHealthcheck converts the HEALTHCHECK of an image, and fills in the defaults. It returns nil if the image has no
+// health check, or has HEALTHCHECK NONE.
 func newHealthcheck(c *v1.HealthConfig, startInterval time.Duration) *Healthcheck {
 	if c == nil || len(c.Test) < 2 || c.Test[1] == "" {
 		return nil
@@ -63,7 +64,8 @@ func newHealthcheck(c *v1.HealthConfig, startInterval time.Duration) *Healthchec
 	return check
 }
 
-// startIntervalOf returns the one setting of a HEALTHCHECK that the library does not decode, or 0.
+// startIntervalOf reads the HEALTHCHECK's start interval from a raw image configuration, or returns 0. This is the only
+// setting of a health check that go-containerregistry does not decode.
 func startIntervalOf(config []byte) time.Duration {
 	var file struct {
 		Config struct {
@@ -71,19 +73,19 @@ func startIntervalOf(config []byte) time.Duration {
 		}
 	}
 
-	_ = json.Unmarshal(config, &file) // it was decoded before
+	_ = json.Unmarshal(config, &file) // the same text was already decoded successfully
 
 	return file.Config.Healthcheck.StartInterval
 }
 
-// wholeSeconds rounds up, to at least one second and at most a day.
+// wholeSeconds rounds d up to whole seconds. The result is at least one second and at most one day.
 func wholeSeconds(d time.Duration) int {
 	d = min(max(d, time.Second), 24*time.Hour)
 
 	return int((d + time.Second - 1) / time.Second)
 }
 
-// Probe returns the equivalent probe, or nil if h is nil.
+// Probe converts the health check to a jail's probe. It returns nil if h is nil.
 func (h *Healthcheck) Probe() *apijail.Probe {
 	if h == nil {
 		return nil

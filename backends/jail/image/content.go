@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxDocument limits an index, a manifest or a configuration, which are read into memory.
+	// maxDocument is the maximum size in bytes of an index, a manifest or a configuration, which are read into memory.
 	maxDocument = 4 << 20
 
 	// maxIndexes limits how deeply indexes are nested.
@@ -27,7 +27,7 @@ const (
 // [verified] checks each blob against the digest by which it was requested.
 type source func(blob v1.Descriptor) (io.ReadCloser, error)
 
-// open prefers the copy of a blob that its descriptor may contain.
+// open opens a blob. If the descriptor embeds the blob's data, open uses that data and does not ask the source.
 func (s source) open(blob v1.Descriptor) (io.ReadCloser, error) {
 	if blob.Data != nil {
 		return io.NopCloser(bytes.NewReader(blob.Data)), nil
@@ -36,8 +36,8 @@ func (s source) open(blob v1.Descriptor) (io.ReadCloser, error) {
 	return s(blob)
 }
 
-// verified passes a blob to consume, which must read it to its end, and then checks the digest. The caller must not
-// use the result of consume if verified returns an error.
+// verified passes a blob to consume, and then checks the blob's digest. consume must read the blob to its end. The
+// caller must not use the result of consume if verified returns an error.
 func verified(blob v1.Descriptor, from io.Reader, consume func(io.Reader) error) error {
 	sum, err := v1.Hasher(blob.Digest.Algorithm)
 	if err != nil {
@@ -55,7 +55,8 @@ func verified(blob v1.Descriptor, from io.Reader, consume func(io.Reader) error)
 	return nil
 }
 
-// decode verifies and decodes a JSON document, and returns its text. kind names it in errors.
+// decode reads a JSON blob, verifies its digest, decodes it, and returns its text. kind names the blob in error
+// messages, such as "manifest".
 func (s source) decode(kind string, blob v1.Descriptor, into any) (text []byte, err error) {
 	if blob.Size < 0 || blob.Size > maxDocument {
 		return nil, fmt.Errorf("the image's %s has an implausible size of %d bytes", kind, blob.Size)
@@ -92,7 +93,8 @@ type content struct {
 	manifest  v1.Manifest
 }
 
-// readContent follows a manifest or an index to one image. choose selects an entry of an index.
+// readContent reads and verifies the manifest and configuration of one image, starting from top. If top is an index,
+// choose selects the entry to follow.
 func readContent(from source, top v1.Descriptor, choose func([]v1.Descriptor) (v1.Descriptor, error)) (*content, error) {
 	for depth := 0; top.MediaType.IsIndex() && depth < maxIndexes; depth++ {
 		var index v1.IndexManifest
@@ -131,8 +133,8 @@ func readContent(from source, top v1.Descriptor, choose func([]v1.Descriptor) (v
 
 // A layer is one archive of an image.
 type layer struct {
-	blob v1.Descriptor // as it is transferred, usually compressed
-	id   string        // see driver.Layers
+	blob v1.Descriptor // the archive as it is transferred, usually compressed
+	id   string        // the SHA-256 of the uncompressed archive; see driver.Layers
 }
 
 // layers returns the layers of the image, the lowest first.

@@ -7,13 +7,15 @@ import (
 )
 
 const (
-	// keptReleases is how many images of a workload stay: the one that it runs, and two to go back to.
+	// keptReleases is how many images are kept for each workload: the current image, and two earlier ones for
+	// rollbacks.
 	keptReleases = 3
 
-	// maxIdle is how long an image stays without a workload, as after a pull or keel compose down.
+	// maxIdle is how long an image is kept while no workload uses it, for example after a pull or keel compose down.
 	maxIdle = 30 * 24 * time.Hour
 
-	// usedInterval is the precision of imageHistory.Used. It spares an idle host the writes.
+	// usedInterval is how often imageHistory.Used is refreshed for an image in use. It is long, so that an idle host
+	// rarely writes the index.
 	usedInterval = 24 * time.Hour
 )
 
@@ -21,7 +23,7 @@ const (
 type history struct {
 	Images map[string]imageHistory `json:"images,omitempty"` // by ID
 
-	// Releases has the IDs of the images that each workload has run, the latest last.
+	// Releases holds the IDs of the images that each workload has run, with the most recent last.
 	Releases map[string][]string `json:"releases,omitempty"`
 
 	unsaved bool
@@ -30,17 +32,18 @@ type history struct {
 type imageHistory struct {
 	// Used is when the image was last pulled, imported or needed.
 	Used time.Time `json:"used"`
-	// Fresh is set from a pull or an import until the image is run.
+	// Fresh is true if the image has been pulled or imported, and has not been run since.
 	Fresh bool `json:"fresh,omitempty"`
-	// Index is the digest that its registry reports for it. That differs from its own if it has several platforms.
+	// Index is the digest of the multi-platform index through which the image was pulled, if any. The registry reports
+	// that digest for the tag, instead of the image's own.
 	Index string `json:"index,omitempty"`
 }
 
-// Needs names what must survive a collection.
+// Needs tells [Store.Collect] which images must be kept.
 type Needs struct {
-	// Digests has the images that jails use, or that a control plane may assign.
+	// Digests lists the images that jails use, or that a control plane may assign to this host.
 	Digests []string
-	// Workloads has the names, as for [Store.MarkRun], of the workloads that exist.
+	// Workloads lists the workloads that exist, under the names that were passed to [Store.MarkRun].
 	Workloads []string
 }
 
@@ -63,7 +66,8 @@ func (h *history) run(workload, id string, afterFailure bool, now time.Time) {
 	releases := h.Releases[workload]
 
 	if at := slices.Index(releases, id); at >= 0 && afterFailure {
-		// A release that has failed is the first to go. One that an operator has undone may be wanted again.
+		// Move the failed releases to the front, so that they are dropped first. This is not done after a manual undo,
+		// because the operator may want the undone release again.
 		releases = slices.Concat(releases[at+1:], releases[:at+1])
 	} else {
 		releases = append(slices.DeleteFunc(releases, func(other string) bool { return other == id }), id)
@@ -93,7 +97,7 @@ func (h *history) observe(present []Entry, needs Needs, now time.Time) {
 		}
 	}
 
-	// An image has its entry from before its pull.
+	// An entry is created before the image is pulled, so keep a recent fresh entry even if its image is not here yet.
 	maps.DeleteFunc(h.Images, func(id string, entry imageHistory) bool {
 		return !exists[id] && (!entry.Fresh || now.Sub(entry.Used) > usedInterval)
 	})
@@ -113,8 +117,8 @@ func (h *history) isRelease(id string) bool {
 	return false
 }
 
-// isGarbage reports whether an OCI image can go. An imported one could not be pulled again, so it stays for a
-// workload that is down, however long.
+// isGarbage reports whether an OCI image can be deleted. An imported image cannot be pulled again, so it is kept as
+// long as it is among a workload's releases, no matter how long that workload has been down.
 func (h *history) isGarbage(e Entry, needs Needs, now time.Time) bool {
 	entry := h.Images[e.ID]
 	isRecent := now.Sub(entry.Used) < maxIdle

@@ -16,8 +16,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 )
 
-// Import unpacks an archive: a root file system for a name below base/, and an OCI image
-// layout or a Docker archive for any other name. It may be compressed with gzip, bzip2, xz or zstd.
+// Import reads an archive from r and stores it as the image ref. If ref begins with base/, the archive must be a root
+// file system. Otherwise it must be an OCI image layout or a Docker archive. The archive may be compressed with gzip,
+// bzip2, xz or zstd.
 func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
 	unpack := s.importSaved
 	if apijail.IsBaseImage(ref) {
@@ -118,7 +119,8 @@ func (s *Store) addSaved(ctx context.Context, ref string, saved savedImage) erro
 	return s.add(ctx, ref, img, e.run)
 }
 
-// onlyImage returns the only entry for this platform in the index of an archive.
+// onlyImage returns the entry for this host's platform in the index of an archive. It fails unless there is exactly one
+// such image.
 func (s *Store) onlyImage(entries []v1.Descriptor) (v1.Descriptor, error) {
 	found, err := s.closestRelease(slices.DeleteFunc(entries, func(d v1.Descriptor) bool {
 		return d.Platform != nil && !d.Platform.Satisfies(s.platform())

@@ -16,14 +16,15 @@ import (
 // parallelLayers is how many layers of an image are downloaded and unpacked at a time, as in Docker.
 const parallelLayers = 3
 
-// An extraction turns the layers of one image into its dataset, and verifies their digests.
+// An extraction unpacks the layers of one image, verifies their digests, and creates the image's dataset.
 type extraction struct {
 	store   *Store
 	image   *Image
 	content *content
-	blobs   *blobCache // nil for an image that is not downloaded
+	blobs   *blobCache // nil for an imported image
 
-	// progress receives the size of each compressed chunk, and the size of all layers that the host lacks.
+	// progress is called with the size of each compressed chunk that is read, and with the total compressed size of the
+	// layers that the host lacks.
 	progress func(n int, total int64)
 
 	budget *budget
@@ -52,7 +53,8 @@ func (e *extraction) run(ctx context.Context) error {
 	return e.stack(ctx, all, missing)
 }
 
-// reserve sets the budget, with room for the downloads.
+// reserve creates the budget. For a pull, it also sets aside disk space for the downloads, and claims the layers in the
+// blob cache.
 func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
 	var blobs []v1.Descriptor
 
@@ -71,7 +73,8 @@ func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
 	return errors.Join(err, e.blobs.claim(e.image, blobs))
 }
 
-// flatten applies the layers to one directory. Their blobs stay, for the next version of the image.
+// flatten unpacks all layers in order into one dataset, for a driver that cannot stack layers. The compressed layers
+// remain in the cache, so that the next version of the image can reuse them.
 func (e *extraction) flatten(ctx context.Context, all []layer) error {
 	return e.store.o.Driver.Datasets.Create(ctx, e.store.dataset(e.image.ID()), 0, func(dir string) error {
 		for _, l := range all {
@@ -85,7 +88,7 @@ func (e *extraction) flatten(ctx context.Context, all []layer) error {
 	})
 }
 
-// stack stores each missing layer by itself.
+// stack unpacks each missing layer into its own directory, and then creates the image's dataset from all layers.
 func (e *extraction) stack(ctx context.Context, all, missing []layer) error {
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(parallelLayers)
@@ -119,7 +122,7 @@ func (e *extraction) storeLayer(ctx context.Context, l layer) error {
 	})
 }
 
-// whileLocked calls work while no other pull reads the blob of a layer.
+// whileLocked calls work while it holds the lock of a layer's blob, so that no other pull uses the same file.
 func (e *extraction) whileLocked(ctx context.Context, l layer, work func() error) error {
 	unlock, err := e.store.blobs.lock(ctx, l.blob.Digest)
 	if err != nil {

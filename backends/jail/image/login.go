@@ -15,8 +15,8 @@ import (
 
 type loginsKey struct{}
 
-// WithLogins returns a context in which Resolve, Ensure and Pull prefer these logins to those of the host,
-// and to those that ctx has already.
+// WithLogins returns a context that carries registry logins for Resolve, Ensure and Pull. These logins take precedence
+// over the logins that ctx already carries, and over the host's own.
 func WithLogins(ctx context.Context, logins apijail.Logins) context.Context {
 	return context.WithValue(ctx, loginsKey{}, slices.Concat(logins, loginsOf(ctx)))
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// resumeTime is how long the layers of an interrupted pull stay for another attempt.
+// resumeTime is how long the layers of an interrupted pull are kept, so that another attempt can reuse them.
 const resumeTime = time.Hour
 
-// MarkRun records that a workload, such as a service of an application, begins to run an image. The next Collect
-// stores that. afterFailure says that this is the automatic rollback of a failed update.
+// MarkRun records that a workload, such as a service of an application, has started to run an image. The record is
+// saved to disk by the next Collect. Set afterFailure if this is the automatic rollback of a failed update.
 func (s *Store) MarkRun(workload string, img *Image, afterFailure bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -21,8 +21,8 @@ func (s *Store) MarkRun(workload string, img *Image, afterFailure bool) {
 	s.history.run(workload, img.ID(), afterFailure, s.o.Now())
 }
 
-// Collect calls remove with the digest of each image that is no longer needed, and then removes the unused layers.
-// It does nothing during a pull or an import, and those wait for it.
+// Collect calls remove with the digest of each image that is no longer needed, and then removes unused layers if that
+// is due. It does nothing while a pull or an import is running, and new pulls and imports wait until it returns.
 func (s *Store) Collect(ctx context.Context, needs Needs, remove func(digest string) error) error {
 	if !s.adding.TryLock() {
 		return nil
@@ -55,13 +55,14 @@ func (s *Store) findGarbage(ctx context.Context, needs Needs) ([]Entry, error) {
 	s.history.observe(list, needs, now)
 
 	if s.history.unsaved {
-		err = s.saveIndex(ctx, s.names) // on a full disk, the garbage must still go
+		err = s.saveIndex(ctx, s.names) // if this fails on a full disk, the garbage is still removed
 	}
 
 	return except(list, func(e Entry) bool { return !s.history.isGarbage(e, needs, now) }), err
 }
 
-// except returns each OCI image once, unless stays is true for one of its names.
+// except returns one entry for each OCI image in list. It omits base images, and every image that has an entry for
+// which stays returns true.
 func except(list []Entry, stays func(Entry) bool) []Entry {
 	skip := map[string]bool{}
 	for _, e := range list {
@@ -76,8 +77,8 @@ func except(list []Entry, stays func(Entry) bool) []Entry {
 	})
 }
 
-// Prunable returns the images that could be pulled again, and those that have lost their name. An image with
-// several names is listed once.
+// Prunable returns the images that may be pruned: images that could be pulled again, and imported images that have lost
+// their tag. An image with several names is listed once.
 func (s *Store) Prunable(ctx context.Context) ([]Entry, error) {
 	list, err := s.List(ctx)
 
@@ -91,8 +92,9 @@ func (s *Store) Prunable(ctx context.Context) ([]Entry, error) {
 	}), err
 }
 
-// PruneLayers removes the layers and downloads that no image has, and returns the size of those downloads in bytes.
-// During a pull or an import, which may rely on any layer, it leaves that to the next Collect.
+// PruneLayers removes the layers and cached downloads that no image uses, and returns the size of the removed downloads
+// in bytes. A running pull or import may rely on any layer, so in that case PruneLayers removes nothing and leaves the
+// work to the next Collect.
 func (s *Store) PruneLayers(ctx context.Context) (int64, error) {
 	s.pruneIn(0)
 
@@ -104,7 +106,7 @@ func (s *Store) PruneLayers(ctx context.Context) (int64, error) {
 	return s.pruneLayers(ctx)
 }
 
-// pruneIn makes a Collect remove the unused layers after a delay.
+// pruneIn schedules the removal of unused layers for the first Collect after delay.
 func (s *Store) pruneIn(delay time.Duration) { s.pruneAt.Store(new(s.o.Now().Add(delay))) }
 
 func (s *Store) pruneLayers(ctx context.Context) (int64, error) {
@@ -128,7 +130,7 @@ func (s *Store) pruneLayers(ctx context.Context) (int64, error) {
 	return freed, err
 }
 
-// destroy removes the dataset of an image, and the layers that only it has.
+// destroy removes the dataset of an image, and the layers that no other image uses.
 func (s *Store) destroy(ctx context.Context, id string) error {
 	err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id))
 	if err != nil && !errors.Is(err, driver.ErrNotFound) {

@@ -33,7 +33,8 @@ type PullError struct {
 	Err error
 }
 
-// newPullError prefers the reason why ctx has ended, such as a stalled registry, to its effect.
+// newPullError wraps err in a PullError. If ctx has ended, it reports the cause instead of err, because a cause such as
+// a stalled registry says more than "context canceled".
 func newPullError(ctx context.Context, ref string, err error) *PullError {
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
@@ -48,7 +49,8 @@ func (e *PullError) Error() string {
 
 func (e *PullError) Unwrap() error { return e.Err }
 
-// secureTransport refuses plain HTTP, which the library would fall back to for any private address.
+// secureTransport refuses plain HTTP, except to loopback and to the registries that are configured as insecure. Without
+// it, go-containerregistry would fall back to HTTP for any private address.
 type secureTransport struct {
 	next     http.RoundTripper
 	insecure []string
@@ -102,7 +104,7 @@ func (s *Store) remoteOptions(ctx context.Context, logins authn.Keychain) []remo
 	}
 }
 
-// fetch gets the manifest and configuration. Layers are downloaded when they are read.
+// fetch downloads the manifest and configuration of an image. The layers are only downloaded when they are read.
 func (s *Store) fetch(ctx context.Context, text string) (*content, *Image, error) {
 	ref, err := s.parse(text)
 	if err != nil {
@@ -111,7 +113,7 @@ func (s *Store) fetch(ctx context.Context, text string) (*content, *Image, error
 
 	blobs, top, err := s.connect(ctx, ref, keychainOf(ctx))
 
-	// A login that has expired must not keep a public image away.
+	// Try again without the logins from ctx, so that an expired login does not prevent pulling a public image.
 	if isDenied(err) && len(loginsOf(ctx)) > 0 {
 		blobs, top, err = s.connect(ctx, ref, authn.DefaultKeychain)
 	}
@@ -144,7 +146,8 @@ func (s *Store) fetch(ctx context.Context, text string) (*content, *Image, error
 	return content, img, nil
 }
 
-// connect returns the repository of a reference, and the manifest or the index that the reference names there.
+// connect contacts the registry of a reference. It returns a source for the blobs of the repository, and the manifest
+// or index that the reference points to.
 func (s *Store) connect(ctx context.Context, ref name.Reference, logins authn.Keychain) (source, v1.Descriptor, error) {
 	puller, err := remote.NewPuller(s.remoteOptions(ctx, logins)...)
 	if err != nil {
@@ -161,7 +164,7 @@ func (s *Store) connect(ctx context.Context, ref name.Reference, logins authn.Ke
 	open := func(blob v1.Descriptor) (io.ReadCloser, error) {
 		byDigest := ref.Context().Digest(blob.Digest.String())
 
-		// A registry serves manifests and indexes at another path than the other blobs.
+		// A registry serves manifests and indexes under a different path from other blobs.
 		if blob.MediaType.IsImage() || blob.MediaType.IsIndex() {
 			found, err := puller.Get(ctx, byDigest)
 			if err != nil {
@@ -190,8 +193,8 @@ func (s *Store) rememberIndex(img *Image, digest string) {
 	s.history.update(img.ID(), func(entry *imageHistory) { entry.Index = digest })
 }
 
-// findUnchanged returns the image of a reference if the host has it already, and otherwise nil. It only sends a HEAD
-// request, which registries such as Docker Hub do not count as a pull.
+// findUnchanged returns the image that a reference points to in its registry if the host already has that image, and
+// otherwise nil. It only sends a HEAD request, which registries such as Docker Hub do not count as a pull.
 func (s *Store) findUnchanged(ctx context.Context, text string) *Image {
 	ref, err := s.parse(text)
 	if err != nil {
@@ -205,13 +208,14 @@ func (s *Store) findUnchanged(ctx context.Context, text string) *Image {
 
 	head, err := remote.Head(ref, s.remoteOptions(ctx, keychainOf(ctx))...)
 	if err != nil {
-		return nil // only the response to GET says why
+		return nil // the caller then sends a GET, whose response explains the error
 	}
 
 	return known[head.Digest.String()]
 }
 
-// pulledFrom returns the images of a repository by the digests that its registry may report.
+// pulledFrom returns the images that were pulled from a repository. Each image is listed under its own digest and under
+// the digest of its index, because the registry may report either.
 func (s *Store) pulledFrom(repository string) map[string]*Image {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -228,9 +232,9 @@ func (s *Store) pulledFrom(repository string) map[string]*Image {
 	return known
 }
 
-// Resolve returns the image that a reference names, and changes nothing. It prefers an image
-// on this host, unless refresh is set and that image came from a registry. TAG@DIGEST also finds an
-// imported image.
+// Resolve returns the image that a reference points to, without pulling the image. If the host has an image under that
+// name, Resolve does not ask the registry, unless refresh is set and the image came from a registry. A reference of the
+// form TAG@DIGEST also matches an imported image.
 func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, error) {
 	s.mu.Lock()
 	local := s.names[canonical(ref)]
@@ -248,7 +252,8 @@ func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, 
 		}
 	}
 
-	timeout := min(s.o.Timeout, jailapi.ResponseTimeout*3/4) // a client is waiting
+	// Give up before the API client that is waiting for the result does.
+	timeout := min(s.o.Timeout, jailapi.ResponseTimeout*3/4)
 
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, stalled(timeout))
 	defer cancel()
@@ -273,14 +278,16 @@ const (
 	// retryInterval is how long Ensure reports a failed pull before it tries again.
 	retryInterval = time.Minute
 
-	// ensureLease is how long a pull continues after a call of Ensure. A jail that waits for it calls twice a second.
+	// ensureLease is how long a pull continues after the last call of Ensure. For a jail that waits for its image,
+	// Ensure is called twice a second.
 	ensureLease = 30 * time.Second
 
-	// slotTime is the longest time for which a pull keeps another from starting.
+	// slotTime is the longest time for which one pull can delay the start of another. See takeSlot.
 	slotTime = 5 * time.Second
 )
 
-// A pull downloads and unpacks one image for all who wait for it. It is cancelled when the last of them leaves.
+// A pull downloads and unpacks one image on behalf of all clients that wait for the image. The pull is cancelled when
+// its last client leaves.
 type pull struct {
 	clients  int // guarded by the mutex of the Store
 	complete atomic.Int64
@@ -309,8 +316,9 @@ func (p *pull) progress(img *Image) (jailapi.Progress, error) {
 	return out, p.err
 }
 
-// Ensure starts pulling an image in the background, unless a pull is in progress, and returns at once. The pull outlives
-// ctx, but ends unless Ensure is called again within 30 seconds. The error is the *PullError of a recent attempt.
+// Ensure starts pulling an image in the background, unless a pull is already running, and returns the progress at once.
+// The pull outlives ctx, but is cancelled unless Ensure is called again within 30 seconds. If a recent attempt has
+// failed, Ensure returns its *PullError.
 func (s *Store) Ensure(ctx context.Context, ref string, img *Image) (jailapi.Progress, error) {
 	p := s.join(ctx, ref, img)
 	time.AfterFunc(ensureLease, func() { s.leave(p) })
@@ -328,7 +336,8 @@ func (s *Store) Retry(img *Image) {
 	}
 }
 
-// Pull pulls an image and reports its progress regularly. The work ends with ctx, unless another caller waits for it.
+// Pull pulls an image, calls report about once a second, and returns when the pull has ended. Cancelling ctx cancels
+// the pull, unless another caller is waiting for the same image.
 func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(jailapi.Progress)) error {
 	s.Retry(img)
 
@@ -356,7 +365,8 @@ func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(ja
 	}
 }
 
-// Fetch resolves a reference unless that has been done before, and pulls its image.
+// Fetch resolves a reference and pulls its image. If the host already has an image under that name, Fetch does not
+// check the registry for a newer one.
 func (s *Store) Fetch(ctx context.Context, ref string, progress func(jailapi.Progress)) error {
 	resolved, err := s.Resolve(ctx, ref, false)
 	if err != nil {
@@ -366,7 +376,7 @@ func (s *Store) Fetch(ctx context.Context, ref string, progress func(jailapi.Pro
 	return s.Pull(ctx, ref, resolved, progress)
 }
 
-// join adds a client to the pull of an image, which it starts if necessary. The client must call leave.
+// join adds a client to the pull of an image, and starts the pull if necessary. The client must call leave afterwards.
 func (s *Store) join(ctx context.Context, ref string, img *Image) *pull {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -394,7 +404,8 @@ func (s *Store) leave(p *pull) {
 	}
 }
 
-// start runs a pull once the previous one of that image, which may be nil, has ended.
+// start starts a pull in the background. If previous is not nil, the new pull first waits for that earlier pull of the
+// same image to end.
 func (s *Store) start(ctx context.Context, ref string, img *Image, previous *pull) *pull {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p := &pull{cancel: cancel, done: make(chan struct{})}
@@ -424,8 +435,8 @@ func (s *Store) start(ctx context.Context, ref string, img *Image, previous *pul
 	return p
 }
 
-// takeSlot staggers pulls that start together. A slot is released after slotTime at the latest, so that slow or hostile
-// images cannot keep all others waiting.
+// takeSlot waits for a free slot, which staggers pulls that start at the same time. A slot is released after slotTime
+// at the latest, so that slow or hostile images cannot block all other pulls.
 func (s *Store) takeSlot() (release func()) {
 	s.slots <- struct{}{}
 
@@ -468,14 +479,15 @@ func (s *Store) download(ctx context.Context, img *Image, p *pull) error {
 	return nil
 }
 
-// A stallGuard cancels the requests of a pull if the registry keeps one of them waiting. It does not count the time in
-// which nobody reads, because a layer with many small files takes far longer to unpack than to download.
+// A stallGuard cancels the requests of a pull if the registry stops responding. It only measures the time spent waiting
+// for a response or in a read. The time between reads is ignored, because a layer with many small files takes far
+// longer to unpack than to download.
 type stallGuard struct {
 	timeout time.Duration
 	cancel  context.CancelCauseFunc
 }
 
-// start begins a wait for the registry. The caller stops the timer afterwards.
+// start starts the timeout for one wait on the registry. The caller must stop the timer when the wait is over.
 func (g stallGuard) start() *time.Timer {
 	return time.AfterFunc(g.timeout, func() { g.cancel(stalled(g.timeout)) })
 }

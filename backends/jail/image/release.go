@@ -8,15 +8,17 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// A release is a version of FreeBSD, whose kernel runs the programs of earlier ones. It is zero if it is unknown.
+// A release is a version of FreeBSD, such as 15.1. A kernel also runs programs that were built for earlier releases.
+// The zero value means that the release is unknown.
 type release struct {
 	major int
 	minor int
 }
 
-// parseRelease takes the output of uname -r, or the os.version of an image, which may also be a __FreeBSD_version.
+// parseRelease parses the output of uname -r, such as "15.1-RELEASE", or the os.version of an image. os.version may
+// also be a __FreeBSD_version number, such as 1501000.
 func parseRelease(text string) (r release) {
-	_, _ = fmt.Sscanf(text, "%d.%d", &r.major, &r.minor) // what is missing stays 0
+	_, _ = fmt.Sscanf(text, "%d.%d", &r.major, &r.minor) // a missing part is left at 0
 
 	if r.major >= 100_000 {
 		return release{major: r.major / 100_000, minor: r.major / 1000 % 100}
@@ -29,7 +31,8 @@ func (r release) compare(other release) int { return cmp.Or(r.major-other.major,
 
 func (s *Store) kernel() string { return cmp.Or(s.o.Release, kernelRelease()) }
 
-// checkRelease rejects an os.version whose programs use system calls that the kernel lacks.
+// checkRelease rejects an image whose os.version is a newer major release of FreeBSD than the kernel, because its
+// programs use system calls that the kernel lacks.
 func (s *Store) checkRelease(version string) error {
 	needed := parseRelease(version).major
 
@@ -40,7 +43,8 @@ func (s *Store) checkRelease(version string) error {
 	return nil
 }
 
-// closestRelease returns the images for the latest release of FreeBSD up to that of the kernel, or else the next one.
+// closestRelease filters images down to one release of FreeBSD: the latest release that is not newer than the kernel,
+// or the oldest release if all are newer. On other systems, it returns images unchanged.
 func (s *Store) closestRelease(images []v1.Descriptor) ([]v1.Descriptor, error) {
 	if s.platform().OS != "freebsd" || len(images) == 0 {
 		return images, nil

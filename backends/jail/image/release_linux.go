@@ -1,4 +1,4 @@
 package image
 
-// kernelRelease returns "", because images for Linux name none.
+// kernelRelease returns "", because Linux images do not require a particular kernel release.
 func kernelRelease() string { return "" }

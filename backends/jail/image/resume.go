@@ -11,8 +11,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// resumingTransport asks only for the rest of a layer whose beginning is in the cache. The registry library cannot
-// resume, so it gets the response for the whole layer.
+// resumingTransport resumes interrupted downloads. If the beginning of a layer is in the cache, it requests only the
+// rest. go-containerregistry cannot resume a download, so the transport prepends the cached bytes and returns what
+// looks like a response with the whole layer.
 type resumingTransport struct {
 	next  http.RoundTripper
 	cache *blobCache
@@ -43,7 +44,7 @@ func (t resumingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	if isPartial || res.StatusCode == http.StatusRequestedRangeNotSatisfiable {
-		_ = res.Body.Close() // unread
+		_ = res.Body.Close() // the body is not needed
 
 		return t.next.RoundTrip(r)
 	}
@@ -51,7 +52,8 @@ func (t resumingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-// requestedBlob returns the blob that a request is for, also after a redirect to a CDN.
+// requestedBlob returns the digest of the blob that a GET request asks for. After a redirect, for example to a CDN, it
+// takes the digest from the original request.
 func requestedBlob(r *http.Request) (v1.Hash, bool) {
 	for r.Response != nil && r.Response.Request != nil {
 		r = r.Response.Request
@@ -63,7 +65,8 @@ func requestedBlob(r *http.Request) (v1.Hash, bool) {
 	return hash, err == nil && r.Method == http.MethodGet
 }
 
-// prepend turns a partial response into a whole one, with the first size bytes of a file.
+// prepend turns a partial response into a complete response, by putting the first size bytes of the file at path before
+// the body.
 func prepend(res *http.Response, path string, size int64) (*http.Response, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -18,12 +18,12 @@ import (
 var errNotSaved = errors.New("the archive is not a saved image, as from podman save or docker save: " +
 	"if it is a root file system, import it under a name such as base/app")
 
-// A savedImage is an unpacked archive of docker save or podman save. It is either an OCI image layout, or has Docker's
-// older format with a manifest.json. Symlinks are followed only inside the archive. Docker before version 25 uses them
-// for a layer that occurs twice.
+// A savedImage is an unpacked archive from docker save or podman save. It is either an OCI image layout, or in Docker's
+// older format with a manifest.json. Symlinks are followed, because Docker before version 25 uses them for a layer that
+// occurs twice, but they cannot lead out of the archive.
 type savedImage struct {
 	root  *os.Root
-	files map[v1.Hash]string // the blobs of Docker's format, whose names are not their digests
+	files map[v1.Hash]string // file names by digest, for Docker's format, which does not name blobs by digest
 }
 
 // withSavedImage calls use with the archive that was unpacked to dir.
@@ -50,7 +50,7 @@ func (s savedImage) openFile(name string) (*os.File, error) {
 	return s.root.Open(name)
 }
 
-// openBlob is a source.
+// openBlob opens a blob of the archive. It is the source for an imported image.
 func (s savedImage) openBlob(blob v1.Descriptor) (io.ReadCloser, error) {
 	if name, isKnown := s.files[blob.Digest]; isKnown {
 		return s.openFile(name)
@@ -80,8 +80,8 @@ func (s savedImage) isLayout() bool {
 	return err == nil
 }
 
-// dockerImages returns the images in manifest.json. A root file system may have a manifest.json of another kind, for
-// which the result is nil.
+// dockerImages returns the images that manifest.json lists. It returns nil if that file is missing or not in Docker's
+// format, because a root file system may contain an unrelated manifest.json.
 func (s savedImage) dockerImages() (images tarball.Manifest) {
 	text, err := s.readFile("manifest.json")
 	if err != nil || json.Unmarshal(text, &images) != nil || len(images) == 0 || images[0].Config == "" {
@@ -91,7 +91,7 @@ func (s savedImage) dockerImages() (images tarball.Manifest) {
 	return images
 }
 
-// top returns the index or the manifest from which all other blobs are reached.
+// top returns the archive's top-level index or manifest, which refers to all other blobs.
 func (s savedImage) top(ctx context.Context) (v1.Descriptor, error) {
 	if !s.isLayout() {
 		return s.dockerManifest(ctx)
@@ -105,7 +105,7 @@ func (s savedImage) top(ctx context.Context) (v1.Descriptor, error) {
 	return inlineBlob(types.OCIImageIndex, text)
 }
 
-// dockerManifest builds the manifest that Docker's format lacks.
+// dockerManifest builds an image manifest for an archive in Docker's older format, which contains none.
 func (s savedImage) dockerManifest(ctx context.Context) (top v1.Descriptor, err error) {
 	images := s.dockerImages()
 
@@ -144,7 +144,8 @@ func (s savedImage) dockerManifest(ctx context.Context) (top v1.Descriptor, err 
 	return inlineBlob(manifest.MediaType, text)
 }
 
-// addBlob makes a file of the archive available under its digest.
+// addBlob computes the digest of a file in the archive, and registers the file so that openBlob finds it by that
+// digest.
 func (s savedImage) addBlob(ctx context.Context, name string, mediaType types.MediaType) (v1.Descriptor, error) {
 	file, err := s.openFile(name)
 	if err != nil {

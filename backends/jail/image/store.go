@@ -1,7 +1,10 @@
-// Package image pulls, imports and removes the images of a jail host.
+// Package image pulls, imports and removes the images of a jail host. A [Store] manages all images of the host, and an
+// [Image] describes one OCI image with the defaults of its configuration. The jail agent and its manager use the Store
+// to get the images that jails need.
 //
-// Each image is one dataset, which the driver creates atomically, so an image is either complete or absent after a
-// crash. On Linux, the dataset only lists layers that images share. On FreeBSD, it has all files.
+// Each image is one dataset. The driver creates datasets atomically, so after a crash an image is either complete or
+// absent. On Linux, the dataset only lists the image's layers, which are stored separately and shared between images.
+// On FreeBSD, the dataset contains all files of the image.
 package image
 
 import (
@@ -45,8 +48,8 @@ type Image struct {
 	Healthcheck *Healthcheck `json:"healthcheck,omitempty"`
 }
 
-// ID returns the name of the image's dataset, relative to Keel's parent dataset. The ID of
-// a base image is its name.
+// ID returns the name of the image's dataset, relative to Keel's parent dataset, such as "oci/3f2a…". A base image has
+// no Image; its ID is its name, such as "base/app".
 func (i *Image) ID() string { return idPrefix + i.hex() }
 
 const idPrefix = "oci/"
@@ -60,9 +63,9 @@ type Options struct {
 	Dir      string        // a private directory for the name index, the layers and temporary files
 	CAFile   string        // PEM certificates to trust in addition to the system's
 	Insecure []string      // registries that may use plain HTTP, besides loopback
-	MaxSize  int64         // of an unpacked image, in bytes
-	Timeout  time.Duration // for a registry that sends nothing
-	Release  string        // of the kernel, such as "15.1-RELEASE"; empty: that of this host
+	MaxSize  int64         // the maximum size of an unpacked image, in bytes
+	Timeout  time.Duration // how long to wait for a registry that sends nothing
+	Release  string        // the kernel's release, such as "15.1-RELEASE"; empty means this host's
 
 	Now func() time.Time
 }
@@ -78,12 +81,12 @@ type Store struct {
 
 	// adding is read-locked by each pull and import, and write-locked while unused images or layers are removed.
 	adding  sync.RWMutex
-	pruneAt atomic.Pointer[time.Time] // see pruneIn; nil if no layer is unused
+	pruneAt atomic.Pointer[time.Time] // when Collect should next remove unused layers; nil if there are none
 
 	mu      sync.Mutex
 	history history
 	names   map[string]*Image // by canonical reference
-	pulls   map[string]*pull  // by digest; active or recently failed
+	pulls   map[string]*pull  // running and recently failed pulls, by digest
 }
 
 const indexFile = "/index.json"
@@ -98,7 +101,8 @@ func indexFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 256 << 20}
 }
 
-// Open loads the name index and removes the temporary files of interrupted imports.
+// Open returns the Store for the directory o.Dir. It loads the name index and removes the temporary files of
+// interrupted imports.
 func Open(o Options) (*Store, error) {
 	transport, err := newTransport(o)
 	if err != nil {
@@ -144,12 +148,12 @@ func Open(o Options) (*Store, error) {
 		pulls:     map[string]*pull{},
 	}
 
-	s.pruneIn(resumeTime) // the last agent may have been killed during a pull
+	s.pruneIn(resumeTime) // the previous agent may have been killed during a pull
 
 	return s, nil
 }
 
-// Close cancels all pulls and waits for them.
+// Close cancels all pulls and waits until they have ended.
 func (s *Store) Close() error {
 	s.mu.Lock()
 
@@ -180,7 +184,8 @@ func canonical(ref string) string {
 	return parsed.Name()
 }
 
-// updateIndex changes the name index, on disk first.
+// updateIndex applies change to a copy of the name index. The copy replaces the index in memory only after it has been
+// saved.
 func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,7 +197,7 @@ func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image))
 	return s.saveIndex(ctx, next)
 }
 
-// saveIndex is called with s.mu held.
+// saveIndex writes names and the history to disk, and then makes names the current index. The caller must hold s.mu.
 func (s *Store) saveIndex(ctx context.Context, names map[string]*Image) error {
 	if err := indexFormat().Save(ctx, s.files, indexFile, index{Names: names, History: s.history}, host.Attr{}); err != nil {
 		return err
@@ -214,7 +219,8 @@ func (s *Store) Tagged(ref string) *Image {
 
 func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
 	return s.updateIndex(ctx, func(names map[string]*Image) {
-		// A control plane asks for an earlier import by its digest.
+		// An imported image cannot be pulled again, and a control plane may still ask for it by digest. So when its tag
+		// moves to another image, keep the old image under the name TAG@DIGEST.
 		if old := names[canonical(ref)]; old != nil && old.Repository == "" {
 			names[canonical(ref+"@"+old.Digest)] = old
 			delete(names, canonical(ref+"@"+img.Digest))
@@ -225,7 +231,8 @@ func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
 	})
 }
 
-// add calls create unless the host has an image already, and then names it.
+// add calls create unless the host already has the image, and then tags the image as ref. After a failure, it schedules
+// the removal of unused layers: at once if the disk is full, and otherwise after resumeTime.
 func (s *Store) add(ctx context.Context, ref string, img *Image, create func(context.Context) error) error {
 	s.adding.RLock()
 	defer s.adding.RUnlock()
@@ -251,10 +258,11 @@ func (s *Store) platform() v1.Platform {
 	return v1.Platform{OS: cmp.Or(s.o.Driver.OS, runtime.GOOS), Architecture: runtime.GOARCH}
 }
 
-// maxDefaults limits the part of an image's configuration that each jail's record stores.
+// maxDefaults is the maximum size of an encoded Image in bytes. It is limited because each jail's record stores a copy.
 const maxDefaults = 64 << 10
 
-// describe returns the defaults in an image's configuration, and checks its platform.
+// describe builds an Image from the defaults in an image's configuration. It rejects an image that this host cannot
+// run.
 func (s *Store) describe(img *content) (*Image, error) {
 	file := img.config
 
@@ -289,12 +297,12 @@ func (s *Store) describe(img *content) (*Image, error) {
 }
 
 // An Entry is one line of keel image list: an unpacked image under one of its names. Name is empty if no tag points to
-// it.
+// the image.
 type Entry struct {
 	ID       string
 	Name     string
 	Digest   string
-	Imported bool // under this tag
+	Imported bool // the image was imported, and Name is a tag without a digest
 }
 
 // List returns the unpacked images, sorted by name.
@@ -337,7 +345,8 @@ func (s *Store) List(ctx context.Context) ([]Entry, error) {
 	return list, err
 }
 
-// expandDigest returns the full digest if ref is a short one, and otherwise ref.
+// expandDigest returns the full digest if ref is the short digest of a listed image. Otherwise it returns ref
+// unchanged.
 func expandDigest(list []Entry, ref string) (string, error) {
 	var full string
 	for _, e := range list {
@@ -354,8 +363,9 @@ func expandDigest(list []Entry, ref string) (string, error) {
 	return cmp.Or(full, ref), nil
 }
 
-// Remove removes a name, and the image too unless it has another. Given a digest, it removes
-// the image with all its names. It fails with the error of check, which receives the image's ID.
+// Remove removes a name of an image, and deletes the image if that was its last name. If ref is a digest, Remove
+// deletes the image with all its names. It first calls check with the image's ID, and removes nothing if check returns
+// an error.
 func (s *Store) Remove(ctx context.Context, ref string, check func(id string) error) error {
 	list, err := s.List(ctx)
 	if err != nil {

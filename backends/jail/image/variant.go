@@ -9,8 +9,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// bestImage returns the entry of a registry's index that suits this host. An entry without a platform is the last
-// resort, and its configuration then decides.
+// bestImage returns the entry of a registry's index that best suits this host. If no platform matches, it falls back to
+// an entry without a platform. That image's platform is checked later, from its configuration.
 func (s *Store) bestImage(entries []v1.Descriptor) (v1.Descriptor, error) {
 	candidates, err := s.closestRelease(slices.DeleteFunc(slices.Clone(entries), func(d v1.Descriptor) bool {
 		return d.Platform == nil || !d.Platform.Satisfies(s.platform())
@@ -31,7 +31,8 @@ func (s *Store) bestImage(entries []v1.Descriptor) (v1.Descriptor, error) {
 		cmp.Or(platformsOf(entries), "no platform"), s.platform())
 }
 
-// platformsOf lists the platforms of an index, or returns "" if one of its images names none.
+// platformsOf lists the platforms of an index for an error message, as in "linux/amd64, linux/arm64". Every entry must
+// have a Platform.
 func platformsOf(images []v1.Descriptor) string {
 	var names []string
 
@@ -46,8 +47,8 @@ func platformsOf(images []v1.Descriptor) string {
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-// lowestVariant returns the images that ask the least of a CPU. The best for this host would not do, because a
-// cluster runs one digest on all its nodes.
+// lowestVariant returns the images with the lowest CPU variant, for example amd64/v1 rather than amd64/v3. Keel does
+// not choose the best variant for this host, because a cluster runs the same digest on all its nodes.
 func lowestVariant(images []v1.Descriptor) (lowest []v1.Descriptor) {
 	variantOf := func(d v1.Descriptor) string { return cmp.Or(d.Platform, &v1.Platform{}).Variant }
 

@@ -15,9 +15,10 @@ import (
 
 const netstatPath = "/usr/bin/netstat"
 
-// configureCluster marks its routes with the flag PROTO1, so that no others are removed.
+// configureCluster implements driver.Driver.ConfigureCluster. It marks the routes that it adds with the flag PROTO1,
+// and never removes a route without that flag.
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
-	// The rules come first, because a new address or route would be open without them.
+	// Load the firewall rules first, because a new address or route would be unprotected without them.
 	if err := firewall(n).setCluster(ctx, c); err != nil {
 		return err
 	}
@@ -33,7 +34,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	for _, argv := range append(aliasCommands(c, addresses), commands...) {
 		_, failed := n.do(ctx, argv...)
 		if err == nil {
-			err = failed // the other nodes still get their routes
+			err = failed // continue, so that the routes to the other nodes are still added
 		}
 	}
 
@@ -43,7 +44,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 func aliasCommands(c driver.Cluster, addresses []netip.Prefix) (commands [][]string) {
 	add, remove := c.AliasChanges(addresses)
 
-	// The host needs an address among the jails even while it has none.
+	// The host needs its gateway address in the subnet even while it runs no jails.
 	if gateway := apijail.Gateway(c.Subnet); !slices.Contains(addresses, gateway) {
 		add = append(add, gateway)
 	}
@@ -64,7 +65,7 @@ func aliasCommands(c driver.Cluster, addresses []netip.Prefix) (commands [][]str
 // A route is one line of netstat -rnW.
 type route struct {
 	to     netip.Prefix // invalid for the default route
-	via    string       // a gateway, or else the interface
+	via    string       // the gateway, or the interface if the route has no gateway
 	device string
 	isOurs bool
 }
@@ -75,7 +76,9 @@ func (n network) routes(ctx context.Context) ([]route, error) {
 	return parseRoutes(table), err
 }
 
-// addFallbackRoute does nothing if the host needs these addresses. Setting up the cluster reports that.
+// addFallbackRoute adds a route that rejects packets for the cluster's jails, so that they do not follow the default
+// route. It does nothing if the range already has a route, or overlaps a network that the host uses. Such an overlap is
+// reported when the cluster is set up.
 func (n network) addFallbackRoute(ctx context.Context, jails netip.Prefix) error {
 	routes, err := n.routes(ctx)
 
@@ -118,9 +121,10 @@ func parseRoutes(table string) (routes []route) {
 	return routes
 }
 
-// nextHops returns the arguments of route(8) for each subnet. They end with its gateway or interface.
+// nextHops returns, for each subnet that needs a route, the arguments of route(8) that say where the route leads. The
+// last argument is the gateway or the interface.
 func nextHops(c driver.Cluster) map[netip.Prefix][]string {
-	// A subnet without a live node must not follow the default route.
+	// Packets for a subnet without a live node must be rejected instead of following the default route.
 	hops := map[netip.Prefix][]string{c.Jails: nowhere()}
 	delete(hops, c.Subnet)
 
@@ -137,7 +141,8 @@ func nextHops(c driver.Cluster) map[netip.Prefix][]string {
 	return hops
 }
 
-// routeCommands returns the commands that are safe to run, even with an error.
+// routeCommands returns the route(8) commands that turn the existing routes into those that c needs. It returns an
+// error if a route that is not Keel's is in the way. The returned commands are safe to run even then.
 func routeCommands(c driver.Cluster, routes []route) (commands [][]string, err error) {
 	wanted := nextHops(c)
 	missing := maps.Clone(wanted)
@@ -149,7 +154,7 @@ func routeCommands(c driver.Cluster, routes []route) (commands [][]string, err e
 		case r.isOurs && c.Jails.Contains(r.to.Addr()):
 			commands = append(commands, r.deletion())
 		case hop != nil:
-			// route add does not fail here: it appends a second path (NLM_F_APPEND in route_netlink.c).
+			// route add would not fail here. It would append a second path (NLM_F_APPEND in route_netlink.c).
 			err = fmt.Errorf("another route leads to %s via %s: remove it with %s", r.to, r.via, strings.Join(r.deletion(), " "))
 			delete(missing, r.to)
 		}

@@ -40,7 +40,8 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 		}
 	}
 
-	// A jail would write below the child's mount point.
+	// A volume that contains a child dataset is unusable, because a jail would write to the directory that the child's
+	// mount hides.
 	for name := range all {
 		if volume, isListed := list[path.Dir(name)]; isListed && d.isVolume(path.Dir(name)) {
 			volume.Unknown = cmp.Or(volume.Unknown, checkNoChild(all, path.Dir(name)).Error())
@@ -54,7 +55,7 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 func (d datasets) describe(name string, has properties) driver.Dataset {
 	image, _, _ := strings.Cut(has["origin"], "@")
 
-	// A volume that also has a quota has that from an operator.
+	// Keel limits volumes with refquota. If a volume also has a quota, an operator has set that.
 	described := driver.Dataset{Origin: image, Quota: cmp.Or(has.bytes("refquota"), has.bytes("quota"))}
 	described.Encrypted = has["encryptionroot"] != ""
 
@@ -85,8 +86,8 @@ func (d datasets) space(ctx context.Context, property, dataset string) (bytes in
 	return bytes, nil
 }
 
-// Clone takes a new snapshot of the image, so that a jail gets its current content. The
-// snapshot is named after the jail and removed with it.
+// Clone takes a new snapshot of the image and clones it, so that the jail gets the image's current content. The
+// snapshot is named after the jail, and ZFS destroys it together with the clone.
 func (d datasets) Clone(ctx context.Context, image, target string, quota int64) error {
 	if err := d.clone(ctx, image+snapshotPrefix+path.Base(target), target, quota); err != nil {
 		return fmt.Errorf("clone %s to %s: %w", image, target, err)
@@ -115,8 +116,9 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 	return errors.Join(err, d.releaseOrigin(ctx, snapshot))
 }
 
-// releaseOrigin lets ZFS destroy a snapshot once it has no clone. Until then it gets a name that is never used again,
-// because a hold or a replica may keep it for longer.
+// releaseOrigin marks a snapshot for deferred destruction, so that ZFS destroys it once it has no clone. It also gives
+// the snapshot a unique name, because a hold or a replica may keep the snapshot for longer, and the next clone needs
+// the old name.
 func (d datasets) releaseOrigin(ctx context.Context, snapshot string) error {
 	if err := pool(d).change(ctx, "destroy", "-d", snapshot); err != nil {
 		return err
@@ -134,7 +136,8 @@ func (d datasets) imageChanged(ctx context.Context, root string) (bool, error) {
 		return false, unless(err, noDataset)
 	}
 
-	// The property written lags by seconds, and also counts access times.
+	// Compare the files instead of reading the ZFS property "written", which lags by seconds and also counts updates of
+	// access times.
 	before, err := pool(d).openSnapshot(ctx, has["origin"])
 	if err != nil {
 		return false, err
@@ -143,7 +146,8 @@ func (d datasets) imageChanged(ctx context.Context, root string) (bool, error) {
 	return volumefs.ChangedSince(ctx, pool(d).dir(image), before)
 }
 
-// serialProperty stays with a dataset through zfs rename, and through zfs send with -p or -R.
+// serialProperty is the ZFS user property that holds the unique ID of a dataset. It survives zfs rename, and zfs send
+// with -p or -R.
 const serialProperty = "keel:serial"
 
 // serial implements driver.Driver.Serial.
@@ -165,7 +169,7 @@ func (d datasets) serial(ctx context.Context, name string) (string, error) {
 	return serial, pool(d).change(ctx, "set", serialProperty+"="+serial, name)
 }
 
-// seed is filework.Seed for a root or an image, which would look empty if it were not mounted.
+// seed implements driver.Driver.CopyDirectory. It mounts the root or image first, which would otherwise look empty.
 func (d datasets) seed(ctx context.Context, root, dir, to, owner string) error {
 	if err := d.mountDataset(ctx, root); err != nil {
 		return err
@@ -174,7 +178,7 @@ func (d datasets) seed(ctx context.Context, root, dir, to, owner string) error {
 	return filework.Seed(ctx, root, dir, to, owner)
 }
 
-// quotaOf returns the property for a number of bytes. ZFS refuses 0 for none.
+// quotaOf returns the ZFS property setting for a quota in bytes. 0 becomes "none", because ZFS rejects a quota of 0.
 func quotaOf(bytes int64) string {
 	if bytes == 0 {
 		return "quota=none"
@@ -182,8 +186,9 @@ func quotaOf(bytes int64) string {
 	return fmt.Sprintf("quota=%d", bytes)
 }
 
-// limitOf returns the property that limits a dataset. The snapshots of a volume must not count, or taking one
-// would make its jail run out of space later, and deleting files would not help.
+// limitOf returns the ZFS property setting that limits the size of a dataset. A volume gets a refquota, which excludes
+// snapshots. With a plain quota, taking a snapshot could make the jail run out of space later, and deleting files would
+// not free any.
 func (d datasets) limitOf(name string, bytes int64) string {
 	if d.isVolume(name) {
 		return "ref" + quotaOf(bytes)
@@ -212,7 +217,7 @@ func (d datasets) createParent(ctx context.Context, name string) error {
 		return err
 	}
 
-	// A parent with canmount=off is only a directory.
+	// A parent with canmount=off is never mounted, so its directory may not exist yet.
 	if err := os.MkdirAll(pool(d).dir(parent), 0o700); err != nil {
 		return err
 	}
@@ -220,8 +225,8 @@ func (d datasets) createParent(ctx context.Context, name string) error {
 	return d.hideParent(d.Path(name))
 }
 
-// hideParent keeps the host's users out of a root or volume, where the jail's root user could
-// leave a setuid program for them.
+// hideParent restricts the parent directory of a root or volume to the host's root user. Otherwise root in a jail could
+// leave a setuid program there for the host's other users to run.
 func (s *system) hideParent(dir string) error {
 	return os.Chmod(path.Join(s.Root, path.Dir(dir)), 0o700)
 }
@@ -272,7 +277,7 @@ func (d datasets) Mount(ctx context.Context, name string) error {
 	return nil
 }
 
-// mountDataset takes the Path of a dataset.
+// mountDataset mounts the dataset whose mount point, as Datasets.Path returns it, is path.
 func (s *system) mountDataset(ctx context.Context, path string) error {
 	return pool{s}.mount(ctx, strings.TrimPrefix(path, "/"))
 }

@@ -12,16 +12,19 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// isTemporary reports whether a dataset has a name that no document can use.
+// isTemporary reports whether a dataset is one of Keel's temporary datasets. Their names begin with an underscore,
+// which no document can use.
 func isTemporary(name string) bool { return strings.HasPrefix(path.Base(name), "_") }
 
-// canWait reports whether nothing needs the name of a dataset again, so that its destruction may be put off.
+// canWait reports whether the destruction of a dataset may be postponed, because its name is never needed again. This
+// is true for temporary datasets and for the roots of jails.
 func (d datasets) canWait(name string) bool {
 	return isTemporary(name) || path.Dir(name) == pool(d).top()+"/jails"
 }
 
-// isIrreplaceable reports whether the operator's snapshots of a dataset may be the only copy of something. Those
-// that a recursive job has left on a root or a pulled image are not.
+// isIrreplaceable reports whether the operator's snapshots of a dataset may hold the only copy of some data. This is
+// true for volumes and base images. Snapshots that a recursive backup job has left on a root or a pulled image are safe
+// to destroy.
 func (d datasets) isIrreplaceable(name string) bool {
 	return !isTemporary(name) && (d.isVolume(name) || isWithin(name, pool(d).top()+"/base"))
 }
@@ -58,7 +61,8 @@ func checkNoChild(all map[string]properties, name string) error {
 	return nil
 }
 
-// checkSnapshots fails unless all snapshots of a dataset can and may be destroyed.
+// checkSnapshots returns ErrBusy if a snapshot of the dataset is held, has a clone, or is an operator's snapshot that
+// Keel must not destroy.
 func (d datasets) checkSnapshots(ctx context.Context, name string) error {
 	names, err := pool(d).snapshotsOf(ctx, name)
 	if err != nil {
@@ -91,7 +95,7 @@ func (d datasets) checkSnapshots(ctx context.Context, name string) error {
 	return err
 }
 
-// destroy makes one attempt.
+// destroy makes one attempt to destroy a dataset, together with its snapshots if checkSnapshots allows that.
 func (d datasets) destroy(ctx context.Context, name string) error {
 	err := pool(d).change(ctx, "destroy", name)
 	if !failed(err, "has children") {
@@ -114,8 +118,8 @@ func (d datasets) destroy(ctx context.Context, name string) error {
 	}
 }
 
-// destroyWithSnapshots unmounts first, because zfs destroy -r has already removed the snapshots when it finds that
-// the dataset is in use.
+// destroyWithSnapshots destroys a dataset and its snapshots. It unmounts the dataset first, because zfs destroy -r
+// removes the snapshots before it notices that the dataset is in use.
 func (d datasets) destroyWithSnapshots(ctx context.Context, name string) error {
 	err := pool(d).change(ctx, "unmount", name)
 	if unless(err, "not currently mounted", "legacy mountpoint") != nil {
@@ -125,7 +129,7 @@ func (d datasets) destroyWithSnapshots(ctx context.Context, name string) error {
 	return pool(d).change(ctx, "destroy", "-r", name)
 }
 
-// Destroy waits for killed processes, which use the dataset for a moment.
+// Destroy retries for a while if the dataset is busy, because killed processes keep using it for a moment.
 func (d datasets) Destroy(ctx context.Context, name string) error {
 	var last error
 	var hasJail bool
@@ -145,7 +149,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 		err = fmt.Errorf("%w: %w", err, last)
 
 		if d.canWait(name) && !hasJail {
-			err = fmt.Errorf("%w: %w", driver.ErrHeld, err) // by a process of the host, or by zfs send
+			err = fmt.Errorf("%w: %w", driver.ErrHeld, err) // held by a process on the host, or by zfs send
 		}
 	}
 
@@ -156,8 +160,9 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// release unmounts what a jail that was removed just before a crash has left in a root. It
-// returns ErrHeld if the kernel still holds that jail.
+// release tries to free a busy root. If the agent crashed just after removing a jail, the jail's runtime mounts are
+// still there, and release unmounts them. It changes nothing if an active jail uses the root, and returns ErrHeld if a
+// dying jail does.
 func (d datasets) release(ctx context.Context, root string) (hasJail bool, err error) {
 	out, err := d.query(ctx, jlsCommand("-d")...)
 	if err != nil {

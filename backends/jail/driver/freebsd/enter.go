@@ -17,9 +17,11 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A processSpec describes a process for Enter. It is passed as a private file, because the
-// environment may be secret. jexec(8) is not an option: it would have to run on the host
-// with the image's environment, including LD_PRELOAD, and it rejects numeric users.
+// A processSpec describes the process that Enter starts in a jail. The driver passes it in a private file, because the
+// environment may be secret.
+//
+// The driver cannot use jexec(8) instead. That program would have to run on the host with the image's environment,
+// including LD_PRELOAD, and it rejects numeric user IDs.
 type processSpec struct {
 	JailID     int      `json:"jailID"`
 	Argv       []string `json:"argv"`
@@ -31,7 +33,7 @@ type processSpec struct {
 	StopSignal string   `json:"stopSignal"`
 }
 
-// prepare writes a processSpec and returns the command line that runs it.
+// prepare writes the processSpec for a command to file, and returns the command line that runs it in the jail.
 func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.Command) ([]string, error) {
 	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
 	if err != nil {
@@ -65,8 +67,8 @@ func readProcessSpec(file string) (p processSpec, err error) {
 	return p, err
 }
 
-// Enter replaces the current process with the jailed process that the driver has described
-// in a file. It returns only on failure.
+// Enter reads the description of a command from file, moves the current process into the command's jail, and executes
+// the command in place of this program. It returns only on failure.
 func Enter(ctx context.Context, file string) error { return enter(ctx, file, attach) }
 
 func enter(ctx context.Context, file string, attach func(processSpec) error) error {
@@ -81,10 +83,11 @@ func enter(ctx context.Context, file string, attach func(processSpec) error) err
 		return err
 	}
 
-	// The time that this program took to start must not count as the command's. The file is out of
-	// reach afterwards, and its time can be set on a full disk.
+	// Record the command's start time as the modification time of the file, so that this program's own startup does not
+	// count as running time. This must happen before attach, which makes the file unreachable. Unlike a write, it also
+	// works on a full disk.
 	now := time.Now()              //nolint:forbidigo // compared with the times of other files
-	_ = os.Chtimes(file, now, now) // on failure, the command counts from the start of this program
+	_ = os.Chtimes(file, now, now) // on failure, the start time is when this program was started
 
 	if err := attach(p); err != nil {
 		return fmt.Errorf("enter jail %d: %w", p.JailID, err)

@@ -49,10 +49,11 @@ func writeFile(ctx context.Context, file, content string) error {
 	return err
 }
 
-// placeholder is the content of a mount point that Keel has created and may remove.
+// placeholder is the content of a file that Keel has created as a mount point. Keel recognizes such a file by this
+// text, and removes it after unmounting.
 const placeholder = "Keel mounts a file here.\n"
 
-// storeFile puts f at source. Its owner is an account in root.
+// storeFile creates the file f at the host path source. It looks up f.Owner among the accounts in root.
 func (m mounts) storeFile(ctx context.Context, source, root string, f driver.File) error {
 	if f.Source != "" {
 		return linkFile(f.Source, source)
@@ -72,7 +73,8 @@ func (m mounts) storeFile(ctx context.Context, source, root string, f driver.Fil
 	return err
 }
 
-// linkFile makes a hard link, because the path of a mount's source tells whose it is.
+// linkFile makes link a hard link to an existing file. The driver mounts the link instead of the original, because
+// isRuntimeMount recognizes a jail's files by the path of the mount's source.
 func linkFile(existing, link string) error {
 	if err := os.MkdirAll(path.Dir(link), 0o700); err != nil {
 		return err
@@ -85,8 +87,8 @@ func linkFile(existing, link string) error {
 	return os.Link(existing, link)
 }
 
-// mountFile stores f at source and mounts it in a root that has no jail. nullfs(4) can mount
-// single files since FreeBSD 13.2. The content stays out of the root and its backups.
+// mountFile stores f at the host path source, and mounts it read-only in a root that no jail uses yet. This keeps the
+// content out of the root and its backups. nullfs(4) can mount single files since FreeBSD 13.2.
 func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
 	if err := m.storeFile(ctx, source, root, f); err != nil {
 		return err
@@ -109,7 +111,7 @@ func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error
 	switch {
 	case host.IsMissing(err):
 		_, err = root.Remove(file)
-		if err == nil { // a dangling symlink
+		if err == nil { // the Remove above clears a dangling symlink, if there is one
 			_, err = root.Put(ctx, file, strings.NewReader(placeholder), host.Attr{})
 		}
 	case err == nil && !info.Mode().IsRegular():
@@ -119,8 +121,8 @@ func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error
 	return err
 }
 
-// unmountRuntime unmounts /dev, /proc, the tmpfs and the files of a removed jail, which jail(8) leaves
-// mounted.
+// unmountRuntime unmounts /dev, /proc, the tmpfs mounts and the files from the root of a removed jail. jail(8) leaves
+// them mounted.
 func (s *system) unmountRuntime(ctx context.Context, root string) error {
 	list, err := mounts{s}.List(ctx)
 	for _, one := range slices.Backward(list) {
@@ -139,17 +141,19 @@ func (s *system) unmountRuntime(ctx context.Context, root string) error {
 	return err
 }
 
-// isRuntimeMount includes what an operator has mounted below /dev, which would keep that busy.
+// isRuntimeMount reports whether unmountRuntime must remove a mount. That includes anything that an operator has
+// mounted below the jail's /dev, because it would keep /dev busy.
 func (s *system) isRuntimeMount(mount storage.Mount, root string) bool {
 	isFile := strings.HasPrefix(mount.Source, s.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
 	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")
-	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // a volume has a path
+	isProc := mount.Target == root+"/proc" && !path.IsAbs(mount.Source) // the source of a volume would be a path
 	isTmpfs := mount.Source == driver.Tmpfs && strings.HasPrefix(mount.Target, root+"/")
 
 	return isFile || inDev || isProc || isTmpfs
 }
 
-// removePlaceholder is best effort, because a damaged root must not prevent a stop.
+// removePlaceholder removes a file if Keel created it as a mount point. It ignores errors, because a damaged root must
+// not prevent a jail from stopping.
 func (s *system) removePlaceholder(root, file string) {
 	_ = s.inRoot(root, func(tree *host.Tree) error {
 		_, content, err := tree.Load(file, false, int64(len(placeholder)))

@@ -18,12 +18,14 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A firewall keeps Keel's anchor of pf. Its methods are safe for concurrent use.
+// A firewall manages Keel's pf anchor, the named set of rules that isolates jails and publishes their ports. Its
+// methods are safe for concurrent use.
 type firewall struct{ *system }
 
 func (f firewall) file() string { return cmp.Or(f.RunDir, f.Dir) + "/anchor.json" }
 
-// read reports false if Keel has put nothing into the anchor since the boot.
+// read returns the stored state of the anchor. exists is false if Keel has loaded nothing into the anchor since the
+// host booted.
 func (f firewall) read() (r anchorState, exists bool, err error) {
 	err = stateFormat().LoadFile(f.file(), &r)
 	if err != nil || r.Links == nil {
@@ -34,23 +36,23 @@ func (f firewall) read() (r anchorState, exists bool, err error) {
 	case statefile.IsMissing(err):
 		return r, false, nil
 	case statefile.IsCorrupt(err):
-		return r, true, nil // every jail enters the policy and publishes its ports again
+		return r, true, nil // start empty; every jail adds itself to the policy and publishes its ports again
 	default:
 		return r, true, err
 	}
 }
 
-// unlessNoPF ignores the errors of pfctl 14 and 15 for a kernel without pf.ko.
+// unlessNoPF returns nil if err is how pfctl of FreeBSD 14 or 15 reports that pf.ko is not loaded, and err otherwise.
 func unlessNoPF(err error) error {
 	return unless(err, "/dev/pf: No such file or directory", "Failed to open netlink")
 }
 
-// loaded returns the anchor as pfctl prints it.
+// loaded returns the rules and table names that are currently in the anchor, as pfctl prints them.
 func (f firewall) loaded(ctx context.Context) (text string, err error) {
 	for _, part := range []string{"nat", "rules", "Tables"} {
 		out, err := f.query(ctx, pfctlPath, "-a", pf.Anchor, "-s", part)
 		if err != nil {
-			// These are the errors for an anchor that nothing references or has loaded.
+			// pfctl reports these errors for an anchor that was never referenced or loaded, which is the same as empty.
 			return "", unless(unlessNoPF(err), "DIOCGETRULES: Invalid argument", "DIOCGETRULES: No such file", "does not exist")
 		}
 
@@ -64,15 +66,16 @@ func (f firewall) loaded(ctx context.Context) (text string, err error) {
 	return text, nil
 }
 
-// tablesInUse drops the names that no rule refers to. pf lists the tables of replaced rules until it has purged those,
-// which takes some seconds, or as long as one of their connections lasts.
+// tablesInUse returns the table names that the rules refer to, and drops the others. pf keeps listing the tables of
+// replaced rules until it has purged those rules. That takes a few seconds, or as long as one of their connections
+// lasts.
 func tablesInUse(names, rules string) string {
 	isUnused := func(name string) bool { return !strings.Contains(rules, "<"+name+">") }
 
 	return strings.Join(slices.DeleteFunc(strings.Fields(names), isUnused), "\n")
 }
 
-// ruleset returns nil if pf is off.
+// ruleset returns the host's main pf ruleset, or nil if pf is disabled or not loaded.
 func (f firewall) ruleset(ctx context.Context) (*pf.Ruleset, error) {
 	info, err := f.query(ctx, pfctlPath, "-s", "info")
 	if err := unlessNoPF(err); err != nil || !strings.Contains(info, "Status: Enabled") {
@@ -90,7 +93,7 @@ func (f firewall) ruleset(ctx context.Context) (*pf.Ruleset, error) {
 	return &pf.Ruleset{Translation: translation, Filter: filter, Interfaces: interfaces}, nil
 }
 
-// remedy returns what an operator must do so that the anchor has an effect, or "".
+// remedy returns what an operator must do to make the anchor effective, or "" if it already is.
 func (f firewall) remedy(ctx context.Context) (string, error) {
 	rules, err := f.ruleset(ctx)
 
@@ -108,7 +111,7 @@ func (f firewall) remedy(ctx context.Context) (string, error) {
 
 const ineffective = "pf is off or bypasses the anchor " + pf.Anchor + ", which isolates jails and publishes their ports: "
 
-// require fails unless the anchor has an effect.
+// require returns an error with the remedy if pf is off or bypasses the anchor.
 func (f firewall) require(ctx context.Context) error {
 	remedy, err := f.remedy(ctx)
 	if remedy != "" {
@@ -118,7 +121,7 @@ func (f firewall) require(ctx context.Context) error {
 	return err
 }
 
-// list adds the policy and the published ports to a listing, if they are in effect.
+// list fills in the firewall's fields of net. It reports the policy and the published ports only if they are in effect.
 func (f firewall) list(ctx context.Context, net *driver.Net) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()
@@ -157,7 +160,8 @@ func (f firewall) list(ctx context.Context, net *driver.Net) error {
 	return nil
 }
 
-// isolate fails if pf would not protect the jails, so that none starts. One can always be removed.
+// isolate implements driver.Driver.Isolate. If the change adds a jail and pf would not protect it, isolate fails, so
+// that the jail does not start. Removing a jail does not require a working pf.
 func (f firewall) isolate(ctx context.Context, change func(*isolation.Policy)) error {
 	err := f.update(ctx, func(s *anchorState) { change(&s.Filter.Policy) })
 	if err != nil {
@@ -180,7 +184,7 @@ func (f firewall) requireTunnel(ctx context.Context, ranges []netip.Prefix) erro
 		return err
 	}
 
-	// The host itself probes replicas before the cluster is set up.
+	// The host probes replicas even before the cluster is set up, and those packets must not follow the default route.
 	return network(f).addFallbackRoute(ctx, ranges[0])
 }
 
@@ -214,7 +218,8 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 	})
 }
 
-// update changes or repairs the anchor.
+// update applies change to the stored state and reloads the anchor. If the state is unchanged, it reloads the anchor
+// only if the rules in the kernel differ from those that it last loaded.
 func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()
@@ -242,7 +247,8 @@ func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	return f.load(ctx, before, after)
 }
 
-// load stores the new state first, so that an interruption shows as drift.
+// load replaces the rules in the anchor, and ends the flows that no longer match them. It first stores the new state
+// without a fingerprint, so that an interrupted load shows up as drift and is repeated.
 func (f firewall) load(ctx context.Context, before, after anchorState) error {
 	after.Loaded = ""
 	if err := saveState(ctx, f.file(), after); err != nil {
@@ -257,7 +263,8 @@ func (f firewall) load(ctx context.Context, before, after anchorState) error {
 		return fmt.Errorf("load pf anchor %s: %w", pf.Anchor, err)
 	}
 
-	// The next repair continues with the flows that are left.
+	// If forbidden flows remain, leave the fingerprint empty. The next update then loads the rules again and ends more
+	// of them.
 	if done, err := f.endStaleFlows(ctx, before, after); !done {
 		return err
 	}

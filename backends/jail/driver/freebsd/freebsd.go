@@ -1,5 +1,11 @@
-// Package freebsd is the driver for jails of FreeBSD. Apart from jail_attach(2) and statfs(2), it uses
-// only programs of the base system, so it compiles and is tested on Linux too.
+// Package freebsd is the driver that runs jails on FreeBSD, with ZFS for storage, epair interfaces for the network, and
+// pf as the firewall.
+//
+// The jail agent calls [New] with [Options] to get a [driver.Driver], and [Prerequisites] to check a host. [Enter] runs
+// in the helper process that starts a command in a jail.
+//
+// Apart from jail_attach(2) and statfs(2), the driver only runs programs of the base system, through a [Runner]. The
+// package therefore also compiles and is tested on Linux.
 package freebsd
 
 import (
@@ -24,21 +30,22 @@ import (
 
 // Options configure the FreeBSD driver: its ZFS pool, its directories, and how it runs commands.
 type Options struct {
-	Run  Runner                 // on the host
-	Root string                 // of the host's file system: "/"
-	Pool string                 // "zroot"
-	Runs *supervisor.Supervisor // on the host
+	Run  Runner                 // runs commands on the host
+	Root string                 // the root of the host's file system, normally "/"
+	Pool string                 // the ZFS pool, such as "zroot"
+	Runs *supervisor.Supervisor // starts the commands of jails, and records their results
 	// Dir is a private directory for the driver's state. The path is absolute and has no symlinks.
 	Dir string
-	// RunDir is a private directory that a reboot empties, as it does the anchor of pf. The default is Dir.
+	// RunDir is a private directory for the state of the pf anchor. A reboot must empty this directory, because it also
+	// empties the anchor. The default is Dir.
 	RunDir string
 
-	// Enter is the command line of a program that calls Enter with one more argument.
+	// Enter is the command line of a program that calls [Enter]. The driver appends the file argument.
 	Enter []string
 
 	waitTimeout time.Duration // how long to wait for killed processes and busy datasets
 
-	// Tests replace what only FreeBSD's kernel has.
+	// Tests replace these functions, which depend on the FreeBSD kernel.
 	mountedAt   func(dir string) (source string)
 	snapshotDir func(datasetDir, name string) string
 }
@@ -97,19 +104,19 @@ func newSystem(o Options) *system {
 // system holds the state that all parts of the driver share.
 type system struct {
 	Options
-	unlimited atomic.Pointer[string] // why it has no limits, once that is known
-	lost      sync.Map               // by jail: the process whose exit status was not recorded
+	unlimited atomic.Pointer[string] // why the host cannot limit jails, once that is known
+	lost      sync.Map               // by jail: the ID of the process whose exit status was never recorded
 
-	sessionsApart atomic.Int32 // calls of Exec, in any jail, that Start must spare
+	sessionsApart atomic.Int32 // the number of running Exec calls with Command.Apart, in all jails
 
-	mounting  sync.Mutex // of datasets
+	mounting  sync.Mutex // held while datasets are being mounted
 	numbering sync.Mutex // held while a volume gets its serial
-	filling   sync.Map   // the staged datasets that are in use
+	filling   sync.Map   // the staged datasets that are being filled
 	restoring sync.Map   // a *sync.Mutex for each volume
 	index     snapshotIndex
 
 	checkedLinks checkedLinks
-	anchorMu     sync.Mutex // held while the anchor of pf is read or changed
+	anchorMu     sync.Mutex // held while the pf anchor is read or changed
 }
 
 // Programs of the base system.
@@ -131,13 +138,13 @@ const (
 	zfsPath      = "/sbin/zfs"
 )
 
-// devfsRuleset has the rules of FreeBSD for /dev in jails.
+// devfsRuleset is the number of FreeBSD's standard devfs ruleset for jails.
 const devfsRuleset = "4"
 
 // timeout is the time limit for one command.
 const timeout = 30 * time.Second
 
-// query runs a query.
+// query runs a command that changes nothing, and returns its output.
 func (s *system) query(ctx context.Context, argv ...string) (string, error) {
 	out, err := s.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
 	return string(out), err
@@ -149,7 +156,7 @@ func (s *system) do(ctx context.Context, argv ...string) (string, error) {
 	return string(out), err
 }
 
-// failed reports whether a command ran and wrote one of the texts to standard error.
+// failed reports whether err comes from a command that failed and wrote one of the texts to standard error.
 func failed(err error, texts ...string) bool {
 	exit := new(command.ExitError)
 	if !errors.As(err, &exit) {
@@ -173,7 +180,7 @@ func unless(err error, texts ...string) error {
 	return err
 }
 
-// classify wraps err with a sentinel if the command's stderr contains one of the texts.
+// classify wraps err with the sentinel error meaning if the command's stderr contains one of the texts.
 func classify(err, meaning error, texts ...string) error {
 	if failed(err, texts...) {
 		return fmt.Errorf("%w: %w", meaning, err)
@@ -181,12 +188,12 @@ func classify(err, meaning error, texts ...string) error {
 	return err
 }
 
-// tree opens a directory of the host. Symlinks in it do not lead out.
+// tree opens a directory of the host so that symlinks inside the directory cannot lead out of it.
 func (s *system) tree(dir string) (*host.Tree, error) {
 	return host.OpenTree(filepath.Join(s.Root, dir))
 }
 
-// inRoot calls f with the root of a jail.
+// inRoot opens the root of a jail as a tree and calls f with it. It returns ErrNotFound if the root does not exist.
 func (s *system) inRoot(root string, f func(*host.Tree) error) error {
 	tree, err := s.tree(root)
 	if err != nil {
@@ -200,7 +207,7 @@ func (s *system) inRoot(root string, f func(*host.Tree) error) error {
 	return f(tree)
 }
 
-// waitFor polls f until it returns true, and returns ErrBusy after the timeout.
+// waitFor polls f until f returns true or an error. After waitTimeout, it returns ErrBusy with the message what.
 func (s *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
 	err := wait.Poll{Interval: s.waitTimeout / 100, Timeout: s.waitTimeout}.Until(ctx, f)
 	if errors.Is(err, wait.ErrTimeout) {

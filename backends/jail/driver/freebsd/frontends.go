@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// frontendRules returns lines of pf.conf(5). All replicas of a frontend have the same port.
+// frontendRules returns the pf.conf(5) rules that distribute the connections to each frontend among its replicas. It
+// relies on all replicas of a frontend having the same port.
 func frontendRules(c pf.Cluster) (text []byte) {
 	for _, frontend := range c.Frontends {
 		if len(frontend.Replicas) == 0 {

@@ -9,26 +9,27 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A mountSource is the path of a volume on the host. nullfs(4) shows one file system, as it was at the time of the
-// mount. Where the host has or gets another, a jail would see an empty directory, and its writes would be hidden.
+// A mountSource is the host path of a volume. A nullfs(4) mount shows only the one file system that held this path when
+// the mount was made. If the host has another file system there, or mounts one later, the jail sees an empty directory
+// instead, and the jail's writes are hidden from the host. The methods detect these cases.
 type mountSource string
 
-// contains reports whether a mount point is below the source. Snapshots do not count.
+// contains reports whether the mount point dir is below the source. It ignores the ZFS snapshots under .zfs.
 func (s mountSource) contains(dir string) bool {
 	isBelow := dir != string(s) && strings.HasPrefix(dir, strings.TrimSuffix(string(s), "/")+"/")
 
 	return isBelow && !strings.Contains(dir, "/.zfs/")
 }
 
-// isOn reports whether a mount point is on the way to the source.
+// isOn reports whether the mount point dir is the source or one of its parent directories.
 func (s mountSource) isOn(dir string) bool { return dir == "/" || isWithin(string(s), dir) }
 
-// isAffectedBy reports whether a mount changes what the host sees there.
+// isAffectedBy reports whether a mount changes what the host sees at or below the source.
 func (s mountSource) isAffectedBy(one mountEntry) bool {
 	return s.isOn(one.Target) || s.contains(one.Target)
 }
 
-// fileSystem returns the mount that has the source.
+// fileSystem returns the mount of the file system that holds the source.
 func (s mountSource) fileSystem(table []mountEntry) (holder mountEntry) {
 	for _, one := range table {
 		if s.isOn(one.Target) {
@@ -39,14 +40,15 @@ func (s mountSource) fileSystem(table []mountEntry) (holder mountEntry) {
 	return holder
 }
 
-// restrictions returns the options of its file system that nullfs would drop.
+// restrictions returns noexec and nosuid if the source's file system is mounted with them. A nullfs mount would drop
+// these options unless they are repeated.
 func (s mountSource) restrictions(table []mountEntry) []string {
 	isHarmless := func(option string) bool { return option != "noexec" && option != "nosuid" }
 
 	return slices.DeleteFunc(strings.Split(s.fileSystem(table).options, ","), isHarmless)
 }
 
-// checkWhole fails if the source has another file system in it.
+// checkWhole returns ErrBusy if another file system is mounted below the source.
 func (s mountSource) checkWhole(table []mountEntry) error {
 	for _, one := range table {
 		if s.contains(one.Target) {
@@ -58,7 +60,8 @@ func (s mountSource) checkWhole(table []mountEntry) error {
 	return nil
 }
 
-// checkNoDatasetIsAway fails while a dataset of any pool belongs at a host path, but is not mounted. It may be locked.
+// checkNoDatasetIsAway returns ErrBusy if a dataset of any pool should be mounted at, above or below the source, but is
+// not. An example is an encrypted dataset whose key is not loaded.
 func (m mounts) checkNoDatasetIsAway(ctx context.Context, source mountSource, table []mountEntry) error {
 	out, err := m.query(ctx, zfsPath, "list", "-H", "-t", "filesystem", "-o", "mounted,canmount,jailed,name,mountpoint")
 	if err != nil {
@@ -77,7 +80,8 @@ func (m mounts) checkNoDatasetIsAway(ctx context.Context, source mountSource, ta
 		name := f[3]
 		dir := f[4]
 
-		// Other boot environments and replicas have the mountpoints of datasets that are there.
+		// Above the source, only a mountpoint that is deeper than the mounted file system matters. Other boot
+		// environments and replicas are unmounted too, but they repeat the mountpoints of datasets that are mounted.
 		belongsThere := source.contains(dir) || (source.isOn(dir) && len(dir) > len(holder))
 
 		if isAway && belongsThere {

@@ -13,21 +13,21 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// An iface is an interface of the host.
+// An iface is a network interface, as ifconfig describes it.
 type iface struct {
 	name        string
 	description string
-	described   bool // even if the first line of the description is empty
+	described   bool // it has a description, even if the first line of that is empty
 	up          bool
 	bridge      bool
-	filtered    bool // it is in pf.Group
+	filtered    bool // it is in pf.Group, so Keel's rules apply to it
 	mtu         int
 	mac         driver.MAC
-	addresses   [][]string          // the words after inet
-	members     map[string][]string // of a bridge, with their flags
+	addresses   [][]string          // for each IPv4 address, the words after "inet"
+	members     map[string][]string // for a bridge: the flags of each member
 }
 
-// parseInterfaces parses the output of ifconfig -a. Lines of an interface are indented.
+// parseInterfaces parses the output of ifconfig -a. Each interface has a header line, followed by indented lines.
 func parseInterfaces(out string) (map[string]*iface, error) {
 	all := map[string]*iface{}
 	var i *iface
@@ -41,7 +41,7 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 			name, ok := strings.CutSuffix(f[0], ":")
 			isHeader := ok && len(f) > 1 && strings.HasPrefix(f[1], "flags=")
 
-			// Root in a jail can give its interface a description of several lines.
+			// Root in a jail can give the jail's interface a description of several lines. Skip these lines.
 			if !isHeader && i != nil && i.described {
 				continue
 			}
@@ -50,14 +50,14 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
 			}
 
-			// It can also imitate a header there, and pose as an interface of the host.
+			// Such a description can also imitate a header line, to pose as an interface of the host.
 			if all[name] != nil {
 				return nil, fmt.Errorf("list interfaces: ifconfig prints %s twice, so a description imitates it: "+
 					"find the epair of a removed jail with ifconfig -l, and destroy it", name)
 			}
 
 			i = &iface{name: name, up: slices.Contains(parseFlags(f[1]), "UP"), members: map[string][]string{}}
-			i.mtu, _ = strconv.Atoi(f[len(f)-1]) // 0 is unknown
+			i.mtu, _ = strconv.Atoi(f[len(f)-1]) // 0 means unknown
 			all[name] = i
 			continue
 		}
@@ -72,8 +72,7 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 	return all, nil
 }
 
-// read reads one line of an interface. It ignores everything that the driver does not
-// need.
+// read records the fields f of one indented line of ifconfig. It ignores everything that the driver does not need.
 func (i *iface) read(f []string) {
 	i.described = i.described || f[0] == "description:"
 
@@ -106,7 +105,7 @@ func parseFlags(text string) []string {
 	return strings.Split(list, ",")
 }
 
-// parseMAC returns zeros for an invalid text.
+// parseMAC parses a hardware address. It returns the zero MAC if the text is invalid.
 func parseMAC(text string) (m driver.MAC) {
 	if mac, err := net.ParseMAC(text); err == nil && len(mac) == len(m) {
 		copy(m[:], mac)

@@ -21,13 +21,13 @@ import (
 
 type jails struct{ *system }
 
-// A jailInfo is a jail of the host.
+// A jailInfo holds the kernel's ID and the root directory of an existing jail.
 type jailInfo struct {
 	id   int
 	root string
 }
 
-// listJails lists the jails by name.
+// listJails returns the active jails of the host by name.
 func (s *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
 	if err := (pool{s}).checkState(); err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
@@ -42,14 +42,16 @@ func (s *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
 	return active, err
 }
 
-// jlsCommand lists only parameters that no jail can change. Root in a jail chooses its host name,
-// and a control character in that would make the JSON invalid for all jails.
+// jlsCommand returns the command line that lists jails as JSON. It asks only for parameters that a jail cannot change.
+// For example, root in a jail could put a control character in the host name, which would make the JSON invalid for all
+// jails.
 func jlsCommand(options ...string) []string {
 	return slices.Concat([]string{jlsPath, "--libxo", "json"}, options, []string{"jid", "name", "path", "dying"})
 }
 
-// parseJails parses the JSON of jls. The ID of a jail is a number or a string. Of dying jails
-// only the roots are returned, because a new jail may have the same name.
+// parseJails parses the JSON output of jls, in which the ID of a jail may be a number or a string. For dying jails,
+// which were removed but still exist in the kernel, it returns only the roots, because a new jail may have the same
+// name.
 func parseJails(out string) (active map[string]jailInfo, dying []string, err error) {
 	var list struct {
 		Information *struct {
@@ -77,7 +79,7 @@ func parseJails(out string) (active map[string]jailInfo, dying []string, err err
 	active = map[string]jailInfo{}
 	for _, c := range list.Information.Jail {
 		id, err := strconv.Atoi(c.JID.String())
-		if err != nil || id < 1 || c.Name == "" { // pkill takes 0 for all jails
+		if err != nil || id < 1 || c.Name == "" { // pkill would treat the ID 0 as all jails
 			return nil, nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
 		}
 
@@ -91,7 +93,7 @@ func parseJails(out string) (active map[string]jailInfo, dying []string, err err
 	return active, dying, nil
 }
 
-// find returns a jail, or ErrNotFound.
+// find returns the active jail with the given name, or ErrNotFound.
 func (j jails) find(ctx context.Context, name string) (jailInfo, error) {
 	there, err := j.listJails(ctx)
 	if err != nil {
@@ -106,9 +108,9 @@ func (j jails) find(ctx context.Context, name string) (jailInfo, error) {
 	return c, nil
 }
 
-// A process of the host.
+// A process is one line of ps.
 type process struct {
-	jail   int // 0: the host
+	jail   int // the ID of its jail, or 0 on the host
 	zombie bool
 	parent int
 }
@@ -150,11 +152,11 @@ func parseProcesses(out string) (map[int]process, error) {
 	return all, nil
 }
 
-// exitRecordTimeout limits how long the end of a command may take to be recorded.
+// exitRecordTimeout limits how long List waits for the exit status of a command to be recorded.
 const exitRecordTimeout = 5 * time.Second
 
-// List waits while a command is starting or ending: until its exit status is recorded, a
-// success looks like a failure.
+// List waits while any command is entering its jail, or has exited but has no recorded exit status yet. Without that
+// wait, a command that succeeded would look as if it had failed.
 func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 	there, err := j.listJails(ctx)
 	if err != nil {
@@ -184,7 +186,8 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 	return list, nil
 }
 
-// markNewer makes the state of a jail unknown if a later release has started its command.
+// markNewer sets Unknown for each jail whose command was started by a later release of Keel, in a format that this
+// release cannot read.
 func (j jails) markNewer(list map[string]driver.Running) {
 	for name, running := range list {
 		if _, err := readProcessSpec(j.jailDir(name) + commandFile); statefile.IsNewer(err) {
@@ -194,8 +197,9 @@ func (j jails) markNewer(list map[string]driver.Running) {
 	}
 }
 
-// running returns the state of jails. changing is set if a command neither runs in its jail
-// nor has an exit status. If last is set, that status is lost, and no later call waits for it.
+// running returns the state of the jails in there. changing is true if some command neither runs in its jail nor has an
+// exit status. The caller sets last on its final attempt: running then records such an exit status as lost, so that
+// later calls do not wait for it again.
 func (j jails) running(
 	ctx context.Context,
 	there map[string]jailInfo,
@@ -232,7 +236,7 @@ func (j jails) running(
 			lost, _ := j.lost.Load(name)
 			changing = changing || lost != r.PID
 
-			// A command that is slow to enter its jail must not be started a second time.
+			// Report a command that is slow to enter its jail as alive, so that it is not started a second time.
 			if r.Parent != 0 && p.parent == r.Parent && !p.zombie {
 				running.Alive = true
 				running.Starting = true
@@ -246,7 +250,8 @@ func (j jails) running(
 	return list, changing, nil
 }
 
-// began returns when a command entered its jail, or until then when its process was started.
+// began returns the time at which a command entered its jail. If the command has not entered the jail yet, began
+// returns the time at which its process was started.
 func (j jails) began(name string, run supervisor.Run) time.Time {
 	if run.Started.IsZero() {
 		return run.Started
@@ -292,7 +297,8 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 		return err
 	}
 
-	// A dying predecessor keeps its end of the link, which would look like our own.
+	// A dying jail of the same name still holds its end of the old link, which would be mistaken for the new jail's
+	// link.
 	if err := (network(j)).detachJail(ctx, c.Name); err != nil {
 		return err
 	}
@@ -313,8 +319,8 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 	return classify(err, driver.ErrExists, "already exists")
 }
 
-// checkDevfs rejects a ruleset that hides no devices. The kernel treats a ruleset that was never
-// loaded as empty, and gives the jail all disks of the host.
+// checkDevfs returns an error unless a devfs ruleset, or one that it includes, hides the host's devices. The kernel
+// treats a ruleset that was never loaded as empty, which would give the jail all disks of the host.
 func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
 	seen := map[string]bool{}
 	for todo := []string{ruleset}; len(todo) > 0; todo = todo[1:] {
@@ -340,7 +346,8 @@ func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
 		ruleset)
 }
 
-// prepareRoot mounts the root and the jail's files, and creates the mount points of jail(8).
+// prepareRoot mounts the root, the tmpfs file systems and the jail's files. It also creates the mount points that
+// jail(8) needs.
 func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.mountDataset(ctx, c.Root); err != nil {
 		return err
@@ -394,7 +401,7 @@ func (j jails) makeMountPoint(root, dir string) error {
 	})
 }
 
-// Destroy waits until the killed processes are gone, which use the root until then.
+// Destroy waits until the killed processes have exited, because they use the root until then.
 func (j jails) Destroy(ctx context.Context, name string) error {
 	if err := j.destroy(ctx, name); err != nil {
 		return fmt.Errorf("destroy jail %s: %w", name, err)
@@ -429,7 +436,7 @@ func (j jails) destroy(ctx context.Context, name string) error {
 	return os.RemoveAll(j.jailDir(name))
 }
 
-// empty reports whether a jail has no processes. A zombie counts: it still uses the root.
+// empty reports whether a jail has no processes. A zombie counts as a process, because it still uses the root.
 func (j jails) empty(ctx context.Context, c jailInfo) (bool, error) {
 	all, err := j.processes(ctx)
 	for _, p := range all {

@@ -14,19 +14,20 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// cpuLimitDelay allows for an answer that spans three pauses of pcpu:deny.
+// cpuLimitDelay is the value of driver.Driver.CPULimitDelay. It is long enough for a process that the rule pcpu:deny
+// pauses three times before it answers.
 //
-// The kernel lets a busy jail run for two seconds, and then stops it until its average use has decayed;
-// see racctd in sys/kern/kern_racct.c. On one CPU, that takes 3 seconds under a limit of 20%, and 6 under
-// one of 1%. Each tripling of the CPUs that the jail keeps busy adds about a second.
+// The kernel lets a busy jail run for two seconds, and then stops the jail until its average CPU use has decayed; see
+// racctd in sys/kern/kern_racct.c. With one busy CPU, the pause lasts 3 seconds under a limit of 20%, and 6 seconds
+// under a limit of 1%. Each tripling of the number of busy CPUs adds about a second.
 const cpuLimitDelay = 30 * time.Second
 
-// The resource and action of Keel's rctl(8) rules.
+// The resources and actions of Keel's rctl(8) rules.
 //
-// The kernel adds up the resident memory of a jail's processes, so it counts a shared page once for
-// each of them. That is harmless with deny, which only makes it page out, but sigkill ends a
-// database that is far below its limit. vmemoryuse would break programs that reserve more than they
-// use.
+// For memoryuse, the kernel adds up the resident memory of a jail's processes, so it counts a shared page once for each
+// process. That is harmless with the action deny, which only makes the kernel page memory out. With sigkill, it can
+// kill a database whose real use is far below the limit. The resource vmemoryuse is no alternative, because it would
+// break programs that reserve more memory than they use.
 const (
 	cpuRule        = "pcpu:deny"
 	softMemoryRule = "memoryuse:deny"
@@ -34,7 +35,7 @@ const (
 	processRule    = "maxproc:deny"
 )
 
-// rules maps each rule to its amount.
+// rules maps each rctl rule to the field of l that holds its amount.
 func rules(l *driver.Limits) map[string]*int64 {
 	return map[string]*int64{
 		cpuRule:        &l.CPU,
@@ -44,8 +45,8 @@ func rules(l *driver.Limits) map[string]*int64 {
 	}
 }
 
-// rctl runs rctl(8). Limits are enabled at boot, so a kernel without them is not queried
-// again.
+// rctl runs rctl(8), and returns ErrUnsupported if the kernel has resource limits disabled. It remembers that result
+// and does not run rctl again, because limits can only be enabled at boot.
 func (j jails) rctl(
 	ctx context.Context,
 	run func(context.Context, ...string) (string, error),
@@ -74,8 +75,8 @@ func (j jails) Limits(ctx context.Context) (map[string]driver.Limits, error) {
 	return parseLimits(out)
 }
 
-// parseLimits parses rules such as jail:keel-web:pcpu:deny=200. It skips all that are not
-// Keel's. Of several for one resource the lowest counts.
+// parseLimits parses rctl rules such as jail:keel-web:pcpu:deny=200, and skips the kinds of rules that Keel does not
+// set. If several rules limit the same resource, it returns the lowest amount.
 func parseLimits(out string) (map[string]driver.Limits, error) {
 	list := map[string]driver.Limits{}
 	for line := range strings.Lines(out) {

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// checkLinks sets Fault or Unknown for each attached link that is not as Attach left it.
+// checkLinks sets Fault for each attached link that differs from what Attach set up, and Unknown for each link that it
+// cannot inspect.
 func (n network) checkLinks(ctx context.Context, h *hostNet, links map[string]driver.Link) error {
 	attached := func(l driver.Link) bool { return l.Bridge != "" && l.Address.IsValid() }
 
@@ -59,7 +60,8 @@ func (n network) checkLinks(ctx context.Context, h *hostNet, links map[string]dr
 	return ctx.Err()
 }
 
-// pins are the static entries of a bridge, which no jail can change.
+// pins holds the static entries that bind each jail's address to its MAC, and each MAC to a bridge port. No jail can
+// change them.
 type pins struct {
 	macs  map[netip.Addr]driver.MAC // from the ARP table
 	ports map[driver.MAC]string     // from the bridge's own table
@@ -184,21 +186,22 @@ func interfaceFault(inner *iface, l driver.Link) (string, error) {
 	}
 }
 
-// checkedLinks remembers the links that worked in their jails. Looking into a jail takes two
-// commands, and the host is listed after every step of every jail. So that many jails do not make
-// each other slow, looking into all of them again takes at most a tenth of the time.
+// checkedLinks caches which links were found to work inside their jails. Inspecting one jail takes two commands, and
+// the network is listed after every step for every jail, so many jails would slow each other down. The results of a
+// full check therefore remain valid for nine times as long as the check took, which limits full checks to a tenth of
+// the time.
 type checkedLinks struct {
 	mu   sync.Mutex
 	last linkCheck
 }
 
 type linkCheck struct {
-	links   map[driver.Link]bool // nil: all must be checked
+	links   map[driver.Link]bool // true for a link that worked; nil if all links must be checked
 	began   time.Time
 	expires time.Time
 }
 
-// begin returns the results that are still valid.
+// begin returns the cached results, or an empty linkCheck if they have expired.
 func (c *checkedLinks) begin() linkCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -211,7 +214,7 @@ func (c *checkedLinks) begin() linkCheck {
 	return linkCheck{began: now}
 }
 
-// end records the links that work, after a check that began with known.
+// end stores which links work. known is the value that begin returned for this check.
 func (c *checkedLinks) end(known linkCheck, working map[driver.Link]bool) {
 	const restFactor = 9
 

@@ -21,7 +21,7 @@ type mounts struct{ *system }
 type mountEntry struct {
 	storage.Mount
 
-	options string // with commas between them
+	options string // separated by commas
 }
 
 func (m mounts) List(ctx context.Context) (list []storage.Mount, err error) {
@@ -44,7 +44,7 @@ func (m mounts) isHostPath(source string) bool {
 	return strings.HasPrefix(source, "/") && !isWithin(source, "/"+pool(m).top())
 }
 
-// table has the mounts in the order in which they were made.
+// table returns the host's mounts, in the order in which they were made.
 func (m mounts) table(ctx context.Context) ([]mountEntry, error) {
 	out, err := m.query(ctx, mountPath, "-p")
 	if err != nil {
@@ -122,7 +122,7 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	var busy error // found out before the path is followed
+	var busy error // determine this before following the path, which a running jail could change
 	for name, c := range active {
 		if c.root == root {
 			busy = fmt.Errorf("jail %s could change the path: %w", name, driver.ErrBusy)
@@ -131,7 +131,7 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 
 	isFile, sourceErr := m.prepareSource(ctx, source)
 
-	// A locked dataset explains why a path is missing.
+	// Prefer the error of checkSource, because a locked dataset explains why the path is missing.
 	options, err := m.checkSource(ctx, mountSource(source), readOnly)
 	if err := cmp.Or(err, sourceErr); err != nil {
 		return err
@@ -156,7 +156,8 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	return m.nullfs(ctx, source, root, path, options, busy)
 }
 
-// checkSource returns the options for a mount, or why a jail would not see what the host has there.
+// checkSource returns the nullfs options for mounting source. It returns an error if a jail would not see the same
+// files there as the host.
 func (m mounts) checkSource(ctx context.Context, source mountSource, readOnly bool) (options string, err error) {
 	table, err := m.table(ctx)
 	if err != nil {
@@ -181,7 +182,8 @@ func (m mounts) checkSource(ctx context.Context, source mountSource, readOnly bo
 	return strings.Join(append(source.restrictions(table), access), ","), nil
 }
 
-// prepareSource mounts a volume, or checks that a path of the host has not been replaced by a symlink.
+// prepareSource mounts source if it is one of Keel's datasets. For any other path, it checks that the path exists and
+// that no part of it has been replaced by a symlink.
 func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, err error) {
 	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") && !isWithin(source, "/"+pool(m).stateDataset()) {
 		if err := m.mountDataset(ctx, source); err != nil {
@@ -209,7 +211,8 @@ func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, 
 	return isFile, err
 }
 
-// checkTarget returns where a path of a root leads and whether source is mounted there, or why it cannot be.
+// checkTarget resolves a path in a root to the target of a mount, and reports whether source is already mounted there.
+// It returns an error if source cannot be mounted there.
 func (m mounts) checkTarget(ctx context.Context, source, root, path string) (target string, there bool, err error) {
 	target, err = m.Place(root, path)
 	if err != nil {
@@ -230,8 +233,8 @@ func (m mounts) checkTarget(ctx context.Context, source, root, path string) (tar
 	return target, there, err
 }
 
-// nullfs mounts source on an existing mount point. If busy is set, it is returned instead
-// of making a new mount.
+// nullfs mounts source on an existing mount point, unless it is already mounted there. If busy is not nil and a new
+// mount would be needed, nullfs returns busy instead.
 func (m mounts) nullfs(ctx context.Context, source, root, path, options string, busy error) error {
 	target, there, err := m.checkTarget(ctx, source, root, path)
 	if there || err != nil {
@@ -246,8 +249,8 @@ func (m mounts) nullfs(ctx context.Context, source, root, path, options string, 
 	return err
 }
 
-// Unmount only unmounts what is listed: umount(8) follows symlinks, and those of an image may
-// lead to a file system of the host.
+// Unmount runs umount(8) only for a target that is in the mount table. umount follows symlinks, and a symlink in an
+// image may lead to one of the host's file systems.
 func (m mounts) Unmount(ctx context.Context, target string) error {
 	list, err := m.List(ctx)
 	listed := slices.ContainsFunc(list, func(one storage.Mount) bool { return one.Target == target })

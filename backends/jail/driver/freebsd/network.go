@@ -15,23 +15,23 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. The description
-// of the host's end says what the jail's end should have. An interface without such a description
-// is not Keel's.
+// network implements driver.Network. A link is a pair of epair interfaces: NAMEa on the host, and NAMEb in the jail.
+// The description of the host's end is a mark, which records how the jail's end should be configured. An interface
+// without a mark does not belong to Keel.
 //
-// Root in a jail can change its end at will, so the host learns nothing from it. It has static
-// entries for the address and the MAC, and the bridge passes no frame from one jail to another.
-// A jail has a /32 address, and reaches its neighbours through the gateway.
+// Root in a jail can reconfigure the jail's end at will, so the host never learns addresses from that end. Instead, the
+// host has static entries for the jail's IP address and MAC, and the bridge forwards no frames from one jail to
+// another. A jail has a /32 address, and reaches the other jails through the gateway.
 type network struct{ *system }
 
-// A mark is the description of an interface that belongs to Keel:
+// A mark is the description by which Keel recognizes its own interfaces:
 //
 //	keel NAME [JAIL MAC [ADDRESS]]
 //
-// An interface is created with it, and gets its name later. The address is added when the
-// jail has it.
+// An interface gets its mark when it is created, and is renamed later, so Keel also finds it after a crash in between.
+// ADDRESS is added once the jail's end has that address.
 type mark struct {
-	name    string     // without the letter of the end
+	name    string     // of the bridge, or of the link without the final a or b
 	jail    string     // empty for a bridge
 	mac     driver.MAC // of the jail's end
 	address netip.Prefix
@@ -51,7 +51,7 @@ func (m mark) String() string {
 	return text
 }
 
-// parseMark parses the description of an interface. ok is false if it is not Keel's.
+// parseMark parses the description of an interface. ok is false if the interface does not belong to Keel.
 func parseMark(description string) (m mark, ok bool) {
 	f := strings.Fields(description)
 	if len(f) < 2 || f[0] != owner {
@@ -66,13 +66,13 @@ func parseMark(description string) (m mark, ok bool) {
 	}
 
 	if len(f) > 4 {
-		m.address, _ = netip.ParsePrefix(f[4]) // an invalid one is none
+		m.address, _ = netip.ParsePrefix(f[4]) // treat an invalid address as missing
 	}
 
 	return m, true
 }
 
-// hostNet is the network of the host.
+// hostNet holds the host's interfaces as one run of ifconfig showed them.
 type hostNet struct {
 	all   map[string]*iface
 	marks map[string]mark   // by the interface's current name
@@ -104,8 +104,8 @@ func (n network) interfaces(ctx context.Context) (*hostNet, error) {
 	return h, nil
 }
 
-// marked returns the interface that was made for a bridge or a link, which may still have
-// the name that the system gave it.
+// marked returns the interface whose mark has the given bridge or link name, or nil. The interface may still have the
+// name that the system assigned, such as epair0a.
 func (h *hostNet) marked(name string) (*iface, mark) {
 	for current, m := range h.marks {
 		if m.name == name {
@@ -170,7 +170,7 @@ func (h *hostNet) describe() (net driver.Net, err error) {
 			MACs:    [2]driver.MAC{i.mac, m.mac},
 		}
 
-		if end := h.all[m.name+"b"]; end != nil { // not in the jail
+		if end := h.all[m.name+"b"]; end != nil { // the jail's end is on the host, so it has no address
 			l.Address = netip.Prefix{}
 			l.MACs[1] = end.mac
 		}
@@ -200,7 +200,7 @@ func (n network) Prune(ctx context.Context) error {
 	for bridge := range net.Bridges {
 		for _, gateway := range net.UnusedGateways(bridge) {
 			if gateway.Masked() == stored.Filter.Cluster.Subnet {
-				continue // other nodes test their path to it
+				continue // other nodes use this address to test their path to this node
 			}
 
 			if err := n.set(ctx, bridge, "inet", gateway.Addr().String(), "-alias"); err != nil {
@@ -269,8 +269,8 @@ func (n network) set(ctx context.Context, name string, words ...string) error {
 	return err
 }
 
-// create creates an interface with a mark. It returns the name that the system gave it.
-// If an earlier call was interrupted after that, it returns that interface.
+// create creates an interface with a mark, and returns the name that the system assigned. If an earlier, interrupted
+// call has already created the interface, create returns the name of that interface.
 func (n network) create(ctx context.Context, h *hostNet, kind string, m mark) (string, error) {
 	if i, _ := h.marked(m.name); i != nil {
 		return i.name, nil
@@ -349,18 +349,18 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 	return n.connect(ctx, l, h.on[outer] == l.Bridge, outside)
 }
 
-// lacksEnd reports whether a jail has renamed its end of a link, or given it away.
+// lacksEnd reports whether the jail's end of a link is missing, because the jail has renamed it or given it away.
 func (n network) lacksEnd(ctx context.Context, l driver.Link) bool {
 	_, err := n.query(ctx, ifconfigPath, "-j", l.Jail, l.Name+"b")
 
 	return failed(err, noInterface)
 }
 
-// noInterface is the error of ifconfig for a name that it does not find.
+// noInterface is part of the error message of ifconfig for an unknown interface.
 const noInterface = "does not exist"
 
-// gateway adds the gateway's address to a bridge. Without alias it would replace that of
-// another network.
+// gateway adds the gateway's address to a bridge, unless the bridge already has it. Without the argument alias,
+// ifconfig would replace the gateway of another network.
 func (n network) gateway(ctx context.Context, bridge *iface, address netip.Prefix) error {
 	has, err := bridge.prefixes()
 	if err != nil {
@@ -376,8 +376,8 @@ func (n network) gateway(ctx context.Context, bridge *iface, address netip.Prefi
 	return n.set(ctx, bridge.name, "inet", address.String(), "alias")
 }
 
-// pair creates both ends of a link, or finishes what an earlier call began. The host's end
-// gets its name last.
+// pair creates both ends of a link, or finishes the work of an interrupted call. It renames the host's end last, so
+// that this name shows that the pair is complete.
 func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	outer, err := n.create(ctx, h, "epair", mark{name: l.Name, jail: l.Jail, mac: l.MACs[1]})
 	if err != nil {
@@ -401,8 +401,8 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	return n.set(ctx, outer, "name", l.Name+"a")
 }
 
-// connect connects a pair to the bridge and the jail. member reports that the host's end is
-// on the bridge already, and outside that the other end is not in the jail yet.
+// connect adds the host's end of a link to the bridge, moves the other end into the jail, and configures both. member
+// is true if the host's end is already on the bridge. outside is true if the other end is not in the jail yet.
 func (n network) connect(ctx context.Context, l driver.Link, member, outside bool) error {
 	outer := l.Name + "a"
 	inner := l.Name + "b"
@@ -448,12 +448,14 @@ func (n network) connect(ctx context.Context, l driver.Link, member, outside boo
 	return nil
 }
 
-// mtuOptions returns the options that give a route the MTU of the host's default route or tunnel, if that is known to be
-// lower than Ethernet's. The interfaces keep theirs, because all members of a bridge must have the same.
+// mtuOptions returns the route(8) options that lower the MTU of a jail's default route to the MTU of the host's default
+// route or tunnel. It returns nil unless that MTU is known to be lower than Ethernet's. The MTU is set on the route and
+// not on the interface, because all members of a bridge must have the same MTU.
 func (n network) mtuOptions(ctx context.Context) []string {
 	mtu := n.uplinkMTU(ctx)
 
-	// Otherwise the jail learns it by ICMP, as do those that are older than the tunnel.
+	// Without this, the jail would have to learn the tunnel's MTU through ICMP, as do jails that were attached before
+	// the tunnel existed.
 	if stored, _, _ := firewall(n).read(); len(stored.Filter.Encrypted) > 0 {
 		mtu -= driver.TunnelOverhead
 	}
@@ -468,12 +470,12 @@ func (n network) mtuOptions(ctx context.Context) []string {
 const ethernetMTU = 1500
 
 func (n network) uplinkMTU(ctx context.Context) int {
-	out, _ := n.query(ctx, routePath, "-n", "get", "default") // a host need not have one
+	out, _ := n.query(ctx, routePath, "-n", "get", "default") // a host may have no default route
 
 	return min(cmp.Or(parseRouteMTU(out), ethernetMTU), ethernetMTU)
 }
 
-// parseRouteMTU returns the column mtu of the table that ends the output of route get, or 0.
+// parseRouteMTU returns the mtu column of the table at the end of the output of route get, or 0 if there is none.
 func parseRouteMTU(out string) int {
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) < 2 {
@@ -492,11 +494,11 @@ func parseRouteMTU(out string) int {
 	return mtu
 }
 
-// noRoute is the error of route(8) for a route that is not in the table.
+// noRoute is part of the error message of route(8) for a route that is not in the table.
 const noRoute = "route has not been found"
 
-// Detach destroys the host's end, and with it the other one. A running jail must lose its
-// end first: removing the jail would return it to the host.
+// Detach destroys the host's end of a link, which also destroys the jail's end. It should be called before a running
+// jail is removed, because removing the jail would move the jail's end back to the host.
 func (n network) Detach(ctx context.Context, link string) error {
 	if err := n.detach(ctx, link); err != nil {
 		return fmt.Errorf("detach %s: %w", link, err)
@@ -516,14 +518,14 @@ func (n network) detach(ctx context.Context, link string) error {
 	}
 
 	if m.address.IsValid() && !h.addressReused(m) {
-		// An entry that stays is harmless, because the next link with this address replaces it.
+		// Ignore errors. A leftover ARP entry is harmless, because the next link with this address replaces it.
 		_, _ = n.do(ctx, arpPath, "-n", "-d", m.address.Addr().String())
 	}
 
 	return unless(n.set(ctx, i.name, "destroy"), noInterface)
 }
 
-// addressReused reports whether another link has the address of this one.
+// addressReused reports whether another link has the same address as m.
 func (h *hostNet) addressReused(m mark) bool {
 	for _, other := range h.marks {
 		if other.name != m.name && other.address.Addr() == m.address.Addr() {

@@ -16,20 +16,23 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// anchorState is the stored source of the anchor's rules.
+// anchorState is the stored data from which the rules of the anchor are generated.
 type anchorState struct {
 	Links  map[string]redirect `json:"links"`
 	Filter pf.Filter           `json:"filter,omitzero"`
-	// Loaded is the fingerprint after the rules were loaded. Comparing with it avoids parsing
-	// what pfctl prints, which differs between releases. It is empty while a change is in progress.
+	// Loaded is the fingerprint that was taken just after the rules were loaded. Comparing fingerprints detects changes
+	// without parsing the output of pfctl, which differs between releases. Loaded is empty while a change is in
+	// progress.
 	Loaded string `json:"loaded"`
 }
 
+// A redirect holds the published ports of one link, and the jail's address to which they are forwarded.
 type redirect struct {
 	Address netip.Addr     `json:"address"`
 	Ports   []apijail.Port `json:"ports"`
 
-	// Bridge and Gateway are set if a port is published on the gateway, which makes it private.
+	// Bridge and Gateway are set if a port is published on the gateway's address. Such a port is private: it is only
+	// redirected for packets from this bridge or from the host itself.
 	Bridge  string `json:"bridge,omitempty"`
 	Gateway string `json:"gateway,omitempty"`
 }
@@ -46,11 +49,12 @@ func newRedirect(l driver.Link, ports []apijail.Port) redirect {
 	return r
 }
 
-// localTag marks the host's own connections to a published port. All others have the anchor's name.
+// localTag is the pf tag of the host's own connections to a published port. All other redirected connections are tagged
+// with the anchor's name.
 const localTag = "keel-local"
 
-// rules returns the anchor in the syntax of pf.conf(5). It lets no stranger in: the operator's filter
-// rules decide who reaches a published port.
+// rules returns the anchor in the syntax of pf.conf(5). The rules redirect published ports but do not pass traffic from
+// other machines, so the operator's filter rules decide who can reach those ports.
 func (s anchorState) rules() []byte {
 	filter := s.Filter.Compile()
 	text := append([]byte(filter.Head), frontendRules(s.Filter.Cluster)...)
@@ -65,7 +69,7 @@ func (s anchorState) rules() []byte {
 func (s anchorState) appendPorts(text []byte) []byte {
 	text = append(text, "no rdr inet from any to 127.0.0.0/8\n"...)
 
-	// (self) includes the virtual IPs, whose services may have the same port.
+	// Exclude the virtual IPs. They are part of (self), and a service may use the same port number as a published port.
 	if services := s.Filter.Cluster.Services; services.IsValid() {
 		text = fmt.Appendf(text, "no rdr inet from any to %s\n", services)
 	}
@@ -76,9 +80,9 @@ func (s anchorState) appendPorts(text []byte) []byte {
 		}
 	}
 
-	// pf translates a reply only as it leaves an interface, so those for the host take a detour through
-	// lo0. net.pf.filter_local would do that too, but subjects all of the host's own traffic to rules
-	// that were not written for it.
+	// pf translates a reply only when the reply leaves an interface, so replies to the host's own connections are
+	// routed through lo0. The sysctl net.pf.filter_local would have the same effect, but it would subject all of the
+	// host's own traffic to rules that were not written for it.
 	return append(text, "pass out quick reply-to (lo0 127.0.0.1) inet tagged "+localTag+"\n"...)
 }
 
@@ -88,7 +92,7 @@ func appendRedirect(text []byte, port apijail.Port, to redirect) []byte {
 	published := fmt.Sprintf("%s from any to %s port %d", protocol, cmp.Or(port.HostIP, "(self)"), port.HostPort)
 	target := fmt.Sprintf("%s port %d", jail, port.ContainerPort)
 
-	// The host accepts packets for the gateway on every interface.
+	// The host accepts packets for the gateway's address on every interface, so limit this rule to the bridge.
 	rule := "rdr"
 	if port.HostIP != "" && port.HostIP == to.Gateway {
 		rule = "rdr on " + to.Bridge
@@ -100,22 +104,24 @@ func appendRedirect(text []byte, port apijail.Port, to redirect) []byte {
 	return appendHairpin(text, port.Network(), netip.AddrPortFrom(jail, uint16(port.ContainerPort)))
 }
 
-// appendHairpin adds the rule for a jail that is redirected to itself, and would not reply through pf.
+// appendHairpin adds a NAT rule for connections from a jail that are redirected back to the same jail. The rule
+// replaces the source address, because otherwise the jail would reply to itself directly, bypassing pf.
 func appendHairpin(text []byte, protocol string, jail netip.AddrPort) []byte {
 	return fmt.Appendf(text, "nat inet proto %s from %s to %[2]s port %d -> %s\n",
 		protocol, jail.Addr(), jail.Port(), pf.HairpinSource)
 }
 
-// fingerprint changes with the rules in the kernel, and with those that Keel would load.
+// fingerprint returns a hash of the rules that Keel would load, together with loaded, the rules in the kernel. The hash
+// changes if either of them changes.
 func (s anchorState) fingerprint(loaded string) string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(s.rules(), loaded...)))
 }
 
 func (s anchorState) isEmpty() bool { return len(s.Links) == 0 && reflect.ValueOf(s.Filter).IsZero() }
 
-// equals compares what would be stored, where an empty map is the same as none.
+// equals compares the JSON forms of two states, so that an omitted empty map equals a nil map.
 func (s anchorState) equals(other anchorState) bool {
-	mine, _ := json.Marshal(s) // plain data
+	mine, _ := json.Marshal(s) // cannot fail for plain data
 	its, _ := json.Marshal(other)
 
 	return bytes.Equal(mine, its)

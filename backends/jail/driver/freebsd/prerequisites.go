@@ -18,7 +18,8 @@ const (
 	sysrcPath   = "/usr/sbin/sysrc"
 )
 
-// supportedRelease is the only release on which the driver has run. The pfctl of 14 seems to lack -k key.
+// supportedRelease is the only major release of FreeBSD on which the driver has been run. The pfctl of FreeBSD 14 seems
+// to lack the option -k key.
 const supportedRelease = 15
 
 // Prerequisites returns the checks for a host, in the order in which an operator sets it up.
@@ -50,7 +51,7 @@ func Prerequisites(o Options) []driver.Prerequisite {
 	}
 }
 
-// sysctl returns a value of the kernel, or "" if the kernel does not have it.
+// sysctl returns the value of a kernel variable, or "" if the kernel has no such variable.
 func (s *system) sysctl(ctx context.Context, name string) (string, error) {
 	out, err := s.query(ctx, sysctlPath, "-n", name)
 	return strings.TrimSpace(out), unless(err, "unknown oid")
@@ -86,8 +87,8 @@ func (s *system) release(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// programs checks the programs that the driver runs. A host installed from packages may
-// lack some.
+// programs checks that the programs that the driver runs are installed. A host whose base system was installed from
+// packages may lack some.
 func (s *system) programs(context.Context) (string, error) {
 	view, err := host.OpenView(s.Root)
 	if err != nil {
@@ -128,8 +129,8 @@ func (s *system) module(name string) driver.Check {
 	}
 }
 
-// deviceRules checks the ruleset of /dev in jails. An empty one would show the disks of the
-// host.
+// deviceRules checks that the devfs ruleset for jails is loaded. With an empty ruleset, jails would see the disks of
+// the host.
 func (s *system) deviceRules(ctx context.Context) (string, error) {
 	out, err := s.query(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
 	if err != nil || regexp.MustCompile(`(?m)^\d+ include 1$`).MatchString(out) {
@@ -148,8 +149,8 @@ func (s *system) pool(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// dataset checks the parent of all datasets of Keel, whose path must be that of its name.
-// Pools often have none, and their datasets inherit that.
+// dataset checks POOL/keel, the parent of all of Keel's datasets. It must be mounted at /POOL/keel. This often needs an
+// explicit mountpoint, because many pools have mountpoint=none and their datasets inherit that.
 func (s *system) dataset(ctx context.Context) (string, error) {
 	name := s.Pool + "/keel"
 	out, err := s.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted,exec", name)
@@ -175,8 +176,8 @@ func (s *system) dataset(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// mountpointRemedy is for a dataset that is not at the path of its name. ZFS shows each mountpoint below the pool's
-// altroot, which setting the mountpoint does not change.
+// mountpointRemedy tells the operator how to move a dataset's mountpoint to /DATASET. If the pool has an altroot, ZFS
+// puts that in front of every mountpoint, and setting the mountpoint does not help.
 func mountpointRemedy(dataset, mountpoint string) string {
 	remedy := fmt.Sprintf("run zfs set mountpoint=/%s %[1]s", dataset)
 
@@ -187,9 +188,10 @@ func mountpointRemedy(dataset, mountpoint string) string {
 	return remedy
 }
 
-// loopback checks that pf sees the host's own connections. Jails and other machines do not need that.
+// loopback checks that pf does not skip lo0, because the host could then not reach its own published ports. Jails and
+// other machines reach those ports either way.
 func (s *system) loopback(ctx context.Context) (string, error) {
-	rules, _ := firewall{s}.ruleset(ctx) // the check of the firewall reports the error
+	rules, _ := firewall{s}.ruleset(ctx) // the check "firewall" reports the error
 	if rules == nil {
 		return "they need the firewall", nil
 	}
@@ -201,7 +203,7 @@ func (s *system) loopback(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// createTop returns the command that creates the parent of all datasets of Keel.
+// createTop returns the command that creates the parent of all of Keel's datasets.
 func createTop(name string) string {
 	return fmt.Sprintf("zfs create -o mountpoint=/%s %[1]s", name)
 }
@@ -210,7 +212,7 @@ func newImage(image, _ string) string {
 	return "run keel image import " + image + " base.txz"
 }
 
-// forwarding checks it for now and for the next boot.
+// forwarding checks that IP forwarding is enabled, both now and after the next boot.
 func (s *system) forwarding(ctx context.Context) (string, error) {
 	now, err := s.sysctl(ctx, "net.inet.ip.forwarding")
 	if err != nil {
@@ -230,8 +232,9 @@ func (s *system) forwarding(ctx context.Context) (string, error) {
 	return "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1", nil
 }
 
-// recipe prepares a host. The package installs it.
+// recipe is the path of the NodeConfig that prepares a host for jails. Keel's FreeBSD package installs it.
 const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
 
-// enableLimits is also right between the recipe's first run and the reboot.
+// enableLimits is the remedy for disabled resource limits. Its wording also fits a host that has applied the recipe but
+// has not rebooted yet.
 const enableLimits = "only the boot loader can set kern.racct.enable=1: apply " + recipe + " unless you have, and reboot"

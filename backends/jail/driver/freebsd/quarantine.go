@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A quarantine takes the host's end of the link down. Rules of pf would depend on the operator's pf.conf.
+// A quarantine isolates a jail by taking the host's end of its link down. It does not use pf rules, because their
+// effect would depend on the operator's pf.conf.
 type quarantine struct{ *system }
 
 func (q quarantine) Impose(ctx context.Context, l driver.Link) error {

@@ -15,25 +15,30 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
-// A restorer copies the differences from a snapshot back into its volumes. zfs rollback would destroy all later
-// snapshots, and a clone is another dataset, which the operator's replication could not continue.
+// A restorer restores volumes by copying the differences back from a snapshot. It does not use zfs rollback, which
+// would destroy all later snapshots. Nor does it use a clone, which is a different dataset that the operator's
+// replication could not continue.
 //
-// It marks each volume, commits by taking the snapshot of what it replaces, and removes a mark after the copy. ZFS
-// commits a property after all earlier writes, so no power cut leaves half a restore without a mark.
+// A restore has three steps. First, each volume gets a restoreMark. Then one snapshot of the current content is taken,
+// which commits the restore. Finally, each volume's files are copied and its mark is removed. ZFS writes a property
+// change to the disk only after all earlier writes, so even after a power cut a half-restored volume still has its
+// mark.
 type restorer struct{ *system }
 
-// restoreProperty has the restoreMark of a volume.
+// restoreProperty is the ZFS user property that holds the restoreMark of a volume, as JSON.
 const restoreProperty = "keel:restore"
 
-// A restoreMark describes an unfinished restore. The zero value is none.
+// A restoreMark describes the unfinished restore of a volume. The zero value means that there is none.
 type restoreMark struct {
 	Snapshot string `json:"snapshot"`
 	Keep     string `json:"keep"`
 
-	// Refquota is lifted meanwhile, because a mixture may be larger than either state.
+	// Refquota is the volume's original limit. The limit is lifted during the copy, because a mixture of old and new
+	// files may be larger than either state.
 	Refquota int64 `json:"refquota"`
 
-	// Begun is set before the first write. The restore then counts even without the snapshot Keep.
+	// Begun is set before the first write to the volume. From then on the restore must be completed, even if the
+	// snapshot Keep does not exist.
 	Begun bool `json:"begun"`
 }
 
@@ -47,12 +52,12 @@ func parseRestoreMark(has properties) (mark restoreMark, err error) {
 }
 
 func (r restorer) saveMark(ctx context.Context, volume string, mark restoreMark) error {
-	text, _ := json.Marshal(mark) // plain data
+	text, _ := json.Marshal(mark) // cannot fail for plain data
 
 	return pool(r).change(ctx, "set", restoreProperty+"="+string(text), volume)
 }
 
-// lock excludes other restores of the volumes, including those that Recover continues.
+// lock blocks other restores of the volumes, including those that Recover continues, until unlock is called.
 func (r restorer) lock(volumes ...string) (unlock func()) {
 	var held []*sync.Mutex
 
@@ -118,7 +123,7 @@ func (r restorer) overwrite(ctx context.Context, snapshot string, volumes []stri
 	return r.settle(ctx, volumes...)
 }
 
-// check finds what would keep a restore from ending, before any jail stops.
+// check looks for problems that would prevent a restore from completing. It runs before any jail is stopped.
 func (r restorer) check(ctx context.Context, request driver.Restoration) (inventory, error) {
 	all, err := snapshots(r).inventory(ctx)
 	if err != nil {
@@ -145,7 +150,7 @@ func (r restorer) check(ctx context.Context, request driver.Restoration) (invent
 	return all, err
 }
 
-// open returns the directories of a volume and of its snapshot.
+// open returns the directory of a volume, and the directory with that volume's content in the snapshot.
 func (r restorer) open(ctx context.Context, all inventory, snapshot, volume string) (dir, from string, err error) {
 	if err := pool(r).mount(ctx, volume); err != nil {
 		return "", "", err
@@ -156,7 +161,7 @@ func (r restorer) open(ctx context.Context, all inventory, snapshot, volume stri
 	return pool(r).dir(volume), from, err
 }
 
-// checkUnused fails if a volume is mounted in a jail, or has a mount in it.
+// checkUnused returns ErrBusy if a volume is mounted in a jail, or if another file system is mounted inside the volume.
 func (r restorer) checkUnused(ctx context.Context, volumes []string) error {
 	list, err := mounts(r).List(ctx)
 
@@ -173,9 +178,10 @@ func (r restorer) checkUnused(ctx context.Context, volumes []string) error {
 	return err
 }
 
-// checkSpace compares the files only if the whole snapshot might not fit.
+// checkSpace returns ErrNoSpace if the restore would not fit. It first takes the size of the whole snapshot as the
+// estimate, and compares individual files only if space is tight.
 func (r restorer) checkSpace(ctx context.Context, all inventory, request driver.Restoration) error {
-	var taken int64 // by the earlier volumes
+	var taken int64 // the bytes that the preceding volumes need
 
 	for _, volume := range request.Volumes {
 		source := all.own[request.Snapshot][volume]
@@ -210,7 +216,7 @@ func (r restorer) checkSpace(ctx context.Context, all inventory, request driver.
 	return nil
 }
 
-// cost includes a margin for the metadata of ZFS.
+// cost estimates how many bytes the restore of a volume writes, including a margin for ZFS metadata.
 func (r restorer) cost(ctx context.Context, all inventory, snapshot, volume string) (int64, error) {
 	const margin = 4 << 20
 
@@ -224,7 +230,8 @@ func (r restorer) cost(ctx context.Context, all inventory, snapshot, volume stri
 	return cost + cost/16 + margin, err
 }
 
-// mark may replace the mark of a restore that cannot end, such as one whose snapshot was destroyed.
+// mark stores a restoreMark on each volume. It may replace the mark of an earlier restore that cannot complete, for
+// example because its snapshot was destroyed. Begun and Refquota are then carried over.
 func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark) error {
 	all, err := pool(r).getMany(ctx, "refquota,"+restoreProperty, volumes)
 	if err != nil {
@@ -249,7 +256,8 @@ func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark
 	return nil
 }
 
-// settle completes the committed restores of locked volumes, and drops the others.
+// settle completes the restore of each volume if that restore was committed, and then removes the volume's mark in
+// either case. The caller must have locked the volumes.
 func (r restorer) settle(ctx context.Context, volumes ...string) error {
 	all, err := snapshots(r).inventory(ctx)
 	if err != nil {
@@ -270,7 +278,7 @@ func (r restorer) settle(ctx context.Context, volumes ...string) error {
 			err = pool(r).change(ctx, "inherit", restoreProperty, volume)
 		}
 
-		// Without its cause, because callers take ErrNoSpace to mean that nothing has changed.
+		// Do not wrap the cause, because callers take ErrNoSpace to mean that nothing has changed.
 		if err != nil {
 			return driver.ErrBusy.Withf("the restore of %s is unfinished: %v: "+
 				"the agent continues it once that is resolved; or restore another snapshot", volume, err)
@@ -306,9 +314,10 @@ func (r restorer) copyBack(ctx context.Context, all inventory, volume string, ma
 	return r.limitAgain(ctx, volume, mark.Refquota)
 }
 
-// limitAgain leaves it to the jail to report that the restored data exceeds its size.
+// limitAgain sets the volume's refquota again after the copy. If the restored data exceeds the refquota, the volume
+// remains unlimited and limitAgain succeeds. The problem is then reported for the jail that uses the volume.
 func (r restorer) limitAgain(ctx context.Context, volume string, refquota int64) error {
-	// This commits the copy, so that what it has removed no longer counts.
+	// Setting a property makes ZFS commit the copy, so that deleted files no longer count against the refquota.
 	if err := datasets(r).SetQuota(ctx, volume, 0); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// checkSandbox rejects the fields that only Linux has.
+// checkSandbox returns ErrUnsupported if the sandbox uses a setting that only Linux supports.
 func checkSandbox(s driver.Sandbox) error {
 	hasSharedMemory := slices.ContainsFunc(s.Tmpfs, func(t apijail.Tmpfs) bool {
 		return t.MountPath == apijail.SharedMemory
@@ -60,7 +60,7 @@ func (j jails) checkParameters(ctx context.Context, parameters map[string]string
 	return nil
 }
 
-// mountTmpfs mounts an empty file system in a root that has no jail.
+// mountTmpfs mounts a tmpfs in a root that no jail uses yet.
 func (m mounts) mountTmpfs(ctx context.Context, root string, t apijail.Tmpfs) error {
 	err := m.inRoot(root, func(tree *host.Tree) error {
 		_, err := tree.Mkdir(t.MountPath, 0o755)

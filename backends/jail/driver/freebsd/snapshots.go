@@ -13,21 +13,22 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Snapshots are those of ZFS, named by snapshotOf. One that Add has filled is the dataset
-// _added.VOLUME.NAME beside its volume.
+// snapshots implements driver.Snapshots with ZFS snapshots, whose names come from snapshotOf. A snapshot that Add
+// creates is different: it is a separate dataset _added.VOLUME.NAME, next to its volume.
 type snapshots struct{ *system }
 
 const (
-	// snapshotPrefix tells the snapshots of Keel from one such as @keel-before-upgrade.
+	// snapshotPrefix distinguishes Keel's snapshots from the operator's, even from one named @keel-before-upgrade.
 	snapshotPrefix = "@keel:"
 	addedPrefix    = "_added."
 
-	// copySnapshot is the origin of a clone that only shares the key of a volume.
+	// copySnapshot names the snapshot from which createCopy clones a volume, in order to share its encryption key.
 	copySnapshot = snapshotPrefix + "copy"
 )
 
-// snapshotOf returns the full name of a volume's snapshot. It repeats the volume, because zfs send gives the operator's
-// copy the same snapshots, and all volumes of one snapshot are restored together.
+// snapshotOf returns the full ZFS name of a volume's snapshot, such as zroot/keel/volumes/db@keel:NAME:db. The name
+// repeats the volume, because a copy that the operator makes with zfs send has the same snapshots. Without the suffix,
+// the copy would appear to be part of the snapshot, and would be restored together with the original.
 func snapshotOf(volume, name string) string {
 	return volume + snapshotPrefix + name + ":" + path.Base(volume)
 }
@@ -46,18 +47,19 @@ func addedDataset(volume, name string) string {
 
 func isAdded(dataset string) bool { return strings.HasPrefix(path.Base(dataset), addedPrefix) }
 
-// A snapshotIndex remembers the names of Keel's snapshots, because ZFS can only list them together with all others.
+// A snapshotIndex caches the names of Keel's snapshots. ZFS can only list them together with all of the operator's
+// snapshots, which is slow.
 type snapshotIndex struct {
 	sync.Mutex
 
-	names map[string][]string // by the guid of a volume, which is listed once
+	names map[string][]string // by the guid of a volume; a volume without an entry is listed again
 }
 
-// An inventory has Keel's datasets and snapshots.
+// An inventory lists Keel's datasets and snapshots.
 type inventory struct {
 	datasets map[string]properties
 
-	// own has the ZFS snapshot or the added dataset, by the name of a snapshot and then by volume.
+	// own maps the name of a snapshot, and then a volume, to the ZFS snapshot or added dataset with the content.
 	own map[string]map[string]string
 }
 
@@ -66,7 +68,7 @@ func (s snapshots) inventory(ctx context.Context) (inventory, error) {
 	defer s.index.Unlock()
 
 	all, err := s.readInventory(ctx)
-	if errors.Is(err, driver.ErrNotFound) { // someone has destroyed or renamed something
+	if errors.Is(err, driver.ErrNotFound) { // the index is stale, because someone has destroyed or renamed something
 		s.index.names = nil
 		all, err = s.readInventory(ctx)
 	}
@@ -109,7 +111,8 @@ func (s snapshots) readInventory(ctx context.Context) (all inventory, err error)
 	return all, err
 }
 
-// updateIndex lists the volumes that are new to the locked index, and returns the full names in that.
+// updateIndex lists the snapshots of the volumes that are not in the index yet, and returns the full names of all
+// snapshots in the index. The caller must hold the lock of the index.
 func (s snapshots) updateIndex(ctx context.Context, all map[string]properties) (candidates []string, err error) {
 	updated := map[string][]string{}
 
@@ -141,7 +144,7 @@ func (s snapshots) updateIndex(ctx context.Context, all map[string]properties) (
 	return candidates, nil
 }
 
-// change runs a zfs command after which the snapshots of some volumes have to be listed again.
+// change runs a zfs command that changes the snapshots of the given volumes, and drops those volumes from the index.
 func (s snapshots) change(ctx context.Context, all inventory, volumes []string, args ...string) error {
 	s.index.Lock()
 	defer s.index.Unlock()
@@ -161,7 +164,7 @@ func (i inventory) add(name, volume, source string) {
 	i.own[name][volume] = source
 }
 
-// find returns a value of own.
+// find returns the ZFS snapshot or added dataset that holds a volume's content in the named snapshot, or ErrNotFound.
 func (i inventory) find(name, volume string) (string, error) {
 	source := i.own[name][volume]
 	if source == "" {
@@ -171,7 +174,8 @@ func (i inventory) find(name, volume string) (string, error) {
 	return source, nil
 }
 
-// checkNew returns an error unless a new snapshot can have a name and all data of the volumes.
+// checkNew checks that a new snapshot can be created. The name must be unused, and each volume must exist and have no
+// child dataset, whose data the snapshot would miss.
 func (i inventory) checkNew(name string, volumes []string) error {
 	if i.own[name] != nil {
 		return fmt.Errorf("snapshot %s: %w", name, driver.ErrExists)
@@ -190,7 +194,8 @@ func (i inventory) checkNew(name string, volumes []string) error {
 	return nil
 }
 
-// checkSettled fails during a restore, when a volume has a mixture of two states.
+// checkSettled returns ErrBusy if a volume has an unfinished restore, because its files are then a mixture of two
+// states.
 func (i inventory) checkSettled(volumes []string) error {
 	for _, volume := range volumes {
 		if i.datasets[volume][restoreProperty] != "" {
@@ -215,7 +220,7 @@ func (s snapshots) List(ctx context.Context) (map[string][]string, error) {
 	return list, nil
 }
 
-// Take needs no pause: one zfs snapshot command is atomic.
+// Take does not pause any jail, because a single zfs snapshot command captures all the volumes atomically.
 func (s snapshots) Take(ctx context.Context, name string, volumes []string, _ driver.TakeOptions) error {
 	all, err := s.inventory(ctx)
 	if err != nil {
@@ -299,7 +304,7 @@ func (s snapshots) Destroy(ctx context.Context, name, volume string) error {
 		return driver.ErrBusy.Withf("an unfinished restore of %s needs snapshot %s", volume, name)
 	}
 
-	// If the operator holds it, ZFS destroys it with the last hold.
+	// If the operator has a hold on the snapshot, -d makes ZFS destroy it when the last hold is released.
 	if !isAdded(source) {
 		return s.change(ctx, all, []string{volume}, "destroy", "-d", source)
 	}

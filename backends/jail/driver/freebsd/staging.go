@@ -10,18 +10,19 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
-// staging makes datasets that appear under their names only once they are filled. Each is a sibling of its target,
-// because ZFS decides on encryption when it creates a dataset.
+// staging creates datasets under a temporary name, and renames them once they are filled. The temporary dataset has the
+// same parent as its target, because ZFS fixes the inherited encryption when it creates a dataset.
 type staging struct{ *system }
 
-// stagedPrefix begins the name of such a dataset. No document can use it.
+// stagedPrefix begins the temporary name of a dataset that is being filled. No document can use such a name.
 const stagedPrefix = "_staged-"
 
 func isStaged(dataset string) bool { return strings.HasPrefix(path.Base(dataset), stagedPrefix) }
 
 func stagedNameFor(target string) string { return path.Dir(target) + "/" + stagedPrefix + rand.Text() }
 
-// build calls create with a temporary name, and gives the dataset its real one once fill has succeeded.
+// build calls create with a temporary dataset name, and then fill with the directory of that dataset. If both succeed,
+// it renames the dataset to target. Otherwise it discards the dataset.
 func (s staging) build(ctx context.Context, target string, create, fill func(string) error) (err error) {
 	staged := stagedNameFor(target)
 
@@ -70,7 +71,8 @@ func (s staging) createCopy(ctx context.Context, name, original string, fill fun
 		return err
 	}
 
-	// Outside a dataset, only a clone can share its key.
+	// The volume has its own encryption key. The only way for a dataset that is not its child to share that key is to
+	// be its clone, so clone the volume and then empty the clone.
 	clone := func(staged string) error { return datasets(s).clone(ctx, original+copySnapshot, staged, 0) }
 
 	return s.build(ctx, name, clone, func(dir string) error {
@@ -82,10 +84,11 @@ func (s staging) createCopy(ctx context.Context, name, original string, fill fun
 	})
 }
 
-// discard leaves the dataset to collect if the operator's job holds or sends one of its snapshots.
+// discard tries to destroy a staged dataset. That fails while an operator's job holds or sends one of the dataset's
+// snapshots. collect tries again later.
 func (s staging) discard(ctx context.Context, staged string) { _ = datasets(s).destroy(ctx, staged) }
 
-// collect discards the temporary datasets in a listing that nobody is filling.
+// collect discards the staged datasets in all that are not being filled.
 func (s staging) collect(ctx context.Context, all map[string]properties) {
 	for dataset := range all {
 		if _, inUse := s.filling.Load(dataset); isStaged(dataset) && !inUse {

@@ -49,7 +49,8 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	}
 
-	// The time of the new commandFile must not be taken for that of the last command.
+	// Clear the old record first. Otherwise began would take the time of the new commandFile for the start of the
+	// previous command.
 	if err := j.Runs.Clear(name); err != nil {
 		return err
 	}
@@ -64,14 +65,14 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 		return err
 	})
 	if err == nil {
-		_, err = j.List(ctx) // waits until it is in the jail, where the next start finds it
+		_, err = j.List(ctx) // waits until the command is in the jail, where the next Start can find and kill it
 	}
 
 	return err
 }
 
-// killCommand ends the last command of a jail, even if it has not begun or has not entered the jail yet.
-// pkill and jail(8) miss such a command, which would then run beside the next one.
+// killCommand kills the last command of a jail, even if that command has not begun or has not entered the jail yet.
+// pkill and jail(8) would miss such a command, which would then run alongside the next one.
 func (j jails) killCommand(ctx context.Context, name string) error {
 	if err := j.Runs.CancelStart(name); err != nil {
 		return err
@@ -80,7 +81,8 @@ func (j jails) killCommand(ctx context.Context, name string) error {
 	return j.signal(ctx, name, "KILL")
 }
 
-// killLeftovers kills the processes of a jail, except those of Exec. It reports whether there were none.
+// killLeftovers kills the processes of a jail, except those that belong to an Exec. It returns true if there was
+// nothing to kill.
 func (j jails) killLeftovers(ctx context.Context, jail jailInfo) (bool, error) {
 	processes, err := j.processes(ctx)
 	if err != nil {
@@ -97,12 +99,12 @@ func (j jails) killLeftovers(ctx context.Context, jail jailInfo) (bool, error) {
 	return false, unless(err, "No such process")
 }
 
-// leftovers returns the processes of a jail that do not descend from the agent. The jail's command
-// never does, because it is detached.
+// leftovers returns the IDs of the processes in a jail that do not descend from the agent. The processes of an Exec do
+// descend from the agent. The jail's command does not, because it is started detached.
 func leftovers(processes map[int]process, jail, agent int) (pids []string) {
 	for pid, p := range processes {
 		ancestor := p
-		for range len(processes) { // the list is no snapshot, so it may have a loop
+		for range len(processes) { // ps does not read all processes at one instant, so the parents may form a loop
 			if ancestor.jail != jail || ancestor.parent == agent {
 				break
 			}
@@ -119,8 +121,8 @@ func leftovers(processes map[int]process, jail, agent int) (pids []string) {
 	return pids
 }
 
-// commandFile has the processSpec of the last Start, in the jail's directory. Its modification time
-// is when the command entered the jail.
+// commandFile is the file in jailDir that holds the processSpec of the last Start. Enter sets its modification time to
+// the moment at which the command enters the jail.
 const commandFile = "/command.json"
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
@@ -148,11 +150,11 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, nil
 }
 
-// stopSignal matches the signals that an image may choose.
+// stopSignal matches the stop signals that an image may choose. Stop sends TERM instead of any other signal.
 var stopSignal = regexp.MustCompile(`^(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|WINCH|[1-9])$`)
 
 func (j jails) Stop(ctx context.Context, name string) error {
-	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // without it, the signal is the default
+	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // if the file is unreadable, send the default signal
 	signal := strings.TrimPrefix(strings.ToUpper(p.StopSignal), "SIG")
 	if !stopSignal.MatchString(signal) {
 		signal = "TERM"
@@ -169,7 +171,7 @@ func (j jails) signalByNumber(ctx context.Context, name string, signal int) erro
 	return j.signal(ctx, name, strconv.Itoa(signal))
 }
 
-// signal sends a signal to the jail's command, if that is running.
+// signal sends a signal to the jail's command. It does nothing if the command is not running.
 func (j jails) signal(ctx context.Context, name, signal string) error {
 	list, err := j.List(ctx)
 	r, ok := list[name]

@@ -12,9 +12,12 @@ import (
 
 func (p pool) stateDataset() string { return p.top() + "/state" }
 
-// MountState returns the directory for an agent's records, and makes link a symlink to it. It is the dataset
-// POOL/keel/state, so another boot environment finds the records that match the data. After an error, which says
-// what the operator has to do, it can be repeated. It needs Options.Run, Root and Pool.
+// MountState mounts the dataset POOL/keel/state, creating it on first use, and returns its directory. It also makes
+// link a symlink to that directory. The agent keeps its records on the pool, so that they still match the data when the
+// host starts another boot environment.
+//
+// An error says what the operator has to do, and the call can then be repeated. MountState uses only the options Run,
+// Root and Pool.
 func MountState(ctx context.Context, o Options, link string) (string, error) {
 	p := pool{newSystem(o)}
 	dir := p.dir(p.stateDataset())
@@ -44,9 +47,9 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 		return "", err
 	}
 
-	// Nothing is mounted if the key was loaded after the boot.
+	// Mount the other datasets too. If the encryption key was loaded after the boot, none of them is mounted yet.
 	for _, dataset := range slices.Sorted(maps.Keys(all)) {
-		_ = p.mountFromTheTop(ctx, dataset) // a jail that needs it reports the error
+		_ = p.mountFromTheTop(ctx, dataset) // the error is reported for any jail that needs the dataset
 	}
 
 	if err := os.Chmod(dir, 0o700); err != nil || wasUsed {
@@ -56,8 +59,8 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 	return dir, replaceWithLink(link, dir)
 }
 
-// checkState fails if something covers the records of the running commands, as a replica does that was received with
-// its mountpoint.
+// checkState returns an error if another mount covers the state dataset, which holds the records of the running
+// commands. This happens when a replica of the dataset is received together with its mountpoint.
 func (p pool) checkState() error {
 	state := p.stateDataset()
 	if !isWithin(p.Dir, p.dir(state)) {
@@ -67,12 +70,13 @@ func (p pool) checkState() error {
 	return p.checkPlace(state, properties{"mountpoint": "/" + state, "mounted": "yes"})
 }
 
-// stateHeadroom is the number of bytes that the records and logs may grow by on a full pool.
+// stateHeadroom is the number of bytes by which the records and logs can still grow when the pool is full.
 const stateHeadroom = 64 << 20
 
-// ReserveForState keeps the reservation of the dataset of MountState ahead of what that uses, and has to be repeated as
-// the logs grow. Without it, an agent could not record that it stops the jail which has filled the pool. A file would not
-// do as ballast, because the operator's snapshots keep its blocks.
+// ReserveForState keeps the ZFS reservation of the state dataset (see [MountState]) larger than the dataset's content.
+// It must be called repeatedly, because the logs grow. Without the reservation, the agent could not record that it is
+// stopping the jail that has filled the pool. A ballast file would not work, because the operator's snapshots would
+// keep its blocks after it is deleted.
 func ReserveForState(ctx context.Context, o Options) error {
 	p := pool{newSystem(o)}
 
@@ -96,7 +100,7 @@ func (p pool) createState(ctx context.Context) error {
 	return p.change(ctx, "create", p.stateDataset())
 }
 
-// checkStateLink reports whether the link exists. It fails if that leads somewhere else.
+// checkStateLink reports whether link is a symlink. It returns an error if the symlink does not point to dir.
 func checkStateLink(link, dir string) (exists bool, err error) {
 	target, err := os.Readlink(link)
 	if err == nil && target != dir {
@@ -107,7 +111,8 @@ func checkStateLink(link, dir string) (exists bool, err error) {
 	return err == nil, nil
 }
 
-// replaceWithLink removes only an empty directory.
+// replaceWithLink creates link as a symlink to dir. It replaces an empty directory at link, but fails if that directory
+// still contains records.
 func replaceWithLink(link, dir string) error {
 	if err := os.Remove(link); err != nil && !host.IsMissing(err) {
 		return fmt.Errorf("%w: the agent's records belong on the pool: run mv %s/* %s", err, link, dir)

@@ -13,13 +13,13 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A flow is a state of pf for incoming packets. It keeps its translation when the rules change, for
-// as long as the client keeps sending.
+// A flow is an entry for incoming packets in pf's state table. A flow keeps its address translation after the rules
+// change, for as long as the client keeps sending.
 type flow struct {
 	protocol string
 	client   netip.AddrPort
-	asked    netip.AddrPort // where the client sends to
-	target   netip.AddrPort // where pf sends it; the same without a translation
+	asked    netip.AddrPort // the destination that the client used
+	target   netip.AddrPort // where pf delivers the packets; equal to asked if pf does not translate them
 }
 
 // parseFlows returns the incoming IPv4 flows in the output of pfctl -s states:
@@ -51,15 +51,20 @@ func parseFlows(out string) (flows []flow) {
 	return flows
 }
 
-// maxStateListing is in bytes. It holds over two million states, and pf allows 100,000 by default.
+// maxStateListing limits the output of pfctl -s states, in bytes. It is enough for over two million states, and pf
+// allows 100,000 by default.
 const maxStateListing = 256 << 20
 
-// maxEndedFlows limits the commands of one change, because clients decide how many flows there are.
+// maxEndedFlows limits how many flows one change of the rules ends. Each flow takes one command, and clients control
+// how many flows exist.
 const maxEndedFlows = 256
 
-// endStaleFlows makes the next packet of each flow that the new rules would treat differently follow them. It reports
-// whether no forbidden one is left. It names each flow, because pfctl -k HOST -k HOST cannot select a port, and kills
-// nothing in FreeBSD 15.1.
+// endStaleFlows kills the pf state of each flow that the new rules treat differently, so that the flow's next packet is
+// matched against the new rules. It kills at most maxEndedFlows, beginning with the flows that the policy forbids. done
+// is false if forbidden flows remain.
+//
+// It kills each flow with its own command, because pfctl -k HOST -k HOST cannot select a port, and kills nothing in
+// FreeBSD 15.1.
 func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) (done bool, err error) {
 	argv := []string{pfctlPath, "-s", "states"}
 
@@ -94,7 +99,7 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 	stale := slices.Concat(forbidden, outdated)
 
 	for _, it := range stale[:min(len(stale), maxEndedFlows)] {
-		// -M includes the state with which it leaves the host.
+		// -M also kills the matching state on the interface through which the flow leaves the host.
 		key := fmt.Sprintf("%s %s -> %s", it.protocol, it.client, it.asked)
 		if _, err := f.do(ctx, pfctlPath, "-k", "key", "-k", key, "-M"); err != nil {
 			return false, err
@@ -104,8 +109,8 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 	return len(forbidden) <= maxEndedFlows, nil
 }
 
-// misdirected selects the UDP flows to ports that are or were published, unless they lead where
-// the rules now say. A TCP client opens a new connection by itself.
+// misdirected returns a function that reports whether a UDP flow to a port that is or was published has the wrong
+// target under the new rules. TCP needs no such check, because a TCP client opens a new connection by itself.
 func (f firewall) misdirected(ctx context.Context, before, after map[string]redirect) (func(flow) bool, error) {
 	if !publishesUDP(before) && !publishesUDP(after) {
 		return func(flow) bool { return false }, nil
@@ -151,7 +156,8 @@ func publishesUDP(links map[string]redirect) bool {
 	return false
 }
 
-// udpTarget returns where a UDP port of the host is redirected to. It is invalid for one that is not.
+// udpTarget returns the address and port to which a UDP port of the host is redirected, or the zero AddrPort if the
+// port is not published.
 func udpTarget(links map[string]redirect, asked netip.AddrPort) netip.AddrPort {
 	for _, link := range links {
 		for _, port := range link.Ports {

@@ -2,7 +2,7 @@ package freebsd
 
 import "golang.org/x/sys/unix"
 
-// mountedAt returns the source of the file system that has a directory, or "" if that is unknown.
+// mountedAt returns the source, such as the dataset name, of the file system that holds dir. It returns "" on error.
 func mountedAt(dir string) string {
 	var st unix.Statfs_t
 	if unix.Statfs(dir, &st) != nil {

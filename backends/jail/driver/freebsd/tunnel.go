@@ -24,7 +24,8 @@ const (
 	wgPath      = "/usr/bin/wg"
 )
 
-// A tunnel keeps the if_wg(4) interface of a node. It uses wg(8), because wgctrl needs cgo on FreeBSD.
+// A tunnel manages the WireGuard interface of a node; see if_wg(4). It runs wg(8), because the library wgctrl needs cgo
+// on FreeBSD.
 type tunnel struct{ *system }
 
 func (t tunnel) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
@@ -37,7 +38,7 @@ func (t tunnel) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 }
 
 func networksOf(routes []route) (networks []netip.Prefix) {
-	// A wider route is a default one, or the half of one that a VPN adds.
+	// A shorter prefix is a default route, or one of the two /1 routes with which a VPN overrides the default route.
 	const minBits = 8
 
 	for _, r := range routes {
@@ -50,7 +51,7 @@ func networksOf(routes []route) (networks []netip.Prefix) {
 	return networks[:min(len(networks), clusterapi.MaxHostNetworks)]
 }
 
-// check returns why the host cannot run WireGuard.
+// check loads the WireGuard kernel module if necessary. It returns an error if the host cannot run WireGuard.
 func (t tunnel) check(ctx context.Context) error {
 	_, err := t.query(ctx, kldstatPath, "-m", "if_wg")
 	if err != nil {
@@ -66,7 +67,8 @@ func (t tunnel) check(ctx context.Context) error {
 	return nil
 }
 
-// configure creates, repairs or removes the interface. Sessions continue.
+// configure creates, repairs or removes the WireGuard interface to match c.Mesh. It does not interrupt existing
+// sessions.
 func (t tunnel) configure(ctx context.Context, c driver.Cluster) error {
 	h, err := network(t).interfaces(ctx)
 	if err != nil {
@@ -87,9 +89,10 @@ func (t tunnel) configure(ctx context.Context, c driver.Cluster) error {
 	return errors.Join(t.setPeers(ctx, *c.Mesh), t.bringUp(ctx, h, c))
 }
 
-// bringUp gives the interface the address of the gateway, from which the host then sends through it.
+// bringUp sets the address and the MTU of the interface, and brings it up. The interface gets the gateway's address, so
+// the host uses that as the source address of its own packets through the tunnel.
 func (t tunnel) bringUp(ctx context.Context, h *hostNet, c driver.Cluster) error {
-	address := netip.PrefixFrom(apijail.Gateway(c.Subnet).Addr(), 31) // the bridge has the route of the /32
+	address := netip.PrefixFrom(apijail.Gateway(c.Subnet).Addr(), 31) // the bridge already has the route for the /32
 	mtu := network(t).uplinkMTU(ctx)
 
 	for _, i := range h.all {
@@ -131,11 +134,11 @@ func (t tunnel) setPeers(ctx context.Context, mesh driver.Mesh) error {
 
 // A tunnelConfig is the wanted state of the interface.
 type tunnelConfig struct {
-	text  string          // for wg(8), with the private key
-	facts map[string]bool // one for the interface, and one for each peer
+	text  string          // the configuration file for wg(8), including the private key
+	facts map[string]bool // what matches expects: one line for the interface, and one for each peer
 }
 
-// newTunnelConfig lets each peer send only from its own subnet.
+// newTunnelConfig builds the configuration for the given peers. Each peer may send only from its own subnet.
 func newTunnelConfig(key wgtypes.Key, peers map[netip.Prefix]clusterapi.NodeRoute) tunnelConfig {
 	c := tunnelConfig{
 		text:  fmt.Sprintf("[Interface]\nPrivateKey = %s\nListenPort = %d\n", key, clusterapi.TunnelPort),
@@ -144,7 +147,7 @@ func newTunnelConfig(key wgtypes.Key, peers map[netip.Prefix]clusterapi.NodeRout
 
 	for subnet, peer := range peers {
 		if !peer.Key.IsValid() {
-			continue // that node reports it
+			continue // the node with the invalid key reports the problem itself
 		}
 
 		endpoint := netip.AddrPortFrom(peer.Address, clusterapi.TunnelPort)
@@ -156,7 +159,7 @@ func newTunnelConfig(key wgtypes.Key, peers map[netip.Prefix]clusterapi.NodeRout
 	return c
 }
 
-// matches takes the output of wg show INTERFACE dump.
+// matches reports whether dump, the output of wg show INTERFACE dump, already agrees with the configuration.
 func (c tunnelConfig) matches(dump string) bool {
 	facts := map[string]bool{}
 

@@ -39,7 +39,8 @@ func (m meter) Processes(ctx context.Context, names []string) (map[string]driver
 	return all, nil
 }
 
-// parseUsage parses lines such as cputime=12. That counts whole seconds, so the rate is pcpu.
+// parseUsage parses the output of rctl -u, which has lines such as cputime=12. cputime has only whole seconds, which is
+// too coarse to compute a rate, so Cores comes from pcpu.
 func parseUsage(out string) (driver.Usage, error) {
 	amounts := map[string]int64{}
 	for _, word := range strings.Fields(out) {

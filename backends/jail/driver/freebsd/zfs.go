@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// Messages of zfs(8).
+// Parts of the error messages of zfs(8).
 const (
 	noDataset     = "dataset does not exist"
 	datasetExists = "dataset already exists"
@@ -23,27 +23,28 @@ const (
 	isBusy        = "busy" // "dataset is busy", "pool or dataset is busy", "Device busy"
 )
 
-// A pool reads and mounts datasets. It asks only for the snapshots of one dataset at a time, because the operator
-// may keep thousands.
+// A pool runs the zfs commands that read, change and mount datasets. It lists the snapshots of only one dataset at a
+// time, because the operator may keep thousands.
 type pool struct{ *system }
 
-// properties are those of one dataset or snapshot. One that does not apply is empty.
+// properties holds the ZFS properties of one dataset or snapshot. A property that is unset or does not apply is "".
 type properties map[string]string
 
-// bytes is 0 for a size that is not set.
+// bytes returns a property as a number of bytes, or 0 if the property is not set.
 func (p properties) bytes(name string) int64 {
 	size, _ := strconv.ParseInt(p[name], 10, 64)
 
 	return size
 }
 
-// top returns the parent of all datasets of Keel.
+// top returns the name of the parent of all of Keel's datasets, such as zroot/keel.
 func (p pool) top() string { return p.Pool + "/keel" }
 
-// dir returns where this process finds the files of a mounted dataset.
+// dir returns the directory in which this process finds the files of a mounted dataset.
 func (p pool) dir(dataset string) string { return path.Join(p.Root, dataset) }
 
-// get returns properties by dataset. args are those of zfs-get(8). ErrNotFound: a dataset is missing.
+// get runs zfs-get(8) with args, and returns the properties by dataset name. It returns ErrNotFound if a dataset does
+// not exist.
 func (p pool) get(ctx context.Context, args ...string) (map[string]properties, error) {
 	out, err := p.query(ctx, append([]string{zfsPath, "get", "-Hp", "-o", "name,property,value"}, args...)...)
 	if err != nil {
@@ -53,19 +54,19 @@ func (p pool) get(ctx context.Context, args ...string) (map[string]properties, e
 	return parseProperties(out)
 }
 
-// getOne takes the names of properties with commas between them.
+// getOne returns properties of one dataset. names is a comma-separated list.
 func (p pool) getOne(ctx context.Context, names, dataset string) (properties, error) {
 	all, err := p.get(ctx, names, dataset)
 
 	return all[dataset], err
 }
 
-// getBelow includes the dataset itself, and no snapshots.
+// getBelow returns properties of a dataset and of all file systems below it, without snapshots.
 func (p pool) getBelow(ctx context.Context, names, dataset string) (map[string]properties, error) {
 	return p.get(ctx, "-r", "-t", "filesystem", names, dataset)
 }
 
-// getMany splits a list that is too long for one command.
+// getMany returns properties of several datasets. It runs several commands if the list is too long for one.
 func (p pool) getMany(ctx context.Context, names string, datasets []string) (map[string]properties, error) {
 	const perCommand = 500
 
@@ -83,7 +84,7 @@ func (p pool) getMany(ctx context.Context, names string, datasets []string) (map
 	return all, nil
 }
 
-// parseProperties reads fields that are separated by one tab, and may contain spaces.
+// parseProperties parses the output of zfs get -H. The fields are separated by single tabs, and may contain spaces.
 func parseProperties(out string) (map[string]properties, error) {
 	all := map[string]properties{}
 
@@ -105,14 +106,15 @@ func parseProperties(out string) (map[string]properties, error) {
 	return all, nil
 }
 
-// snapshotsOf returns the full names of one dataset's snapshots, which may exceed the limit of a query.
+// snapshotsOf returns the full names of one dataset's snapshots. It streams the output of zfs, because the list may
+// exceed the size limit of query.
 func (p pool) snapshotsOf(ctx context.Context, dataset string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	var out, stderr strings.Builder
 
-	// Sorted by name, zfs need not open each snapshot.
+	// When the list is sorted by name, zfs does not have to open each snapshot.
 	argv := []string{zfsPath, "list", "-H", "-o", "name", "-s", "name", "-t", "snapshot", "-d", "1", dataset}
 	list := command.Cmd{Argv: argv, Query: true, Timeout: timeout}
 
@@ -128,7 +130,8 @@ func (p pool) snapshotsOf(ctx context.Context, dataset string) (names []string, 
 	return strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' }), nil
 }
 
-// change runs zfs. It may return ErrNotFound, ErrExists and ErrNoSpace.
+// change runs a zfs command that changes something. It maps the matching errors of zfs to ErrNotFound, ErrExists and
+// ErrNoSpace.
 func (p pool) change(ctx context.Context, args ...string) error {
 	_, err := p.do(ctx, append([]string{zfsPath}, args...)...)
 	err = classify(err, driver.ErrNotFound, noDataset)
@@ -137,7 +140,7 @@ func (p pool) change(ctx context.Context, args ...string) error {
 	return classify(err, driver.ErrNoSpace, outOfSpace)
 }
 
-// rename waits for a while if the dataset is busy.
+// rename renames a dataset. It retries for a while if the dataset is busy.
 func (p pool) rename(ctx context.Context, from, to string) error {
 	return p.waitFor(ctx, from+" is still in use", func() (bool, error) {
 		err := p.change(ctx, "rename", from, to)
@@ -145,14 +148,15 @@ func (p pool) rename(ctx context.Context, from, to string) error {
 	})
 }
 
-// isInPlace reports whether the path of a dataset leads to that dataset. ZFS also calls one mounted that a later
-// mount covers.
+// isInPlace reports whether the path of a dataset really leads to that dataset. The ZFS property mounted is not enough,
+// because it is still "yes" when a later mount covers the dataset.
 func (p pool) isInPlace(dataset string) bool { return p.mountedAt(p.dir(dataset)) == dataset }
 
-// placement names the properties for checkPlace.
+// placement lists the properties that checkPlace needs.
 const placement = "mountpoint,mounted,canmount,keystatus,encryptionroot"
 
-// checkPlace fails unless a dataset is at its path, or only has to be mounted.
+// checkPlace returns ErrBusy if a dataset is locked, has the wrong mountpoint, or is covered by another mount. A
+// dataset that is merely unmounted passes.
 func (p pool) checkPlace(dataset string, has properties) error {
 	switch {
 	case has["keystatus"] == "unavailable":
@@ -171,7 +175,8 @@ func (p pool) checkPlace(dataset string, has properties) error {
 	}
 }
 
-// mount makes the path of a dataset lead to it. ErrNotFound: there is no such dataset.
+// mount mounts a dataset if necessary, and checks that its path leads to it. It returns ErrNotFound if the dataset does
+// not exist.
 func (p pool) mount(ctx context.Context, dataset string) error {
 	if err := p.mountFromTheTop(ctx, dataset); err != nil {
 		return err
@@ -184,8 +189,9 @@ func (p pool) mount(ctx context.Context, dataset string) error {
 	return nil
 }
 
-// mountFromTheTop mounts the parents first, because zfs mount -a would later put them over their children. It skips
-// those that only hold other datasets.
+// mountFromTheTop mounts a dataset and its parents, the outermost first. If a parent were left unmounted, a later zfs
+// mount -a would mount it on top of its children. Parents that only serve as containers, such as those with
+// canmount=off, are skipped.
 func (p pool) mountFromTheTop(ctx context.Context, dataset string) error {
 	if p.isInPlace(dataset) {
 		return nil
@@ -231,7 +237,7 @@ func (p pool) mountUnlessItCovers(ctx context.Context, dataset, mountpoint strin
 		return err
 	}
 
-	// The operator's zfs mount -a may be running too.
+	// The operator's zfs mount -a may have mounted the dataset in the meantime.
 	if slices.Contains(list, storage.Mount{Source: dataset, Target: mountpoint}) {
 		return nil
 	}
@@ -246,8 +252,8 @@ func (p pool) mountUnlessItCovers(ctx context.Context, dataset, mountpoint strin
 	return unless(p.change(ctx, "mount", dataset), "already mounted")
 }
 
-// openSnapshot returns the read-only directory of a snapshot. Unlike a clone, that needs no space, and no backup job
-// sees it.
+// openSnapshot returns the read-only directory of a snapshot, under .zfs/snapshot. Unlike a clone, this directory needs
+// no space, and backup jobs do not see it as a new dataset.
 func (p pool) openSnapshot(ctx context.Context, snapshot string) (string, error) {
 	dataset, name, _ := strings.Cut(snapshot, "@")
 	if err := p.mount(ctx, dataset); err != nil {
@@ -263,5 +269,5 @@ func (p pool) openSnapshot(ctx context.Context, snapshot string) (string, error)
 	return dir, nil
 }
 
-// isWithin reports whether a path or a dataset is another, or below it.
+// isWithin reports whether name, a path or a dataset, is equal to parent or below it.
 func isWithin(name, parent string) bool { return name == parent || strings.HasPrefix(name, parent+"/") }

@@ -6,11 +6,14 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Owners remembers which application has had each address last. A client, an Ingress or the relay of an unreachable node
-// may still send there, so another application gets the address only when no other is free.
+// Owners records which application last used each address. A client, an Ingress or the relay of an unreachable node may
+// still send packets to a former address. Another application therefore gets that address only if no other address is
+// free.
 type Owners map[netip.Addr]string
 
-// Choose returns the lowest suitable address of a subnet for a jail of an application, or false.
+// Choose picks an address in subnet for a jail of the given application. It returns the lowest free address that was
+// never used, or was last used by the same application. Failing that, it returns the lowest free address. The result is
+// false if no address is free.
 func (o Owners) Choose(subnet netip.Prefix, application string, isFree func(netip.Addr) bool) (netip.Addr, bool) {
 	var secondHand netip.Addr
 
@@ -30,8 +33,8 @@ func (o Owners) Choose(subnet netip.Prefix, application string, isFree func(neti
 	return secondHand, secondHand.IsValid()
 }
 
-// Vacated returns the addresses that have lost their jail or their application. Whoever has one next must not inherit
-// its flows.
+// Vacated returns the addresses in before whose jail has since been removed, or has changed its address or its
+// application. A driver must clear the flows of these addresses, so that their next owner does not inherit them.
 func Vacated(before, after Policy) (vacated []netip.Addr) {
 	for name, jail := range before.Jails {
 		next := after.Jails[name]

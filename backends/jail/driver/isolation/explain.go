@@ -10,18 +10,19 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Refusals has the destinations that the firewall has recently kept each jail from, sorted.
+// Refusals lists the destinations to which the firewall has recently refused connections, by the address of the jail
+// that tried. Each list is sorted.
 type Refusals map[netip.Addr][]Refusal
 
 // A Refusal is a destination to which the firewall has refused a jail's connection.
 type Refusal struct {
 	Address netip.Addr
-	// InCluster is true for an address from the range of the cluster's jails.
+	// InCluster is true if Address is in the address range of the cluster's jails.
 	InCluster bool
 }
 
-// Explain says which connections of a jail were refused and still would be, and what would allow them. It returns
-// "" if there are none.
+// Explain describes the refused connections of the named jail that the current policy still forbids, and says how to
+// allow them. It gives at most three reasons, and returns "" if there are none.
 func (p *Policy) Explain(name string, refusals Refusals) string {
 	const maxReasons = 3
 
@@ -48,7 +49,7 @@ func (p *Policy) explain(name string, refusal Refusal) string {
 
 	switch {
 	case client.Access.Ingress:
-		return "" // nginx was late to drop a backend
+		return "" // nginx tried a backend that had just been removed
 	case description != "" && Allows(client.Access, server):
 		return ""
 	case description != "":
@@ -76,7 +77,8 @@ func remedy(client, server apijail.Access) string {
 	}
 }
 
-// find returns an empty description for what is neither a known jail nor a virtual IP.
+// find describes the jail or service that has the refused address, and returns its access rules. The description is
+// empty if the address belongs to neither a known jail nor a virtual IP.
 func (p *Policy) find(refusal Refusal) (description string, access apijail.Access) {
 	address := refusal.Address
 

@@ -1,8 +1,10 @@
-// Package isolation decides who may connect to whom among the jails of a host and of its cluster. It does no I/O:
-// a driver turns the [Rules] of a [Policy] into those of its firewall.
+// Package isolation decides which jails may connect to each other, on one host and across a cluster. It does no I/O.
 //
-// A connection between two nodes must pass the policies of both. Each knows its own jails for certain, so one
-// outdated policy refuses too much, but lets nothing through.
+// The jail manager and the agent keep a [Policy] up to date through a driver's [Enforce] function. The driver compiles
+// the Policy to [Rules], and turns those into nftables or pf rules.
+//
+// A connection between two nodes must pass the policies of both. Each node has exact knowledge of its own jails. So if
+// one of the two policies is outdated, it may refuse too much, but no forbidden connection gets through.
 package isolation
 
 import (
@@ -16,20 +18,23 @@ import (
 )
 
 // A Policy lists the jails and virtual IPs that one host knows, each with its application and networks. The host's
-// firewall rules are derived from it. Copies share its maps and lists, so those are replaced and never modified.
+// firewall rules are derived from it. Copies of a Policy share its maps and slices, so replace them instead of
+// modifying them in place.
 type Policy struct {
-	// Jails holds this host's jails, by name. One that is missing reaches no other, and no other reaches it.
+	// Jails holds this host's jails, by name. A jail that is not listed can neither reach other jails nor be reached by
+	// them.
 	Jails map[string]Jail `json:"jails,omitempty"`
 
 	// BackendJails and BackendServices name the backends of this host's Ingresses.
 	BackendJails    []string `json:"backendJails,omitempty"`
 	BackendServices []string `json:"backendServices,omitempty"`
 
-	// Subnet is this node's part of its cluster. It is zero on a single host, and so are the remaining fields.
+	// Subnet is this node's part of the cluster's address range. On a host without a cluster, Subnet and the following
+	// fields are zero.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 
-	// Groups holds the addresses of the whole cluster's jails, grouped by application and networks. A jail of another
-	// node that is in none has the zero Access.
+	// Groups holds the addresses of all jails in the cluster, grouped by application and networks. A jail on another
+	// node that is in no group is treated as having the zero Access.
 	Groups map[string]clusterapi.Group `json:"groups,omitempty"`
 
 	// Services holds the services with a virtual IP, by name.
@@ -41,7 +46,7 @@ type Jail struct {
 	Address netip.Prefix   `json:"address"`
 	Access  apijail.Access `json:"access,omitzero"`
 
-	// Metadata lets it reach the MetadataRanges.
+	// Metadata allows the jail to connect to the MetadataRanges.
 	Metadata bool `json:"metadata,omitempty"`
 }
 
@@ -52,12 +57,12 @@ type Service struct {
 	Access apijail.Access `json:"access,omitzero"`
 }
 
-// Enforce calls change to edit the Policy of a host, and loads the result into the firewall, where it lasts until a
-// reboot. When it returns, the change applies to established connections too. It is safe for concurrent use. It may
-// also try change on another Policy.
+// Enforce calls change to edit the Policy of a host, and loads the result into the firewall, where it remains until a
+// reboot. The change also applies to connections that are already established. Enforce is safe for concurrent use. It
+// may call change again with a scratch Policy, so change should have no side effects.
 type Enforce func(ctx context.Context, change func(*Policy)) error
 
-// SetJail adds or replaces a jail. Another that had its address is dropped.
+// SetJail adds or replaces a jail. It removes any other jail that has the same address.
 func (p *Policy) SetJail(name string, jail Jail) {
 	jails := make(map[string]Jail, len(p.Jails)+1)
 
@@ -71,13 +76,13 @@ func (p *Policy) SetJail(name string, jail Jail) {
 	p.Jails = jails
 }
 
-// RemoveJail removes a jail, if it is there.
+// RemoveJail removes a jail. It does nothing if the policy has no such jail.
 func (p *Policy) RemoveJail(name string) {
 	p.Jails = maps.Clone(p.Jails)
 	delete(p.Jails, name)
 }
 
-// SetCluster takes in what the control plane has sent to the node with the given subnet.
+// SetCluster stores this node's subnet, and the groups and services that the control plane has sent.
 func (p *Policy) SetCluster(subnet netip.Prefix, network clusterapi.Network) {
 	p.Subnet = subnet
 	p.Groups = network.Groups
@@ -90,8 +95,8 @@ func (p *Policy) SetCluster(subnet netip.Prefix, network clusterapi.Network) {
 	}
 }
 
-// Internal returns the addresses of the jails that have only internal networks, by name. As in Docker, a network
-// is also internal for those who have merely joined it.
+// Internal returns the addresses of the jails whose networks are all internal, by jail name. As in Docker, a network
+// that one jail declares as internal is also internal for every other jail that joins it.
 func (p *Policy) Internal() map[string]netip.Addr {
 	isInternal := map[string]bool{}
 
@@ -121,8 +126,8 @@ func (p *Policy) Internal() map[string]netip.Addr {
 	return internal
 }
 
-// MetadataRanges returns where clouds hand out the credentials of a machine. Some serve DNS and NTP there too,
-// which a driver leaves open.
+// MetadataRanges returns the addresses of the metadata services through which cloud providers hand out a machine's
+// credentials. Some providers also serve DNS and NTP there, so a driver leaves those ports open.
 func MetadataRanges() []netip.Prefix {
 	return []netip.Prefix{
 		netip.MustParsePrefix("169.254.0.0/16"),

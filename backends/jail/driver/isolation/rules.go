@@ -12,12 +12,12 @@ import (
 type Zone string
 
 const (
-	// Unaffiliated has the jails outside all applications. That includes each address of another node that is not
-	// among Rules.Known.
+	// Unaffiliated is the zone of the jails that belong to no application. It implicitly includes every address on
+	// another node that is not in Rules.Known.
 	Unaffiliated Zone = "unaffiliated"
 
-	backends       Zone = "backends"        // of this host's Ingress
-	otherIngresses Zone = "other-ingresses" // their own nodes limit them to their backends
+	backends       Zone = "backends"        // the backends of this host's Ingress
+	otherIngresses Zone = "other-ingresses" // Ingresses on other nodes, which restrict them to their backends
 )
 
 func sharedZones(access apijail.Access) (zones []Zone) {
@@ -51,38 +51,41 @@ func serverZones(access apijail.Access) []Zone {
 	return zones
 }
 
-// Allows reports whether a jail may connect to another. An Ingress also reaches its backends.
+// Allows reports whether a client jail may connect to a server jail, because they share a zone. It does not cover the
+// additional right of an Ingress to reach its backends.
 func Allows(client, server apijail.Access) bool {
 	served := serverZones(server)
 
 	return slices.ContainsFunc(clientZones(client), func(zone Zone) bool { return slices.Contains(served, zone) })
 }
 
-// Rules are a [Policy] compiled to zones and lists of addresses, which a driver turns into nftables or pf rules. They
-// apply before a virtual IP is translated, and never to the hosts themselves. Lists of addresses are unordered.
+// Rules are a [Policy] compiled to zones and lists of addresses, which a driver turns into nftables or pf rules. The
+// rules apply to a packet before its virtual IP is translated to a replica's address. They never restrict the hosts
+// themselves. The lists of addresses are in no particular order.
 type Rules struct {
 	// Jails holds the permissions of this host's jails, by address.
 	Jails map[netip.Addr]Permissions
 
-	// Servers has jails of all nodes, and virtual IPs. RemoteClients has jails of other nodes.
+	// Servers lists, for each zone, the virtual IPs and the jails on any node that accept connections in that zone.
+	// RemoteClients lists the jails on other nodes that may open connections in it.
 	Servers       map[Zone][]netip.Addr
 	RemoteClients map[Zone][]netip.Addr
 
-	// Known has every address of the Policy.
+	// Known lists the addresses of all jails and virtual IPs in the Policy.
 	Known []netip.Addr
 }
 
 // Permissions say in which zones one jail is a client or a server, and whether it may reach the internet and the
 // cloud's metadata service.
 type Permissions struct {
-	ClientIn []Zone // it may connect to their Servers
-	ServerIn []Zone // their RemoteClients may connect to it
+	ClientIn []Zone // the jail may connect to the Servers of these zones
+	ServerIn []Zone // the RemoteClients of these zones may connect to the jail
 
-	Internal bool // it reaches nothing else but the cluster's DNS
-	Metadata bool // it reaches the MetadataRanges
+	Internal bool // outside its zones, the jail may reach only the cluster's DNS server
+	Metadata bool // the jail may reach the MetadataRanges
 }
 
-// Rules returns the rules for this host.
+// Rules compiles the policy to the rules for this host.
 func (p *Policy) Rules() Rules {
 	rules := Rules{
 		Jails:         make(map[netip.Addr]Permissions, len(p.Jails)),
@@ -100,7 +103,7 @@ func (p *Policy) Rules() Rules {
 		rules.addServers(service.Access, service.VIP)
 	}
 
-	// What the control plane says about this node's own addresses may be outdated.
+	// Skip this node's own addresses in the groups, because the control plane's view of them may be outdated.
 	for _, group := range p.Groups {
 		rules.addRemote(group.Access, slices.DeleteFunc(slices.Clone(group.Addresses), p.Subnet.Contains))
 	}

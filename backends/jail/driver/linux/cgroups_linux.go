@@ -22,8 +22,8 @@ import (
 
 const (
 	cgroupMount = "/sys/fs/cgroup"
-	// cgroupParent has one child per jail with its limits. runc creates the containers' cgroups
-	// below those, so that exec sessions count against the same limits.
+	// cgroupParent contains one cgroup per jail, which holds the jail's limits. runc creates the containers' cgroups
+	// below the jail's cgroup, so that exec sessions count against the same limits.
 	cgroupParent = "/keel-jails"
 	cpuPeriod    = 100_000 // microseconds; the kernel's default
 )
@@ -31,7 +31,7 @@ const (
 // cgroups accesses the cpu, memory and pids controllers of cgroup v1 or v2.
 type cgroups struct {
 	v2          bool
-	controllers []string // those of the three that the host has
+	controllers []string // which of these three controllers the host has
 }
 
 func detectCgroups() cgroups {
@@ -52,7 +52,7 @@ func detectCgroups() cgroups {
 
 func (c cgroups) has(controller string) bool { return slices.Contains(c.controllers, controller) }
 
-// unenforced explains which limits have no controller.
+// unenforced returns an explanation for each limit that cannot be enforced because its controller is missing.
 func (c cgroups) unenforced() driver.UnenforcedLimits {
 	explain := func(controller, hint string) string {
 		if c.has(controller) {
@@ -69,7 +69,7 @@ func (c cgroups) unenforced() driver.UnenforcedLimits {
 	}
 }
 
-// check fails unless jails can get the cgroups by which the driver finds their processes.
+// check returns an error if cgroups cannot be created for jails. The driver needs them to find a jail's processes.
 func (c cgroups) check() error {
 	if !c.v2 && !c.has("pids") {
 		return errors.New(cgroupMount + " has neither cgroup v2 nor the pids controller: mount cgroup2 there, and restart the agent")
@@ -92,7 +92,8 @@ func (c cgroups) dir(controller, group string) string {
 	return filepath.Join(cgroupMount, controller, cgroupParent, group)
 }
 
-// file returns the path of a control file, whose name starts with that of its controller.
+// file returns the path of a cgroup's control file, given the file's names in cgroup v1 and v2. The v1 name must begin
+// with the controller, as in "memory.stat".
 func (c cgroups) file(group, v1, v2 string) string {
 	controller, _, _ := strings.Cut(v1, ".")
 	if c.v2 {
@@ -117,8 +118,8 @@ func (c cgroups) processes(group string) ([]string, error) {
 	return readFields(c.dir("pids", group) + "/cgroup.procs")
 }
 
-// kill sends SIGKILL to the processes in those containers of a jail whose names have a prefix,
-// and reports whether there were any.
+// kill sends SIGKILL to all processes in those containers of a jail whose names begin with prefix. It reports whether
+// it found any process.
 func (c cgroups) kill(name, prefix string) (found bool, err error) {
 	entries, err := os.ReadDir(c.dir("pids", name))
 	if err != nil && !host.IsMissing(err) {
@@ -138,7 +139,7 @@ func (c cgroups) kill(name, prefix string) (found bool, err error) {
 		for _, text := range pids {
 			found = true
 
-			// A process of another PID namespace is listed as 0, which would mean our own group.
+			// A process in another PID namespace is listed as 0, and kill(0) would kill our own process group.
 			if pid, _ := strconv.Atoi(text); pid > 0 {
 				_ = unix.Kill(pid, unix.SIGKILL) // it may have exited
 			}
@@ -179,7 +180,7 @@ func (c cgroups) limitFiles(group string, l *driver.Limits) []limitFile {
 	return available
 }
 
-// limits returns the limits of a cgroup, or none if it does not exist.
+// limits returns the limits of a cgroup. They are all zero if the cgroup does not exist.
 func (c cgroups) limits(group string) (l driver.Limits, err error) {
 	for _, f := range c.limitFiles(group, &l) {
 		words, err := readFields(f.path)
@@ -187,7 +188,7 @@ func (c cgroups) limits(group string) (l driver.Limits, err error) {
 			return l, err
 		}
 
-		// No limit reads as "max", -1, or nearly the largest integer.
+		// An unset limit reads as "max", as -1, or as a number close to the largest integer.
 		if n, _ := strconv.ParseInt(append(words, "")[0], 10, 64); n > 0 && n < 1<<62 {
 			*f.value = n / f.scale
 		}
@@ -245,7 +246,7 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 	return j.cgroups.listLimits(namesOf(entries))
 }
 
-// listLimits returns the limits of those of the named jails that have any.
+// listLimits returns the limits of the named jails. It omits jails without limits.
 func (c cgroups) listLimits(names []string) (map[string]driver.Limits, error) {
 	list := map[string]driver.Limits{}
 	for _, name := range names {
@@ -296,8 +297,10 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 	// Swapping would let a jail exceed its memory limit. A kernel without swap has no such file.
 	_ = os.WriteFile(c.file(name, "memory.swappiness", "memory.swap.max"), []byte("0"), 0)
 
-	// cgroup v1 refuses a child with more CPU than its parent. The other limits of the containers come
-	// first: after an interruption, only those of the jail show as drift.
+	// The order matters for two reasons. First, cgroup v1 rejects a child with a higher CPU limit than its parent, so
+	// the containers' CPU limits are lifted before the jail's limit changes, and set again afterwards. Second, only the
+	// jail's limits are checked for drift. The containers' other limits are therefore set first, so that an interrupted
+	// update is noticed and repeated.
 	withoutCPU := l
 	withoutCPU.CPU = 0
 
@@ -312,7 +315,8 @@ func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err e
 	return c.setContainerLimits(name, l)
 }
 
-// RemoveLimits removes the jail's cgroups, including those that runc made in other v1 hierarchies.
+// RemoveLimits removes the jail's cgroups, including those that runc created in other v1 hierarchies. If the jail is
+// running, it only clears the limits.
 func (j jails) RemoveLimits(ctx context.Context, name string) error {
 	if _, err := j.load(name); err == nil {
 		if err := j.SetLimits(ctx, name, driver.Limits{}); err != nil || j.state(name).Alive {
@@ -324,7 +328,7 @@ func (j jails) RemoveLimits(ctx context.Context, name string) error {
 	poll := wait.Poll{Interval: 10 * time.Millisecond, Timeout: 2 * time.Second}
 
 	var err error
-	_ = poll.Until(ctx, func() (bool, error) { // err is the better explanation
+	_ = poll.Until(ctx, func() (bool, error) { // err explains more than the timeout would
 		err = j.removeCgroups(name)
 		return !errors.Is(err, unix.EBUSY), nil
 	})
@@ -343,8 +347,8 @@ func (j jails) removeCgroups(name string) error {
 	return err
 }
 
-// A parentGuard keeps the deletion of one jail from removing cgroupParent while the first cgroup of
-// another is being created in it.
+// A parentGuard prevents a race on cgroupParent: deleting the last jail must not remove that directory while the cgroup
+// of a new jail is being created in it.
 type parentGuard struct {
 	mu    sync.Mutex
 	users int
@@ -364,7 +368,8 @@ func (g *parentGuard) use() (release func()) {
 	}
 }
 
-// removeIfEmpty removes cgroupParent in one hierarchy. That succeeds after the last jail.
+// removeIfEmpty tries to remove cgroupParent in one hierarchy, unless it is in use. The kernel only allows the removal
+// once the cgroup of the last jail is gone.
 func (g *parentGuard) removeIfEmpty(dir string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

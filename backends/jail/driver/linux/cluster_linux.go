@@ -18,11 +18,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
-// routeProtocol marks Keel's routes, so that no others are removed.
+// routeProtocol is the protocol number that marks Keel's routes, so that Keel never removes anyone else's.
 const routeProtocol = 107
 
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
-	// The firewall comes second, because it lets a new tunnel forward.
+	// Set up the tunnel first, because the firewall update enables forwarding on a new tunnel interface.
 	hops, tunnelErr := n.nextHops(ctx, c)
 
 	err := n.firewall.Update(ctx, func(f *firewall.Config) {
@@ -47,7 +47,8 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	return errors.Join(tunnelErr, setRoutes(c, hops, source))
 }
 
-// setVirtualIPs tries every change, and returns the first error. The bridge has the given addresses.
+// setVirtualIPs adds and removes virtual IPs on the default bridge, whose current addresses are passed in. It continues
+// after a failure, and returns the first error.
 func setVirtualIPs(c driver.Cluster, addresses []netip.Prefix) error {
 	bridge, err := netlink.LinkByName(apijail.DefaultBridge)
 	if err != nil {
@@ -68,7 +69,7 @@ func setVirtualIPs(c driver.Cluster, addresses []netip.Prefix) error {
 	return first.err
 }
 
-// firstError keeps one of many errors, which usually have the same cause.
+// firstError keeps only the first of several errors, because they usually have the same cause.
 type firstError struct{ err error }
 
 func (f *firstError) keep(err error) {
@@ -77,7 +78,8 @@ func (f *firstError) keep(err error) {
 	}
 }
 
-// A nextHop is either the address of another node, or the index of the tunnel.
+// A nextHop says where a subnet is routed: to the address of another node (gateway), or into the tunnel interface with
+// the index link.
 type nextHop struct {
 	gateway net.IP
 	link    int
@@ -96,7 +98,9 @@ func (h nextHop) explain(subnet netip.Prefix, err error) error {
 		"set network: wireguard on the control plane", subnet, h.gateway, err)
 }
 
-// addFallbackRoute keeps subnets without a live node from following the default route, in either direction.
+// addFallbackRoute adds an "unreachable" route with the lowest priority for the cluster's whole range. Without it, the
+// subnet of a node that is not live would be routed through the default route, and packets from that subnet would be
+// accepted from there.
 func addFallbackRoute(jails netip.Prefix) error {
 	fallback := &netlink.Route{
 		Dst:      toAddr(jails).IPNet,
@@ -112,7 +116,8 @@ func addFallbackRoute(jails netip.Prefix) error {
 	return nil
 }
 
-// setRoutes tries every change of the routes to other nodes, and returns the first error.
+// setRoutes adds the missing routes to other nodes, and removes outdated routes. It continues after a failure, and
+// returns the first error.
 func setRoutes(c driver.Cluster, hops map[netip.Prefix]nextHop, source netip.Addr) error {
 	if err := addFallbackRoute(c.Jails); err != nil {
 		return err

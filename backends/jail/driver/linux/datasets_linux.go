@@ -18,9 +18,9 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A dataset is a directory with its properties in meta.json and its content in fs. For a clone,
-// fs is an overlay of upper on the image's layers. Datasets are created and destroyed in tmpDir, so
-// that they appear and disappear by one rename.
+// datasets implements [driver.Datasets]. A dataset is a directory with its properties in meta.json and its content in
+// fs. For a clone, fs is an overlay of the directory upper on the image's layers. Datasets are built and deleted in
+// tmpDir, so that they appear and disappear atomically, by a single rename.
 type datasets struct{ *system }
 
 const (
@@ -34,7 +34,7 @@ type datasetProperties struct {
 	Quota  int64  `json:"quota"`
 	Origin string `json:"origin,omitempty"`
 
-	Layers []string `json:"layers,omitempty"` // of an OCI image, the lowest first
+	Layers []string `json:"layers,omitempty"` // the layers of an OCI image, the lowest first
 }
 
 const namePrefix = Pool + "/keel/"
@@ -43,7 +43,8 @@ func (d datasets) dir(name string) string {
 	return d.DataDir + "/" + strings.ReplaceAll(strings.TrimPrefix(name, namePrefix), "/", "+")
 }
 
-// datasetIn returns the dataset whose directory has a name.
+// datasetIn converts the name of a dataset's directory to the dataset's name, such as "jails+web" to
+// "local/keel/jails/web".
 func datasetIn(entry string) string { return namePrefix + strings.ReplaceAll(entry, "+", "/") }
 
 func (d datasets) Path(name string) string { return d.dir(name) + contentDir }
@@ -65,8 +66,8 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 	return list, err
 }
 
-// describe returns a dataset that exists. Damaged properties show as a quota to repair. The data is there
-// regardless.
+// describe returns the state of an existing dataset. If meta.json is damaged, the data is still usable, so describe
+// reports a quota of 0 and no error. The difference in the quota then causes a SetQuota, which repairs the file.
 func (d datasets) describe(name string) driver.Dataset {
 	if err := snapshots(d).checkSettled(name); err != nil {
 		return driver.Dataset{Unknown: err.Error()}
@@ -107,7 +108,8 @@ func (d datasets) Used(context.Context) (int64, error) {
 	return int64(st.Blocks-st.Bfree) * st.Bsize, err
 }
 
-// create builds a dataset and then publishes it. It returns ErrExists if the name is taken.
+// create builds a dataset in a temporary directory, and then renames it into place. It returns ErrExists if the name is
+// taken.
 func (d datasets) create(ctx context.Context, name string, set datasetProperties, build func(dir string) error) error {
 	if err := checkAbsent(d.exists(name)); err != nil {
 		return err
@@ -201,7 +203,7 @@ func (d datasets) Mount(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// mountRoot mounts the overlay of a clone, given by its Path, unless it is mounted.
+// mountRoot mounts the overlay of a clone, unless it is already mounted. root is the clone's Path.
 func (s *system) mountRoot(root string) error {
 	dir := filepath.Dir(root)
 	var set datasetProperties
@@ -227,7 +229,8 @@ func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err e
 	var set datasetProperties
 	err = loadState(d.dir(name)+metaFile, &set)
 
-	// The quota is all that a volume has. The origin of a clone would be lost.
+	// A missing or corrupt meta.json can be rewritten for a volume, whose only property is the quota. For a clone,
+	// rewriting the file would lose the origin.
 	restoredWithout := errors.Is(err, driver.ErrNotFound) && d.exists(name) == nil
 	repairable := (statefile.IsCorrupt(err) || restoredWithout) && !d.mayBeClone(name)
 
@@ -285,7 +288,8 @@ func (d datasets) Destroy(ctx context.Context, name string) (err error) {
 	return d.discard(ctx, d.dir(name))
 }
 
-// discard removes a directory so that a crash leaves nothing incomplete under its name.
+// discard moves a directory to tmpDir and deletes it there, so that a crash cannot leave a half-deleted directory under
+// the original name.
 func (s *system) discard(ctx context.Context, dir string) error {
 	trash := s.DataDir + tmpDir + "/" + rand.Text()
 	if err := os.Rename(dir, trash); err != nil {
@@ -295,7 +299,8 @@ func (s *system) discard(ctx context.Context, dir string) error {
 	return filework.RemoveAll(ctx, trash)
 }
 
-// checkUnused keeps Destroy from deleting the files of a jail, or through a mount point.
+// checkUnused returns ErrBusy if a dataset is the root of a jail, is mounted somewhere, or contains a mount other than
+// its own overlay. Otherwise Destroy could delete files that a jail is using, or files behind a mount point.
 func (d datasets) checkUnused(ctx context.Context, name string) error {
 	path := d.Path(name)
 

@@ -15,13 +15,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// An adopted dataset has a symlink in place of its content. That leads to a directory of the host, and is never
-// followed: others may have replaced a part of that path.
+// directories implements [driver.Directories]. A dataset that has adopted a directory of the host contains the symlink
+// hostLink instead of its own content. The driver reads that symlink but never follows it, because someone may have
+// replaced a part of the path with another symlink.
 type directories struct{ *system }
 
 const hostLink = "/host"
 
-// of returns the directory that a dataset has adopted, or "".
+// of returns the host directory that a dataset has adopted, or "" for an ordinary dataset.
 func (d directories) of(dataset string) (string, error) {
 	dir, err := os.Readlink(datasets(d).dir(dataset) + hostLink)
 	if host.IsMissing(err) {
@@ -49,7 +50,8 @@ func (d directories) Adopt(ctx context.Context, dataset, dir string) (err error)
 	defer wrap(&err, "adopt", dir)
 
 	err = datasets(d).create(ctx, dataset, datasetProperties{}, func(tmp string) error {
-		// Without it, whatever would use the Path fails, and does not take the volume for empty.
+		// Remove the content directory, so that code which uses the dataset's Path fails instead of treating the volume
+		// as empty.
 		if err := os.Remove(tmp + contentDir); err != nil {
 			return err
 		}
@@ -57,7 +59,7 @@ func (d directories) Adopt(ctx context.Context, dataset, dir string) (err error)
 		return os.Symlink(dir, tmp+hostLink)
 	})
 
-	// Two jails may share it.
+	// Two jails may share the dataset, so it is not an error if it has already adopted this directory.
 	if adopted, _ := d.of(dataset); adopted == dir {
 		return nil
 	}
@@ -75,7 +77,7 @@ func (d directories) Open(dataset string, use func(dir string) error) error {
 	return use(volumefs.PathOf(content))
 }
 
-// open returns the directory with the content of any dataset.
+// open opens the directory that holds a dataset's content, whether or not the dataset is adopted.
 func (d directories) open(dataset string) (*os.File, error) {
 	dir, err := d.of(dataset)
 	if err != nil {
@@ -98,7 +100,8 @@ func (d directories) open(dataset string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), dir), nil
 }
 
-// keepContent prepares the restore of a dataset, if that is adopted: it copies what will be replaced to member.
+// keepContent prepares the restore of an adopted dataset by copying the current content to member. It returns ErrBusy
+// if a jail has the directory mounted. It does nothing for an ordinary dataset.
 func (d directories) keepContent(ctx context.Context, dataset, member string) error {
 	dir, err := d.of(dataset)
 	if dir == "" {
@@ -116,7 +119,7 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 		}
 	}
 
-	// A deleted directory is a reason for a restore.
+	// Create the directory if it is missing. Its deletion may be the very reason for the restore.
 	if err := volumefs.MakeHostPath(dir); err != nil {
 		return err
 	}
@@ -130,7 +133,8 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 	})
 }
 
-// refill copies the incoming content of member to an adopted dataset, and then removes it.
+// refill restores an adopted dataset by copying the incoming content of member into the host directory. It then removes
+// the incoming content.
 func (d directories) refill(ctx context.Context, dataset, member string) error {
 	err := d.Open(dataset, func(live string) error {
 		if err := filework.Refill(ctx, live, member+incomingDir); err != nil {
@@ -151,7 +155,7 @@ func (d directories) refill(ctx context.Context, dataset, member string) error {
 	return filework.RemoveAll(ctx, trash)
 }
 
-// checkSettled returns an error if a path of the host may have half of a restore.
+// checkSettled returns ErrBusy if a host path overlaps an adopted directory whose restore is unfinished.
 func (d directories) checkSettled(path string) error {
 	unfinished, err := listDir(d.DataDir + restoringDir)
 	if err != nil {

@@ -14,7 +14,7 @@ var errNotLinux = errors.New("the linux driver needs Linux: use --driver freebsd
 // New fails on FreeBSD.
 func New(Options) (driver.Driver, error) { return driver.Driver{}, errNotLinux }
 
-// Prerequisites reports that this is not Linux.
+// Prerequisites returns a single check, which reports that this host does not run Linux.
 func Prerequisites(string, netip.Prefix, []string) []driver.Prerequisite {
 	return []driver.Prerequisite{{
 		Name:  "Linux",

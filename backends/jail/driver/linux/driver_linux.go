@@ -39,11 +39,12 @@ type system struct {
 	sessions     *sessions
 	runtimes     runtimeFinder
 	cgroupParent parentGuard
-	restoring    task.Locks // by the names in restoringDir
-	leftovers    []string   // what earlier agents have left in tmpDir; Recover removes it
+	restoring    task.Locks // one lock for each entry of restoringDir
+	leftovers    []string   // the entries that earlier agents left in tmpDir; Recover removes them
 }
 
-// New returns the driver. Only one agent may use the directories at a time.
+// New returns the Linux driver. It creates the driver's directories, and resumes any jails that a killed agent left
+// suspended. Only one agent may use the directories at a time.
 func New(o Options) (driver.Driver, error) {
 	leftovers, err := listDir(o.DataDir + tmpDir)
 	if err != nil {
@@ -61,7 +62,7 @@ func New(o Options) (driver.Driver, error) {
 		}
 	}
 
-	// The kernel lists mounts by their real paths.
+	// Resolve symlinks, because these paths are compared with the kernel's mount table, which has real paths.
 	o.DataDir, err = filepath.EvalSymlinks(o.DataDir)
 	if err != nil {
 		return driver.Driver{}, err
@@ -126,8 +127,8 @@ func wrap(err *error, op, object string) {
 	}
 }
 
-// checkAbsent turns the error of a lookup into nil if the object is missing, and into ErrExists if it
-// was found.
+// checkAbsent checks that an object does not exist, given the error from looking it up. It returns nil for ErrNotFound,
+// ErrExists if the lookup succeeded, and any other error unchanged.
 func checkAbsent(lookup error) error {
 	switch {
 	case lookup == nil:
@@ -144,13 +145,13 @@ func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }
 
-// privateFiles opens files below the driver's own directories, where nobody else can plant a
-// symlink. Each listing reads hundreds of them.
+// privateFiles opens files with a plain os.Open. That is safe in the driver's own directories, where nobody else can
+// plant a symlink, and it is cheap, which matters because each listing reads hundreds of files.
 type privateFiles struct{}
 
 func (privateFiles) Open(path string) (*os.File, error) { return os.Open(path) }
 
-// loadState returns driver.ErrNotFound for a missing file.
+// loadState reads one of the driver's state files. It returns driver.ErrNotFound if the file is missing.
 func loadState(path string, into any) error {
 	err := stateFormat().Load(privateFiles{}, path, into)
 	if statefile.IsMissing(err) {
@@ -164,7 +165,7 @@ func saveState(ctx context.Context, path string, record any) error {
 	return stateFormat().SaveFile(ctx, path, record)
 }
 
-// writeForRunc replaces a private file of the OCI runtime specification atomically.
+// writeForRunc atomically writes v as a private JSON file for the OCI runtime, such as config.json.
 func writeForRunc(ctx context.Context, path string, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -180,7 +181,8 @@ func writeForRunc(ctx context.Context, path string, v any) error {
 	return errors.Join(err, dir.Close())
 }
 
-// startStopPoll is for processes that start or exit, which usually takes milliseconds.
+// startStopPoll returns the polling schedule for waiting until a process starts or exits, which usually takes
+// milliseconds.
 func startStopPoll() wait.Poll {
 	return wait.Poll{Interval: time.Millisecond, MaxInterval: 100 * time.Millisecond, Timeout: 30 * time.Second}
 }

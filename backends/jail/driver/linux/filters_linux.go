@@ -17,7 +17,8 @@ func linkFilter(l driver.Link, bridge netlink.Link) firewall.Filter {
 	return firewall.LinkFilter(l.Address, l.MACs[1], gateway)
 }
 
-// filterBridge also fixes the bridge's MAC, which the filters of its links name.
+// filterBridge attaches the tc filter to a bridge. It also sets the bridge's MAC address explicitly, so that the kernel
+// does not change it, because the filters of the bridge's links match that address.
 func filterBridge(bridge netlink.Link) error {
 	filter := firewall.BridgeFilter()
 
@@ -32,7 +33,8 @@ func filterBridge(bridge netlink.Link) error {
 	return filter.Attach(bridge.Attrs().Index)
 }
 
-// joinBridge connects the host's end of a link so that the jail can neither send nor receive in another's name.
+// joinBridge adds the host's end of a link to a bridge. It sets up the port so that the jail can neither send with
+// another jail's addresses, nor receive another jail's frames.
 func joinBridge(outer, bridge netlink.Link) error {
 	l := describe(outer.Attrs())
 
@@ -49,7 +51,7 @@ func joinBridge(outer, bridge netlink.Link) error {
 		return err
 	}
 
-	// A bridge would send the frames for a jail that is idle or gone to all others.
+	// With flooding, the bridge would send the frames for an idle or deleted jail to all other jails.
 	if err := netlink.LinkSetFlood(outer, false); err != nil {
 		return err
 	}
@@ -63,7 +65,8 @@ func joinBridge(outer, bridge netlink.Link) error {
 	})
 }
 
-// onBridge completes a link whose interface and bridge are up.
+// onBridge fills in the bridge of a link, and checks the tc filters of both. The link's interface and the bridge must
+// be up.
 func onBridge(l driver.Link, outer, bridge netlink.Link) driver.Link {
 	l.Bridge = bridge.Attrs().Name
 

@@ -22,7 +22,7 @@ func (c cgroups) freezerFile(name string) string {
 	return c.file(name, "freezer.state", "cgroup.freeze")
 }
 
-// freezerValues returns what to write to a freezerFile.
+// freezerValues returns the values to write to a freezerFile to suspend and to resume a jail.
 func (c cgroups) freezerValues() (freeze, thaw string) {
 	if c.v2 {
 		return "1", "0"
@@ -44,7 +44,8 @@ func (c cgroups) isFrozen(name string) (bool, error) {
 	return slices.Contains(words, "FROZEN"), err
 }
 
-// thawAll resumes the jails that a killed agent has left suspended, if its watchdog was killed too.
+// thawAll resumes all jails. Jails can be left suspended if both the agent and its thaw watchdog were killed during a
+// pause.
 func (c cgroups) thawAll() {
 	_, thaw := c.freezerValues()
 	files, _ := filepath.Glob(c.freezerFile("*")) // the pattern is valid
@@ -54,8 +55,8 @@ func (c cgroups) thawAll() {
 	}
 }
 
-// whileFrozen calls capture while jails are suspended. After limit they resume, and it returns
-// ErrPauseExceeded.
+// whileFrozen suspends the named jails, calls capture, and resumes them. If that takes longer than limit, the jails are
+// resumed anyway and whileFrozen returns ErrPauseExceeded.
 func (j jails) whileFrozen(
 	ctx context.Context, names []string, limit time.Duration, capture func(context.Context) error,
 ) error {
@@ -72,7 +73,7 @@ func (j jails) whileFrozen(
 	if err != nil {
 		return err
 	}
-	defer thaw() //nolint:errcheck // only reached after another error
+	defer thaw() //nolint:errcheck // only a safety net; the result of the call below is returned
 
 	paused, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -82,7 +83,7 @@ func (j jails) whileFrozen(
 		err = capture(paused)
 	}
 
-	// The copy only counts if no process could run before its end.
+	// The copy is only consistent if the jails were suspended until it was complete.
 	if err == nil {
 		err = j.checkFrozen(names)
 	}
@@ -94,7 +95,8 @@ func (j jails) whileFrozen(
 	return errors.Join(err, thaw())
 }
 
-// freezable returns the jails that may have processes. It fails if one of them cannot be suspended.
+// freezable returns those of the named jails that have a freezer cgroup. It fails if one of the other jails may be
+// running, because that jail cannot be suspended.
 func (j jails) freezable(names []string) ([]string, error) {
 	var freezable []string
 	for _, name := range names {
@@ -118,7 +120,7 @@ func (j jails) freezable(names []string) ([]string, error) {
 func (j jails) freeze(ctx context.Context, names []string) error {
 	value, _ := j.cgroups.freezerValues()
 
-	// cgroup v1 misses a process that forks meanwhile, so the request is repeated, as runc does.
+	// cgroup v1 can miss a process that forks during the freeze, so repeat the request, as runc does.
 	return wait.Poll{Interval: time.Millisecond, MaxInterval: 20 * time.Millisecond}.Until(ctx, func() (bool, error) {
 		for _, name := range names {
 			if err := os.WriteFile(j.cgroups.freezerFile(name), []byte(value), 0); err != nil {
@@ -135,7 +137,7 @@ func (j jails) freeze(ctx context.Context, names []string) error {
 	})
 }
 
-// checkFrozen returns ErrPauseExceeded if a process of the jails can run.
+// checkFrozen returns ErrPauseExceeded unless all processes of the named jails are suspended.
 func (j jails) checkFrozen(names []string) error {
 	for _, name := range names {
 		frozen, err := j.cgroups.isFrozen(name)
@@ -151,16 +153,18 @@ func (j jails) checkFrozen(names []string) error {
 	return nil
 }
 
-// thawWatchdog takes a number of seconds, a value and control files. It reports that it runs, and writes
-// the value to the files after that time, or when its input ends, as it does when the agent dies.
+// thawWatchdog is a shell script whose arguments are a number of seconds, a value, and control files. It prints an
+// empty line to signal that it has started. It then writes the value to the files when the time is up or its input is
+// closed, which also happens when the agent dies.
 const thawWatchdog = `seconds=$1 value=$2
 shift 2
 echo
 timeout "$seconds" cat
 for file; do echo "$value" >"$file"; done`
 
-// startThawWatchdog starts a process that resumes jails after limit, whatever happens to the agent. thaw
-// resumes them at once, and waits until that process can no longer end a later pause.
+// startThawWatchdog starts a process that resumes the jails after limit, even if the agent hangs or dies. The returned
+// thaw function resumes the jails at once. It also waits for the process to exit, so that the process cannot cut a
+// later pause short.
 func (j jails) startThawWatchdog(
 	ctx context.Context, names []string, limit time.Duration,
 ) (thaw func() error, err error) {

@@ -25,7 +25,7 @@ type jails struct{ *system }
 
 const (
 	bundleFile = "/jail.json"
-	// mainContainer is the runc container of the jail's own command.
+	// mainContainer is the name of the runc container that runs the jail's own command.
 	mainContainer = "main"
 )
 
@@ -58,7 +58,7 @@ func namesOf(entries []os.DirEntry) (names []string) {
 	return names
 }
 
-// describe returns those of the named jails that exist.
+// describe returns the state of each named jail. It omits jails that do not exist.
 func (j jails) describe(names []string) map[string]driver.Running {
 	list := make(map[string]driver.Running, len(names))
 	for _, name := range names {
@@ -78,14 +78,15 @@ func (j jails) describe(names []string) map[string]driver.Running {
 	return list
 }
 
-// state reads the state of a jail's command without starting a process. The command is alive
-// while its cgroup has processes, even if runc was killed, and while the supervisor has not
-// recorded an exit, so that a slow start is never repeated.
+// state reads the state of a jail's command without starting a process. The command is considered alive in two cases:
+//
+//   - Its cgroup contains processes. This also works if runc was killed.
+//   - Its supervisor is running and has not recorded an exit. This keeps a slow start from being repeated.
 func (j jails) state(name string) driver.Running {
 	run, runErr := j.Runs.Last(name)
 	pids, err := j.cgroups.processes(name + "/" + mainContainer)
 
-	// Among the host's processes, the children of a command outlive it.
+	// In the host's PID namespace, the children of a command can outlive it. They do not make the jail alive.
 	if run.Exit != nil {
 		if pid := readPID(j.dir(name)); pid != 0 && !slices.Contains(pids, strconv.Itoa(pid)) {
 			pids = nil
@@ -116,7 +117,8 @@ func (j jails) state(name string) driver.Running {
 	return state
 }
 
-// supervises checks the command line too, because the PID may have been reused.
+// supervises reports whether the process pid is the supervisor of a jail. It checks the command line, because the PID
+// may have been reused.
 func supervises(pid int, name string) bool {
 	cmdline, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return bytes.Contains(cmdline, []byte("/"+name+"/last\x00"))
@@ -210,10 +212,10 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	return j.local.update(ctx, j.netns(c.Name))
 }
 
-// writeFile stores a file of a jail at path.
+// writeFile writes one of a jail's files to path on the host, from where it is bind-mounted into the jail.
 func writeFile(accounts users, path string, b bundle, f driver.File) error {
 	if f.Source != "" {
-		return os.Symlink(f.Source, path) // the bind mount follows it
+		return os.Symlink(f.Source, path) // the bind mount follows the symlink
 	}
 
 	owner, err := accounts.lookup(b, f.Owner)
@@ -270,22 +272,22 @@ func (j jails) removeDir(name string) error {
 	return os.RemoveAll(j.dir(name))
 }
 
-// unmountRunc removes the mounts that a killed runc has left in the containers whose names have a prefix.
-// runc 1.1 mounts its own binary in its state directory for a moment while it starts a process.
+// unmountRunc removes the mounts that a killed runc left behind for the containers whose names begin with prefix. While
+// runc 1.1 starts a process, it briefly mounts its own binary in its state directory.
 func (j jails) unmountRunc(name, prefix string) {
 	mounts, _ := filepath.Glob(j.dir(name) + "/runc/" + prefix + "*/runc.*") // the pattern is valid
 
 	for _, mount := range mounts {
-		_ = unix.Unmount(mount, unix.MNT_DETACH) // removing the directory fails if it is still mounted
+		_ = unix.Unmount(mount, unix.MNT_DETACH) // if this fails, removing the directory reports an error
 	}
 }
 
-// kill removes the containers of a jail whose names have a prefix, and waits until their processes are gone.
-// It repeats that, because a slow runc may create its container in the meantime.
+// kill deletes those containers of a jail whose names begin with prefix, and waits until their processes have exited.
+// It retries in a loop, because a slow runc may create its container in the meantime.
 func (j jails) kill(ctx context.Context, name, prefix string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
 
-	// The container of an interrupted start could appear once the jail was found empty.
+	// Cancel an interrupted start first. Otherwise its container could appear after the jail was found to be empty.
 	if err := j.Runs.CancelStart(name); err != nil {
 		return err
 	}
@@ -310,14 +312,16 @@ func (j jails) kill(ctx context.Context, name, prefix string, b bundle) (err err
 			}
 		}
 
-		// runc does not know a container whose creation was interrupted, or whose state was removed.
+		// Also kill through the cgroups, because runc does not know about a container whose creation was interrupted,
+		// or whose state was removed.
 		found, err := j.cgroups.kill(name, prefix)
 
 		return !found && !j.state(name).Alive, err
 	})
 }
 
-// signal signals a process, or the process group -pid, if it belongs to the container.
+// signal sends a signal to a process, or to the process group -pid if pid is negative. It does nothing unless that
+// process is in the container's cgroup.
 func (j jails) signal(name, container string, pid int, signal unix.Signal) error {
 	pids, err := j.cgroups.processes(name + "/" + container)
 	if pid == 0 || !slices.Contains(pids, strconv.Itoa(max(pid, -pid))) {
@@ -398,7 +402,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 		argv = slices.Concat(j.Console, []string{"--pty", "--"}, argv)
 	case b.Sandbox.Stdin:
 		argv = slices.Concat(j.Console, []string{"--"}, argv)
-	default: // a waiting runc would take most of the memory of an idle jail
+	default: // detach, because a waiting runc would use most of an idle jail's memory
 		argv = slices.Insert(argv, len(argv)-1, "--detach")
 	}
 
@@ -417,7 +421,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	return newMountStaging(j.system, name, mainContainer).end()
 }
 
-// firstRealTimeSignal is SIGRTMIN of glibc, which reserves the kernel's first two.
+// firstRealTimeSignal is glibc's SIGRTMIN. The kernel's real-time signals begin at 32, but glibc reserves two.
 const firstRealTimeSignal = 34
 
 // stopSignal parses a number, or a name such as SIGINT or systemd's SIGRTMIN+3. The default is SIGTERM.
@@ -431,8 +435,8 @@ func stopSignal(text string) unix.Signal {
 	return cmp.Or(unix.Signal(command.SignalNumber(name)), unix.SIGTERM)
 }
 
-// waitUntilForked waits until catatonit has forked the workload, or the command has exited. Before
-// that, a stop signal would be lost.
+// waitUntilForked waits until catatonit has forked the workload, or the command has exited. A stop signal that is sent
+// earlier would be lost.
 func (j jails) waitUntilForked(ctx context.Context, name string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "runc to start the command")
 
@@ -516,13 +520,14 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, nil
 }
 
-// stopIfJailExits calls stop if the jail's command exits before runc has written a PID to dir.
+// stopIfJailExits calls stop if the jail's command exits before runc exec has written a PID file to dir.
 //
-// Until then runc waits for the terminal of its child, even if that has died, and does not reap it.
-// The kernel does not let the jail's init exit beside that zombie, so a dead jail would count as alive.
+// This breaks a deadlock. Until runc writes the PID, it waits for its child to set up the terminal, and does not reap
+// the child even if the child has died. The kernel does not let the jail's init finish exiting while that zombie
+// exists, so the dead jail would be reported as alive.
 func (j jails) stopIfJailExits(ctx context.Context, name, dir string, stop context.CancelCauseFunc) {
 	poll := startStopPoll()
-	poll.Timeout = 0 // a paused or throttled jail may take long
+	poll.Timeout = 0 // in a paused or throttled jail, the start may take a long time
 
 	_ = poll.Until(ctx, func() (bool, error) { // ctx ends with the session
 		pids, err := j.cgroups.processes(name + "/" + mainContainer)
@@ -540,7 +545,8 @@ func (j jails) stopIfJailExits(ctx context.Context, name, dir string, stop conte
 	})
 }
 
-// prepareExec returns a jail, and a new directory for the files that runc needs for one command in it.
+// prepareExec loads the bundle of a jail, and creates a temporary directory for the files that runc needs to run one
+// command in the jail. The caller must remove the directory.
 func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
 	b, err = j.load(name)
 	if err != nil {
@@ -556,7 +562,8 @@ func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
 	return b, dir, err
 }
 
-// runAlone runs a command in its own container, which does not depend on the jail's command.
+// runAlone runs a command in a separate container of the jail, so that the command works whether or not the jail's own
+// command is running.
 func (j jails) runAlone(ctx context.Context, name string, c driver.Command, s command.Streams) (int, error) {
 	ctx, end, err := j.sessions.begin(ctx, name)
 	if err != nil {

@@ -9,12 +9,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
-// shortenKeepAlive changes the network namespace of a process, unless that is the host's.
+// shortenKeepAlive shortens the TCP keep-alive timers in the network namespace of a process, so that a lost peer is
+// noticed within seconds. It refuses to change the host's namespace.
 func shortenKeepAlive(pid int) error {
 	return netthread.Run(func(host *os.File) error { return setKeepAlive(host, pid) })
 }
 
-// setKeepAlive leaves the calling thread in the network namespace of the process.
+// setKeepAlive enters the network namespace of a process and writes the keep-alive sysctls. The calling thread remains
+// in that namespace afterwards.
 func setKeepAlive(host *os.File, pid int) error {
 	jail, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {

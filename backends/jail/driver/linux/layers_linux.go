@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/filework"
 )
 
-// layers implements [driver.Layers]. Like a dataset, a layer appears and disappears by one rename.
+// layers implements [driver.Layers]. Like a dataset, a layer is created and removed atomically, by a single rename.
 type layers struct{ *system }
 
 const (
@@ -56,7 +56,7 @@ func (l layers) Create(ctx context.Context, layer string, fill func(dir string) 
 		_ = filework.RemoveAll(context.WithoutCancel(ctx), tmp) // the next agent removes what is left
 	}
 
-	// Another image may have brought it meanwhile, in another compression.
+	// Another pull may have created the same layer in the meantime, from a differently compressed blob.
 	if l.Has(layer) {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (l layers) Stack(ctx context.Context, image string, stacked []string) error
 	}
 
 	err := datasets(l).create(ctx, image, datasetProperties{Layers: stacked}, func(dir string) error {
-		// By this file, many entrypoints decide whether they run in a container.
+		// Many entrypoint scripts look for this file to detect that they run in a container.
 		return os.WriteFile(dir+contentDir+"/.dockerenv", nil, 0o644)
 	})
 	if errors.Is(err, driver.ErrExists) {
@@ -80,7 +80,8 @@ func (l layers) Stack(ctx context.Context, image string, stacked []string) error
 	return err
 }
 
-// lowerDirs returns the directories that make up an image, the topmost first. The last is its Path.
+// lowerDirs returns the directories that make up an image, the topmost first. The last directory is the Path of the
+// image's dataset.
 func (l layers) lowerDirs(image string) (dirs []string, err error) {
 	var set datasetProperties
 
@@ -90,7 +91,8 @@ func (l layers) lowerDirs(image string) (dirs []string, err error) {
 		}
 	}
 
-	// overlayfs refuses a directory twice. The higher one hides all of the lower one anyway.
+	// overlayfs rejects a directory that is listed twice. Keep only the higher occurrence of a layer, which hides all
+	// files of the lower one anyway.
 	for _, layer := range slices.Backward(set.Layers) {
 		if !slices.Contains(dirs, l.dir(layer)) {
 			dirs = append(dirs, l.dir(layer))
@@ -102,7 +104,8 @@ func (l layers) lowerDirs(image string) (dirs []string, err error) {
 
 func isOCIImage(dataset string) bool { return strings.HasPrefix(dataset, namePrefix+"oci/") }
 
-// View keeps no mount, because du and backup programs would count the layers once more for each image.
+// View mounts the layers of an image for the duration of the call to read. The mount is not kept, because du and backup
+// programs would count shared layers once more for each image.
 func (l layers) View(image string, read func(dir string) error) error {
 	lower, err := l.lowerDirs(image)
 	if err != nil {
@@ -136,22 +139,22 @@ func mountOverlay(lower []string, dir, target string) error {
 	return nil
 }
 
-// removeView reports no error: the next agent tries again.
+// removeView unmounts and removes a view. It ignores errors, because the next agent tries again at startup.
 func removeView(view string) {
 	_ = unix.Unmount(view, unix.MNT_DETACH)
 	_ = os.Remove(view)
 }
 
-// removeViews removes those that a killed agent has left.
+// removeViews removes the views that a killed agent left behind.
 func (l layers) removeViews() {
-	views, _ := listDir(l.RunDir + viewsDir) // as in removeView
+	views, _ := listDir(l.RunDir + viewsDir) // the next agent tries again
 
 	for _, view := range views {
 		removeView(l.RunDir + viewsDir + view)
 	}
 }
 
-// Prune removes nothing while the layers of any image are unknown.
+// Prune removes the layers that no image uses. It removes nothing if the layer list of any image cannot be read.
 func (l layers) Prune(ctx context.Context) error {
 	all, err := datasets(l).List(ctx)
 	if err != nil {

@@ -1,8 +1,10 @@
-// Package linux runs jails on Linux, with runc or crun for isolation, overlay roots, veth pairs on
-// bridges, and an nftables table of its own.
+// Package linux is the driver that runs jails on Linux. It uses runc or crun for isolation, overlayfs for roots, veth
+// pairs on bridges for the network, and its own nftables table as the firewall. The jail agent calls [New] with
+// [Options] to get a [driver.Driver], and the preflight command runs the checks from [Prerequisites].
 //
-// A jail without a process is a runtime directory, a pinned network namespace and a parent
-// cgroup. Each start is one container in them, whose PID 1 is catatonit.
+// A jail exists even while it has no process. It then consists of a runtime directory, a parent cgroup, and a network
+// namespace that is pinned (kept alive by a bind mount). Each start runs a new container inside these, normally with
+// catatonit as PID 1.
 package linux
 
 import (
@@ -18,12 +20,14 @@ const RunDir = "/run/keel-jails"
 
 // Options configure the driver.
 type Options struct {
-	DataDir string // for images, roots and volumes; must support overlayfs upper directories
-	RunDir  string // for state that must disappear at reboot
+	DataDir string // stores images, roots and volumes; must support overlayfs upper directories
+	RunDir  string // stores the state that must disappear at reboot
 	Runs    *supervisor.Supervisor
 
-	// Console is the command that runs its arguments with an open input, or after --pty with a terminal.
+	// Console is the wrapper command for a jail that needs an input or a terminal. The wrapper runs its arguments with
+	// standard input kept open, or in a terminal if it is given --pty.
 	Console []string
-	// ServeLocal may be nil. Jails then have no resolver, and no ports on loopback or IPv6.
+	// ServeLocal runs the jails' DNS resolvers and port relays. If it is nil, jails have no resolver, and no published
+	// ports on loopback or IPv6.
 	ServeLocal driver.ServeLocal
 }

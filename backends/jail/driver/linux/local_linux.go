@@ -20,10 +20,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
 
-// A localServer tells Options.ServeLocal what the driver's files ask for. It is safe for concurrent use.
+// A localServer works out from the driver's state files which DNS resolvers and port relays must run, and passes them
+// to Options.ServeLocal. It is safe for concurrent use.
 //
-// Ports on loopback are relayed too. The kernel could forward them with route_localnet, but that opens the host's
-// loopback to the jails whenever the firewall is flushed (CVE-2020-8558).
+// Ports that are published on loopback also use a relay. The kernel could forward them with route_localnet, but that
+// would expose the host's loopback to the jails whenever the firewall is flushed (CVE-2020-8558).
 type localServer struct {
 	system *system
 
@@ -33,7 +34,7 @@ type localServer struct {
 	problems atomic.Pointer[map[string]string]
 }
 
-// reread is called after a jail is created or destroyed.
+// reread refreshes the cached resolver of a jail. Call it after the jail is created or destroyed.
 func (l *localServer) reread(jail string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +44,8 @@ func (l *localServer) reread(jail string) {
 	}
 }
 
-// update is called after a change. It fails unless the parts with the given keys are served.
+// update applies a change to the resolvers and relays. It returns an error if one of the required ones is not being
+// served. required holds the namespace paths of resolvers and the keys of relays.
 func (l *localServer) update(ctx context.Context, required ...string) error {
 	if err := l.maintain(ctx); err != nil {
 		return err
@@ -129,7 +131,7 @@ func (l *localServer) readResolver(name string) {
 
 	var namespace unix.Stat_t
 
-	b, _ := j.load(name) // the listing reports a damaged jail, which must not affect the others
+	b, _ := j.load(name) // skip a damaged jail, which List reports, and serve the others
 	if b.Resolver == nil || unix.Stat(j.netns(name), &namespace) != nil {
 		delete(l.resolvers, name)
 		return
@@ -163,7 +165,8 @@ func relayKeys(t firewall.Target) (keys []string) {
 	return keys
 }
 
-// checkPort is like driver.CheckPort, but includes IPv6, and does not count the relays as programs of the host.
+// checkPort returns an error if a program of the host listens on a port. Unlike driver.CheckPort, it also checks IPv6,
+// and ignores the sockets of Keel's own relays.
 func (l *localServer) checkPort(port apijail.Port) error {
 	config, err := l.system.firewall.Config()
 	if err != nil {
@@ -212,7 +215,8 @@ func (l *localServer) checkPort(port apijail.Port) error {
 	return nil
 }
 
-// publishedAddresses is driver.PublishedAddresses without the listing of all interfaces, which grows with each jail.
+// publishedAddresses returns the addresses on which a port is published, like driver.PublishedAddresses. It avoids
+// listing all interfaces, which gets slower with each jail.
 func publishedAddresses(port apijail.Port) (all []netip.Addr, err error) {
 	if only := port.Address(); only.IsValid() && only != netip.IPv4Unspecified() {
 		return []netip.Addr{only}, nil
@@ -230,7 +234,8 @@ func publishedAddresses(port apijail.Port) (all []netip.Addr, err error) {
 	return all, err
 }
 
-// redirectDNS prepares the network namespace of a jail for its resolver.
+// redirectDNS adds NAT rules to a jail's network namespace that redirect port 53 of driver.ResolverIP to the port on
+// which the jail's resolver listens.
 func (j jails) redirectDNS(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "redirect DNS to", driver.ResolverIP)
 

@@ -20,7 +20,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// DescribeHost returns what a control plane checks before this host joins, except its address.
+// DescribeHost returns the facts that a control plane checks before this host joins: the networks that the host has
+// routes to, and whether it can run WireGuard. It does not fill in the host's address.
 func DescribeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
 	if err != nil {
@@ -37,9 +38,10 @@ func DescribeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	return clusterapi.NodeInfo{Networks: networksOf(routes), NoTunnel: report.OneLine(wireguard.Check(ctx))}, nil
 }
 
-// networksOf includes the gateways, which are in no subnet of a host with a /32.
+// networksOf returns the destination networks of routes, sorted. It also includes each gateway as a /32, because on a
+// host with a /32 address the gateway is not in any of those networks.
 func networksOf(routes []netlink.Route) (networks []netip.Prefix) {
-	// A wider route is a default one, or the half of one that a VPN adds.
+	// Ignore wider routes. They are default routes, or the two /1 routes with which a VPN overrides the default.
 	const minBits = 8
 
 	for _, route := range routes {
@@ -62,20 +64,22 @@ func (n network) requireTunnel(ctx context.Context, ranges []netip.Prefix) error
 		return err
 	}
 
-	// The host itself probes replicas, and may have no firewall yet.
+	// The host itself probes replicas, possibly before the firewall is loaded. So a route must also keep those packets
+	// from leaving unencrypted.
 	host, err := addressesByInterface()
 	if err != nil {
 		return err
 	}
 
 	if slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(host.Host))...), ranges[0].Overlaps) {
-		return nil // the host needs these addresses, and setting up the cluster reports that
+		return nil // the host uses these addresses itself; the cluster setup reports that conflict
 	}
 
 	return addFallbackRoute(ranges[0])
 }
 
-// nextHops sets up or removes the tunnel, and returns where each subnet is routed. That is valid even with an error.
+// nextHops sets up or removes the WireGuard tunnel, and returns the next hop for the subnet of each other node. The
+// caller may use hops even if there is an error.
 func (n network) nextHops(ctx context.Context, c driver.Cluster) (hops map[netip.Prefix]nextHop, err error) {
 	defer wrap(&err, "configure", "WireGuard")
 
@@ -106,7 +110,8 @@ func (n network) nextHops(ctx context.Context, c driver.Cluster) (hops map[netip
 	return hops, errors.Join(n.tunnel.Configure(ctx, *c.Mesh), n.limitJailMTUs(mtu))
 }
 
-// tunnelMTU follows the default routes, and the interface that has the node's address.
+// tunnelMTU returns the MTU for the tunnel. It takes the lowest MTU among the default routes and the interface with the
+// node's address, and subtracts the tunnel's overhead.
 func tunnelMTU(own netip.Addr) (int, error) {
 	mtu, err := uplinkMTU()
 	if err != nil {
@@ -128,16 +133,17 @@ func tunnelMTU(own netip.Addr) (int, error) {
 	return mtu - driver.TunnelOverhead, err
 }
 
-// jailMTU returns the MTU of a new link.
+// jailMTU returns the MTU for a jail's new link: the tunnel's MTU if there is a tunnel, and otherwise the uplink's.
 func jailMTU() (int, error) {
-	if tunnel, _ := wireguard.Link(); tunnel != nil { // limitJailMTUs makes up for a failure
+	if tunnel, _ := wireguard.Link(); tunnel != nil { // after an error, limitJailMTUs corrects the MTU later
 		return tunnel.Attrs().MTU, nil
 	}
 
 	return uplinkMTU()
 }
 
-// limitJailMTUs adapts the links that are older than the tunnel, or than its MTU.
+// limitJailMTUs lowers the MTU of the jails' links to mtu. This is needed for links that were created before the tunnel
+// existed, or before the tunnel's MTU was lowered.
 func (n network) limitJailMTUs(mtu int) error {
 	links, err := dump(netlink.LinkList)
 
@@ -147,7 +153,8 @@ func (n network) limitJailMTUs(mtu int) error {
 			continue
 		}
 
-		// The jail may be going away. If not, it learns the MTU by ICMP until the next pass.
+		// Ignore errors, because the jail may be in the middle of being destroyed. Otherwise the next pass tries again,
+		// and until then the jail learns the MTU through ICMP.
 		if setInnerMTU(jails(n).netns(jail), mtu) == nil {
 			_ = netlink.LinkSetMTU(outer, mtu)
 		}

@@ -16,23 +16,23 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// runtimeDirs returns the directories of a jail that the runtime mounts and fills.
+// runtimeDirs returns the directories in a jail that the runtime mounts and populates.
 //
-// runc fills them before it enters the root, and uses plain paths of the host for that. If /dev were a symlink, runc
-// would create /dev/fd and /dev/ptmx in the host's directory that the link names. So these must be real directories of
-// the root, and no other mount may cover them.
+// runc populates them before it changes into the root, using ordinary paths on the host. If /dev were a symlink, runc
+// would create /dev/fd and /dev/ptmx in the host directory that the link points to. So these paths must be real
+// directories in the root, and no other mount may cover them.
 func runtimeDirs() []string { return []string{"/dev", "/proc", "/sys"} }
 
-// placeMounts prepares a mounted root for the start of a container, and replaces the destination of each mount by one
-// without symlinks. It runs for every start, because a root may come from an image, a snapshot or a backup, and its
-// jail may have changed it since.
+// placeMounts prepares a mounted root for the start of a container, and resolves the symlinks in the destination of
+// each mount. It must run before every start, because a root may come from an image, a snapshot or a backup, and the
+// jail may have changed it since the last start.
 func placeMounts(root string, mounts []specs.Mount) error {
 	if err := reserveRuntimeDirs(root); err != nil {
 		return err
 	}
 
 	for i, mount := range mounts {
-		// crun also needs this, because it cannot create a mount point behind a dangling symlink.
+		// crun also depends on resolved paths, because it cannot create a mount point behind a dangling symlink.
 		resolved, err := securejoin.SecureJoinVFS("/", mount.Destination, jailView{root: root, mounts: mounts[:i]})
 		if err != nil {
 			return fmt.Errorf("find the mount point %s: %w", mount.Destination, err)
@@ -50,8 +50,8 @@ func placeMounts(root string, mounts []specs.Mount) error {
 	return nil
 }
 
-// reserveRuntimeDirs removes anything but a directory from those paths, and the runtime then creates the directory.
-// The root is an overlay, so both changes go to the jail's own layer, above the layers of the image.
+// reserveRuntimeDirs removes anything that is not a directory from the paths in runtimeDirs. The runtime then creates
+// the missing directory. The root is an overlay, so both changes only affect the jail's own layer, and not the image.
 func reserveRuntimeDirs(root string) error {
 	for _, dir := range runtimeDirs() {
 		info, err := os.Lstat(root + dir)
@@ -73,12 +73,14 @@ type jailView struct {
 	mounts []specs.Mount
 }
 
-// hostPath returns where the host has a file of the jail. The file systems that the runtime creates appear empty.
+// hostPath translates a path in the jail to the path on the host. File systems that the runtime creates, such as /proc,
+// appear empty.
 func (v jailView) hostPath(name string) (string, error) {
 	for _, mount := range slices.Backward(v.mounts) {
 		switch {
 		case !rootfs.Within(name, mount.Destination):
-		case mount.Type != "bind", name == mount.Destination: // a mount point is no symlink, even if its source is
+		// A mount point is never a symlink, even if the source of the mount is one.
+		case mount.Type != "bind", name == mount.Destination:
 			return "", fs.ErrNotExist
 		default:
 			return mount.Source + strings.TrimPrefix(name, mount.Destination), nil

@@ -22,11 +22,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// mounts only records the volumes of each root. They are mounted in the namespace of each container, where what a
-// jail does to a mount point cannot reach the host's mount table. See mountStaging.
+// mounts implements [driver.Mounts]. It does not mount volumes on the host, but only records them in a volumeTable for
+// each root. They are mounted later in the mount namespace of each container, so that nothing a jail does to a mount
+// point can affect the host's mount table. See mountStaging.
 type mounts struct{ *system }
 
-// A volumeTable has the volumes of one root, in the order of their mounts. It does not outlast a reboot.
+// A volumeTable lists the volumes of one root in the order in which they are mounted. It is stored in RunDir, so it is
+// lost at a reboot.
 type volumeTable struct {
 	Root    string        `json:"root"`
 	Volumes []volumeMount `json:"volumes"`
@@ -37,7 +39,7 @@ type volumeMount struct {
 	Path     string `json:"path"` // in the jail
 	ReadOnly bool   `json:"readOnly,omitempty"`
 
-	// These tell whether the source was replaced.
+	// Device and Inode identify the source at the time of the mount, to detect that it was replaced later.
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`
 }
@@ -46,7 +48,7 @@ func (m mounts) tableFile(root string) string {
 	return fmt.Sprintf("%s/mounts/%x.json", m.RunDir, sha256.Sum256([]byte(root)))
 }
 
-// loadTable returns an empty table for a missing file.
+// loadTable reads a volumeTable. It returns an empty table if the file is missing.
 func loadTable(file string) (table volumeTable, err error) {
 	if err := loadState(file, &table); !errors.Is(err, driver.ErrNotFound) {
 		return table, err
@@ -68,7 +70,8 @@ func (t volumeTable) list() (list []storage.Mount) {
 	return list
 }
 
-// List also has the overlays, and what an operator has mounted in the datasets.
+// List returns the recorded volumes of all roots, and the host's real mounts below DataDir. The real mounts are the
+// overlays, and anything that an operator has mounted inside a dataset.
 func (m mounts) List(context.Context) (list []storage.Mount, err error) {
 	defer wrap(&err, "list", "mounts")
 
@@ -84,7 +87,7 @@ func (m mounts) List(context.Context) (list []storage.Mount, err error) {
 	files, err := listDir(m.RunDir + "/mounts")
 	for _, file := range files {
 		if strings.HasPrefix(file, ".") || !strings.HasSuffix(file, ".json") {
-			continue // it is being written
+			continue // a temporary file that is still being written
 		}
 
 		table, err := loadTable(m.RunDir + "/mounts/" + file)
@@ -104,7 +107,7 @@ func mountsBelow(dir string) ([]*mountinfo.Info, error) {
 	})
 }
 
-// lookupUser finds an account as a jail with this root would.
+// lookupUser looks up an account in the files that a jail with this root would see, including its volumes.
 func (m mounts) lookupUser(root, name string) (*user.ExecUser, error) {
 	table, err := loadTable(m.tableFile(root))
 	if err != nil {
@@ -119,7 +122,7 @@ func (m mounts) lookupUser(root, name string) (*user.ExecUser, error) {
 	return rootfs.LookupUser(root, name, volumes...)
 }
 
-// Place leaves the symlinks to runc.
+// Place joins root and path without resolving symlinks. They are resolved when a container starts; see placeMounts.
 func (mounts) Place(root, path string) (string, error) { return root + path, nil }
 
 func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) (err error) {
@@ -140,7 +143,7 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	// Only a root that is mounted can have a jail, so a new one need not look at all others.
+	// Only a mounted root can belong to a jail. So for a new root, skip the check, which reads the files of all jails.
 	if mounted, _ := mountinfo.Mounted(root); mounted {
 		err = jails(m).checkRootUnused(root)
 	} else {
@@ -162,7 +165,8 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 	return saveState(ctx, m.tableFile(root), table)
 }
 
-// checkMountPoint rejects a path at which a further volume would be hidden, or would hide another.
+// checkMountPoint returns an error if a new volume at path would be hidden by another mount, or would hide another
+// volume.
 func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 	target, err := securejoin.SecureJoin(t.Root, path)
 	if err != nil {
@@ -171,7 +175,7 @@ func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 
 	for _, v := range t.Volumes {
 		if strings.HasPrefix(path, v.Path+"/") {
-			return nil // the root says nothing about what that volume has
+			return nil // path is inside that volume, so the files of the root are irrelevant
 		}
 
 		if other, _ := securejoin.SecureJoin(t.Root, v.Path); rootfs.Within(other, target) {
@@ -197,7 +201,7 @@ func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 
 func isDir(st unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFDIR }
 
-// openSource is openPath for a directory, a regular file or a socket.
+// openSource opens the source of a volume with openPath. The source must be a directory, a regular file or a socket.
 func openSource(path string) (fd int, st unix.Stat_t, err error) {
 	fd, err = openPath(path)
 	if err != nil {
@@ -216,8 +220,8 @@ func openSource(path string) (fd int, st unix.Stat_t, err error) {
 	return fd, st, nil
 }
 
-// removeFileMountPoint removes the empty file that runc creates where the image has none. It would
-// otherwise remain after the file is removed from the spec.
+// removeFileMountPoint removes the empty file that runc creates as a mount point if the image has no file at path. The
+// empty file would otherwise remain in the root after the file is removed from the spec.
 func (s *system) removeFileMountPoint(root, path string) error {
 	target, err := securejoin.SecureJoin(root, path)
 	if err != nil {
@@ -258,7 +262,8 @@ func (s *system) removeFileMountPoint(root, path string) error {
 	return errors.Join(dir.Remove("."+inside), dir.Close())
 }
 
-// openPath fails on any symlink, which a jail that shares a host directory could have planted.
+// openPath opens a path with O_PATH. It fails if any component is a symlink, because a jail that shares a host
+// directory could have planted that symlink.
 func openPath(path string) (int, error) {
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_CLOEXEC,
@@ -271,8 +276,8 @@ func openPath(path string) (int, error) {
 	return fd, err
 }
 
-// bind sets the mount's flags before it is attached, so that a crash cannot leave a read-only
-// volume writable.
+// bind bind-mounts the open file or directory from at target. It sets the mount's flags before it attaches the mount,
+// so that a crash cannot leave a read-only volume writable.
 func bind(from int, target, userNamespace string, readOnly, recursive bool) error {
 	to, err := openPath(target)
 	if err != nil {
@@ -328,7 +333,8 @@ func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 		return m.unmountFromHost(target)
 	}
 
-	// The table is all that keeps a volume in use from being restored or deleted.
+	// Keep the entry while a jail has this root. Only the table prevents a volume in use from being restored or
+	// deleted.
 	if err := jails(m).checkRootUnused(table.Root); err != nil {
 		return err
 	}
@@ -341,7 +347,8 @@ func (m mounts) Unmount(ctx context.Context, target string) (err error) {
 	return saveState(ctx, file, table)
 }
 
-// unmountFromHost only unmounts what is listed, because a symlink in the path may lead elsewhere.
+// unmountFromHost removes a real mount below DataDir. It first checks that target is in the kernel's mount table,
+// because a symlink in the path could otherwise lead to an unrelated mount.
 func (m mounts) unmountFromHost(target string) error {
 	all, err := mountsBelow(m.DataDir)
 	if err != nil {

@@ -17,19 +17,22 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A mountStaging passes the volumes of one container to runc. That only takes paths, and would follow a symlink which
-// another jail has planted in one. So the volumes are opened safely, and attached to a private directory until runc
-// has them. Nothing may ever remove that directory recursively.
+// A mountStaging passes the volumes of one container safely to runc. runc only accepts paths, and would follow a
+// symlink that another jail has planted in a volume's path. So the driver opens each volume without following symlinks,
+// and bind-mounts it in the private stagingDir until runc has mounted it in the container.
+//
+// Never remove stagingDir recursively, because that would delete the contents of the volumes.
 type mountStaging struct {
 	*system
 
-	prefix        string // of its mount points
-	userNamespace string // the path of the container's, if it has one
+	prefix        string // begins the names of this container's mount points
+	userNamespace string // the path of the container's user namespace, if it has one
 }
 
 const stagingDir = "/staging/"
 
-// newMountStaging returns that of a container. Without a container, it can end those of the whole jail.
+// newMountStaging returns the staging for one container of a jail. If container is empty, end removes the staged mounts
+// of all containers of the jail.
 func newMountStaging(s *system, name, container string) mountStaging {
 	if container != "" {
 		container += "+"
@@ -38,7 +41,7 @@ func newMountStaging(s *system, name, container string) mountStaging {
 	return mountStaging{system: s, prefix: name + "+" + container}
 }
 
-// begin returns the mounts for the volumes of a root.
+// begin stages the volumes of a root, and returns the mounts to put into the container's configuration.
 func (m mountStaging) begin(root string) (list []specs.Mount, err error) {
 	table, err := loadTable(mounts{m.system}.tableFile(root))
 	if err != nil {
@@ -55,7 +58,8 @@ func (m mountStaging) begin(root string) (list []specs.Mount, err error) {
 			return nil, errors.Join(fmt.Errorf("mount %s at %s: %w", v.Source, v.Path, err), m.end())
 		}
 
-		// The copy must be private, or the end of the staging would reach it. crun clears the flags that are not named.
+		// The container's mount must be private, or unmounting the staged mount would propagate to it. The existing
+		// restrictions are repeated, because crun clears every flag that is not listed.
 		options := append([]string{"rbind", "rprivate"}, lockedOptions(point)...)
 		list = append(list, specs.Mount{Destination: v.Path, Type: "bind", Source: point, Options: options})
 	}
@@ -86,7 +90,8 @@ func (m mountStaging) attach(v volumeMount, point string) error {
 		return err
 	}
 
-	// Copies of the driver's own mounts, as in a mount of /, would keep the files of deleted jails on the disk.
+	// A volume such as / also contains copies of the driver's own mounts. Detach them, because they would keep the
+	// files of deleted jails on the disk.
 	for _, dir := range own {
 		if rootfs.Within(dir, v.Source) {
 			err = errors.Join(err, detachBelow(filepath.Join(point, strings.TrimPrefix(dir, v.Source))))
@@ -99,13 +104,15 @@ func (m mountStaging) attach(v volumeMount, point string) error {
 func detachBelow(dir string) error {
 	all, err := mountsBelow(dir)
 	for _, info := range all {
-		_ = unix.Unmount(info.Mountpoint, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // it may have gone with its parent
+		// The mount may already have been detached together with its parent.
+		_ = unix.Unmount(info.Mountpoint, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	}
 
 	return err
 }
 
-// end is for a container that has started or is gone. One that is still starting could get an empty mount point.
+// end unmounts and removes the staged mounts. Call it only after the container has started or is gone, because a
+// container that is still starting could get an empty mount point instead of its volume.
 func (m mountStaging) end() error {
 	names, err := listDir(m.RunDir + stagingDir)
 
@@ -115,7 +122,7 @@ func (m mountStaging) end() error {
 		}
 
 		point := m.RunDir + stagingDir + name
-		_ = unix.Unmount(point, unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+		_ = unix.Unmount(point, unix.MNT_DETACH) // if this fails, the removal below reports an error
 
 		if failure := os.Remove(point); !host.IsMissing(failure) {
 			err = errors.Join(err, failure)
@@ -125,7 +132,8 @@ func (m mountStaging) end() error {
 	return err
 }
 
-// endOnceStarted ends the staging when runc has written a PID to dir, or at the latest in finish.
+// endOnceStarted ends the staging in the background once runc has written a PID file to dir. The returned finish
+// function ends the staging if that has not happened yet, and waits for it.
 func (m mountStaging) endOnceStarted(ctx context.Context, dir string) (finish func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 
@@ -134,7 +142,7 @@ func (m mountStaging) endOnceStarted(ctx context.Context, dir string) (finish fu
 
 	var waiting sync.WaitGroup
 	waiting.Go(func() {
-		_ = poll.Until(ctx, func() (bool, error) { return readPID(dir) != 0, nil }) // or until finish
+		_ = poll.Until(ctx, func() (bool, error) { return readPID(dir) != 0, nil }) // finish also ends this wait
 		_ = m.end()                                                                 // Destroy tries again
 	})
 

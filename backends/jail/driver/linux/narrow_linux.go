@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage"
 )
 
-// narrowListings lists what concerns one jail, at a cost that does not depend on the others.
+// narrowListings lists only the objects of one jail, so that the cost does not grow with the number of jails.
 type narrowListings struct {
 	*system
 
@@ -96,7 +96,7 @@ func (n narrowListings) network(ctx context.Context) (out driver.Net, err error)
 	return network{n.system}.withFirewall(ctx, out)
 }
 
-// withBridge adds the bridge of a link, if both are up.
+// withBridge fills in the bridge of a link, if both the link's interface and the bridge are up.
 func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
 	a := outer.Attrs()
 	if a.MasterIndex == 0 || a.Flags&net.FlagUp == 0 {
@@ -111,7 +111,8 @@ func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
 	return onBridge(l, outer, master), nil
 }
 
-// addressesByInterface is like interfaces, but has only those with an IPv4 address, and so no links.
+// addressesByInterface is a cheaper version of interfaces that only lists interfaces with an IPv4 address. The host's
+// end of a jail's link has no address, so Links is empty.
 func addressesByInterface() (driver.Net, error) {
 	out := driver.Net{
 		Bridges: map[string][]netip.Prefix{},

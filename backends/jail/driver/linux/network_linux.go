@@ -22,12 +22,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
-// A link is a veth pair: NAMEa on the host, and eth0 in the jail. The host's end is created in
-// linkGroup, which marks it as Keel's. Its alias is set last, and has what the host cannot see:
+// network implements [driver.Network]. A link is a veth pair, whose ends are NAMEa on the host and eth0 in the jail.
+// The host's end is created in the interface group linkGroup, which marks it as Keel's. Its alias is set last, so only
+// a complete link has one. The alias records the facts about the jail's end that are not visible from the host:
 //
 //	JAIL MAC ADDRESS
 //
-// Only a jail that was allowed CAP_NET_ADMIN can change its end.
+// A jail can only change its own end if it has been granted CAP_NET_ADMIN.
 type network struct{ *system }
 
 const (
@@ -35,7 +36,7 @@ const (
 	bridgePrefix = firewall.BridgePrefix
 )
 
-// dump repeats a netlink listing that a concurrent change interrupted.
+// dump calls a netlink listing, and retries it if a concurrent change interrupted it.
 func dump[T any](list func() ([]T, error)) (all []T, err error) {
 	for range 10 {
 		all, err = list()
@@ -47,7 +48,7 @@ func dump[T any](list func() ([]T, error)) (all []T, err error) {
 	return all, err
 }
 
-// findLink returns nil for a missing interface.
+// findLink looks up an interface by name. It returns nil and no error if the interface does not exist.
 func findLink(name string) (netlink.Link, error) {
 	link, err := netlink.LinkByName(name)
 	if isMissingLink(err) {
@@ -61,7 +62,7 @@ func isMissingLink(err error) bool {
 	return errors.As(err, new(netlink.LinkNotFoundError))
 }
 
-// prefixesByIndex returns the IPv4 addresses of the interfaces.
+// prefixesByIndex returns the IPv4 addresses of the host, by interface index.
 func prefixesByIndex() (map[int][]netip.Prefix, error) {
 	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
 
@@ -74,8 +75,8 @@ func prefixesByIndex() (map[int][]netip.Prefix, error) {
 	return prefixes, err
 }
 
-// describe returns the link of an interface, without its bridge. Jail is empty unless the
-// interface is a complete link of Keel.
+// describe returns the link whose host end is the interface a, without filling in the bridge. Jail is empty unless the
+// interface is one of Keel's links and is completely set up.
 func describe(a *netlink.LinkAttrs) (l driver.Link) {
 	if f := strings.Fields(a.Alias); a.Group == linkGroup && len(f) == 3 {
 		inner, _ := net.ParseMAC(f[1])
@@ -145,14 +146,15 @@ func (n network) List(ctx context.Context) (out driver.Net, err error) {
 	return n.withFirewall(ctx, out)
 }
 
-// withFirewall completes a listing of interfaces.
+// withFirewall adds the state of the firewall and the published ports to a listing of interfaces.
 func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, error) {
 	own, err := n.firewall.Status(ctx)
 	others := n.others.get(ctx, n.run, own.Probed)
 
 	out.Policy = own.Config.Policy
 	out.Refusals = own.Refusals
-	out.PortsBlocked = own.Blocked[firewall.Inbound] && own.Blocked[firewall.BetweenJails] // otherwise it may be selective
+	// If only inbound probes are blocked, the firewall may be admitting selected clients on purpose.
+	out.PortsBlocked = own.Blocked[firewall.Inbound] && own.Blocked[firewall.BetweenJails]
 	out.Ports = map[string][]apijail.Port{}
 	out.FirewallModified = (!own.Intact || others.dockerChange() != "") && len(out.Links) > 0
 
@@ -181,7 +183,7 @@ func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 
 	bridge, err := findLink(name)
 	if bridge == nil && err == nil {
-		// Without a fixed MAC, the gateway's would change as jails come and go.
+		// Without a fixed MAC address, the kernel would change the gateway's MAC as jails are added and removed.
 		attrs := netlink.NewLinkAttrs()
 		sum := sha256.Sum256([]byte(name))
 		attrs.Name = name
@@ -211,7 +213,7 @@ func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
 		return err
 	}
 
-	_ = n.passDocker(ctx) // the listing shows a failure, and Publish reports it
+	_ = n.passDocker(ctx) // after a failure, List shows drift and Publish returns the error
 
 	return netlink.LinkSetUp(bridge)
 }
@@ -265,7 +267,7 @@ func (n network) Attach(_ context.Context, l driver.Link) (err error) {
 		return err
 	}
 
-	// The address may have belonged to another jail a moment ago.
+	// Remove the host's ARP entry, because the address may have belonged to another jail a moment ago.
 	_ = netlink.NeighDel(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, IP: l.Address.Addr().AsSlice()})
 	return netlink.LinkSetUp(outer)
 }
@@ -309,8 +311,9 @@ func (n network) createPair(l driver.Link) (netlink.Link, error) {
 	return outer, netlink.LinkSetAlias(outer, outer.Alias)
 }
 
-// uplinkMTU returns the lowest MTU of the host's default routes, and at most that of Ethernet. With a
-// higher one, a jail would invite packets that never arrive where ICMP is filtered.
+// uplinkMTU returns the lowest MTU of the host's default routes, but at most Ethernet's 1500. With a higher MTU, a jail
+// would ask its peers for packets that are too large for the uplink, and those packets are silently lost where ICMP is
+// filtered.
 func uplinkMTU() (int, error) {
 	const ethernet = 1500
 
@@ -329,7 +332,7 @@ func uplinkMTU() (int, error) {
 		}
 
 		for _, index := range indexes {
-			// A route may have no interface of its own, or have lost it just now.
+			// A route may have no interface of its own, or its interface may just have been removed.
 			if link, err := netlink.LinkByIndex(index); index != 0 && err == nil {
 				mtu = min(mtu, cmp.Or(route.MTU, link.Attrs().MTU))
 			}
@@ -339,8 +342,8 @@ func uplinkMTU() (int, error) {
 	return mtu, nil
 }
 
-// configureJailEnd gives the jail its address and routes. Even its neighbours are behind the gateway, where
-// the policy is enforced.
+// configureJailEnd sets the address and routes of the jail's end of a link. Even traffic to jails in the same subnet is
+// routed through the gateway, because the isolation policy is enforced there.
 func configureJailEnd(ns netns.NsHandle, l driver.Link) error {
 	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -454,7 +457,7 @@ func (n network) isolate(ctx context.Context, change func(*isolation.Policy)) er
 		return err
 	}
 
-	return n.local.update(ctx) // the resolvers of internal jails ask no other server
+	return n.local.update(ctx) // the resolver of an internal jail must not forward queries to the host's servers
 }
 
 func (n network) Prune(ctx context.Context) (err error) {

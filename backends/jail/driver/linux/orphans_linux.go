@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// killChildrenFirst kills the process group of a session so that each parent reaps its children. A jail without an
-// init would otherwise inherit them, and PostgreSQL takes a killed child for a crash. It gives up after a while.
+// killChildrenFirst kills the process group of an exec session from the leaves up, so that each parent reaps its own
+// children. In a jail without an init, the jail's command would otherwise inherit the orphans, and PostgreSQL treats a
+// killed child as a crash. It gives up after two seconds.
 func (j jails) killChildrenFirst(ctx context.Context, name string, group int) {
 	poll := startStopPoll()
 	poll.Timeout = 2 * time.Second
@@ -19,16 +20,16 @@ func (j jails) killChildrenFirst(ctx context.Context, name string, group int) {
 	_ = poll.Until(ctx, func() (bool, error) { // the caller kills the rest
 		leaves := leavesOf(group)
 		for _, pid := range leaves {
-			_ = j.signal(name, mainContainer, pid, unix.SIGKILL) // the same
+			_ = j.signal(name, mainContainer, pid, unix.SIGKILL) // the caller also handles a failure here
 		}
 
 		return len(leaves) == 0, nil
 	})
 }
 
-// leavesOf returns the members of a process group that have no child in it, not even a zombie.
+// leavesOf returns the members of a process group that have no child in that group, not even a zombie.
 func leavesOf(group int) []int {
-	all, _ := procfs.AllProcs() // then there are none
+	all, _ := procfs.AllProcs() // after an error, the result is empty
 	parents := map[int]int{}
 
 	for _, process := range all {

@@ -21,15 +21,17 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// otherFirewalls describes the firewalls of a host besides Keel's own table. A packet must pass all of them, so Keel
-// cannot overrule one that drops it. Whether one does is found by probes; this type only chooses the remedy.
+// otherFirewalls describes the host's firewalls other than Keel's own table. A packet must pass all firewalls, so Keel
+// cannot override a firewall that drops it. Probes find out whether packets are dropped. This type is used to work out
+// the remedy that Keel suggests to the operator.
 type otherFirewalls struct {
-	chains   []*nftables.Chain // those for IPv4
-	iptables string            // the variant that has a FORWARD chain, or ""
-	rules    string            // its output for -S
+	chains   []*nftables.Chain // the nftables chains that see IPv4 packets
+	iptables string            // the iptables command whose rules drop or reject packets, or ""
+	rules    string            // the output of that command with -S
 }
 
-// readOtherFirewalls leaves out what it cannot read. The remedy is then less specific.
+// readOtherFirewalls reads the host's nftables chains and iptables rules. It ignores errors, because missing
+// information only makes the remedy less specific.
 func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewalls) {
 	if conn, err := nft.Connect(); err == nil {
 		defer conn.CloseLasting() //nolint:errcheck // read-only
@@ -63,12 +65,14 @@ func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewal
 	return o
 }
 
-// newFirewall returns Keel's own, whose probes also try the clients that the others name.
+// newFirewall returns Keel's own firewall. Its probes also try the client addresses that appear in the rules of the
+// other firewalls.
 func newFirewall(runDir string, run command.Runner) *firewall.Firewall {
 	own := firewall.New(runDir)
 
 	own.NamedClients = func(ctx context.Context) []netip.Addr {
-		ruleset, _ := run.Run(ctx, command.Cmd{Argv: []string{"nft", "list", "ruleset"}, Query: true}) // it need not be installed
+		// nft may not be installed, so an error is ignored.
+		ruleset, _ := run.Run(ctx, command.Cmd{Argv: []string{"nft", "list", "ruleset"}, Query: true})
 
 		return clientsIn(readOtherFirewalls(ctx, run).rules + string(ruleset))
 	}
@@ -81,13 +85,14 @@ var (
 	banningRule   = regexp.MustCompile(`(?im)^[^!\n]* (drop|reject)\b.*`)
 )
 
-// clientsIn returns an address of each of the first networks that rules name, other than to ban them. They are only
-// worth a probe, so it need not understand the rules.
+// clientsIn extracts possible client addresses from the text of firewall rules: one address for each host or network
+// that is mentioned, except in rules that drop or reject. It does not need to understand the rules, because the
+// addresses are only candidates for a probe.
 func clientsIn(rules string) (clients []netip.Addr) {
 	const maxMatches = 1000
 
 	for _, match := range addressInRule.FindAllStringSubmatch(banningRule.ReplaceAllString(rules, ""), maxMatches) {
-		address, _ := netip.ParseAddr(match[1]) // an invalid one is not unicast
+		address, _ := netip.ParseAddr(match[1]) // an invalid address fails IsGlobalUnicast below
 		if match[2] != "" && match[2] != "/32" {
 			address = address.Next()
 		}
@@ -100,14 +105,16 @@ func clientsIn(rules string) (clients []netip.Addr) {
 	return clients
 }
 
-// An otherFirewallsCache keeps each listing from running iptables. It is safe for concurrent use.
+// An otherFirewallsCache caches the result of readOtherFirewalls, so that iptables does not run for every listing. It
+// is safe for concurrent use.
 type otherFirewallsCache struct {
 	mu     sync.Mutex
 	probed time.Time
 	last   *otherFirewalls
 }
 
-// get reads the firewalls once for each round of probes.
+// get returns the other firewalls. It reads them again after each new round of probes, and on every call while there
+// are no probes or the dockerExemption needs a change.
 func (c *otherFirewallsCache) get(ctx context.Context, run command.Runner, probed time.Time) otherFirewalls {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,15 +131,16 @@ func isOfIptables(chain *nftables.Chain) bool {
 	return chain.Table.Family == nftables.TableFamilyIPv4 && chain.Table.Name == "filter"
 }
 
-// hasUFW looks for the chains that are removed when ufw is disabled.
+// hasUFW reports whether ufw is enabled. It looks for the ufw-user chains, which ufw removes when it is disabled.
 func (o otherFirewalls) hasUFW() bool { return strings.Contains(o.rules, "-N ufw-user-") }
 
 func (o otherFirewalls) hasFirewalld() bool {
 	return slices.ContainsFunc(o.chains, func(chain *nftables.Chain) bool { return chain.Table.Name == "firewalld" })
 }
 
-// effectOf says what users notice of the blocked paths, or returns "". A firewall that only keeps jails from the
-// internet is taken as intended, and so is one that only keeps a lone jail from neighbours.
+// effectOf describes how the blocked paths affect users, or returns "" if there is nothing to report. Two cases are
+// assumed to be intentional and are not reported: a firewall that only blocks connections from jails to the internet,
+// and a firewall that only blocks connections between jails on a host with a single jail.
 func effectOf(found firewall.Findings, jails int) string {
 	blocked := found.Blocked
 	isOutboundBlocked, hasUplink := blocked[firewall.Outbound]
@@ -168,7 +176,7 @@ func effectOf(found firewall.Findings, jails int) string {
 	return "the host's firewall blocks connections " + strings.Join(effects, ", and ")
 }
 
-// An opening is a rule that admits packets, in the syntax of each firewall.
+// An opening is a rule that allows packets, written in the syntax of each supported firewall.
 type opening struct {
 	hook     nftables.ChainHook
 	ufw      string
@@ -176,8 +184,9 @@ type opening struct {
 	nft      string
 }
 
-// openingsFor returns the rules that cure the findings, and the ports that they open to everyone, or "". Where clients
-// get in already, the operator's restrictions on them stay.
+// openingsFor returns the rules that would unblock the paths in found. exposed describes the ports that these rules
+// would open to everyone, or is "". If clients can already reach the published ports, the rules preserve the operator's
+// restrictions on those clients where possible.
 func openingsFor(found firewall.Findings, inCluster bool) (all []opening, exposed string) {
 	input := *nftables.ChainHookInput
 	forward := *nftables.ChainHookForward
@@ -201,7 +210,7 @@ func openingsFor(found firewall.Findings, inCluster bool) (all []opening, expose
 		all = append(all, fromJails)
 	}
 
-	// A firewall sees the port of the jail.
+	// The forward hook runs after NAT, so the rule must match the jail's port and not the host's.
 	for _, port := range found.Closed {
 		all = append(all, toJails.onlyTo("tcp", port.ContainerPort))
 		exposed = "those ports of any jail that publishes them"
@@ -218,10 +227,11 @@ func (o opening) onlyTo(protocol string, port int) opening {
 	return o
 }
 
-// ufwDenial matches what ufw makes of an operator's deny or reject.
+// ufwDenial matches the iptables rules that ufw generates for an operator's deny or reject rule.
 var ufwDenial = regexp.MustCompile(`-A ufw-user-(input|forward) .*-j (DROP|REJECT)`)
 
-// ufwCommand puts a rule before those that may deny the same packets, because the first match wins.
+// ufwCommand returns the ufw command that adds an allow rule. If the operator has deny rules, the command prepends the
+// rule, because the first matching rule wins.
 func (o otherFirewalls) ufwCommand(rule string) string {
 	with := func(verb string) string { return "ufw " + strings.Replace(rule, "allow", verb, 1) }
 
@@ -229,17 +239,19 @@ func (o otherFirewalls) ufwCommand(rule string) string {
 	case !ufwDenial.MatchString(o.rules):
 		return with("allow")
 	case strings.Contains(o.rules, " keel+ "):
-		// ufw prepends no rule for the same packets as an existing one. The first command overwrites that.
+		// ufw refuses to prepend a rule if a rule for the same packets exists. So overwrite that rule, delete it, and
+		// then prepend the new one.
 		return with("allow") + "; " + with("delete allow") + "; " + with("prepend allow")
 	default:
 		return with("prepend allow")
 	}
 }
 
-// remedy returns how to open the blocked paths, also after a reboot. The findings must have an effect.
+// remedy returns instructions for the operator to open the blocked paths, in a way that survives a reboot. Call it only
+// if effectOf is not empty for the findings.
 func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) string {
 	openings, exposed := openingsFor(found, own.Cluster.IsValid())
-	hook := openings[len(openings)-1].hook // it names one chain at a time
+	hook := openings[len(openings)-1].hook // the nftables advice covers only one hook at a time
 
 	var ufw, iptables, nftRules []string
 
@@ -288,7 +300,8 @@ func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) str
 	return purpose + strings.Join(remedies, " # if that does not help, ")
 }
 
-// firewalldRemedy trusts the bridges, as Docker's zone does, and the jails of other nodes.
+// firewalldRemedy returns the commands that add Keel's bridges and the cluster's range to firewalld's trusted zone.
+// Docker's own zone trusts its bridges in the same way.
 func firewalldRemedy(bridges []string, cluster netip.Prefix) string {
 	const trust = "firewall-cmd --permanent --zone=trusted "
 
@@ -320,8 +333,9 @@ func (o otherFirewalls) handwrittenChains(hook nftables.ChainHook) (names []stri
 	return names
 }
 
-// dockerExemption exempts the jails from the policy that Docker sets. It comes after all other rules, so those of
-// the operator still apply, and it opens no way to Docker's containers. Keel's own table protects the jails.
+// dockerExemption is the input for iptables-restore that exempts the jails from the DROP policy that Docker sets on the
+// FORWARD chain. The rules are appended after all others, so the operator's rules still apply. They do not let jails
+// reach Docker's containers. The jails themselves are protected by Keel's own table.
 const dockerExemption = `*filter
 :KEEL-FORWARD - [0:0]
 -A KEEL-FORWARD -o docker0 -j RETURN
@@ -339,8 +353,9 @@ const noDockerExemption = `*filter
 COMMIT
 `
 
-// dockerChange returns the input for iptables-restore that adds or removes the dockerExemption, or "". Once ufw is
-// enabled, the policy is the operator's own, and the exemption would admit the clients that ufw is meant to refuse.
+// dockerChange returns the input for iptables-restore that adds or removes the dockerExemption, or "" if no change is
+// needed. The exemption is removed once ufw is enabled. The DROP policy is then the operator's choice, and the
+// exemption would let in clients that ufw is meant to refuse.
 func (o otherFirewalls) dockerChange() string {
 	switch {
 	case o.hasDockerExemption() && o.hasUFW():
@@ -356,7 +371,8 @@ func (o otherFirewalls) hasDockerExemption() bool {
 	return strings.Contains(o.rules, "-A FORWARD -i keel+ -j KEEL-FORWARD\n-A FORWARD -o keel+ -j ACCEPT\n")
 }
 
-// needsDockerExemption reports whether Docker has set the policy to drop, and nobody has written rules for jails.
+// needsDockerExemption reports whether Docker has set the FORWARD policy to DROP, ufw is disabled, and no forwarding
+// rule mentions Keel's bridges yet.
 func (o otherFirewalls) needsDockerExemption() bool {
 	for rule := range strings.Lines(o.rules) {
 		isForwarding := !strings.HasPrefix(rule, "-A INPUT ") && !strings.HasPrefix(rule, "-A OUTPUT ")
@@ -370,7 +386,8 @@ func (o otherFirewalls) needsDockerExemption() bool {
 	return strings.Contains(o.rules, "-P FORWARD DROP") && strings.Contains(o.rules, "-N DOCKER-USER") && !o.hasUFW()
 }
 
-// passDocker adds or removes the dockerExemption. Any other firewall is left to its operator.
+// passDocker adds or removes the dockerExemption as needed. This is the only change that Keel makes to another
+// firewall.
 func (n network) passDocker(ctx context.Context) (err error) {
 	defer wrap(&err, "exempt the jails from", "Docker's firewall")
 
@@ -382,7 +399,7 @@ func (n network) passDocker(ctx context.Context) (err error) {
 	return others.change(ctx, n.run, others.dockerChange())
 }
 
-// change takes the input for iptables-restore.
+// change passes input to iptables-restore, without flushing the existing rules.
 func (o otherFirewalls) change(ctx context.Context, run command.Runner, input string) error {
 	_, err := run.Run(ctx, command.Cmd{Argv: []string{o.iptables + "-restore", "-w", "--noflush"}, Stdin: []byte(input)})
 

@@ -17,7 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// findProgram searches the system directories, and those where distributions put catatonit.
+// findProgram returns the path of a program. It searches the system directories, and the directories where
+// distributions install catatonit. pkg is the package that the error message tells the user to install.
 func findProgram(name, pkg string) (string, error) {
 	dirs := []string{
 		"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin",
@@ -32,8 +33,9 @@ func findProgram(name, pkg string) (string, error) {
 	return "", fmt.Errorf("%s is not installed: install the package %s", name, pkg)
 }
 
-// Prerequisites returns the checks for a host whose agent keeps its state in stateDir, an absolute path, and
-// gives jails addresses in subnet. testCommand passes its last argument to [RunTestJail], and prints the error.
+// Prerequisites returns the preflight checks for a host. stateDir is the absolute path of the agent's state directory,
+// and subnet is the range from which jails get their addresses. testCommand is a command that passes its last argument
+// to [RunTestJail], and prints the error.
 func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
 	all := []driver.Prerequisite{
 		{
@@ -120,7 +122,7 @@ func checkInit(context.Context) (string, error) {
 	return "", nil
 }
 
-// checkFirewall sends probes through the other firewalls of the host.
+// checkFirewall sends probes through the host's other firewalls, and returns a remedy if they would block jails.
 func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err error) {
 	if err := os.MkdirAll(RunDir, 0o700); err != nil {
 		return "", err
@@ -130,7 +132,8 @@ func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err
 	own := newFirewall(RunDir, run)
 	others := readOtherFirewalls(ctx, run)
 
-	// The agent will exempt its jails from Docker's policy, which would hide a second firewall from the probes.
+	// Add the exemption from Docker's policy now, as the agent will later. Otherwise Docker's policy would drop the
+	// probes, and they could not show whether a second firewall blocks jails.
 	if others.needsDockerExemption() {
 		if err := others.change(ctx, run, dockerExemption); err != nil {
 			return "", err
@@ -140,7 +143,8 @@ func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err
 	found, probeErr := own.Preflight(ctx, subnet)
 	config, err := own.Config()
 
-	// An exemption that no agent uses is from this run, or from one that was killed.
+	// Remove the exemption again if no agent uses it. It was then added by this run, or by an earlier run that was
+	// killed.
 	isExempt := others.needsDockerExemption() || others.hasDockerExemption()
 	if isExempt && err == nil && len(config.Bridges) == 0 {
 		const noChain = "*filter\n-F KEEL-FORWARD\n-X KEEL-FORWARD\nCOMMIT\n"

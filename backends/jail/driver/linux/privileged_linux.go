@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
-// liftIsolation changes a container as network_mode: host, pid: host and privileged do in Docker.
+// liftIsolation applies the sandbox's HostNetwork, HostPID and Privileged settings to a container. They work like
+// network_mode: host, pid: host and privileged in Docker.
 func liftIsolation(spec *specs.Spec, sandbox driver.Sandbox) {
 	isOfHost := map[specs.LinuxNamespaceType]bool{
 		specs.NetworkNamespace: sandbox.HostNetwork,
@@ -50,7 +51,8 @@ func liftIsolation(spec *specs.Spec, sandbox driver.Sandbox) {
 	}
 }
 
-// devicesBelow describes the devices in a directory of the host, except those of which a container has its own.
+// devicesBelow describes the devices below a directory of the host. It skips the devices that each container has its
+// own copy of, such as /dev/pts.
 func devicesBelow(hostDir, jailDir string) (nodes []specs.LinuxDevice) {
 	own := []string{"/dev/console", "/dev/mqueue", "/dev/ptmx", "/dev/pts", "/dev/shm"}
 
@@ -72,7 +74,8 @@ func devicesBelow(hostDir, jailDir string) (nodes []specs.LinuxDevice) {
 	return nodes
 }
 
-// grantableCapabilities returns all that the agent may have. In a container, some are missing.
+// grantableCapabilities returns the capabilities in the agent's bounding set. If the agent itself runs in a container,
+// that set lacks some capabilities.
 func grantableCapabilities() (names []string) {
 	for number, name := range apijail.KnownCapabilities() {
 		if has, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, uintptr(number), 0, 0, 0); has == 1 {

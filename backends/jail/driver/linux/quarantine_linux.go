@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/netthread"
 )
 
-// A quarantine is a table in the jail's own network namespace, which the host's own programs cannot bypass.
+// quarantine implements [driver.Quarantine] with an nftables table in the jail's own network namespace, so that not
+// even programs on the host can bypass it.
 type quarantine struct{ *system }
 
 func (q quarantine) Impose(_ context.Context, l driver.Link) (err error) {
@@ -53,7 +54,7 @@ func (q quarantine) Lift(_ context.Context, l driver.Link) (err error) {
 	return withNftables(jails(q).netns(l.Jail), quarantineTable().Delete)
 }
 
-// loadTableIn replaces a table in the network namespace at a path.
+// loadTableIn loads a table into the network namespace that is pinned at path, replacing any table of the same name.
 func loadTableIn(path string, table *nft.Table) error {
 	return withNftables(path, func(conn *nftables.Conn) error {
 		_, err := table.Load(conn, nil)
@@ -76,7 +77,8 @@ func withNftables(path string, use func(*nftables.Conn) error) error {
 	return use(conn)
 }
 
-// Dialer connects from inside the jail's namespace. The host's address would also be that of its other programs.
+// Dialer returns a function that connects from inside the jail's network namespace. The quarantine cannot simply allow
+// the host's address, because all other programs of the host use that address too.
 func (q quarantine) Dialer(l driver.Link) driver.DialFunc {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		err = netthread.In(jails(q).netns(l.Jail), func() (err error) {

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// The OCI runtimes. They take the same arguments, and what comments say about runc holds for crun too.
+// The supported OCI runtimes. Both take the same arguments, and comments that mention runc also apply to crun.
 const (
 	runc = "runc"
 	crun = "crun"
@@ -20,10 +20,10 @@ const (
 
 // A runtimeFinder chooses the OCI runtime. It is safe for concurrent use.
 type runtimeFinder struct {
-	checked sync.Map // the modification times of the programs that are recent enough, by path
+	checked sync.Map // the modification time of each program that passed checkAge, by path
 }
 
-// find returns the name of the first runtime that is installed: one of preferred, or else runc or crun. It fails if that
+// find returns the name of the first installed runtime, trying preferred, then runc, then crun. It fails if that
 // runtime is too old.
 func (f *runtimeFinder) find(ctx context.Context, preferred ...string) (string, error) {
 	for _, name := range append(preferred, runc, crun) {
@@ -35,7 +35,8 @@ func (f *runtimeFinder) find(ctx context.Context, preferred ...string) (string, 
 	return "", errors.New("no container runtime is installed: install the package runc or crun")
 }
 
-// checkAge asks a runtime for the newest option that the driver uses.
+// checkAge returns an error if a runtime is too old. It searches the runtime's help text for run --keep, which is the
+// newest option that the driver uses.
 func (f *runtimeFinder) checkAge(ctx context.Context, path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -69,20 +70,21 @@ func isInstalled(program string) bool {
 // runtimeDir returns the state directory of a jail's runtime.
 func (j jails) runtimeDir(name string, b bundle) string { return j.dir(name) + "/" + b.Runtime }
 
-// runtimeArgv returns a command line of a jail's runtime.
+// runtimeArgv returns the command line that runs a jail's runtime with args.
 func (j jails) runtimeArgv(name string, b bundle, args ...string) []string {
 	argv := []string{b.Runtime, "--root", j.runtimeDir(name, b)}
 
-	// Older versions of runc need the mappings of a user namespace that they join. Newer ones would warn about those in
-	// the jail's output. Errors still go there.
+	// Older versions of runc require the ID mappings even when they join an existing user namespace. Newer versions
+	// warn about those mappings, so discard the log to keep the warning out of the jail's output. Errors still appear
+	// in the output.
 	if b.Runtime == runc && b.IDs != 0 {
 		argv = append(argv, "--log", os.DevNull)
 	}
 
-	// AppArmor 4 gives crun a profile. With no_new_privs, crun would stack the jail's profile on that, and the jail's
-	// processes could not signal each other.
+	// AppArmor 4 has a profile for crun. With no_new_privs, the jail's profile would be stacked on crun's profile, and
+	// the jail's processes could not signal each other. So run crun unconfined.
 	if b.Runtime == crun && b.Sandbox.NoNewPrivileges && isInstalled("aa-exec") {
-		if applies, _, _ := apparmor.Applies(); applies { // after an error, no process is started
+		if applies, _, _ := apparmor.Applies(); applies { // the same error prevents the start elsewhere
 			argv = append([]string{"aa-exec", "--profile", "unconfined", "--"}, argv...)
 		}
 	}
@@ -90,8 +92,8 @@ func (j jails) runtimeArgv(name string, b bundle, args ...string) []string {
 	return append(argv, args...)
 }
 
-// deleteContainer makes a jail's runtime kill and forget a container. If the runtime was uninstalled, the processes
-// are left to the caller.
+// deleteContainer tells a jail's runtime to kill and delete a container. If the runtime has been uninstalled, it only
+// removes the runtime's state, and the caller must kill the processes.
 func (j jails) deleteContainer(ctx context.Context, name, container string, b bundle) error {
 	if !isInstalled(b.Runtime) {
 		return os.RemoveAll(j.runtimeDir(name, b) + "/" + container)

@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
-// admit returns why a jail with this sandbox would not start.
+// admit returns an error if a jail with this sandbox could not start on this host.
 func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
 	if _, err := s.prepareHost(ctx); err != nil {
 		return err
@@ -28,7 +28,8 @@ func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
 	return s.checkSandbox(ctx, sandbox)
 }
 
-// prepareHost checks what every jail needs, loads the AppArmor profile, and returns the runtime. It changes no jail.
+// prepareHost checks that the host has what every jail needs, loads the AppArmor profile, and returns the name of the
+// OCI runtime. It does not change any jail.
 func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (runtime string, err error) {
 	if _, err := findProgram("catatonit", "catatonit"); err != nil {
 		return "", err
@@ -45,7 +46,7 @@ func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (r
 	return s.runtimes.find(ctx, preferredRuntime...)
 }
 
-// checkSandbox rejects a tmpfs that the jail's own mounts would conflict with, a missing device, and a user
+// checkSandbox rejects a sandbox with a tmpfs in /proc or /sys, with a device that the host lacks, or with a user
 // namespace that would not work.
 func (s *system) checkSandbox(ctx context.Context, sandbox driver.Sandbox) error {
 	for _, tmpfs := range sandbox.Tmpfs {
@@ -61,7 +62,7 @@ func (s *system) checkSandbox(ctx context.Context, sandbox driver.Sandbox) error
 	return users{s}.check(ctx, sandbox)
 }
 
-// kernelDirectory returns /proc or /sys if a path of a jail lies there, and otherwise "".
+// kernelDirectory returns "/proc" or "/sys" if a path in a jail is inside that directory, and otherwise "".
 func kernelDirectory(path string) string {
 	for _, dir := range []string{"/proc", "/sys"} {
 		if strings.HasPrefix(path+"/", dir+"/") {
@@ -103,8 +104,8 @@ func sysctls(s driver.Sandbox) map[string]string {
 	return all
 }
 
-// hostDevices returns the nodes to create in a jail, and the rules that allow only those. The numbers
-// of a device can change when it is plugged in again, so they are read for each start.
+// hostDevices returns the device nodes to create in a jail, and the cgroup rules that allow only those devices. A
+// device's major and minor numbers can change when it is plugged in again, so they are read at each start.
 func hostDevices(declared []apijail.Device) ([]specs.LinuxDevice, []specs.LinuxDeviceCgroup, error) {
 	var nodes []specs.LinuxDevice
 	rules := []specs.LinuxDeviceCgroup{{Allow: false, Access: "rwm"}}
@@ -136,9 +137,9 @@ func hostDevices(declared []apijail.Device) ([]specs.LinuxDevice, []specs.LinuxD
 	return nodes, rules, nil
 }
 
-// findDevices describes a device of the host, or those below a directory.
+// findDevices describes the device at hostPath, or all devices below hostPath if it is a directory.
 func findDevices(hostPath, jailPath string) ([]specs.LinuxDevice, error) {
-	_, err := os.ReadDir(hostPath + "/") // with the slash, a device is not opened
+	_, err := os.ReadDir(hostPath + "/") // the trailing slash keeps a device from being opened
 	if errors.Is(err, unix.ENOTDIR) {
 		node, err := describeDevice(hostPath, jailPath)
 		return []specs.LinuxDevice{node}, err
@@ -186,13 +187,13 @@ func describeDevice(hostPath, jailPath string) (specs.LinuxDevice, error) {
 	return node, nil
 }
 
-// tmpfs returns where a tmpfs of a jail is mounted on the host. runc could mount it, but before
-// version 1.1.8 it replaces the declared mode by that of the image's directory.
+// tmpfs returns the path on the host at which a jail's tmpfs number i is mounted. The driver mounts it, because runc
+// before version 1.1.8 would replace the declared mode with the mode of the image's directory.
 func (j jails) tmpfs(name string, i int) string {
 	return j.dir(name) + "/tmpfs" + strconv.Itoa(i)
 }
 
-// renewTmpfs gives a jail empty file systems.
+// renewTmpfs replaces each tmpfs of a jail with a new, empty one.
 func (j jails) renewTmpfs(name string, b bundle) error {
 	j.unmountTmpfs(name)
 

@@ -8,17 +8,18 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// errJailStopped is why a session was cut short.
+// errJailStopped is the cause with which a session is cancelled when its jail stops.
 var errJailStopped = errors.New("the jail was stopped or replaced meanwhile")
 
-// sessions keeps track of the commands that run in a container of their own, beside the jail's command.
+// sessions tracks the commands that run in a separate container of a jail, next to the jail's own command.
 //
-// While runc creates such a container, neither its state nor its cgroup shows it. It could outlast the
-// jail, and removing it at that moment makes runc hang for good. So Destroy ends the sessions first.
+// While runc is creating such a container, the container appears neither in runc's state nor in the cgroups, so it
+// could outlive the jail. Deleting it at that moment makes runc hang forever. Destroy therefore ends the sessions
+// before it kills the containers.
 type sessions struct {
 	mu      sync.Mutex
 	running map[*session]bool
-	barred  map[string]int // the number of calls of Destroy for each jail
+	barred  map[string]int // the number of running Destroy calls, by jail
 }
 
 type session struct {
@@ -31,8 +32,8 @@ func newSessions() *sessions {
 	return &sessions{running: map[*session]bool{}, barred: map[string]int{}}
 }
 
-// begin registers a session, which must stop when its context is done, and then call end.
-// ErrNotFound: the jail is being destroyed.
+// begin registers a session. The session must stop when the returned context is done, and must call end when it has
+// stopped. begin returns ErrNotFound if the jail is being destroyed.
 func (s *sessions) begin(ctx context.Context, jail string) (_ context.Context, end func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,12 +17,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A snapshot is a directory in snapshotsDir. It has a directory for each volume, which is named like that
-// of the dataset. Like a dataset, it is built in tmpDir and appears by one rename.
+// snapshots implements [driver.Snapshots]. A snapshot is a directory in snapshotsDir. It contains one member directory
+// for each volume, with the same name as the directory of the volume's dataset. Like a dataset, a snapshot is built in
+// tmpDir and published by a single rename.
 //
-// A restore builds the snapshot that will keep the replaced content, with the content to restore in
-// incomingDir. Its rename to restoringDir commits the restore. The volumes are then swapped, and
-// another rename turns it into a snapshot.
+// A restore keeps the replaced content as a new snapshot, and has these steps:
+//
+//   - Build the directory of that new snapshot in tmpDir, with the content to restore in each member's incomingDir.
+//   - Move the directory to restoringDir. This commits the restore: after a crash, Recover completes it.
+//   - Swap the live content of each volume with the incoming content.
+//   - Move the directory to snapshotsDir, where it becomes an ordinary snapshot.
 type snapshots struct{ *system }
 
 const (
@@ -31,7 +35,7 @@ const (
 	incomingDir  = "/incoming"
 )
 
-// member returns the directory of a volume in that of a snapshot.
+// member returns the directory that holds a volume inside a snapshot's directory.
 func (s snapshots) member(snapshotDir, volume string) string {
 	return snapshotDir + "/" + filepath.Base(datasets(s).dir(volume))
 }
@@ -40,7 +44,7 @@ func (s snapshots) dir(name string) string {
 	return s.DataDir + snapshotsDir + "/" + name
 }
 
-// listDir returns the sorted names in a directory, which may be missing.
+// listDir returns the sorted names in a directory. A missing directory is treated as empty.
 func listDir(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if host.IsMissing(err) {
@@ -83,8 +87,8 @@ func (s snapshots) List(context.Context) (_ map[string][]string, err error) {
 	return list, nil
 }
 
-// build calls fill with a temporary directory, and removes what is left of that afterwards. name is the
-// snapshot that it is for.
+// build calls fill with a temporary directory in which to build the snapshot name, and removes the directory afterwards
+// unless fill has moved it. It returns ErrExists if that snapshot already exists.
 func (s snapshots) build(ctx context.Context, name string, fill func(dir string) error) error {
 	if err := checkAbsent(checkPresent(s.dir(name))); err != nil {
 		return err
@@ -122,7 +126,7 @@ func moveDurably(from, to string) error {
 	return errors.Join(syncPath(filepath.Dir(to), unix.Fsync), syncPath(filepath.Dir(from), unix.Fsync))
 }
 
-// publish makes a snapshot of a temporary directory, once its content is on the disk.
+// publish flushes a temporary directory to disk, and then renames it to become the snapshot name.
 func (s snapshots) publish(tmp, name string) error {
 	if err := syncPath(tmp, unix.Syncfs); err != nil {
 		return err
@@ -165,7 +169,8 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, opti
 	})
 }
 
-// capture copies as much as it can while the jails run, and the remainder while they are suspended.
+// capture copies the volumes. If options.Hold is set, it copies as much as it can while the jails run, and the
+// remainder while they are suspended.
 func (s snapshots) capture(ctx context.Context, trees []volumefs.Pair, options driver.TakeOptions) error {
 	if options.Hold == nil {
 		return filework.Mirror(ctx, trees, nil)
@@ -223,7 +228,7 @@ func (s snapshots) Destroy(ctx context.Context, name, volume string) (err error)
 		return err
 	}
 
-	_ = unix.Rmdir(s.dir(name)) // it stays while it has other volumes
+	_ = unix.Rmdir(s.dir(name)) // this fails while the snapshot still has other volumes
 
 	return filework.RemoveAll(ctx, trash)
 }
@@ -278,7 +283,7 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 			}
 		}
 
-		// The replaced content becomes a snapshot, so it must be on the disk too.
+		// The replaced content becomes a snapshot, so it must also be flushed to disk.
 		if err := syncPath(tmp, unix.Syncfs); err != nil {
 			return err
 		}
@@ -293,7 +298,8 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 	})
 }
 
-// prepareRestore copies the content to restore to a temporary directory.
+// prepareRestore copies the content to restore from the snapshot to tmp. If r.Consume is set, it moves the content
+// instead.
 func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp string) error {
 	var trees []volumefs.Pair
 	for _, volume := range r.Volumes {
@@ -325,11 +331,11 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 	return syncPath(tmp, unix.Syncfs)
 }
 
-// finishRestore performs what is left of a committed restore.
+// finishRestore performs the remaining steps of a committed restore. The caller must hold the restoring lock for keep.
 func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
 	if errors.Is(checkPresent(dir), driver.ErrNotFound) {
-		return nil // the previous holder of its lock has finished it
+		return nil // the previous holder of the lock has finished this restore
 	}
 
 	members, err := listDir(dir)
@@ -346,8 +352,8 @@ func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	return moveDurably(dir, s.dir(keep))
 }
 
-// swapContent moves the live content of a volume to member, and the incoming content from there into its
-// place. It continues wherever an earlier call was interrupted.
+// swapContent moves the live content of a volume into member, and then moves the incoming content from member into the
+// volume. If an earlier call was interrupted, it continues from that point.
 func (s snapshots) swapContent(ctx context.Context, volume, member string) error {
 	err := checkPresent(member + incomingDir)
 	if errors.Is(err, driver.ErrNotFound) {
@@ -363,7 +369,8 @@ func (s snapshots) swapContent(ctx context.Context, volume, member string) error
 		return err
 	}
 
-	// A copy that began again after each deadline might never end.
+	// An adopted directory is restored by copying. Ignore the deadline, because a large copy that restarted after each
+	// deadline might never finish.
 	if adopted != "" {
 		return directories(s).refill(context.WithoutCancel(ctx), volume, member)
 	}
@@ -376,12 +383,14 @@ func (s snapshots) swapContent(ctx context.Context, volume, member string) error
 	return moveDurably(member+incomingDir, live)
 }
 
-// Recover removes the leftovers last, because a large tree must hold up neither the agent nor a jail.
+// Recover completes interrupted restores, and then removes the temporary files of earlier agents. The removal comes
+// last, because deleting a large tree must delay neither the agent nor a jail.
 func (s snapshots) Recover(ctx context.Context) error {
 	err := s.finishRestores(ctx)
 
 	for _, name := range s.leftovers {
-		_ = filework.RemoveAll(ctx, s.DataDir+tmpDir+"/"+name) // it only takes space, and the next call tries again
+		// A failure only wastes disk space, and the next call tries again.
+		_ = filework.RemoveAll(ctx, s.DataDir+tmpDir+"/"+name)
 	}
 
 	return err
@@ -393,7 +402,7 @@ func (s snapshots) finishRestores(ctx context.Context) (err error) {
 	unfinished, err := listDir(s.DataDir + restoringDir)
 	errs := make([]error, len(unfinished))
 
-	// That of a host's directory takes as long as a copy.
+	// Finish the restores in parallel, because restoring an adopted directory means copying all of its content.
 	drift.Parallel(len(unfinished), len(unfinished), func(i int) {
 		errs[i] = s.restoring.With(ctx, unfinished[i], func() error { return s.finishRestore(ctx, unfinished[i]) })
 	})

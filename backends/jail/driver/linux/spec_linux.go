@@ -17,13 +17,14 @@ import (
 // initPath is where catatonit is mounted. /dev is a tmpfs, so the image cannot replace it.
 const initPath = "/dev/init"
 
-// A bundle describes a jail. Its file is written last and removed first, so it marks a complete jail.
+// A bundle is the stored description of a jail. Its file is written last when the jail is created, and removed first
+// when the jail is destroyed, so the file only exists for a complete jail.
 type bundle struct {
 	Hostname   string      `json:"hostname"`
 	Root       string      `json:"root"`
 	Files      []string    `json:"files"`             // paths in the jail
-	StopSignal unix.Signal `json:"stopSignal"`        // of the last start
-	Runtime    string      `json:"runtime,omitempty"` // runc or crun; only that one knows the jail's containers
+	StopSignal unix.Signal `json:"stopSignal"`        // from the most recent Start
+	Runtime    string      `json:"runtime,omitempty"` // runc or crun; neither sees the other's containers
 
 	Sandbox  driver.Sandbox   `json:"sandbox,omitzero"`
 	IDs      userns.Range     `json:"ids,omitempty"`
@@ -51,7 +52,7 @@ func (j jails) confinedProcess(b bundle, c driver.Command, terminal bool) (*spec
 	return p, err
 }
 
-// process returns what the jail and the command determine of an OCI process.
+// process builds the OCI process for a command in a jail: its arguments, environment, user and capabilities.
 func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.Process, error) {
 	u, err := accounts.lookup(b, c.User)
 	if err != nil {
@@ -89,8 +90,9 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 	return p, nil
 }
 
-// runtimeSpec returns the configuration of one container in a jail. The mounts and masked
-// paths are the defaults of containerd. It stages the volumes.
+// runtimeSpec returns the OCI configuration of one container in a jail. The standard mounts and masked paths are
+// containerd's defaults. As a side effect it stages the jail's volumes, so the caller must end the mountStaging once
+// the container has started.
 func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (*specs.Spec, error) {
 	catatonit, err := findProgram("catatonit", "catatonit")
 	if err != nil {
@@ -107,7 +109,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		return nil, err
 	}
 
-	// As PID 1, the workload ignores signals that it does not handle.
+	// Run the command under catatonit. As PID 1, the command would ignore every signal for which it has no handler.
 	if !b.Sandbox.NoInit || container != mainContainer {
 		p.Args = append([]string{initPath, "--"}, p.Args...)
 	}
@@ -153,7 +155,7 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 		},
 	}
 
-	// Without it, runc would mount the host's whole tree of cgroups.
+	// Without a cgroup namespace, runc would mount the host's whole cgroup tree in the jail.
 	if j.cgroups.v2 {
 		spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
@@ -192,8 +194,8 @@ func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (
 	return spec, err
 }
 
-// containerResources repeats the limits of a jail for one of its containers. A process sees only its
-// container's cgroup, and runtimes such as the JVM size themselves by that.
+// containerResources copies the limits of a jail to one of its containers. The jail's cgroup already enforces them, but
+// a process only sees its container's cgroup, and runtimes such as the JVM size themselves by the limits there.
 func containerResources(limits driver.Limits, devices []specs.LinuxDeviceCgroup) *specs.LinuxResources {
 	resources := &specs.LinuxResources{Devices: devices}
 

@@ -27,10 +27,11 @@ import (
 // testJail is the name of the throw-away jail. The name of every other jail begins with "keel-".
 const testJail = "preflight"
 
-// checkTestJail runs a command that calls [RunTestJail], and returns what it prints.
+// checkTestJail runs the command argv, which must call [RunTestJail], and returns the problem that the command prints.
 //
-// The command gets its own mount, network and PID namespaces. So it disturbs no other jail, and the kernel removes its
-// mounts, interfaces and processes even after a SIGKILL. Only a directory and a cgroup would stay, until the next run.
+// The command runs in its own mount, network and PID namespaces. It therefore cannot disturb other jails, and the
+// kernel removes its mounts, interfaces and processes even after a SIGKILL. In that case only a directory and a cgroup
+// remain, and the next run removes them.
 func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem string, err error) {
 	if os.Geteuid() != 0 {
 		return "", unix.EPERM
@@ -69,13 +70,14 @@ func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem
 	return strings.TrimSpace(string(output)), err
 }
 
-// testJailDir is on the file system of the state directory, which has to support overlayfs.
+// testJailDir returns the directory for the test jail. parent must be on the same file system as the state directory,
+// because the test checks that this file system supports overlayfs.
 func testJailDir(parent string) string { return filepath.Join(parent, ".keel-preflight") }
 
 func removeTestJail(ctx context.Context, stateDir string) error {
 	err := jails{&system{Options: Options{RunDir: RunDir}, cgroups: detectCgroups()}}.RemoveLimits(ctx, testJail)
 
-	// A killed run may have found less of the state directory than exists now.
+	// Check all parents too. A killed run may have used a parent, because the state directory did not exist yet.
 	for dir := stateDir; ; dir = filepath.Dir(dir) {
 		if _, statErr := os.Lstat(testJailDir(dir)); statErr == nil {
 			err = errors.Join(err, os.RemoveAll(testJailDir(dir)))
@@ -87,8 +89,8 @@ func removeTestJail(ctx context.Context, stateDir string) error {
 	}
 }
 
-// RunTestJail starts a jail with an empty image in a new directory, and connects to its published port. It cleans
-// nothing up, and refuses to run unless it is the first process of a PID namespace.
+// RunTestJail starts a jail with an empty image in the new directory dir, and connects to the jail's published port. It
+// does not clean up, so it refuses to run unless it is PID 1 of a PID namespace. See checkTestJail.
 func RunTestJail(ctx context.Context, dir string) error {
 	if os.Getpid() != 1 {
 		return errors.New("only keel jail-agent preflight runs this")
@@ -186,8 +188,8 @@ func attachTestJail(ctx context.Context, d driver.Driver, link driver.Link) erro
 	return d.Network.Publish(ctx, link, []apijail.Port{{ContainerPort: testPort, HostPort: testPort}})
 }
 
-// connectToOwnPort takes a connection out of a jail and back in: through its link, the bridge, the isolation policy,
-// forwarding and both kinds of NAT.
+// connectToOwnPort connects from inside a jail to the jail's own published port. This one connection tests the link,
+// the bridge, the isolation policy, forwarding, and both source and destination NAT.
 func connectToOwnPort(ctx context.Context, namespace string, link driver.Link) error {
 	return netthread.In(namespace, func() error {
 		listener, err := net.ListenTCP("tcp4", &net.TCPAddr{Port: testPort})

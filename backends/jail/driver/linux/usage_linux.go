@@ -50,8 +50,8 @@ func (c cgroups) cpuTime(group string) (time.Duration, error) {
 	return time.Duration(microseconds) * time.Microsecond, err
 }
 
-// workingSet returns the memory without the cache that the kernel would drop first, as the kubelet
-// and docker stats do.
+// workingSet returns the memory usage of a cgroup in bytes, without the inactive page cache that the kernel would
+// reclaim first. The kubelet and docker stats measure memory in the same way.
 func (c cgroups) workingSet(group string) (int64, error) {
 	inactiveKey := "total_inactive_file"
 	if c.v2 {
@@ -64,8 +64,8 @@ func (c cgroups) workingSet(group string) (int64, error) {
 	return max(0, total-inactive), errors.Join(totalErr, inactiveErr)
 }
 
-// readCounter returns the number after a key in a control file, or without a key its first. It
-// returns 0 if the cgroup is gone.
+// readCounter returns the number that follows key in a control file, or the first number if key is empty. It returns 0
+// if the cgroup no longer exists.
 func readCounter(path, key string) (int64, error) {
 	words, err := readFields(path)
 	if len(words) == 0 {
@@ -80,10 +80,11 @@ func readCounter(path, key string) (int64, error) {
 	return strconv.ParseInt(words[at], 10, 64)
 }
 
-// diskTimeout limits a walk through the root and the volumes of a jail.
+// diskTimeout limits how long du may take to measure the root and the volumes of a jail.
 const diskTimeout = 10 * time.Minute
 
-// Disk runs du, which is safe in a tree that a jail changes, and keeps its memory out of the agent.
+// Disk returns the disk usage of datasets in bytes. It runs du, because du is safe in a tree that a jail is changing,
+// and because the memory for the walk is then not allocated in the agent.
 func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, error) {
 	argv := confined.Limited("du", "-skx", "--")
 	byDir := map[string]string{}
@@ -91,7 +92,7 @@ func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, erro
 	for _, name := range names {
 		dir := datasets(m).dir(name) + "/upper"
 		if !datasets(m).mayBeClone(name) {
-			adopted, _ := directories(m).of(name) // it is then left out
+			adopted, _ := directories(m).of(name) // after an error, the dataset is omitted
 			dir = cmp.Or(adopted, datasets(m).Path(name))
 		}
 
@@ -105,7 +106,7 @@ func (m meter) Disk(ctx context.Context, names []string) (map[string]int64, erro
 		return nil, nil
 	}
 
-	// du also fails if a file is removed meanwhile, and still prints the sum.
+	// du exits with an error if a file is removed during the walk, but still prints the sum.
 	out, err := m.run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: diskTimeout})
 	if err != nil && !errors.As(err, new(*command.ExitError)) {
 		return nil, fmt.Errorf("measure disk usage: %w", err)

@@ -17,15 +17,16 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/userns"
 )
 
-// users does what differs for a jail with a user namespace.
+// users implements the steps that differ between jails with and without a user namespace.
 type users struct{ *system }
 
-// pool lies beside RunDir, which only the host's root can enter.
+// pool returns the pool of ID ranges. Its directory is next to RunDir and not inside it, because only the host's root
+// user can enter RunDir.
 func (u users) pool() userns.Pool {
 	return userns.Pool{Dir: u.RunDir + "-users", Delegated: []string{"/etc/subuid", "/etc/subgid"}}
 }
 
-// namespace returns where that of a jail is pinned.
+// namespace returns the path at which a jail's user namespace is pinned.
 func (u users) namespace(name string) string { return jails(u).dir(name) + "/userns" }
 
 // check rejects a sandbox whose user namespace would not work on this host.
@@ -38,7 +39,8 @@ func (u users) check(ctx context.Context, s driver.Sandbox) error {
 		return driver.Unsupported("hostUsers", "a jail that leaves its isolation cannot have a user namespace: set it to true")
 	}
 
-	// runc cannot create devices there, and mounts those of the host.
+	// In a user namespace, runc cannot create device nodes. It bind-mounts the host's nodes instead, so they keep their
+	// paths and permissions.
 	for _, device := range s.Devices {
 		nodes, err := findDevices(device.HostPath, device.Path())
 		if err != nil {
@@ -64,7 +66,7 @@ func (u users) check(ctx context.Context, s driver.Sandbox) error {
 	return nil
 }
 
-// lookup returns an account whose IDs the jail has.
+// lookup finds an account in a jail. It fails if one of the account's IDs is outside the jail's user namespace.
 func (u users) lookup(b bundle, name string) (*user.ExecUser, error) {
 	account, err := mounts(u).lookupUser(b.Root, name)
 	if err != nil {
@@ -86,7 +88,8 @@ func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, 
 		return 0, u.mountRootFor(ctx, c.Root, 0)
 	}
 
-	// /run may be noexec, which the jail's files would keep. See lockedOptions.
+	// Give the jail's directory its own tmpfs. /run may be mounted noexec, and in a user namespace the bind mounts of
+	// the jail's files could not drop that flag. See lockedOptions.
 	if err := unix.Mount("tmpfs", jails(u).dir(c.Name), "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=700"); err != nil {
 		return 0, fmt.Errorf("mount a tmpfs for its files: %w", err)
 	}
@@ -107,8 +110,8 @@ func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, 
 	return ids, u.pool().Expose(ids, c.Root)
 }
 
-// mountRootFor mounts the overlay of a clone with the IDs of a range. It returns ErrBusy if a jail has it with
-// others.
+// mountRootFor mounts the overlay of a clone with its owners shifted to the range ids. If the overlay is already
+// mounted with a different range, it is mounted again, or ErrBusy is returned if a jail is using it.
 func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) error {
 	if err := u.mountRoot(root); err != nil {
 		return err
@@ -153,7 +156,7 @@ func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) 
 // release undoes prepare, except for the mount of the root.
 func (u users) release(name string) error {
 	for _, pinned := range []string{u.namespace(name), jails(u).netns(name), jails(u).dir(name)} {
-		_ = unix.Unmount(pinned, unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+		_ = unix.Unmount(pinned, unix.MNT_DETACH) // if this fails, removing the path reports an error
 	}
 
 	return u.pool().Release(name)
@@ -175,7 +178,8 @@ func (u users) enter(spec *specs.Spec, name string, ids userns.Range) {
 	}
 }
 
-// lockedOptions returns the restrictions of a file's mount. A user namespace cannot remount it without them.
+// lockedOptions returns the restrictive options, such as ro and noexec, of the mount that contains path. In a user
+// namespace, the kernel refuses to remount a bind mount unless these options are repeated.
 func lockedOptions(path string) (options []string) {
 	var st unix.Statfs_t
 	_ = unix.Statfs(path, &st) // runc reports a missing file

@@ -16,8 +16,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// The real proxy and resolver serve a simulated host on loopback ports. Replicas are stand-ins
-// that respond to a half-close with their address.
+// A simulated host runs the real service proxy and DNS resolver. They listen on loopback ports instead of virtual IPs.
+// Each replica is a stand-in that waits for the client to close its sending side, and then replies with its own
+// address.
 
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
 	add, remove := c.AliasChanges(addresses)
@@ -99,7 +100,8 @@ func (n network) dialVIP(ctx context.Context, protocol string, address netip.Add
 	return new(net.Dialer).DialContext(ctx, protocol, loopback.(string))
 }
 
-// connect resolves a service as a jail would, and copies its response.
+// connect looks up target, a SERVICE:PORT, as a jail would. It then connects to the service and copies the response to
+// out.
 func (n network) connect(ctx context.Context, target string, out io.Writer) error {
 	name, portText, _ := strings.Cut(target, ":")
 	port, err := strconv.ParseUint(portText, 10, 16)

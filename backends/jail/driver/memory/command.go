@@ -13,32 +13,32 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A jailState is a jail with its command.
+// A jailState is the state of a simulated jail and its command.
 type jailState struct {
 	Root    string    `json:"root"`
 	Alive   bool      `json:"alive"`
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
-	Ends    time.Time `json:"ends"`   // when the command exits by itself; zero: never
-	Status  int       `json:"status"` // with which it does
+	Ends    time.Time `json:"ends"`   // when the command exits by itself; zero means never
+	Status  int       `json:"status"` // the status with which it then exits
 	Exit    *int      `json:"exit"`
 	Starts  int       `json:"starts"`
 
 	Isolated bool `json:"isolated,omitempty"`
 }
 
-// end terminates the command.
+// end records that the command has exited with the given status.
 func (s *jailState) end(status int) {
 	s.Alive = false
 	s.PID = 0
 	s.Exit = &status
 }
 
-// exits parses the command that exits by itself:
+// exits reports whether argv is the one simulated command that exits by itself, and parses it:
 //
 //	/exit STATUS [after DURATION]
 //
-// All others run until they are killed, or until Disk.Crash.
+// Every other command runs until it is stopped or killed, or until Disk.Crash is called.
 func exits(argv []string) (status int, after time.Duration, ok bool) {
 	if len(argv) < 2 || argv[0] != "/exit" {
 		return 0, 0, false
@@ -97,8 +97,8 @@ func (j jails) Stop(ctx context.Context, name string) error {
 // terminated is the exit status after SIGTERM.
 const terminated = 128 + 15
 
-// Exec copies stdin to stdout, writes the user's name to stderr, and exits at once with status
-// 0, unless it is the command /exit. The command "/connect SERVICE:PORT" instead prints the
+// Exec simulates a command that copies stdin to stdout, writes the user's name to stderr, and exits with status 0. Two
+// commands are special. "/exit" also sets the status and a delay; see exits. "/connect SERVICE:PORT" only prints the
 // address of the replica that it reaches.
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	err = j.m.read(ctx, "exec", func(state *state) error {

@@ -69,7 +69,7 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	return d.m.do(ctx, "check dataset", name, func(*state) error { return nil })
 }
 
-// Create only calls fill for a new volume, because other datasets have no files.
+// Create calls fill only for a new volume, because the other simulated datasets have no files.
 func (d datasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
 	if !isVolume(name) || d.m.Serial(name) != 0 {
 		fill = nil

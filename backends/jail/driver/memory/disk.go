@@ -18,14 +18,13 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Disk persists a simulated host across restarts of the agent. The agent writes
-// memory.json. Other processes append events to memory.events, which the agent reads
-// before each operation, so no lock is needed.
+// A Disk persists a simulated host across restarts of the agent. Only the agent writes the state, to memory.json. Other
+// processes append events to memory.events, which the agent reads before each operation, so no lock is needed.
 type Disk struct {
 	Files *host.Tree             // the agent's directory
 	Dir   string                 // the path of Files
-	Pool  string                 // parent dataset of Keel's
-	Runs  *supervisor.Supervisor // for the output of commands; nil: none
+	Pool  string                 // the pool whose name begins the names of Keel's datasets
+	Runs  *supervisor.Supervisor // stores the simulated output of commands; may be nil
 }
 
 const (
@@ -38,7 +37,7 @@ func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 256 << 20}
 }
 
-// Open returns the machine on a disk, or an empty one.
+// Open loads the simulated host that is stored on a Disk, or returns an empty host if none is stored yet.
 func Open(d Disk, now func() time.Time) (*Simulator, error) {
 	m := New(d.Dir+filesDir, now)
 	m.disk = &d
@@ -64,8 +63,8 @@ func (d *Disk) load(s *state) error {
 	}
 }
 
-// save writes the state. It does not sync: after a crash of the machine the simulation may
-// be an older one.
+// save writes the state. It does not sync the file, so the simulation may revert to an older state if the real machine
+// crashes. It does nothing for a nil Disk.
 func (d *Disk) save(ctx context.Context, s *state) error {
 	if d == nil {
 		return nil
@@ -79,7 +78,7 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 	return nil
 }
 
-// Crash makes the command of a jail exit with status 1. The agent sees it in its next pass.
+// Crash makes the command of a jail exit with status 1. The agent notices this in its next pass.
 func (d *Disk) Crash(name string) error {
 	s := New(d.Dir+filesDir, nil).state
 	if err := d.load(&s); err != nil {
@@ -104,7 +103,7 @@ func (d *Disk) Crash(name string) error {
 	return d.Files.Append(eventsFile, []byte("crash "+name+"\n"))
 }
 
-// Image makes an image, such as base/15.0-web.
+// Image creates an empty base image, such as base/15.0-web. The agent notices this in its next pass.
 func (d *Disk) Image(name string) error {
 	if err := apijail.CheckImage(name); err != nil {
 		return fmt.Errorf("image %q %w", name, err)
@@ -117,7 +116,7 @@ func (d *Disk) Image(name string) error {
 	return d.Files.Append(eventsFile, []byte("image "+name+"\n"))
 }
 
-// events applies the events that are new, and reports whether there were any.
+// events applies the events that were appended since the last call, and reports whether there were any.
 func (d *Disk) events(s *state) (happened bool, err error) {
 	if d == nil {
 		return false, nil
@@ -151,7 +150,7 @@ func (d *Disk) events(s *state) (happened bool, err error) {
 	return whole > 0, nil
 }
 
-// print adds a line to the output of a jail, if there is a disk for it. It may be lost.
+// print adds a line to the output of a jail, if the Disk has a supervisor. It ignores errors.
 func (d *Disk) print(name, line string) {
 	if d != nil && d.Runs != nil {
 		_ = d.Runs.Print(name, "memory driver: "+line)

@@ -9,26 +9,27 @@ import (
 
 // A Fault is a delay or an error that a test injects into one operation of a [Simulator].
 type Fault struct {
-	Delay time.Duration // before the operation
+	Delay time.Duration // how long to wait before the operation
 	Err   error
-	Lost  bool // the operation is done, and only its result is lost
+	Lost  bool // perform the operation but return Err, as if its result had been lost
 }
 
-// operationTimeout is the time limit for an operation, like that for a command of a real host.
+// operationTimeout limits how long an operation may be delayed, like the timeout of a command on a real host.
 const operationTimeout = 30 * time.Second
 
-// InjectFaults sets the function that decides on faults. It is called before every operation.
-// An operation is named by the first words of its errors, such as "start". "list jails", "list
-// limits", "list datasets", "list mounts" and "list network" have no object. Nil disables
-// faults.
+// InjectFaults sets a function that is called before every operation, and returns the Fault to inject. A nil function
+// disables this.
+//
+// op and object are the words with which the operation's errors begin, such as "start" and "keel-web". object is empty
+// for some operations, including "list jails", "list limits", "list datasets", "list mounts" and "list network".
 func (sim *Simulator) InjectFaults(f func(op, object string) Fault) {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
 	sim.faults = f
 }
 
-// Fail makes an operation fail until it is called with a nil error. See InjectFaults for its
-// name.
+// Fail makes an operation on one object fail with err, until Fail is called again with a nil error. See
+// [Simulator.InjectFaults] for the meaning of op and object.
 func (sim *Simulator) Fail(op, object string, err error) {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
@@ -46,8 +47,8 @@ func (sim *Simulator) fault(op, object string) Fault {
 	return sim.faults(op, object)
 }
 
-// wait waits for the delay. The error is that of a command that took too long or was
-// cancelled.
+// wait sleeps for the fault's delay. Like a real command, it fails if ctx is cancelled or operationTimeout passes
+// first.
 func (f Fault) wait(ctx context.Context) error {
 	if f.Delay == 0 {
 		return nil

@@ -16,14 +16,16 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
-// Volumes and their snapshots have real files, below the directory of the Host. Images and roots have none.
+// Volumes and their snapshots have real files, in these subdirectories of Simulator.dir. Images and roots have no
+// files.
 //
-// New content gets a serial number, and takes effect when the state that has this number is saved. settle then
-// makes the directories match, so a change of several volumes survives a crash as a whole.
+// New content is first stored under a new serial number. It takes effect when the state that refers to this number is
+// saved, and settle then moves the directories into place. A change to several volumes is therefore atomic, even across
+// a crash.
 const (
-	volumesDir = "/volumes/" // by dataset, with + for /
-	contentDir = "/content/" // by serial number: in a snapshot, or about to become a volume
-	stagingDir = "/staging/" // being filled
+	volumesDir = "/volumes/" // by dataset name, with each / replaced by +
+	contentDir = "/content/" // by serial number: the content of snapshots, and of volumes that settle has yet to move
+	stagingDir = "/staging/" // temporary directories that are being filled
 )
 
 func isVolume(dataset string) bool { return strings.Contains(dataset, "/keel/volumes/") }
@@ -36,7 +38,8 @@ func (sim *Simulator) contentPath(serial int) string {
 	return sim.dir + contentDir + strconv.Itoa(serial)
 }
 
-// storedPath returns the form of a path in the state, which does not depend on the directory of the Host.
+// storedPath converts the real path of a volume to the form in which the state stores it, which does not depend on
+// Simulator.dir. It returns other paths unchanged.
 func (sim *Simulator) storedPath(path string) string {
 	if name, ok := strings.CutPrefix(path, sim.dir+volumesDir); ok {
 		return "/" + strings.ReplaceAll(name, "+", "/")
@@ -54,13 +57,14 @@ func (sim *Simulator) realPath(stored string) string {
 	return stored
 }
 
-// stage calls fill, which may be nil, and then use with a temporary directory.
+// stage creates a temporary directory, passes it to fill (unless fill is nil) and then to use, and removes it
+// afterwards.
 func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	dir := sim.dir + stagingDir + rand.Text()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer removeAll(dir) //nolint:errcheck // Open tries again
+	defer removeAll(dir) //nolint:errcheck // Open removes what is left
 
 	if fill != nil {
 		if err := fill(dir); err != nil {
@@ -71,7 +75,8 @@ func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	return use(dir)
 }
 
-// adopt gives a staged directory the next serial number. It is called with sim.mu held, like the rest of this file.
+// adopt moves a staged directory into contentDir under the next serial number. The caller must hold sim.mu, as must the
+// callers of duplicate and settle.
 func (sim *Simulator) adopt(dir string) (serial int, err error) {
 	if err := os.MkdirAll(sim.dir+contentDir, 0o700); err != nil {
 		return 0, err
@@ -82,7 +87,7 @@ func (sim *Simulator) adopt(dir string) (serial int, err error) {
 	return sim.state.Serial, os.Rename(dir, sim.contentPath(sim.state.Serial))
 }
 
-// duplicate returns the serial number of a new copy of a directory.
+// duplicate copies a directory into contentDir, and returns the serial number of the copy.
 func (sim *Simulator) duplicate(ctx context.Context, from string) (serial int, err error) {
 	fill := func(dir string) error {
 		archive, writer := io.Pipe()
@@ -101,7 +106,8 @@ func (sim *Simulator) duplicate(ctx context.Context, from string) (serial int, e
 	return serial, err
 }
 
-// settle makes the directories match the saved state.
+// settle makes the directories match the saved state. It moves new content into its volume, and removes the directories
+// that the state no longer refers to.
 func (sim *Simulator) settle() error {
 	volumes, volumesErr := sim.listFiles(volumesDir)
 	unused, contentErr := sim.listFiles(contentDir)
@@ -151,7 +157,7 @@ func (sim *Simulator) settle() error {
 	return nil
 }
 
-// listFiles returns the set of paths in one of the Host's directories, which it creates if necessary.
+// listFiles returns the set of paths in a subdirectory of Simulator.dir. It creates the subdirectory if necessary.
 func (sim *Simulator) listFiles(dir string) (map[string]bool, error) {
 	if err := os.MkdirAll(sim.dir+dir, 0o700); err != nil {
 		return nil, err
@@ -175,9 +181,10 @@ func replaceDirectory(path, replacement string) error {
 	return os.Rename(replacement, path)
 }
 
-// removeAll also works for an ordinary user if an archive has brought read-only directories.
+// removeAll is like os.RemoveAll, but first makes all directories writable. An imported archive may contain read-only
+// directories, which only root could empty otherwise.
 func removeAll(dir string) error {
-	// RemoveAll reports whatever is still in its way.
+	// Ignore errors here, because RemoveAll reports anything that it still cannot remove.
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.IsDir() {
 			return err

@@ -52,7 +52,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) error {
 	})
 }
 
-// Destroy leaves the jail's link on its bridge without an address, like a real host.
+// Destroy removes the jail, but leaves its link on the bridge without an address, as a real host does.
 func (j jails) Destroy(ctx context.Context, name string) error {
 	return j.m.change(ctx, "destroy jail", name, func(s *state) error {
 		if _, ok := s.Jails[name]; !ok {
@@ -89,7 +89,7 @@ func (j jails) SetLimits(ctx context.Context, name string, l driver.Limits) erro
 	})
 }
 
-// unlimited returns the error of a host without limits, if this is one.
+// unlimited returns ErrUnsupported if the simulated host cannot limit jails; see WithoutLimits.
 func (s *state) unlimited() error {
 	if s.Unlimited == "" {
 		return nil

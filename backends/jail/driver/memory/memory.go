@@ -1,5 +1,8 @@
-// Package memory is a driver with jails in memory, as strict as a real host. It is for
-// tests, and the reference for other drivers.
+// Package memory is a driver that simulates jails in memory, and checks its calls as strictly as a real host. It also
+// serves as the reference for the behaviour of the other drivers.
+//
+// A [Simulator] is one simulated host. Tests create one with [New], and can inject a [Fault] into any operation. The
+// jail agent uses one when it runs with --driver memory, and keeps its state on a [Disk].
 package memory
 
 import (
@@ -21,22 +24,22 @@ import (
 // A Simulator is a simulated host, whose jails exist only in memory. All its Drivers share one state, so a restarted
 // agent finds earlier jails. It is safe for concurrent use.
 type Simulator struct {
-	dir    string // see files.go
+	dir    string // holds the files of volumes and snapshots; see files.go
 	now    func() time.Time
-	disk   *Disk // nil: the state is lost with the process
+	disk   *Disk // if nil, the state is lost when the process exits
 	mu     sync.Mutex
 	state  state
 	faults func(op, object string) Fault
 	failed map[[2]string]error // see Fail
 
-	listeners sync.Map // loopback address by simulated address
+	listeners sync.Map // the real loopback address of each simulated listening address
 }
 
-// state is what a Disk stores.
+// state is the complete state of a simulated host, as a Disk stores it.
 type state struct {
-	Events    int64                     `json:"events"`    // see Disk
-	Serial    int                       `json:"serial"`    // of the newest dataset or process
-	Unlimited string                    `json:"unlimited"` // why the host has no limits; empty: it has
+	Events    int64                     `json:"events"`    // how many bytes of the Disk's events file have been applied
+	Serial    int                       `json:"serial"`    // the last number given to a dataset, content or process
+	Unlimited string                    `json:"unlimited"` // why the host cannot limit jails; empty if it can
 	Space     int64                     `json:"space"`     // free bytes
 	Jails     map[string]*jailState     `json:"jails"`
 	Limits    map[string]driver.Limits  `json:"limits"`
@@ -51,7 +54,7 @@ type state struct {
 	Dying     time.Duration             `json:"dying"`   // see SetDyingTime
 	Foreign   []string                  `json:"foreign"` // links that are not Keel's
 
-	// Snapshots has the serial number of each volume in each snapshot.
+	// Snapshots maps the name of a snapshot, and then a volume, to the serial number of the content.
 	Snapshots map[string]map[string]int `json:"snapshots,omitempty"`
 }
 
@@ -63,11 +66,11 @@ type dataset struct {
 	Busy       bool      `json:"busy"`
 }
 
-// diskSize is the space of an empty machine, in bytes.
+// diskSize is the free space of a new simulated host, in bytes.
 const diskSize = 1 << 40
 
-// New returns an empty machine, which keeps the files of its volumes in a directory of its own. Commands that
-// end by the clock read it from now.
+// New returns an empty simulated host. It keeps the files of its volumes in dir, which nothing else may use. now is the
+// clock that decides, for example, when a command with a duration exits.
 func New(dir string, now func() time.Time) *Simulator {
 	return &Simulator{
 		dir:    dir,
@@ -87,7 +90,7 @@ func New(dir string, now func() time.Time) *Simulator {
 	}
 }
 
-// Driver returns the facilities of the machine.
+// Driver returns a driver that operates on the simulated host.
 func (sim *Simulator) Driver() driver.Driver {
 	return driver.Driver{
 		Jails:            jails{sim},
@@ -98,7 +101,7 @@ func (sim *Simulator) Driver() driver.Driver {
 		Quarantine:       quarantine{sim},
 		Isolate:          network{sim}.isolate,
 		Dial:             dialJail,
-		CheckPort:        func(apijail.Port) error { return nil },                         // it publishes none on the real machine
+		CheckPort:        func(apijail.Port) error { return nil },                         // no real port is ever published
 		CopyDirectory:    func(_ context.Context, _, _, _, _ string) error { return nil }, // images and roots are empty
 		FindChanged:      func(context.Context, string, string, string, []string) (string, error) { return "", nil },
 		NoIngress:        "the memory driver cannot run nginx: use a Linux or FreeBSD node",
@@ -115,8 +118,7 @@ func (sim *Simulator) read(ctx context.Context, op string, f func(*state) error)
 	return sim.do(ctx, op, "", f)
 }
 
-// change runs f and saves the state, even after an error: that may leave a partial
-// change.
+// change runs f and then saves the state. It saves even if f fails, because f may have made a partial change.
 func (sim *Simulator) change(ctx context.Context, op, object string, f func(*state) error) error {
 	return sim.do(ctx, op, object, func(s *state) error {
 		err := f(s)
@@ -128,7 +130,7 @@ func (sim *Simulator) change(ctx context.Context, op, object string, f func(*sta
 	})
 }
 
-// changeFiles is change for an operation that may concern volumes or snapshots.
+// changeFiles is like change, but also updates the directories of volumes and snapshots to match the new state.
 func (sim *Simulator) changeFiles(ctx context.Context, op, object string, f func(*state) error) error {
 	return sim.do(ctx, op, object, func(s *state) error {
 		err := f(s)
@@ -140,7 +142,7 @@ func (sim *Simulator) changeFiles(ctx context.Context, op, object string, f func
 	})
 }
 
-// do runs one operation under the lock, with its faults.
+// do runs one operation under the lock, and applies any fault that was injected for it.
 func (sim *Simulator) do(ctx context.Context, op, object string, f func(*state) error) error {
 	fault := sim.fault(op, object)
 	err := fault.wait(ctx)
@@ -157,7 +159,8 @@ func (sim *Simulator) do(ctx context.Context, op, object string, f func(*state) 
 	return err
 }
 
-// locked runs f after everything that happened by itself until now.
+// locked takes the lock and runs f. Before that, it applies new events from the Disk, and ends the commands whose time
+// is up.
 func (sim *Simulator) locked(ctx context.Context, f func(*state) error) error {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
@@ -184,7 +187,7 @@ func (sim *Simulator) locked(ctx context.Context, f func(*state) error) error {
 	return f(&sim.state)
 }
 
-// AddImage adds an image.
+// AddImage adds an empty image. name is the full name of its dataset.
 func (sim *Simulator) AddImage(ctx context.Context, name string) error {
 	return sim.changeFiles(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
@@ -192,7 +195,7 @@ func (sim *Simulator) AddImage(ctx context.Context, name string) error {
 	})
 }
 
-// AddForeignLink adds a link that is not Keel's.
+// AddForeignLink adds a link that does not belong to Keel, so that Attach fails for this name.
 func (sim *Simulator) AddForeignLink(ctx context.Context, name string) error {
 	return sim.change(ctx, "add link", name, func(s *state) error {
 		s.Foreign = append(s.Foreign, name)
@@ -200,7 +203,7 @@ func (sim *Simulator) AddForeignLink(ctx context.Context, name string) error {
 	})
 }
 
-// MarkExited makes the process of a jail exit with a status.
+// MarkExited makes the command of a jail exit with the given status.
 func (sim *Simulator) MarkExited(ctx context.Context, name string, status int) error {
 	return sim.change(ctx, "mark exited", name, func(s *state) error {
 		c, ok := s.Jails[name]
@@ -213,7 +216,7 @@ func (sim *Simulator) MarkExited(ctx context.Context, name string, status int) e
 	})
 }
 
-// MarkBusy sets whether a process of the host uses a dataset.
+// MarkBusy sets whether a process on the host uses a dataset. A busy dataset cannot be destroyed or restored.
 func (sim *Simulator) MarkBusy(ctx context.Context, name string, busy bool) error {
 	return sim.change(ctx, "mark busy", name, func(s *state) error {
 		d, ok := s.Datasets[name]
@@ -226,7 +229,7 @@ func (sim *Simulator) MarkBusy(ctx context.Context, name string, busy bool) erro
 	})
 }
 
-// WithoutLimits makes the machine a host that cannot limit jails, and reports why.
+// WithoutLimits simulates a host that cannot limit jails. Its ErrUnsupported errors give why as the reason.
 func (sim *Simulator) WithoutLimits(ctx context.Context, why string) error {
 	return sim.change(ctx, "disable", "limits", func(s *state) error {
 		s.Unlimited = why
@@ -235,7 +238,8 @@ func (sim *Simulator) WithoutLimits(ctx context.Context, why string) error {
 	})
 }
 
-// SetDyingTime sets how long a destroyed jail holds its root, as on FreeBSD.
+// SetDyingTime sets how long a destroyed jail keeps holding its root, as a dying jail does on FreeBSD. During that
+// time, destroying the root fails with ErrHeld.
 func (sim *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
 	return sim.change(ctx, "set", "dying time", func(s *state) error {
 		s.Dying = d
@@ -243,7 +247,7 @@ func (sim *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
 	})
 }
 
-// AddInterface adds an interface of the host itself.
+// AddInterface adds a network interface that belongs to the host and not to Keel.
 func (sim *Simulator) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
 	return sim.change(ctx, "add interface", name, func(s *state) error {
 		s.Host[name] = []netip.Prefix{address}
@@ -259,8 +263,8 @@ func (sim *Simulator) SetSpace(ctx context.Context, free int64) error {
 	})
 }
 
-// ForgetExits simulates the death of the processes that waited for the commands: their
-// exit status is lost.
+// ForgetExits discards the exit status of every command, as if the processes that waited for the commands had been
+// killed.
 func (sim *Simulator) ForgetExits(ctx context.Context) error {
 	return sim.change(ctx, "forget", "exits", func(s *state) error {
 		for _, c := range s.Jails {
@@ -270,7 +274,8 @@ func (sim *Simulator) ForgetExits(ctx context.Context) error {
 	})
 }
 
-// Reboot restarts the host: only its datasets survive.
+// Reboot simulates a restart of the host. Datasets and snapshots survive. Jails, limits, mounts and Keel's network are
+// lost.
 func (sim *Simulator) Reboot(ctx context.Context) error {
 	return sim.change(ctx, "reboot", "host", func(s *state) error {
 		clear(s.Jails)
@@ -291,8 +296,8 @@ func (sim *Simulator) Reboot(ctx context.Context) error {
 	})
 }
 
-// Serial returns a number that differs for a later dataset with the same name; 0: no
-// such dataset.
+// Serial returns the serial number of a dataset, or 0 if the dataset does not exist. A dataset gets a new number when
+// it is recreated or restored.
 func (sim *Simulator) Serial(name string) int {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
@@ -304,7 +309,7 @@ func (sim *Simulator) Serial(name string) int {
 	return 0
 }
 
-// Starts returns how often a command was started in a jail since its creation.
+// Starts returns how many times a command has been started in a jail since the jail was created.
 func (sim *Simulator) Starts(name string) int {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()
@@ -316,8 +321,8 @@ func (sim *Simulator) Starts(name string) int {
 	return 0
 }
 
-// Contents lists everything on the machine, one sorted line for each object. Tests use
-// it to find leftovers.
+// Contents returns one line for each jail, limit, dataset, mount, link, bridge and set of published ports, sorted.
+// Tests use it to find leftovers.
 func (sim *Simulator) Contents() []string {
 	sim.mu.Lock()
 	defer sim.mu.Unlock()

@@ -25,7 +25,7 @@ func (ms mounts) List(ctx context.Context) (list []storage.Mount, err error) {
 	return list, err
 }
 
-// Place knows no symlinks: the file systems are empty.
+// Place only joins the paths, because simulated roots are empty and so contain no symlinks.
 func (ms mounts) Place(root, path string) (string, error) { return root + path, nil }
 
 func (ms mounts) Mount(ctx context.Context, source, root, path string, _ bool) error {

@@ -116,7 +116,8 @@ func (n network) Prune(ctx context.Context) error {
 	})
 }
 
-// dialJail connects to a stand-in that passes every probe. The address may belong to a real machine.
+// dialJail connects to a stand-in that passes every probe. It never dials the given address, which may belong to a real
+// machine.
 func dialJail(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
 
@@ -124,7 +125,7 @@ func dialJail(context.Context, string, string) (net.Conn, error) {
 		defer server.Close() //nolint:errcheck // it never fails
 
 		if _, err := http.ReadRequest(bufio.NewReader(server)); err == nil {
-			_, _ = io.WriteString(server, "HTTP/1.0 200 OK\r\n\r\n") // the client may have left
+			_, _ = io.WriteString(server, "HTTP/1.0 200 OK\r\n\r\n") // the client may have disconnected
 		}
 	}()
 

@@ -21,7 +21,7 @@ func (sup *Supervisor) Print(name, line string) error {
 		return err
 	}
 
-	log := logfile.NewWriter(sup.path+logOf(name), time.Now) //nolint:forbidigo // like that of real commands
+	log := logfile.NewWriter(sup.path+logOf(name), time.Now) //nolint:forbidigo // the real clock, as for commands
 	defer log.Close()
 
 	_, err := log.Write([]byte(line + "\n"))
@@ -31,16 +31,17 @@ func (sup *Supervisor) Print(name, line string) error {
 
 // A Selection holds the options of keel logs, such as --tail and --follow.
 type Selection struct {
-	Tail       int       // begin with the last lines; negative: with all
-	Since      time.Time // leave out earlier lines, and those without a time
-	Follow     bool      // continue with new output
-	Timestamps bool      // begin each line with its time
+	Tail       int       // begin with this many last lines; negative means all lines
+	Since      time.Time // omit earlier lines, and lines that have no timestamp
+	Follow     bool      // keep waiting for new output
+	Timestamps bool      // prefix each line with its timestamp
 }
 
 const followInterval = 100 * time.Millisecond
 
-// CopyOutput writes the output of a jail to w, the oldest first. With Follow it continues until ctx is
-// done, which is no error. If w is so slow that output is rotated away meanwhile, a line says so.
+// CopyOutput writes the output of a jail to w, oldest line first. With Follow, it continues until ctx is done, and then
+// returns nil. If w is so slow that log rotation deletes output before it is read, CopyOutput writes a line that says
+// so.
 func (sup *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, s Selection) error {
 	log := &logReader{files: sup.files, path: logOf(name)}
 	defer log.close()
@@ -83,11 +84,11 @@ func (sup *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer,
 	}
 }
 
-// A linePrinter joins records into the lines that the command has written.
+// A linePrinter reassembles log records into the lines that the command wrote, and prints the selected lines.
 type linePrinter struct {
 	out        *bufio.Writer
 	since      []byte
-	skip       int // lines
+	skip       int // the number of lines still to skip
 	timestamps bool
 
 	inLine bool // the last record was partial
@@ -110,7 +111,7 @@ func (p *linePrinter) print(record logfile.Record) error {
 		return nil
 	}
 
-	// The last write reports the errors of earlier ones.
+	// A bufio.Writer remembers its first error, so it is enough to check the last write.
 	if begins && p.timestamps && len(record.Time) > 0 {
 		_, _ = p.out.Write(record.Time)
 		_ = p.out.WriteByte(' ')
@@ -124,12 +125,13 @@ func (p *linePrinter) print(record logfile.Record) error {
 	return err
 }
 
-// LastLines returns the end of a jail's output on one short line, or "" if it is unreadable.
+// LastLines returns the last few lines of a jail's output, shortened and joined with semicolons to fit into a message.
+// It returns "" if the log cannot be read.
 func (sup *Supervisor) LastLines(name string) string {
 	const (
 		maxLines = 3
 		maxBytes = 400
-		window   = 32 << 10 // holds the longest record
+		window   = 32 << 10 // enough for the longest record
 	)
 
 	info, err := sup.files.Lstat(logOf(name))

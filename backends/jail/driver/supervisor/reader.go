@@ -11,14 +11,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A logReader reads the records of a log in order. It keeps its files open, so a rotation takes nothing
-// from it.
+// A logReader reads the records of a log in order. It keeps the files open, so it can finish reading a file that a
+// rotation has renamed or deleted.
 type logReader struct {
 	files *host.Tree
 	path  string
 
-	queue      []*openLog // the oldest first; the last one may still grow
-	previousID string     // of the file before the first in queue
+	queue      []*openLog // oldest first; the last file may still grow
+	previousID string     // the FileID of the file that was read before the first in queue
 	buffer     []byte
 }
 
@@ -28,7 +28,7 @@ type openLog struct {
 	offset int64
 }
 
-// open returns nil for a missing file.
+// open opens one file of the log. It returns nil without an error if the file does not exist.
 func (r *logReader) open(path string) (*openLog, error) {
 	file, err := r.files.Open(path)
 	if host.IsMissing(err) {
@@ -46,8 +46,8 @@ func (r *logReader) open(path string) (*openLog, error) {
 	return &openLog{file: file, id: logfile.FileID(info)}, nil
 }
 
-// openBoth queues the older and the current file, unless they are queued. A rotation between the two calls
-// would skip a file, so it looks at the older one again.
+// openBoth adds the older and the current file to the queue, unless they are already queued. A rotation between opening
+// the two would skip a file, so openBoth starts over if the older file has changed in the meantime.
 func (r *logReader) openBoth() error {
 	older := r.path + logfile.OlderSuffix
 
@@ -77,7 +77,7 @@ func (r *logReader) openBoth() error {
 	}
 }
 
-// idOf returns "" for a file that is missing or cannot be examined.
+// idOf returns the FileID of a file, or "" if the file is missing or cannot be examined.
 func (r *logReader) idOf(path string) string {
 	log, _ := r.open(path)
 	if log == nil {
@@ -109,7 +109,7 @@ func (r *logReader) add(log *openLog) {
 	r.queue = append(r.queue, log)
 }
 
-// followRotation queues the files that have taken the place of the last one, and reports whether there are any.
+// followRotation checks whether the log has been rotated, and queues the new files. It reports whether it queued any.
 func (r *logReader) followRotation() (bool, error) {
 	before := len(r.queue)
 
@@ -129,7 +129,8 @@ func (r *logReader) close() {
 	}
 }
 
-// read passes on the records that it has not passed on yet.
+// read calls visit for each record that has not been read yet. If a whole file was rotated away unread, it inserts a
+// record that says so.
 func (r *logReader) read(ctx context.Context, visit func(logfile.Record) error) error {
 	const gap = "keel: output was rotated away before it could be read"
 
@@ -158,7 +159,7 @@ func (r *logReader) read(ctx context.Context, visit func(logfile.Record) error) 
 	return nil
 }
 
-// countLines returns the number of lines that read would pass on now.
+// countLines returns the number of lines that read would deliver now, without consuming them.
 func (r *logReader) countLines(ctx context.Context) (lines int, err error) {
 	inLine := false
 	count := func(record logfile.Record) error {
@@ -185,7 +186,7 @@ func (r *logReader) countLines(ctx context.Context) (lines int, err error) {
 	return lines, nil
 }
 
-// readFile passes on the complete records after the file's offset.
+// readFile calls visit for each complete record after log.offset, and advances the offset.
 func (r *logReader) readFile(ctx context.Context, log *openLog, visit func(logfile.Record) error) error {
 	if r.buffer == nil {
 		r.buffer = make([]byte, 64<<10)

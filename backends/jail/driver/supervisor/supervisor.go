@@ -1,5 +1,9 @@
-// Package supervisor runs the commands of jails. A small shell script is the parent of each, so
-// command, exit status and output survive the agent.
+// Package supervisor starts the commands of jails, and records their output and exit status. The parent of each command
+// is a small shell script, supervise.sh, instead of the agent. The command therefore keeps running, and its results are
+// still recorded, when the agent exits.
+//
+// The drivers start commands through a [Supervisor], and read the state of each as a [Run]. The agent serves keel logs
+// with [Supervisor.CopyOutput].
 package supervisor
 
 import (
@@ -26,23 +30,23 @@ var supervise string
 
 // A Supervisor starts the commands of jails, and keeps their output and exit status in a directory for each jail:
 //
-//	output, output.1   of all its commands; see package logfile
-//	last/pid, last/exit of the last command; their values are the texts of symlinks
+//	output, output.1                  the output of all commands of the jail; see package logfile
+//	last/pid, last/parent, last/exit  the Run of the last command; each is a symlink whose target is a number
 //
-// It is safe for concurrent use, but for two calls for one jail.
+// It is safe for concurrent use, as long as concurrent calls are for different jails.
 type Supervisor struct {
 	path  string
 	files *host.Tree
-	self  string // this program, which also writes the logs
+	self  string // the path of this executable, which also serves as the log writer
 }
 
-// layoutFile holds the version of the directory's layout, because symlinks and output cannot have one.
+// layoutFile records the version of the directory's layout, because the symlinks and logs have no place for a version.
 const layoutFile = "layout.json"
 
 func layoutFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// Open returns a Supervisor for an existing directory that only the agent can access. The
-// path must be absolute. It refuses a directory that a later release has used.
+// Open returns a Supervisor for the directory at path, which must be absolute. The directory must exist, and only the
+// agent may have access to it. Open fails if a later release of Keel has given the directory a newer layout.
 func Open(ctx context.Context, path string) (*Supervisor, error) {
 	if err := checkLayout(ctx, path+"/"+layoutFile); err != nil {
 		return nil, err
@@ -61,7 +65,7 @@ func Open(ctx context.Context, path string) (*Supervisor, error) {
 	return &Supervisor{path: path, files: files, self: self}, nil
 }
 
-// checkLayout checks the version of the layout, and records it in a new directory.
+// checkLayout fails if the layout file has a newer version. It writes the file if it is missing or corrupt.
 func checkLayout(ctx context.Context, file string) error {
 	var layout struct{}
 
@@ -85,19 +89,19 @@ func (sup *Supervisor) jails() ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return name == layoutFile }), err
 }
 
-// Close closes the directory. The commands go on.
+// Close closes the directory. The commands keep running.
 func (sup *Supervisor) Close() error { return sup.files.Close() }
 
 // A Run is the state of the command that a jail started last: its process ID, its start time and its exit status.
 type Run struct {
-	PID     int       // 0: unknown. The process may have exited without a recorded status
-	Started time.Time // zero: unknown
-	Exit    *int      // 128 plus the signal's number after a signal; nil: running, or unknown
-	Parent  int       // the supervising shell, which exits after it has recorded Exit
+	PID     int       // 0 if unknown; if Exit is nil, the process may still have exited without a record
+	Started time.Time // zero if unknown
+	Exit    *int      // 128 plus the signal's number after a signal; nil if still running, or unknown
+	Parent  int       // the process ID of the supervising shell, which exits after it has recorded Exit
 	Err     error     // set if the record is unreadable
 }
 
-// List returns the last command of each jail that had one.
+// List returns the last command of each jail that has had one, by jail name.
 func (sup *Supervisor) List() (map[string]Run, error) {
 	names, err := sup.jails()
 	if err != nil {
@@ -116,7 +120,7 @@ func (sup *Supervisor) List() (map[string]Run, error) {
 	return runs, nil
 }
 
-// Last returns the last command of a jail, or the zero Run.
+// Last returns the last command of a jail, or the zero Run if there is none.
 func (sup *Supervisor) Last(name string) (run Run, err error) {
 	exit, there, err := sup.number(name, "exit")
 	if err != nil {
@@ -136,7 +140,7 @@ func (sup *Supervisor) Last(name string) (run Run, err error) {
 	}
 
 	info, err := sup.files.Lstat(pathOf(name, "pid"))
-	if errors.Is(err, fs.ErrNotExist) { // removed just now
+	if errors.Is(err, fs.ErrNotExist) { // the record has just been cleared
 		return Run{}, nil
 	}
 	if err != nil {
@@ -150,7 +154,7 @@ func (sup *Supervisor) Last(name string) (run Run, err error) {
 
 func pathOf(name, file string) string { return "/" + name + "/last/" + file }
 
-// number returns the number that is the text of a symlink.
+// number reads a number that is stored as the target of a symlink. there is false if the symlink does not exist.
 func (sup *Supervisor) number(name, file string) (n int, there bool, err error) {
 	text, err := sup.files.Readlink(pathOf(name, file))
 	if host.IsMissing(err) {
@@ -163,19 +167,21 @@ func (sup *Supervisor) number(name, file string) (n int, there bool, err error) 
 	return n, err == nil, err
 }
 
-// startTimeout limits how long a command may take to begin.
+// startTimeout limits how long Start waits for the process ID of a command.
 const startTimeout = 30 * time.Second
 
-// Start starts a command and returns when its process ID is recorded. Whatever ran before
-// must have exited; its record is removed. A start that was interrupted before its process
-// ID was recorded has no effect any more. A command that does not exist has the exit status
-// 127 and a message in its output.
+// Start starts a command, and returns once its process ID is recorded. The jail's previous command must have exited.
+// Start removes the record of that command, and cancels any earlier Start that was interrupted before it recorded a
+// process ID.
+//
+// A program that does not exist is not an error here. It results in the exit status 127 and a message in the output.
 func (sup *Supervisor) Start(ctx context.Context, name string, argv []string, detach Detach) error {
 	return sup.start(ctx, name, sup.self, argv, detach)
 }
 
-// StartRuntime is Start for a command that may exit once it has started the actual process, as runc run --detach does.
-// The exit status is that of the process whose ID it writes to pidFile. It needs Linux.
+// StartRuntime is like Start, for a container runtime that may exit as soon as it has started the actual process, as
+// runc run --detach does. The runtime must write the ID of that process to pidFile, and the exit status of that process
+// is recorded. StartRuntime works only on Linux.
 func (sup *Supervisor) StartRuntime(ctx context.Context, name, pidFile string, argv []string, detach Detach) error {
 	monitor := []string{"env", "GOMAXPROCS=1", sup.self, logfile.MonitorArgument, sup.path + "/" + name + "/output", pidFile}
 
@@ -225,13 +231,15 @@ func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []st
 // noProcess is the recorded process ID of a start that was cancelled.
 const noProcess = 0
 
-// CancelStart keeps an interrupted Start from running its command later. If the command has begun, nothing
-// changes. So what Last returns afterwards is the only command that the caller has to end.
+// CancelStart prevents an interrupted Start from running its command later. It does not affect a command that has
+// already begun. After CancelStart, the command that Last returns is the only one that the caller may have to kill.
 func (sup *Supervisor) CancelStart(name string) error {
-	// The script runs the command only if it can create this link itself. Its failure then is no exit status.
+	// The script runs the command only if it can create the pid symlink itself, so create the link first. Last ignores
+	// the exit status of a start that was cancelled in this way.
 	linkErr := syscall.Symlink(strconv.Itoa(noProcess), sup.path+pathOf(name, "pid"))
 
-	// It also needs its pipe. That stops it if there was no space for the link, or once Clear has removed it.
+	// The script also needs its FIFO. Removing the FIFO stops the script even if there was no space for the link, or if
+	// Clear removes the link later.
 	pipeErr := sup.removePipe(name)
 
 	for _, err := range []error{linkErr, pipeErr} {
@@ -246,7 +254,8 @@ func (sup *Supervisor) CancelStart(name string) error {
 	return nil
 }
 
-// removePipe removes the FIFO of the last Start. A command that has begun keeps it open.
+// removePipe removes the FIFO of the last Start. A command that has already begun is unaffected, because it has the
+// FIFO open.
 func (sup *Supervisor) removePipe(name string) error {
 	entries, err := os.ReadDir(sup.path + pathOf(name, ""))
 	if err != nil {
@@ -264,14 +273,14 @@ func (sup *Supervisor) removePipe(name string) error {
 	return nil
 }
 
-// Clear removes the record of the last command, but not its output.
+// Clear removes the record of a jail's last command, but keeps the output.
 func (sup *Supervisor) Clear(name string) error { return sup.remove("/" + name + "/last") }
 
-// Forget removes everything of a jail whose command has exited.
+// Forget removes the record and the output of a jail. The jail's command must have exited.
 func (sup *Supervisor) Forget(name string) error { return sup.remove("/" + name) }
 
-// remove removes a directory with its content. A supervisor may still add its three
-// records, each of which can make one attempt fail.
+// remove removes a directory with its content. It makes four attempts, because the script may still be creating its
+// three symlinks, and each of those can make one attempt fail.
 func (sup *Supervisor) remove(dir string) (err error) {
 	for range 4 {
 		err = sup.empty(dir)

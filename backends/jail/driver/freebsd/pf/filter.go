@@ -1,7 +1,10 @@
-// Package pf turns an isolation policy into rules of pf.conf(5), and evaluates the operator's ruleset. It does no I/O.
+// Package pf generates the pf.conf(5) rules that isolate jails, and checks that the operator's own rules let them take
+// effect. It does no I/O. The FreeBSD driver compiles a [Filter] to [Rules] and loads these into Keel's anchor. It uses
+// a [Ruleset] to analyze the operator's rules.
 //
-// The rules that block are quick, so no later rule of the operator opens a path. Those that pass are not, so one can
-// still close it. Nothing here passes a packet to a program of the host, other than the proxy.
+// The generated block rules for isolation are quick, so no later rule of the operator can override them. The pass rules
+// are not quick, except on the tunnel, so the operator can still block that traffic. No rule here passes a packet to a
+// program on the host, other than the proxy.
 package pf
 
 import (
@@ -18,14 +21,15 @@ import (
 )
 
 const (
-	// Anchor is the one that Keel owns. It is also the tag of what that has redirected.
+	// Anchor is the name of the pf anchor that Keel owns. It is also the tag of the packets that this anchor redirects.
 	Anchor = "keel-ingress"
 
-	// Group has the bridges of jails and their members. A frame for the MAC of a member arrives on that interface.
+	// Group is the interface group that contains the bridges of jails and their members. The members are included
+	// because a frame that is addressed to a member's MAC arrives on that interface, and not on the bridge.
 	Group = "keel"
 
-	// HairpinSource is what a jail sees as the client when it is redirected to itself. It is the dummy address of
-	// RFC 7600, which only has to lead the replies through the host.
+	// HairpinSource is the client address that a jail sees when its own connection is redirected back to it. It is the
+	// dummy address of RFC 7600. Its only purpose is to make the jail send its replies through the host.
 	HairpinSource = "192.0.0.8"
 )
 
@@ -41,7 +45,7 @@ type Filter struct {
 	Policy  isolation.Policy `json:"policy,omitzero"`
 	Cluster Cluster          `json:"cluster,omitzero"`
 
-	// Encrypted has the ranges of driver.Driver.RequireTunnel.
+	// Encrypted holds the ranges that were passed to driver.Driver.RequireTunnel.
 	Encrypted []netip.Prefix `json:"encrypted,omitempty"`
 }
 
@@ -52,13 +56,13 @@ type Cluster struct {
 	Subnet    netip.Prefix      `json:"subnet"`
 	Frontends []driver.Frontend `json:"frontends,omitempty"`
 
-	// Peers has the subnets of the other nodes. Their addresses are only valid with plain routes.
+	// Peers maps the subnet of each other node to that node's address. In an encrypted network, the addresses are zero.
 	Peers map[netip.Prefix]netip.Addr `json:"peers,omitempty"`
 }
 
 // Rules are the lines of pf.conf that [Filter.Compile] produces.
 type Rules struct {
-	// Head must precede all translation rules of the anchor, and Tail follow them.
+	// Head must come before all translation rules of the anchor, and Tail after them.
 	Head string
 	Tail string
 
@@ -66,13 +70,14 @@ type Rules struct {
 	withoutMetadata table
 }
 
-// A ban keeps some clients from some servers.
+// A ban forbids connections from a set of clients to a set of servers.
 type ban struct {
 	clients table
 	servers table
 }
 
-// Forbids reports whether the policy refuses a flow to a destination that is not yet translated.
+// Forbids reports whether the rules block a connection from client to server. server is the destination before any
+// address translation.
 func (r Rules) Forbids(protocol string, client netip.Addr, server netip.AddrPort) bool {
 	isHarmless := server.Port() == dnsPort || (protocol == "udp" && server.Port() == ntpPort)
 	if r.withoutMetadata.contains(client) && metadata().contains(server.Addr()) && !isHarmless {
@@ -84,16 +89,16 @@ func (r Rules) Forbids(protocol string, client netip.Addr, server netip.AddrPort
 
 func metadata() table { return table{}.set(true, isolation.MetadataRanges()...) }
 
-// A compiler collects the parts of the Rules.
+// A compiler builds the Rules for a Filter.
 type compiler struct {
 	Filter
 
 	policy isolation.Rules
 	result Rules
-	tables map[string]string // definitions, by reference
+	tables map[string]string // the definition of each table, by the reference that rules use
 }
 
-// Compile returns the pf rules. A host that has neither jails nor a cluster gets none.
+// Compile returns the pf rules for the filter. They are empty for a host that has no jails and is not in a cluster.
 func (f Filter) Compile() Rules {
 	if len(f.Policy.Jails) == 0 && !f.Cluster.Jails.IsValid() {
 		return Rules{}
@@ -110,7 +115,7 @@ func (f Filter) Compile() Rules {
 	}
 
 	c.add("pass in on %s inet to ! (self)", Group)
-	c.add("block drop in on %s inet to 224.0.0.0/3", Group) // multicast and broadcast lead to the host too
+	c.add("block drop in on %s inet to 224.0.0.0/3", Group) // multicast and broadcast packets also reach the host
 	c.add("pass out on %s inet", Group)
 
 	c.result.Head = strings.Join(slices.Sorted(maps.Values(c.tables)), "") + c.result.Head
@@ -154,7 +159,7 @@ func gatewaysOf(subnets []netip.Prefix) (gateways []netip.Addr) {
 	return gateways
 }
 
-// local returns the addresses that jails of this host may have.
+// local returns the addresses that jails on this host can have: their subnets without the gateways.
 func (c *compiler) local() table {
 	return table{}.set(true, c.subnets()...).setHosts(false, gatewaysOf(c.subnets())...)
 }
@@ -164,31 +169,33 @@ func (c *compiler) remote() table {
 	return table{}.set(true, c.Cluster.Jails).set(false, c.Cluster.Subnet)
 }
 
-// otherNodes returns their own addresses among the jails.
+// otherNodes returns the gateway addresses of the other nodes, which the nodes themselves use in the jails' range.
 func (c *compiler) otherNodes() []netip.Addr {
 	return gatewaysOf(slices.Collect(maps.Keys(c.Cluster.Peers)))
 }
 
-// blockStrangers lets other machines reach only published ports. It filters them on the bridge, because the operator may
-// have told pf to skip their interface.
+// blockStrangers blocks spoofed source addresses, and lets machines outside the cluster reach jails only through
+// published ports. It filters those machines' packets on the bridge, because the operator may have told pf to skip the
+// interface on which they arrive.
 func (c *compiler) blockStrangers() {
 	insiders := table{}.set(true, c.subnets()...).set(true, c.Cluster.Jails)
 	insiders.setHosts(true, netip.MustParseAddr(HairpinSource))
 
-	// A FreeBSD node sends from its own address on a plain route.
+	// Without a tunnel, a FreeBSD node sends from its own address instead of its gateway address.
 	insiders.setHosts(true, slices.Collect(maps.Values(c.Cluster.Peers))...)
 
 	c.add("block drop in quick on %s from ! %s", Group, c.ref(table{}.setHosts(true, c.jails()...)))
 	c.add("block drop in quick on ! %s from %s", Group, c.ref(c.local()))
 	c.add("block drop in quick on ! lo0 from (self) to %s", c.ref(c.local()))
 
-	// A constant table cannot have the host's own addresses, so those borrow the tag.
+	// A constant table cannot contain the host's own addresses, which may change. So the host's packets are tagged as
+	// redirected to get past the block rule, and are given another tag after it.
 	c.add("match out on %s from (self) tag %s", Group, Anchor)
 	c.add("block drop out quick on %s from ! %s"+unlessRedirected, Group, c.ref(insiders))
 	c.add("match out on %s from (self) tag keel-host", Group)
 }
 
-// A class is the jails of this host that have the same permissions.
+// A class is a set of jails on this host that have the same permissions, and can therefore share rules.
 type class struct {
 	isolation.Permissions
 
@@ -213,10 +220,11 @@ func (c *compiler) classes() (classes []class) {
 	return classes
 }
 
-// blockDepartures filters what the jails of this host send. pf translates before it filters, so it must not translate
-// what is closed to them.
+// blockDepartures blocks the connections that the jails on this host must not open. pf translates addresses before it
+// filters, so a "no rdr" rule also keeps it from redirecting a forbidden destination.
 func (c *compiler) blockDepartures() {
-	// In a cluster, the news of an address may be on its way. Without a reset, the client tries again.
+	// In a cluster, this node may not have heard of a new address yet. Drop the packet without a reset, so that the
+	// client retransmits it.
 	action := "return"
 	if c.Cluster.Jails.IsValid() {
 		action = "drop"
@@ -232,6 +240,7 @@ func (c *compiler) blockDepartures() {
 	}
 }
 
+// closedTo returns the addresses to which a jail with the given permissions must not connect.
 func (c *compiler) closedTo(client isolation.Permissions) table {
 	closed := c.local().set(true, c.Cluster.Services)
 
@@ -255,7 +264,8 @@ func (c *compiler) closedTo(client isolation.Permissions) table {
 	return c.withoutCluster(closed)
 }
 
-// withoutCluster also closes the encrypted ranges beyond this host, because there is no tunnel yet.
+// withoutCluster adds the encrypted ranges outside this host to closed. It is used before the cluster is set up, when
+// there is no tunnel to carry that traffic.
 func (c *compiler) withoutCluster(closed table) table {
 	isEncrypted := table{}.set(true, c.Encrypted...).set(false, c.subnets()...).contains
 
@@ -276,14 +286,14 @@ func (c *compiler) blockMetadata() {
 	c.add("block return in quick proto udp %s port { %d <> %d, %[2]d >< %[3]d }", match, dnsPort, ntpPort)
 }
 
-// blockArrivals filters what comes from other nodes.
+// blockArrivals blocks the connections from other nodes that the jails on this host must not accept.
 func (c *compiler) blockArrivals() {
 	unused := c.local().setHosts(false, c.jails()...)
 
 	c.add("block drop in quick from urpf-failed to %s"+unlessRedirected, c.ref(c.local()))
 	c.add("block drop quick from %s to %s", c.ref(c.remote()), c.ref(unused))
 
-	// Virtual IPs are for this host and its jails.
+	// Only this host and its own jails may use the virtual IPs.
 	c.add("block drop in quick on ! %s from ! (self) to %s", Group, c.Cluster.Services)
 	c.add("block drop out quick on ! lo0 to %s", c.Cluster.Services)
 
@@ -295,6 +305,7 @@ func (c *compiler) blockArrivals() {
 	}
 }
 
+// refusedBy returns the addresses on other nodes that must not connect to a jail with the given permissions.
 func (c *compiler) refusedBy(server isolation.Permissions) table {
 	refused := c.remote()
 
@@ -317,12 +328,13 @@ func (c *compiler) refusedBy(server isolation.Permissions) table {
 func (c *compiler) passCluster() {
 	remote := c.ref(c.remote())
 
-	// The host has the virtual IPs, so their other ports are those of its own programs.
+	// Pass only the ports of the frontends. The virtual IPs are addresses of the host, so any other port would lead to
+	// one of the host's own programs.
 	for _, frontend := range c.Cluster.Frontends {
 		c.add("pass in on %s proto %s to %s port %d", Group, frontend.Protocol, frontend.Address.Addr(), frontend.Address.Port())
 	}
 
-	c.add("pass in proto icmp from %s to %s", remote, c.Cluster.Subnet) // the tests of paths
+	c.add("pass in proto icmp from %s to %s", remote, c.Cluster.Subnet) // nodes test their paths with ICMP
 
 	if len(c.Encrypted) == 0 {
 		peers := c.remote().setHosts(true, slices.Collect(maps.Values(c.Cluster.Peers))...)
@@ -339,7 +351,7 @@ func (c *compiler) passCluster() {
 	c.add("block drop in quick on ! %s from %s", tunnel, remote)
 	c.add("block drop in quick on %s to ! %s", tunnel, c.Cluster.Subnet)
 
-	// A floating state would let its packets follow any route.
+	// Bind the states to the tunnel. A floating state would also pass the connection's packets on other interfaces.
 	c.add("pass out quick on %s keep state (if-bound)", tunnel)
 	c.add("pass in quick on %s to %s keep state (if-bound)", tunnel, c.ref(c.local()))
 }

@@ -13,7 +13,8 @@ type Ruleset struct {
 	Interfaces  string // pfctl -v -s Interfaces
 }
 
-// Remedy returns what an operator must do so that the Anchor filters all traffic of jails, or "".
+// Remedy returns what an operator must change so that the Anchor filters all traffic of jails. It returns "" if the
+// ruleset needs no change.
 func (r Ruleset) Remedy() string {
 	const (
 		reload    = " /etc/pf.conf, and run service pf reload: "
@@ -50,8 +51,8 @@ func (r Ruleset) Remedy() string {
 	return ""
 }
 
-// Obstacle explains how a rule of the operator keeps traffic from the jails that it was probably not written for. It
-// reports whether that is certain to close their published ports.
+// Obstacle looks for a rule of the operator that blocks traffic of jails, probably by accident. It returns an
+// explanation, or "" if it finds no such rule. closesPorts is true if the rule certainly blocks the published ports.
 func (r Ruleset) Obstacle() (explanation string, closesPorts bool) {
 	var mayPassPorts, passesJails bool
 
@@ -77,7 +78,7 @@ func (r Ruleset) Obstacle() (explanation string, closesPorts bool) {
 	return "", false
 }
 
-// wordsOf returns at least one word of a rule, and none of its labels.
+// wordsOf splits a rule into words, and omits quoted text such as labels. The result has at least one element.
 func wordsOf(rule string) (words []string) {
 	for i, part := range strings.Split(rule, `"`) {
 		if i%2 == 0 {
@@ -88,7 +89,8 @@ func wordsOf(rule string) (words []string) {
 	return words
 }
 
-// replacesTag reports whether a rule can tag what arrives for a published port. A packet has only one tag.
+// replacesTag reports whether a rule can tag a packet that arrives for a published port. A packet has only one tag, so
+// the rule would remove the tag that lets the packet through to the jail.
 func replacesTag(words []string) bool {
 	missesThem := func(word string) bool { return word == "out" || word == "inet6" || word == "tagged" || word == Anchor }
 
@@ -104,7 +106,8 @@ func isDefaultBlock(words []string) bool {
 	return words[0] == "block" && slices.Contains(words, "all") && !slices.ContainsFunc(words, narrows)
 }
 
-// overridesPasses reports whether a default block follows the last reference to the Anchor. A quick one is an Obstacle.
+// overridesPasses reports whether a default block rule follows the last reference to the Anchor, and so overrides the
+// anchor's pass rules. It ignores quick block rules, which Obstacle reports.
 func overridesPasses(rules []string) (overrides bool) {
 	for _, rule := range rules {
 		words := wordsOf(rule)
@@ -116,6 +119,7 @@ func overridesPasses(rules []string) (overrides bool) {
 	return overrides
 }
 
+// mayPassForGood reports whether a rule could pass a jail's packet so that pf evaluates no later rules.
 func mayPassForGood(rule string) bool {
 	isQuickPass := strings.HasPrefix(rule, "pass ") && strings.Contains(rule, " quick ")
 	isLoopback := strings.Contains(rule, " on lo0 ") || strings.Contains(rule, " on lo ")
@@ -123,7 +127,7 @@ func mayPassForGood(rule string) bool {
 	return (isQuickPass || strings.HasPrefix(rule, "anchor ")) && !isLoopback
 }
 
-// carriesJails takes the name of an interface or a group.
+// carriesJails reports whether the interface or interface group with this name carries traffic of jails.
 func carriesJails(name string) bool {
 	return strings.HasPrefix(name, Group) || name == "bridge" || name == "epair"
 }

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// A table is a set of addresses, as in pf: the longest prefix that matches decides.
+// A table is a set of addresses that works like a pf table. Each prefix either includes (true) or excludes (false) its
+// addresses, and the longest matching prefix decides.
 type table map[netip.Prefix]bool
 
 func (t table) set(member bool, prefixes ...netip.Prefix) table {
@@ -40,8 +41,8 @@ func (t table) contains(address netip.Addr) bool {
 	return false
 }
 
-// define returns how rules refer to the table, and its line of pf.conf(5). It is constant and named after its content,
-// so the list of tables shows whether any has changed.
+// define returns the name by which rules refer to the table, and the pf.conf(5) line that defines it. The table is
+// constant and its name is a hash of its content, so the list of table names is enough to detect a change.
 func (t table) define() (reference, definition string) {
 	var entries []string
 

@@ -18,13 +18,15 @@ const (
 
 	enabledFile = "/sys/module/apparmor/parameters/enabled"
 	kernelDir   = "/sys/kernel/security/apparmor"
-	// disableFile follows AppArmor's own way to disable a profile.
+	// disableFile turns the profile off if it exists. Its location follows AppArmor's convention for disabling a
+	// profile.
 	disableFile = "/etc/apparmor.d/disable/" + profile
 
 	optOut = "to run jails without a profile, run install -D -m 644 /dev/null " + disableFile
 )
 
-// Applies reports whether jails get the profile. If they do not, although the kernel has AppArmor, it explains why.
+// Applies reports whether jails get the profile. If the kernel has AppArmor enabled but jails get no profile,
+// explanation says why.
 func Applies() (applies bool, explanation string, err error) {
 	enabled, err := os.ReadFile(enabledFile)
 	if err != nil && !host.IsMissing(err) {
@@ -39,7 +41,7 @@ func Applies() (applies bool, explanation string, err error) {
 		return false, "jails get no profile, because " + disableFile + " exists", nil
 	}
 
-	// The runtimes would refuse a profile.
+	// Without securityfs, runc and crun would refuse to apply a profile.
 	if _, err := os.Stat(kernelDir); host.IsMissing(err) {
 		return false, "jails get no profile, because securityfs is not mounted at /sys/kernel/security", nil
 	}
@@ -47,8 +49,8 @@ func Applies() (applies bool, explanation string, err error) {
 	return true, "", nil
 }
 
-// EnsureProfile returns the name of the profile for a new process of a jail, or "" if none applies. It loads the
-// profile whenever the kernel lacks it, as after a boot or aa-teardown.
+// EnsureProfile returns the name of the profile for a new process in a jail, or "" if no profile applies. It loads the
+// profile if the kernel does not have it, for example after a reboot or aa-teardown.
 func EnsureProfile() (string, error) {
 	applies, _, err := Applies()
 	if err == nil && !applies {

@@ -1,3 +1,4 @@
-// Package apparmor gives jails Docker's default AppArmor profile. Without a profile, a program of an image would get
-// the one that the host has for its own program at that path.
+// Package apparmor gives jails Docker's default AppArmor profile. The Linux driver calls [EnsureProfile] before it
+// starts a process. Without an explicit profile, a program in an image would be confined by the host's profile for the
+// host's own program at the same path.
 package apparmor

@@ -12,15 +12,15 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// maxClients limits how many clients of one kind are tried on a port.
+// maxClients limits how many clients are probed for each port, separately for visitors and for named clients.
 const maxClients = 8
 
-// A clientSearch looks for clients that get through to the ports that are closed to a stranger. A firewall may admit
-// only some on purpose, such as an office or a CDN.
+// A clientSearch looks for clients that can reach published ports which are closed to a stranger. Such a port is not
+// necessarily broken, because a firewall may deliberately allow only some clients, such as an office or a CDN.
 type clientSearch struct {
 	firewall *Firewall
 	bridge   int
-	closed   []apijail.Port // those for which it has found none
+	closed   []apijail.Port // the ports for which no client has been found yet
 }
 
 func (s *clientSearch) run(ctx context.Context) error {
@@ -40,7 +40,8 @@ func (s *clientSearch) run(ctx context.Context) error {
 	return s.try(ctx, s.fromNamedClients(ctx))
 }
 
-// fromVisitors repeats the connections that have got through before.
+// fromVisitors returns probes from clients that have reached the closed ports before: the saved client of each port,
+// and the recent clients in visitorSet.
 func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	f := s.firewall
 	recent, err := f.table.Elements(f.conn.Conn, visitorSet)
@@ -60,8 +61,9 @@ func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	return probes, err
 }
 
-// fromNamedClients tries the addresses in the other firewalls' rules. It does so only after a change, because a firewall
-// may log each refusal under that address.
+// fromNamedClients returns probes from the addresses that appear in the other firewalls' rules. It only returns any if
+// the ruleset has changed or a port is newly closed, because a firewall may log each refused probe as if that address
+// had sent it.
 func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
 	f := s.firewall
 
@@ -82,8 +84,8 @@ func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
 	return probes
 }
 
-// isOutside reports whether an address is on the internet, or on the host's LAN. A rule for another one is more likely
-// about containers than about clients.
+// isOutside reports whether an address is on the internet or on the host's LAN. Any other address in a firewall rule
+// more likely belongs to a container than to a client.
 func (c Config) isOutside(address netip.Addr) bool {
 	route := routeTo(address)
 	isBehindUplink := route.Type == unix.RTN_UNICAST && route.LinkIndex == routeTo(stranger()).LinkIndex
@@ -92,7 +94,8 @@ func (c Config) isOutside(address netip.Addr) bool {
 	return isBehindUplink && !c.Cluster.Contains(address) && (isOnLAN || !address.IsPrivate())
 }
 
-// try remembers the first client that gets through to each port, because a visitor may not come again for days.
+// try sends probes, and removes the ports that they reach from s.closed. It saves the first successful client of each
+// port, because a real visitor may not connect again for days.
 func (s *clientSearch) try(ctx context.Context, probes []probe) error {
 	f := s.firewall
 

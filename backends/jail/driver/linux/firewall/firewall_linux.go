@@ -31,7 +31,8 @@ type Config struct {
 	Targets map[string]Target `json:"targets"` // by link
 	Policy  isolation.Policy  `json:"policy"`
 
-	// Cluster and Services are the address ranges of the cluster, if the host is in one. Subnet is its own part.
+	// Cluster and Services are the cluster's address ranges for jails and for virtual IPs, if the host is in a cluster.
+	// Subnet is this host's part of Cluster.
 	Cluster   netip.Prefix      `json:"cluster"`
 	Services  netip.Prefix      `json:"services"`
 	Subnet    netip.Prefix      `json:"subnet,omitzero"`
@@ -49,7 +50,7 @@ type Target struct {
 	Address netip.Prefix   `json:"address"`
 	Ports   []apijail.Port `json:"ports"`
 
-	// OnBridge has those hostIPs of the ports that are addresses of a bridge.
+	// OnBridge lists the hostIPs in Ports that are addresses of one of Keel's bridges.
 	OnBridge []netip.Addr `json:"onBridge,omitempty"`
 }
 
@@ -64,33 +65,36 @@ type record struct {
 	Uplinks []uplink    `json:"uplinks,omitempty"`
 	Digests nft.Digests `json:"digests,omitempty"`
 
-	// Clients has a client that gets through to a port of the host, where a stranger does not.
+	// Clients maps a host port to a client address that is known to reach it, for ports that another firewall closes to
+	// strangers. See clientSearch.
 	Clients map[int]netip.Addr `json:"clients,omitempty"`
 }
 
 func recordFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
 
 // A Firewall maintains Keel's nftables table. It sends the kernel only the rules that have changed. It is safe for
-// concurrent use, also with one of another process.
+// concurrent use, and other processes may use their own Firewall for the same directory at the same time.
 type Firewall struct {
-	// NamedClients returns addresses that other firewalls may admit. It is optional, and must be set before the first use.
+	// NamedClients returns client addresses that other firewalls may allow, as candidates for probes. It is optional,
+	// and must be set before the Firewall is first used.
 	NamedClients func(context.Context) []netip.Addr
 
 	path string
 
 	mu       sync.Mutex
-	conn     *nft.Conn // closing one after a change takes the kernel milliseconds
+	conn     *nft.Conn // kept open, because closing it after a change takes the kernel milliseconds
 	tables   tableCache
 	saved    record
-	file     fs.FileInfo // that saved is from
-	table    *nft.Table  // made from saved; nil if it was not needed yet
-	verified uint32      // a generation of nftables in which the kernel had that table, or 0
+	file     fs.FileInfo // the version of the state file that saved was read from
+	table    *nft.Table  // built from saved; nil until it is needed
+	verified uint32      // the nftables generation at which the kernel was known to have table, or 0
 	probes   probeCache
 
-	lastProbe uint32 // it starts at random, because another process may probe too
+	lastProbe uint32 // the counter for probe IDs; starts at a random value, because other processes also probe
 }
 
-// New returns a Firewall that keeps its state in dir. It does no I/O. dir is private, and disappears at a reboot.
+// New returns a Firewall that keeps its state in dir. It does no I/O. dir must be private, and must be cleared at a
+// reboot.
 func New(dir string) *Firewall {
 	return &Firewall{path: dir + "/firewall.json", lastProbe: rand.Uint32()}
 }
@@ -105,7 +109,7 @@ func (f *Firewall) Config() (Config, error) {
 	return f.saved.Config, err
 }
 
-// read notices what another process has saved.
+// read loads the state file if it has changed since the last call, which happens when another process saves it.
 func (f *Firewall) read() error {
 	file, err := os.Stat(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +143,7 @@ type Status struct {
 	Intact   bool // the Config is in effect
 	Refusals isolation.Refusals
 
-	// The Findings are unknown if there is a ProbeErr.
+	// Findings is the result of the probes. It is not valid if ProbeErr is set.
 	Findings
 	ProbeErr error
 	Probed   time.Time // when the probes were sent
@@ -172,8 +176,9 @@ func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 	return status, err
 }
 
-// Update changes the Config, and repairs what others have changed. change may modify Targets, and must replace
-// the other fields.
+// Update calls change to edit the Config, and loads the result into the kernel. It also repairs any changes that other
+// programs have made to the table. change may modify the Targets map in place. For all other maps and slices it must
+// assign new values, because they are shared with the previous Config.
 func (f *Firewall) Update(ctx context.Context, change func(*Config)) error {
 	return f.locked(ctx, func(loaded bool) error {
 		next := f.saved
@@ -181,12 +186,13 @@ func (f *Firewall) Update(ctx context.Context, change func(*Config)) error {
 		maps.Copy(next.Config.Targets, f.saved.Config.Targets)
 		change(&next.Config)
 
-		// Later comparisons are quick if it is the same map.
+		// Reuse the old map if nothing has changed, because reflect.DeepEqual is fast for identical maps.
 		if maps.EqualFunc(next.Config.Targets, f.saved.Config.Targets, Target.equal) {
 			next.Config.Targets = f.saved.Config.Targets
 		}
 
-		// An interface forwards only while the table restricts it.
+		// An uplink may only forward while the table restricts it. So disable forwarding before the table changes, and
+		// enable it afterwards.
 		plan, err := planForwarding(next)
 		if err != nil {
 			return err
@@ -244,7 +250,8 @@ func (f *Firewall) apply(ctx context.Context, next record, loaded bool) error {
 
 	f.table = table
 
-	// Unless this was the only transaction, the next call reads the whole table.
+	// If this was the only transaction since the last check, the kernel is known to have the new table. Otherwise
+	// verified remains 0, and the next call compares the whole table.
 	after, err := f.conn.Generation()
 	if loaded && after == before+1 && !table.Equal(old) {
 		f.verified = after
@@ -259,12 +266,13 @@ func (f *Firewall) save(ctx context.Context, next record) error {
 	}
 
 	f.saved = next
-	f.file, _ = os.Stat(f.path) // without it, the file is read again
+	f.file, _ = os.Stat(f.path) // after an error, the next call reads the file again
 
 	return nil
 }
 
-// locked excludes other goroutines and processes, and tells use whether the kernel has the saved table.
+// locked calls use while it holds the locks against other goroutines and other processes. It first reloads the state
+// file, and passes to use whether the kernel has the saved table.
 func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

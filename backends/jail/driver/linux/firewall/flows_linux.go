@@ -12,8 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// forgetFlows makes the next packet of some flows use the new rules, because the kernel translates only the first.
-// It is best effort: the kernel may lack the conntrack netlink interface.
+// forgetFlows deletes the conntrack entries that a change of the Config has made outdated. The kernel only applies NAT
+// rules to the first packet of a flow, so these flows would otherwise never use the new rules. Errors are ignored,
+// because the kernel may lack the conntrack netlink interface.
 func forgetFlows(before, after Config, wasLoaded bool) {
 	var filters []netlink.CustomConntrackFilter
 
@@ -45,7 +46,8 @@ func addressOf(ip net.IP) netip.Addr {
 	return address.Unmap()
 }
 
-// toReplicas matches flows that must choose a replica anew, which resets a TCP connection.
+// toReplicas matches the flows from a virtual IP to a replica that no longer serves it. Deleting such a flow makes it
+// choose a new replica, which resets a TCP connection.
 type toReplicas []driver.Flow
 
 func (flows toReplicas) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
@@ -56,17 +58,20 @@ func (flows toReplicas) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool 
 	})
 }
 
-// ofJails matches all flows of some addresses, which their next jails must not inherit.
+// ofJails matches all flows from and to the given jail addresses. The next jail to get one of these addresses must not
+// inherit them.
 type ofJails []netip.Addr
 
 func (jails ofJails) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 	return slices.Contains(jails, addressOf(tracked.Forward.SrcIP)) || slices.Contains(jails, addressOf(tracked.Reverse.SrcIP))
 }
 
-// toUDPPorts matches the flows of clients that may keep sending to some published ports.
+// toUDPPorts matches the UDP flows to the given published ports. A client that keeps sending would otherwise keep its
+// outdated flow alive.
 type toUDPPorts []uint16
 
-// changedPorts returns those of the targets that are not the same in other, or of all.
+// changedPorts returns the published UDP ports of the targets in c that are different or missing in other. If all is
+// set, it returns the UDP ports of all targets in c.
 func changedPorts(c, other Config, all bool) (ports toUDPPorts) {
 	for link, target := range c.Targets {
 		its := other.Targets[link]
@@ -88,8 +93,8 @@ func (ports toUDPPorts) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool 
 	return tracked.Forward.Protocol == unix.IPPROTO_UDP && slices.Contains(ports, tracked.Forward.DstPort)
 }
 
-// untranslatedFrom matches the UDP flows from some subnets that are neither masqueraded nor redirected. If jails
-// began them while the table was missing, they would reach no virtual IP and no other machine.
+// untranslatedFrom matches the UDP flows from the given subnets that are neither masqueraded nor redirected. A flow
+// that a jail started while the table was missing has no NAT, so it would never reach a virtual IP or another machine.
 type untranslatedFrom []netip.Prefix
 
 func (subnets untranslatedFrom) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {

@@ -14,17 +14,19 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// An uplink is an interface that forwards only because the jails need it to.
+// An uplink is an interface of the host on which Keel has enabled forwarding, only because the jails need it.
 //
-// Keel leaves net.ipv4.ip_forward alone, so that it still tells whether someone wants a router. Docker relies on
-// that too: it only protects its containers if it finds the setting off.
+// Keel enables forwarding per interface and never changes net.ipv4.ip_forward, so that this setting still shows whether
+// someone wants the host to be a router. Docker also relies on it: Docker only protects its containers if it finds the
+// setting off.
 type uplink struct {
 	Index    int    `json:"index"`
 	Name     string `json:"name"`
 	IsBridge bool   `json:"isBridge,omitempty"`
 }
 
-// A forwardingPlan has the uplinks that a record needs, and the names of the interfaces to change.
+// A forwardingPlan lists the uplinks that a record needs, and the interfaces on which forwarding must be enabled or
+// disabled.
 type forwardingPlan struct {
 	uplinks []uplink
 	enable  []string
@@ -79,10 +81,10 @@ func (p *forwardingPlan) require(link uplink, enabled bool) {
 	}
 }
 
-// candidates returns the bridges, the tunnel, the earlier uplinks, and the interfaces with an IPv4 address. Listing all
-// interfaces would take longer with each jail.
+// candidates returns the interfaces whose forwarding setting may need a change: the bridges, the tunnel, the previous
+// uplinks, and the interfaces with an IPv4 address. It avoids listing all interfaces, which gets slower with each jail.
 func candidates(r record) (links []uplink, err error) {
-	// What an interrupted listing lacks is found a second later.
+	// An interrupted listing may be incomplete. That is acceptable, because Keep checks again a second later.
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, err

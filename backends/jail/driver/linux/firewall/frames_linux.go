@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// stamp is the mark of a packet that has passed the table. The kernel clears it on the way into a jail.
+// stamp is the packet mark that shows that a packet has passed Keel's table. The kernel clears the mark when the packet
+// enters a jail.
 const stamp = 0x6b65656c // "keel"
 
 // Offsets in an Ethernet frame.
@@ -31,7 +32,8 @@ const (
 	ipHeaderEnd    = 34
 )
 
-// BridgeFilter lets a bridge deliver only what has passed the table. While that is missing, no jail receives anything.
+// BridgeFilter returns the filter for a bridge, which only delivers ARP and packets that have passed Keel's table. So
+// while the table is missing, jails receive no IP packets at all.
 func BridgeFilter() Filter {
 	return newFilter(netlink.HANDLE_MIN_EGRESS,
 		conditions{{load: bpf.LoadExtension{Num: bpf.ExtMark}, value: stamp}},
@@ -39,12 +41,13 @@ func BridgeFilter() Filter {
 	)
 }
 
-// LinkFilter returns the anti-spoofing filter for the host's end of a link. The jail can then send only IPv4, only
-// under its own addresses, and only to the host, even with CAP_NET_ADMIN.
+// LinkFilter returns the anti-spoofing filter for the host's end of a link. With it, the jail can only send IPv4 and
+// ARP, only from its own IP and MAC addresses, and only to the host, even if it has CAP_NET_ADMIN.
 //
-// Isolated bridge ports would not do: br_netfilter bridges a packet whose destination was translated to a neighbour.
+// Isolated bridge ports cannot replace this filter. If a packet's destination is translated to a jail on the same
+// bridge, br_netfilter bridges the packet, and isolated ports would block it.
 func LinkFilter(address netip.Prefix, jail, bridge driver.MAC) Filter {
-	// A load beyond the end would let the frame pass.
+	// Check the length first, because a load beyond the end of the frame would end the program and let the frame pass.
 	frame := func(kind uint16, length uint32) conditions {
 		return slices.Concat(
 			conditions{{load: bpf.LoadExtension{Num: bpf.ExtLen}, test: bpf.JumpGreaterOrEqual, value: length}},
@@ -65,7 +68,7 @@ func LinkFilter(address netip.Prefix, jail, bridge driver.MAC) Filter {
 	)
 }
 
-// conditions must all hold for a frame.
+// conditions is a list of tests that a frame must all pass.
 type conditions []condition
 
 type condition struct {
@@ -74,7 +77,7 @@ type condition struct {
 	value uint32
 }
 
-// has compares an even number of bytes.
+// has returns the conditions that a frame contains data at offset. The length of data must be even.
 func has(offset uint32, data []byte) (all conditions) {
 	for pair := range slices.Chunk(data, 2) {
 		load := bpf.LoadAbsolute{Off: offset, Size: 2}
@@ -85,7 +88,8 @@ func has(offset uint32, data []byte) (all conditions) {
 	return all
 }
 
-// newFilter drops a frame unless one of the alternatives holds. Filters of the operator get the others.
+// newFilter builds a filter that drops a frame unless it matches one of the alternatives. A matching frame is passed on
+// to the next filter, so that the operator's own filters still apply.
 func newFilter(hook uint32, alternatives ...conditions) Filter {
 	const nextFilter = math.MaxUint32 // TC_ACT_UNSPEC
 

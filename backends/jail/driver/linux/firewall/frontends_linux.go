@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
 
-// addVirtualIPs keeps everything but the host and its default bridge away from the virtual IPs, and
-// those from the programs of the host that listen on all addresses.
+// addVirtualIPs restricts access to the virtual IPs. Only the host and the jails on the default bridge can reach them,
+// and a connection to a virtual IP never reaches a program of the host that listens on all addresses.
 func (b builder) addVirtualIPs() {
 	vips := b.Chain("vips")
 	vips(nft.Redirected(), nft.Accept())
@@ -22,8 +22,8 @@ func (b builder) addVirtualIPs() {
 	vips(isProbe(), nft.Accept())
 	vips(nft.Protocol("icmp"), nft.Accept())
 
-	// A packet misses its translation if it is invalid, or arrives just as the table is replaced.
-	// A reset would end a good connection, whereas a dropped packet is sent again.
+	// A packet for a frontend arrives here untranslated if it is invalid, or if it arrived while the table was being
+	// replaced. Drop it, so that the client retransmits it. A reset would end a healthy connection.
 	for _, frontend := range b.Frontends {
 		vips(matchFrontend(frontend), nft.Drop())
 	}
@@ -39,7 +39,8 @@ func (b builder) addVirtualIPs() {
 	input(toVIP, nft.Drop())
 }
 
-// addFrontends sends new flows to a virtual IP to a replica, or else to the proxy.
+// addFrontends adds the NAT rules for virtual IPs. A new flow from a jail goes directly to a replica if possible, and
+// otherwise to the proxy. Flows from the host always go to the proxy.
 func (b builder) addFrontends() {
 	relay := b.Chain("relay")
 	direct := b.Chain("direct")
@@ -48,7 +49,8 @@ func (b builder) addFrontends() {
 		toFrontend := matchFrontend(frontend)
 		vip := frontend.Address.Addr()
 
-		// The proxy relays no UDP. Such a packet is dropped, so that the next one can choose a replica.
+		// The proxy does not relay UDP, except that it serves DNS. Other UDP packets without a replica are dropped, so
+		// that the next packet can choose a replica again.
 		if frontend.Protocol == "tcp" || vip == clusterapi.DNSAddress(b.Services) {
 			relay(toFrontend, nft.Redirect(netip.AddrPortFrom(vip, driver.RelayPort)))
 		}
@@ -66,7 +68,8 @@ func (b builder) addFrontends() {
 	fromJails(toVIP, nft.From(apijail.DefaultBridge), nft.Jump("direct"))
 	fromJails(toVIP, nft.From(apijail.DefaultBridge), nft.Jump("relay"))
 
-	// The host's source address is the virtual IP itself, to which no replica could reply.
+	// The host must use the proxy. Its source address is the virtual IP itself, so the reply of a replica would not
+	// find its way back.
 	fromHost := b.NAT("from-host", nftables.ChainHookOutput)
 	fromHost(toVIP, nft.Jump("relay"))
 }
@@ -77,13 +80,14 @@ func matchFrontend(frontend driver.Frontend) nft.Part {
 	return slices.Concat(nft.Destination.Is(address.Addr()), nft.ToPort(frontend.Protocol, address.Port()))
 }
 
-// addReplicas lets each of n replicas take one of n flows.
+// addReplicas adds the rules that distribute new flows evenly among the replicas of a frontend.
 func (b builder) addReplicas(rule nft.AddRule, frontend driver.Frontend) {
 	replicas := frontend.Replicas
 	protocol := nft.Protocol(frontend.Protocol)
 
-	// A replica accepts no packet from its own address. It needs the proxy to reach itself, and for UDP it gets
-	// its neighbour in the list.
+	// A replica cannot be sent to itself, because it does not accept a packet from its own address. So a local replica
+	// that connects to its own Service uses the proxy. The proxy does not relay UDP, so UDP goes to the next replica in
+	// the list instead.
 	for i, replica := range replicas {
 		neighbour := replicas[(i+1)%len(replicas)]
 

@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// probeSequence fills the sequence and acknowledgment numbers of a probe. Unlike a mark or a port, no other
-	// firewall changes them.
+	// probeSequence identifies a probe. It fills the TCP sequence and acknowledgment numbers, because other firewalls
+	// may change a mark or a port, but do not change these fields.
 	probeSequence = "keelprob"
 
-	// probeMAC is the sender of a probe's frame. All other frames that leave a bridge have the bridge's own MAC.
+	// probeMAC is the source MAC address of a probe's frame. All other frames that leave a bridge have the bridge's own
+	// MAC.
 	probeMAC = "\x06keel\x00"
 )
 
@@ -32,10 +33,11 @@ type probe struct {
 	ingress int // the index of the interface
 
 	published apijail.Port // for the path Inbound
-	passed    bool         // set once it is sent
+	passed    bool         // whether it passed all firewalls; set by send
 }
 
-// inject sends probes out of a bridge, from where a temporary tc filter redirects them to the interface ingress.
+// inject sends probes out of a bridge. A temporary tc filter redirects them from there to the interface ingress, where
+// the host receives them like packets from outside.
 func inject(probes []probe, socket, bridge, ingress int) error {
 	const (
 		priority     = 0x6b65 // after the BridgeFilter
@@ -43,14 +45,15 @@ func inject(probes []probe, socket, bridge, ingress int) error {
 	)
 
 	place := netlink.FilterAttrs{LinkIndex: bridge, Parent: netlink.HANDLE_MIN_EGRESS, Priority: priority, Protocol: unix.ETH_P_IP}
-	remove := func() { _ = netlink.FilterDel(&netlink.U32{FilterAttrs: place}) } // it only matches probes
+	// An error is ignored, because a leftover filter only matches probes.
+	remove := func() { _ = netlink.FilterDel(&netlink.U32{FilterAttrs: place}) }
 
 	redirect := netlink.NewMirredAction(ingress)
 	redirect.MirredAction = netlink.TCA_INGRESS_REDIR
 
 	isProbe := netlink.TcU32Key{Off: senderFromIP, Val: binary.BigEndian.Uint32([]byte(probeMAC)), Mask: 1<<32 - 1}
 
-	remove() // that of a killed process
+	remove() // a killed process may have left its filter behind
 	defer remove()
 
 	err := netlink.FilterAdd(&netlink.U32{
@@ -74,7 +77,7 @@ func inject(probes []probe, socket, bridge, ingress int) error {
 	return nil
 }
 
-// frame returns an Ethernet frame with the headers of RFC 791 and RFC 9293.
+// frame encodes the probe as an Ethernet frame with an IPv4 header (RFC 791) and a TCP header (RFC 9293).
 func (p probe) frame() []byte {
 	const (
 		headerSize = 20
@@ -108,7 +111,7 @@ func (p probe) frame() []byte {
 	return slices.Concat(ethernet, ip, tcp)
 }
 
-// checksum is that of RFC 1071, for an even number of bytes.
+// checksum returns the Internet checksum (RFC 1071) of data, whose length must be even.
 func checksum(data []byte) uint16 {
 	var sum uint32
 	for word := range slices.Chunk(data, 2) {

@@ -5,5 +5,5 @@ import (
 	"errors"
 )
 
-// Keep only works on Linux.
+// Keep returns errors.ErrUnsupported, because this firewall only exists on Linux.
 func Keep(context.Context, string) (stop func(), err error) { return nil, errors.ErrUnsupported }

@@ -8,9 +8,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
 
-// Keep looks after the Firewall in a directory until stop is called, for a process that outlives the agent. It
-// restores the table as soon as that is deleted, and follows the host's interfaces every second. Edits of single
-// rules are left for the agent to report and repair.
+// Keep maintains the Firewall whose state is in dir, in the background, until stop is called. It is meant for a process
+// that outlives the agent. It restores the table as soon as the table is deleted, and checks every second whether the
+// forwarding settings still match the host's interfaces. It does not watch for edits of single rules, which the agent
+// reports and repairs.
 func Keep(ctx context.Context, dir string) (stop func(), err error) {
 	monitor, err := nft.NewMonitor()
 	if err != nil {
@@ -32,7 +33,7 @@ func (f *Firewall) keep(ctx context.Context, monitor nft.Monitor) {
 	defer f.disconnect()
 
 	for due := true; ctx.Err() == nil; {
-		// The agent meets the same error, and reports it.
+		// The error is not logged here, because the agent runs into the same error and reports it.
 		failed := due && f.Update(ctx, func(*Config) {}) != nil
 
 		due = monitor.AwaitDeletion(TableName, time.Second) || failed || !f.forwardsAsSaved()

@@ -18,7 +18,8 @@ import (
 const (
 	knownSet = "known"
 
-	// These have the source and destination of refused connections. A scan of many addresses fills only the second.
+	// These sets record the source and destination of refused connections, to known and to other addresses. They are
+	// separate so that a scan of many addresses only fills the second set.
 	refusedKnownSet = "refused-known"
 	refusedOtherSet = "refused-other"
 	maxRefusals     = 1024
@@ -27,7 +28,7 @@ const (
 	dnsPort = 53
 	ntpPort = 123
 
-	// These keep one jail from filling the socket of the cluster's DNS.
+	// These rate limits keep a single jail from filling the socket buffer of the cluster's DNS server.
 	queriesPerSecond = 2000
 	queryBurst       = 128
 )
@@ -39,8 +40,9 @@ type policyBuilder struct {
 	rules isolation.Rules
 }
 
-// addPolicy filters packets before their destination is translated, so that one rule covers the relay and the kernel
-// path of a virtual IP. It filters all that a client sends, so no connection outlasts its permission.
+// addPolicy adds the chains that enforce the isolation policy. They run before the destination is translated, so one
+// rule covers a virtual IP whether the relay or the kernel forwards the connection. They check every packet from a
+// client, and not only the first, so that revoking a permission also cuts existing connections.
 func (b policyBuilder) addPolicy() {
 	b.addAddresses(knownSet, b.rules.Known)
 	b.addRefusal("refuse-known", refusedKnownSet)
@@ -78,7 +80,7 @@ func (b policyBuilder) addRefusal(chain, set string) {
 	rule(nft.Drop())
 }
 
-// addDepartures filters what the jails of this host send.
+// addDepartures adds the rules for packets that the jails of this host send.
 func (b policyBuilder) addDepartures() {
 	clients := b.Map("clients", nftables.TypeIPAddr, nftables.TypeVerdict)
 	chains := map[string]string{} // by description
@@ -108,7 +110,8 @@ func (b policyBuilder) addDepartures() {
 	rule(nft.Source.JumpBy("clients"))
 	rule(nft.Destination.InSet(knownSet), nft.Jump("refuse-known"))
 
-	// The news of an address may be on its way. Without a reset, the client tries again.
+	// An unknown address in the cluster may belong to a new jail that this node has not heard of yet. Drop the packet
+	// without a reset, so that the client retransmits it.
 	if b.Cluster.IsValid() {
 		toCluster := nft.Destination.In(b.Cluster)
 
@@ -131,7 +134,7 @@ func (b policyBuilder) addDepartures() {
 	metadata(nft.Jump("refuse-other"))
 }
 
-// addClientChain adds the chain of all jails with these permissions.
+// addClientChain adds the chain for outgoing packets that is shared by all jails with the same permissions.
 func (b policyBuilder) addClientChain(name string, jail isolation.Permissions) {
 	rule := b.Chain(name)
 	b.acceptZones(rule, nft.Destination, "servers", jail.ClientIn, b.rules.Servers)
@@ -151,8 +154,9 @@ func (b policyBuilder) addClientChain(name string, jail isolation.Permissions) {
 	}
 }
 
-// addArrivals filters what comes from other nodes. They have allowed it, so a refusal means that one side is not
-// up to date yet, and the client should try again.
+// addArrivals adds the rules for packets from other nodes. The sending node has already allowed such a packet, so a
+// refusal means that one of the two nodes has an outdated policy. The packet is therefore dropped without a reset, and
+// the client retransmits it.
 func (b policyBuilder) addArrivals() {
 	servers := b.Map("servers", nftables.TypeIPAddr, nftables.TypeVerdict)
 	for address, jail := range b.rules.Jails {
@@ -184,7 +188,8 @@ func (b policyBuilder) serverChain(jail isolation.Permissions) string {
 	return name
 }
 
-// acceptZones accepts a packet if its peer has a role in one of the zones.
+// acceptZones adds rules that accept a packet if the address in its peer field is among the members of one of the
+// zones. role, which is "clients" or "servers", is used to name the sets.
 func (b policyBuilder) acceptZones(
 	rule nft.AddRule, peer nft.Field, role string, zones []isolation.Zone, members map[isolation.Zone][]netip.Addr,
 ) {
@@ -202,7 +207,8 @@ func (b policyBuilder) acceptZones(
 	}
 }
 
-// identifier returns a name for nftables that resembles a text, and that no other text has.
+// identifier turns any text into a valid nftables name. The name is a readable form of the text, followed by a hash
+// that makes it unique.
 func identifier(text string) string {
 	isOther := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }
 	sum := sha256.Sum256([]byte(text))
@@ -214,7 +220,8 @@ func (f *Firewall) refusals() isolation.Refusals {
 	refusals := isolation.Refusals{}
 
 	for _, set := range []string{refusedKnownSet, refusedOtherSet} {
-		pairs, _ := f.table.Elements(f.conn.Conn, set) // a missing hint must not make the jails unknown
+		// Refusals are only hints. An error here must not make the state of the jails unknown.
+		pairs, _ := f.table.Elements(f.conn.Conn, set)
 		slices.SortFunc(pairs, func(a, b nftables.SetElement) int { return slices.Compare(a.Key, b.Key) })
 
 		for _, pair := range pairs {

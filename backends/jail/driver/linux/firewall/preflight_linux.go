@@ -15,11 +15,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// temporaryGroup is the interface group of a bridge that only Preflight needs.
+// temporaryGroup is the interface group that marks a bridge as created by Preflight, which may delete it again.
 const temporaryGroup = 0x6b656570
 
-// Preflight probes the paths of a host's jails. If there are no jails, it sets up just enough to probe the paths that
-// jails in the subnet would have, and removes that again. After a kill, the next call removes it.
+// Preflight checks whether other firewalls block the paths that jails need. If the host has no jails, it temporarily
+// sets up just enough to probe the paths that jails in subnet would use. If the process is killed, the next call
+// removes the temporary setup.
 func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (found Findings, err error) {
 	err = f.locked(ctx, func(loaded bool) (err error) {
 		removeTemporaryPort()
@@ -82,7 +83,8 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 		return nil, fmt.Errorf("attach a veth pair to %s: %w", apijail.DefaultBridge, err)
 	}
 
-	// The route below must take no address from a network of the host, such as a VPN's 10.0.0.0/8.
+	// The route added below must not take an address away from one of the host's networks, such as a VPN's 10.0.0.0/8.
+	// In that case, probe with a reserved subnet instead.
 	if existing := routeTo(gateway.Addr().Next()); existing.LinkIndex != bridge.Attrs().Index && !isDefault(existing) {
 		gateway = netip.MustParsePrefix("203.0.113.1/24") // reserved by RFC 5737
 	}
@@ -102,7 +104,8 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 	return found.Blocked, err
 }
 
-// isDefault reports whether a route leads where the default route does, or like it nowhere.
+// isDefault reports whether a route has the same interface and gateway as the default route. On a host without a
+// default route, it is true for the zero Route of an unreachable address.
 func isDefault(route netlink.Route) bool {
 	uplink := routeTo(stranger())
 
@@ -137,7 +140,8 @@ func prepareBridge(bridge netlink.Link) error {
 
 const temporaryPort = "kl-preflight"
 
-// addTemporaryPort gives a bridge a carrier, without which it receives no probe.
+// addTemporaryPort attaches a veth pair to a bridge, and waits until the bridge has a carrier. A bridge without a
+// carrier receives no probes.
 func addTemporaryPort(ctx context.Context, bridge netlink.Link) error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = temporaryPort
@@ -165,6 +169,6 @@ func addTemporaryPort(ctx context.Context, bridge netlink.Link) error {
 
 func removeTemporaryPort() {
 	if port, err := netlink.LinkByName(temporaryPort); err == nil {
-		_ = netlink.LinkDel(port) // the next addTemporaryPort reports it
+		_ = netlink.LinkDel(port) // if this fails, the next addTemporaryPort reports an error
 	}
 }

@@ -31,31 +31,36 @@ const (
 	ToRelay           // from a jail to the DNS and the virtual IPs of a cluster
 )
 
-// Blocked is true for each path on which the host has dropped all probes, and false if one has passed. It lacks the
-// paths that were not probed, such as Outbound on a host without a default route.
+// Blocked maps each probed path to true if the host has dropped its probes, and to false if they have passed. Inbound
+// is only true if all probed ports of a subnet are closed. Paths that were not probed are missing, such as Outbound on
+// a host without a default route.
 type Blocked map[Path]bool
 
-// Findings say what the other firewalls of a host do to probes.
+// Findings are the results of probing the host's other firewalls.
 type Findings struct {
 	Blocked Blocked
 
-	// Closed has the published TCP ports that no known client gets through to.
+	// Closed lists the published TCP ports that no known client can reach.
 	Closed []apijail.Port
 }
 
 const (
-	// These sets have the source ports of the probes that have entered the host, and that have passed all firewalls.
+	// These sets record probes by their source port: enteredSet when a probe enters the host, and passedSet when it has
+	// passed all firewalls.
 	enteredSet = "probes-entered"
 	passedSet  = "probes-passed"
 
-	// visitorSet has some of the recent visitors.
+	// visitorSet records some of the clients that have recently reached a published TCP port, together with the jail's
+	// port.
 	visitorSet = "visitors"
 
-	// probeInterval is for changes that nftables does not count, such as those of iptables-legacy.
+	// probeInterval is how often the probes are repeated while the nftables generation is unchanged. This catches
+	// changes that do not increase the generation, such as changes through iptables-legacy.
 	probeInterval = 10 * time.Second
 )
 
-// stranger stands for a machine on the internet. It is the dummy address of RFC 7600, which no machine has.
+// stranger returns the address with which probes represent an arbitrary machine on the internet. It is the dummy
+// address of RFC 7600, which no real machine has.
 func stranger() netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 0, 8}) }
 
 // tcpSequence is the offset of the sequence number in a TCP header. The acknowledgment number follows it.
@@ -63,9 +68,10 @@ const tcpSequence = 4
 
 func isProbe() nft.Part { return nft.HasBytes("tcp", tcpSequence, []byte(probeSequence)) }
 
-// dropAnswers keeps the rejections of other firewalls from leaving the host.
+// dropAnswers adds rules that drop the TCP resets and ICMP errors with which other firewalls reject probes, so that
+// these answers never leave the host.
 func dropAnswers(rule nft.AddRule) {
-	const quotedTCP = 8 + 20 // in an ICMP error
+	const quotedTCP = 8 + 20 // the offset of the quoted TCP header in an ICMP error
 
 	// A reset has the sequence number 0, and acknowledges the SYN.
 	reset := binary.BigEndian.AppendUint32(make([]byte, 4), binary.BigEndian.Uint32([]byte(probeSequence))+1)
@@ -75,8 +81,8 @@ func dropAnswers(rule nft.AddRule) {
 	rule(nft.HasBytes("tcp", tcpSequence, reset), nft.Drop())
 }
 
-// addProbes records each probe before and after all other firewalls, and then drops it. So no jail and no other
-// machine ever receives one.
+// addProbes adds the chains that record each probe twice, before and after all other firewalls, and then drop it. No
+// jail and no other machine ever receives a probe.
 func (b builder) addProbes() {
 	const (
 		first = -399 // just after fragments are reassembled
@@ -87,7 +93,8 @@ func (b builder) addProbes() {
 	b.DynamicSet(passedSet, nftables.TypeInetService, 1<<16, 2*time.Second)
 	b.DynamicSet(visitorSet, addressAndPort(), 256, 30*time.Second)
 
-	// Only a process of the host can give a packet a mark. Forged probes would bypass the isolation policy.
+	// Drop a probe that lacks the mark, because a forged probe would bypass the isolation policy. Only a process on the
+	// host can set a mark.
 	entry := b.Filter("probe-entry", nftables.ChainHookPrerouting, nftables.ChainPriorityRef(first))
 	entry(isProbe(), nft.HasMark(stamp), nft.Record(enteredSet, nft.SourcePort), nft.Mark(0), nft.Accept())
 	entry(isProbe(), nft.Drop())
@@ -105,7 +112,7 @@ func (b builder) addProbes() {
 	forward(nft.New(), nft.To(anyBridge), nft.Redirected(), nft.Protocol("tcp"), nft.Record(visitorSet, nft.Source, nft.Port))
 }
 
-// A probeCache has the last result, so that an unchanged host is not probed at every listing.
+// A probeCache holds the result of the last probes, so that an unchanged host is not probed at every listing.
 type probeCache struct {
 	Findings
 
@@ -113,7 +120,8 @@ type probeCache struct {
 	probed     time.Time
 }
 
-// probeAll needs the table to be loaded.
+// probeAll probes the paths of all subnets that have jails, or returns the cached result if it is still current. The
+// table must be loaded.
 func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error) {
 	last := f.probes
 
@@ -135,7 +143,8 @@ func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error
 	return found, nil
 }
 
-// probeSubnet adds the findings for the jails behind a gateway. There are none if no jail is attached there.
+// probeSubnet probes the paths of the jails behind a gateway, and adds the results to found. It adds nothing if no jail
+// is attached to that subnet's bridge.
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix, found *Findings) error {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
 	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
@@ -178,7 +187,7 @@ func hasCarrier(link netlink.Link) bool { return link.Attrs().RawFlags&unix.IFF_
 
 // send injects probes through a bridge, and returns those that have entered the host, with their results.
 func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probes []probe) (entered []probe, _ error) {
-	// The sets still have the IDs of the last two seconds.
+	// Give each probe a new ID, because the sets still contain the IDs from the last two seconds.
 	for i := range probes {
 		f.lastProbe++
 		probes[i].id = uint16(1024 + f.lastProbe%60000)
@@ -189,7 +198,7 @@ func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probe
 		return nil, err
 	}
 
-	// The kernel has usually handled a probe when it is sent, but may leave that to another CPU.
+	// The kernel has usually processed a probe by the time the send returns, but it may defer the work to another CPU.
 	err = wait.Poll{Interval: 5 * time.Millisecond, Timeout: 100 * time.Millisecond}.Until(ctx, func() (bool, error) {
 		atEntry, entryErr := table.Elements(f.conn.Conn, enteredSet)
 		atExit, exitErr := table.Elements(f.conn.Conn, passedSet)
@@ -219,7 +228,7 @@ func (p probe) isIn(set []nftables.SetElement) bool {
 	return slices.ContainsFunc(set, func(e nftables.SetElement) bool { return binary.BigEndian.Uint16(e.Key) == p.id })
 }
 
-// routeTo returns the zero value if an address is unreachable.
+// routeTo returns the route that the kernel would use for an address, or the zero Route if the address is unreachable.
 func routeTo(address netip.Addr) netlink.Route {
 	if !address.IsValid() {
 		return netlink.Route{}
@@ -233,9 +242,11 @@ func routeTo(address netip.Addr) netlink.Route {
 	return routes[0]
 }
 
-// probesFromJails uses the real interfaces and subnets, because the rules of other firewalls name them.
+// probesFromJails returns the probes for the paths that start at a jail behind gateway. They use the real bridge and
+// subnet, because the rules of other firewalls match on those.
 func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) {
-	// The jails of an application need all ports, and a firewall may allow just the well-known ones.
+	// Probe an unusual port. The jails of an application need all ports, and a firewall may allow only the well-known
+	// ones.
 	const anyPort = 49151
 
 	jail := gateway.Addr().Next()
@@ -258,7 +269,8 @@ func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) 
 	return all
 }
 
-// portsIn returns the public TCP ports of a subnet, or the lowest of very many.
+// portsIn returns the TCP ports that the jails of a subnet publish on addresses other than loopback. If there are very
+// many, it returns only the lowest.
 func (c Config) portsIn(gateway netip.Prefix) (all []apijail.Port) {
 	const maxPorts = 64
 
@@ -275,7 +287,8 @@ func (c Config) portsIn(gateway netip.Prefix) (all []apijail.Port) {
 	return all[:min(len(all), maxPorts)]
 }
 
-// probesFrom returns the probes from a client to the ports that are published on the address that faces it.
+// probesFrom returns a probe from client to each of the ports. The probes go to the host address that the route to
+// client uses, and ports that are not published on that address are skipped.
 func probesFrom(client netip.Addr, ports ...apijail.Port) (all []probe) {
 	uplink := routeTo(client)
 	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())
@@ -298,7 +311,7 @@ func injectAll(probes []probe, bridge int) error {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
 
-	// The kernel takes milliseconds to close a packet socket.
+	// Close the socket in the background, because the kernel takes milliseconds to close a packet socket.
 	defer func() { go unix.Close(socket) }() //nolint:errcheck // nothing is buffered
 
 	if err := unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MARK, stamp); err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// BridgePrefix begins the names of the bridges of jails.
+	// BridgePrefix is the prefix of the names of Keel's bridges.
 	BridgePrefix = "keel"
 
 	// TableName is the name of Keel's table, in the family ip.
@@ -33,7 +33,8 @@ func newBuilder(c Config) builder {
 	return builder{Config: c, Table: nft.NewTable(nftables.TableFamilyIPv4, TableName)}
 }
 
-// A tableCache keeps the two parts of the table that grow with the jails. Most changes concern only one.
+// A tableCache caches the two parts of the table that grow with the number of jails: the isolation policy and the
+// published ports. Most changes only require rebuilding one of them.
 type tableCache struct {
 	policy builder
 	ports  builder
@@ -70,7 +71,7 @@ func (cache *tableCache) get(r record) *nft.Table {
 	return b.Table
 }
 
-// rebuildFor does nothing if the table was built for the same Config.
+// rebuildFor calls build to create a new table for c, unless the current table was built for the same Config.
 func (b *builder) rebuildFor(c Config, build func(builder)) {
 	if b.Table == nil || !reflect.DeepEqual(b.Config, c) {
 		*b = newBuilder(c)
@@ -87,13 +88,15 @@ func (c Config) gateways() []netip.Prefix {
 	return slices.SortedFunc(maps.Keys(all), netip.Prefix.Compare)
 }
 
-// addForwarding lets other machines and other bridges reach jails only through published ports, and the uplinks
-// reach nothing else. The policy has already filtered what comes from a jail.
+// addForwarding adds the rules for forwarded packets. Other machines and other bridges can reach jails only through
+// published ports, and packets from an uplink are not forwarded to anything but jails. Packets from a jail have already
+// been filtered by the isolation policy.
 func (b builder) addForwarding(uplinks []uplink) {
 	inbound := b.Chain("inbound")
 	inbound(nft.Established(), nft.Accept())
 
-	// An invalid packet of a replica is not translated back. Its client would answer with a reset.
+	// Drop the invalid packets of a replica. NAT does not translate their source back to the virtual IP, so the client
+	// would not recognize them and would answer with a reset.
 	if b.Cluster.IsValid() {
 		inbound(nft.Source.In(b.Cluster), nft.Invalid(), nft.Drop())
 		inbound(nft.Source.In(b.Cluster), nft.Destination.In(b.Cluster), nft.Destination.InSet(knownSet), nft.Accept())
@@ -111,11 +114,11 @@ func (b builder) addForwarding(uplinks []uplink) {
 	forward := b.Filter("forward", nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	forward(nft.HasMark(stamp), nft.Mark(0)) // see addStamp
 	forward(nft.To(anyBridge), nft.Jump("inbound"))
-	forward(nft.From(anyBridge), nft.Invalid(), nft.Drop()) // it would not be masqueraded
+	forward(nft.From(anyBridge), nft.Invalid(), nft.Drop()) // invalid packets would not be masqueraded
 	forward(nft.From(driver.TunnelInterface), nft.Drop())
 
 	for _, link := range uplinks {
-		// With br_netfilter, the frames of the host's virtual machines come here too.
+		// With br_netfilter, this chain also sees bridged frames, such as the traffic of the host's virtual machines.
 		if link.IsBridge {
 			forward(nft.From(link.Name), nft.To(link.Name), nft.Accept())
 		}
@@ -124,16 +127,17 @@ func (b builder) addForwarding(uplinks []uplink) {
 	}
 }
 
-// addStamp marks the packets that the filter of a bridge lets through. It comes last, so that it disturbs no other
-// use of the mark.
+// addStamp adds the chains that mark packets for jails with the stamp, without which BridgeFilter drops them. The
+// chains run after all others, so that the stamp does not interfere with other uses of the packet mark.
 func (b builder) addStamp() {
 	rule := b.Filter("stamp", nftables.ChainHookPostrouting, nftables.ChainPriorityRef(10000))
-	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // there is no shorter way to a neighbour
+	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // jails must reach each other through the gateway
 	rule(nft.To(anyBridge), nft.Mark(stamp))
 	dropAnswers(rule)
 
-	// With br_netfilter, a packet whose destination was translated to a neighbour also meets the filter before it is
-	// forwarded, unless the host has a fresh ARP entry for that neighbour. It has passed the policy by then.
+	// With br_netfilter, a packet whose destination was translated to a jail on the same bridge also hits the bridge's
+	// filter before it is forwarded, unless the host has a fresh ARP entry for that jail. So stamp such a packet early.
+	// It has already passed the isolation policy at this point.
 	early := b.Filter("stamp-bridged", nftables.ChainHookPrerouting, nftables.ChainPriorityRef(10000))
 	for _, subnet := range b.gateways() {
 		early(nft.From(anyBridge), nft.Redirected(), nft.Destination.In(subnet), nft.Mark(stamp))
@@ -146,7 +150,8 @@ func (b builder) addStamp() {
 func (b builder) addMasquerading() {
 	rule := b.NAT("postrouting", nftables.ChainHookPostrouting)
 
-	// A jail that uses its own published port would not accept a packet from its own address.
+	// Masquerade connections from a jail to its own published port, because the jail would not accept a packet that
+	// comes from its own address.
 	hairpins := b.Set("hairpins", addressPair())
 	for _, target := range b.Targets {
 		hairpins.Add(slices.Repeat(target.Address.Addr().AsSlice(), 2), nil)
@@ -160,15 +165,17 @@ func (b builder) addMasquerading() {
 	}
 
 	rule(nft.From(anyBridge), nft.Jump("outbound"))
-	rule(nft.From(anyBridge), nft.Drop()) // while that chain is being replaced
+	rule(nft.From(anyBridge), nft.Drop()) // only reached while the outbound chain is being replaced
 
 	b.addOutbound()
 }
 
-// addOutbound keeps a jail from sending from the port of another server. The packets of that server's clients would
-// count as replies, and go to the jail (CVE-2021-3773).
+// addOutbound masquerades the outgoing connections of jails, using only source ports that are not published. If a jail
+// could send from another server's port, packets from that server's clients would be treated as replies and delivered
+// to the jail (CVE-2021-3773).
 func (b builder) addOutbound() {
-	// WireGuard and SIP send from the port on which they listen.
+	// A jail may keep a source port that it publishes itself, because protocols such as WireGuard and SIP send from the
+	// port on which they listen.
 	own := b.Set("own-ports", addressAndPort())
 
 	var published []apijail.Port
@@ -201,8 +208,9 @@ func addressPair() nftables.SetDatatype {
 	return nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeIPAddr)
 }
 
-// addPublishedPorts keeps the ports on the address of a bridge for the host and its jails. Linux accepts a packet
-// for any of its addresses on any interface, so that address alone keeps no neighbour away.
+// addPublishedPorts adds the NAT rules that forward published ports to their jails. A port that is published on a
+// bridge's address is only forwarded for the host and its jails. That needs its own chain, because Linux accepts a
+// packet for any of its addresses on any interface, so other machines on the LAN could reach that address too.
 func (b builder) addPublishedPorts() {
 	private := b.Chain("bridge-ports")
 
@@ -250,7 +258,7 @@ func (b builder) addPortMaps(protocol string) {
 			to := nft.AddrPortBytes(netip.AddrPortFrom(target.Address.Addr(), uint16(port.ContainerPort)))
 
 			switch address := from.Addr(); {
-			case address.IsLoopback(), address.Is6(): // only relayed
+			case address.IsLoopback(), address.Is6(): // served by a relay, not by NAT
 			case !address.IsValid(), address.IsUnspecified():
 				onAll.Add(nft.PortBytes(from.Port()), to)
 			case slices.Contains(target.OnBridge, address):

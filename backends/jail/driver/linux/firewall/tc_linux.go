@@ -23,7 +23,8 @@ type Filter struct {
 func (f Filter) Attach(index int) error {
 	attributes := netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}
 
-	// Unlike adding, this fails for a qdisc of the kind ingress, which would run every filter in that direction.
+	// Use QdiscReplace, because unlike QdiscAdd it fails if the interface has a qdisc of the kind ingress. That qdisc
+	// would run every filter on incoming packets, including the filters meant for outgoing ones.
 	if err := netlink.QdiscReplace(&netlink.Clsact{QdiscAttrs: attributes}); err != nil {
 		return fmt.Errorf("add the qdisc clsact, which needs the kernel module sch_ingress: %w", err)
 	}
@@ -47,7 +48,7 @@ func (f Filter) Attach(index int) error {
 func (f Filter) IsAttached(index int) (bool, error) {
 	responses, err := f.request(unix.RTM_GETTFILTER, 0, index).Execute(unix.NETLINK_ROUTE, unix.RTM_NEWTFILTER)
 
-	// These are for a missing filter, qdisc and interface.
+	// These errors mean that the filter, the qdisc or the interface is missing, in that order.
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENODEV) {
 		return false, nil
 	}
@@ -55,7 +56,8 @@ func (f Filter) IsAttached(index int) (bool, error) {
 	return slices.ContainsFunc(responses, func(response []byte) bool { return bytes.Contains(response, f.code()) }), err
 }
 
-// request is needed because the library only knows filters in eBPF.
+// request builds a netlink request for the filter by hand, because the netlink library only supports eBPF filters and
+// not classic BPF.
 func (f Filter) request(kind, flags, index int) *nl.NetlinkRequest {
 	const priority = 1
 
@@ -71,9 +73,9 @@ func (f Filter) request(kind, flags, index int) *nl.NetlinkRequest {
 	return request
 }
 
-// code returns an array of struct sock_filter.
+// code returns the assembled program as an array of struct sock_filter.
 func (f Filter) code() (code []byte) {
-	instructions, _ := bpf.Assemble(f.program) // they are all valid
+	instructions, _ := bpf.Assemble(f.program) // this package only builds valid instructions
 
 	for _, instruction := range instructions {
 		code = binary.NativeEndian.AppendUint16(code, instruction.Op)

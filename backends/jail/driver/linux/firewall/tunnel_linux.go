@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
 
-// addTunnel keeps the traffic of the cluster off all other interfaces, whatever the routes say.
+// addTunnel adds rules that drop cluster traffic on all interfaces except the tunnel, the bridges and loopback. So even
+// a wrong route cannot make that traffic bypass the encryption.
 func (b builder) addTunnel() {
 	leaving := b.Filter("tunnel-out", nftables.ChainHookPostrouting, nftables.ChainPriorityFilter)
 	arriving := b.Filter("tunnel-in", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
@@ -21,7 +22,8 @@ func (b builder) addTunnel() {
 		leaving(nft.From(anyBridge), nft.Destination.In(network), nft.Drop())
 	}
 
-	// Until the cluster is set up, it is unknown whether the host itself needs these addresses.
+	// Only restrict the host's own traffic once the cluster is set up. Before that, the host may need these addresses
+	// for another network.
 	if b.Cluster.IsValid() {
 		leaving(nft.Destination.In(b.Cluster), nft.Drop())
 		arriving(nft.Source.In(b.Cluster), nft.Drop())

@@ -16,21 +16,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// headerSize is that of struct nfgenmsg, which precedes the attributes of a message.
+// headerSize is the size of struct nfgenmsg, which precedes the attributes of a message.
 const headerSize = 4
 
 func messageType(kind int) netlink.HeaderType {
 	return netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind)
 }
 
-// A Conn is a lasting connection to nftables. It is not safe for concurrent use, and useless after an error.
+// A Conn is a long-lived connection to nftables. It is not safe for concurrent use, and must not be reused after an
+// error.
 type Conn struct {
 	*nftables.Conn
 
 	socket *netlink.Conn
 }
 
-// Connect opens a socket whose buffers hold a transaction with thousands of rules. Call CloseLasting after it.
+// Connect opens a connection whose socket buffers are large enough for a transaction with thousands of rules. Close it
+// with CloseLasting.
 func Connect() (_ *Conn, err error) {
 	const size = 32 << 20
 
@@ -48,7 +50,8 @@ func Connect() (_ *Conn, err error) {
 	return c, nil
 }
 
-// Generation returns a number that each transaction on any table increases by one. It is never 0.
+// Generation returns the kernel's ruleset generation, a counter that each transaction on any table increases by one. It
+// is never 0.
 func (c *Conn) Generation() (uint32, error) {
 	header := netlink.Header{Type: messageType(unix.NFT_MSG_GETGEN), Flags: netlink.Request}
 
@@ -67,7 +70,8 @@ func (c *Conn) Generation() (uint32, error) {
 }
 
 func attribute(message netlink.Message, kind uint16) []byte {
-	attributes, _ := netlink.UnmarshalAttributes(message.Data[min(headerSize, len(message.Data)):]) // from the kernel
+	// The message comes from the kernel, so it is well-formed.
+	attributes, _ := netlink.UnmarshalAttributes(message.Data[min(headerSize, len(message.Data)):])
 
 	for _, a := range attributes {
 		if a.Type == kind {
@@ -78,21 +82,23 @@ func attribute(message netlink.Message, kind uint16) []byte {
 	return nil
 }
 
-// awaitPackets returns once the kernel has finished the packets that it is routing, which takes a grace period of
-// RCU. See membarrier(2).
+// awaitPackets waits until the kernel has finished processing the packets that are currently in flight. It does so by
+// waiting for an RCU grace period. See membarrier(2).
 func awaitPackets() {
 	const cmdGlobal = 1
 
 	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, cmdGlobal, 0, 0); errno != 0 {
-		<-time.NewTimer(100 * time.Millisecond).C // it is not available with nohz_full
+		<-time.NewTimer(100 * time.Millisecond).C // membarrier is not available with nohz_full
 	}
 }
 
-// Digests holds two hashes for each chain: of the rules that Keel sent, and of the rules that the kernel returned
-// afterwards. Both are needed to detect an edit, because the kernel returns rules in a slightly different form.
+// Digests maps the name of each chain to a hash over both the rules that Keel sent and the rules that the kernel
+// returned afterwards. The hash detects later edits. The two sets of rules cannot be compared directly, because the
+// kernel returns rules in a slightly different form.
 type Digests map[string]string
 
-// Digests reads back the chains that Load has written, and takes the others from earlier.
+// Digests returns the digests of all chains of the table. It reads the chains in written back from the kernel, and
+// copies the digests of the other chains from earlier. written is the result of Load.
 func (t *Table) Digests(conn *nftables.Conn, written []string, earlier Digests) (digests Digests, err error) {
 	digests = make(Digests, len(t.chains))
 	for name := range t.chains {
@@ -115,7 +121,7 @@ func (c *chain) digest(conn *nftables.Conn) (string, error) {
 		return "", err
 	}
 
-	// Someone else may have been quick enough to change the chain.
+	// Another program may already have changed the chain. An empty digest never matches, so the table is then repaired.
 	if len(loaded) != len(c.rules) {
 		return "", nil
 	}
@@ -131,8 +137,8 @@ func (c *chain) digest(conn *nftables.Conn) (string, error) {
 	return hex.EncodeToString(sum[:12]), err
 }
 
-// IsLoaded reports whether the kernel has exactly this table. A chain or set that cannot be read counts as changed,
-// because the library does not understand all that others may put there.
+// IsLoaded reports whether the kernel has exactly this table. A chain or set that cannot be read is treated as changed
+// and not as an error, because google/nftables cannot decode everything that other programs may add.
 func (t *Table) IsLoaded(conn *nftables.Conn, digests Digests) (bool, error) {
 	tables, err := conn.ListTablesOfFamily(t.table.Family)
 	if err != nil {
@@ -169,7 +175,7 @@ func (t *Table) IsLoaded(conn *nftables.Conn, digests Digests) (bool, error) {
 func (c *chain) isLoaded(conn *nftables.Conn, header *nftables.Chain, want string) bool {
 	accepts := header.Policy == nil || *header.Policy == nftables.ChainPolicyAccept
 	sameHook := equal(header.Hooknum, c.header.Hooknum) && equal(header.Priority, c.header.Priority)
-	digest, _ := c.digest(conn) // it is empty after an error
+	digest, _ := c.digest(conn) // the digest is empty after an error
 
 	return accepts && sameHook && digest != "" && digest == want
 }
@@ -179,7 +185,7 @@ func equal[T comparable](a, b *T) bool { return a == b || (a != nil && b != nil 
 func (s *Set) isLoaded(conn *nftables.Conn) bool {
 	differs := func(element nftables.SetElement) bool {
 		value, exists := s.elements[string(element.Key)]
-		if s.hasVerdicts() { // the library leaves them encoded
+		if s.hasVerdicts() { // the library does not decode verdicts, so search for the chain's name
 			return !exists || !bytes.Contains(element.Val, []byte(value+"\x00"))
 		}
 
@@ -206,10 +212,11 @@ func NewMonitor() (Monitor, error) {
 	return Monitor{socket}, err
 }
 
-// Close also ends a call of AwaitDeletion.
+// Close closes the Monitor, and interrupts a running AwaitDeletion.
 func (m Monitor) Close() error { return m.socket.Close() }
 
-// AwaitDeletion reports whether a table may have been deleted before the timeout.
+// AwaitDeletion waits until a table is deleted, and returns true, or until the timeout, and returns false. It also
+// returns true after any other error, because a deletion may then have been missed.
 func (m Monitor) AwaitDeletion(table string, timeout time.Duration) bool {
 	_ = m.socket.SetReadDeadline(time.Now().Add(timeout)) //nolint:forbidigo // deadlines follow the real clock
 
@@ -221,7 +228,7 @@ func (m Monitor) AwaitDeletion(table string, timeout time.Duration) bool {
 	for {
 		events, err := m.socket.Receive()
 		if err != nil || slices.ContainsFunc(events, isDeletion) {
-			return !errors.Is(err, os.ErrDeadlineExceeded) // after an overflow, events are missing
+			return !errors.Is(err, os.ErrDeadlineExceeded) // a buffer overflow may have hidden a deletion
 		}
 	}
 }

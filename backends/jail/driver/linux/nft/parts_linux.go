@@ -18,7 +18,7 @@ type Part = []expr.Any
 // A Field is a value in a packet that rules can match, such as the source address.
 type Field int
 
-// Source and Destination are IPv4 addresses, and Port is that of the destination.
+// The fields that rules can match. Source and Destination are IPv4 addresses, and Port is the destination port.
 const (
 	Source Field = iota
 	Destination
@@ -26,7 +26,7 @@ const (
 	SourcePort
 )
 
-// register returns the one for a field of a concatenation.
+// register returns the nftables register for the field at an index of a concatenation.
 func register(index int) uint32 {
 	if index == 0 {
 		return unix.NFT_REG_1
@@ -72,7 +72,7 @@ func (f Field) In(subnet netip.Prefix) Part {
 	return append(load(f), mask(net.CIDRMask(subnet.Bits(), 32)), equals(subnet.Masked().Addr().AsSlice()))
 }
 
-// IsFirstOf matches the first host address of every subnet with a prefix length.
+// IsFirstOf matches the first host address of every subnet with the prefix length bits. For 24, it matches x.x.x.1.
 func (f Field) IsFirstOf(bits int) Part {
 	return append(load(f), mask(binary.BigEndian.AppendUint32(nil, 1<<(32-bits)-1)), equals([]byte{0, 0, 0, 1}))
 }
@@ -87,27 +87,29 @@ func (f Field) NotInSet(name string) Part {
 	return append(load(f), &expr.Lookup{SourceRegister: 1, SetName: name, Invert: true})
 }
 
-// PairInSet matches the elements of a set of two fields.
+// PairInSet matches if the concatenation of two fields is an element of a set.
 func PairInSet(name string, first, second Field) Part {
 	return append(load(first, second), &expr.Lookup{SourceRegister: 1, SetName: name})
 }
 
-// JumpBy jumps to the chain that a map has for the field, if any.
+// JumpBy looks up the field in a verdict map, and jumps to the chain that it finds. If the map has no such key, the
+// packet continues with the next rule.
 func (f Field) JumpBy(name string) Part {
 	return append(load(f), &expr.Lookup{SourceRegister: 1, SetName: name, IsDestRegSet: true})
 }
 
-// Exceeds matches the packets beyond a rate per second. A dynamic set counts them for each value of the field.
+// Exceeds matches the packets that exceed a rate, in packets per second. The rate is tracked separately for each value
+// of the field, in the named dynamic set.
 func (f Field) Exceeds(set string, rate uint64, burst uint32) Part {
 	limit := &expr.Limit{Type: expr.LimitTypePkts, Rate: rate, Over: true, Unit: expr.LimitTimeSecond, Burst: burst}
 
 	return append(load(f), &expr.Dynset{SrcRegKey: 1, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: Part{limit}})
 }
 
-// From matches the name of the incoming interface, which may end in *.
+// From matches the name of the incoming interface. A name that ends in * matches a prefix.
 func From(name string) Part { return matchInterface(expr.MetaKeyIIFNAME, name) }
 
-// To is From for the outgoing interface.
+// To is like From, but matches the outgoing interface.
 func To(name string) Part { return matchInterface(expr.MetaKeyOIFNAME, name) }
 
 func matchInterface(key expr.MetaKey, pattern string) Part {
@@ -131,19 +133,19 @@ func ToPort(protocol string, port uint16) Part {
 	return slices.Concat(Protocol(protocol), load(Port), Part{equals(PortBytes(port))})
 }
 
-// HasBytes matches the packets of a protocol that have some bytes at an offset from the start of its header.
+// HasBytes matches the packets of a protocol that contain data at an offset from the start of the protocol's header.
 func HasBytes(protocol string, offset uint32, data []byte) Part {
 	field := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: uint32(len(data))}
 
 	return append(Protocol(protocol), field, equals(data))
 }
 
-// HasMark matches the packets with a mark.
+// HasMark matches the packets whose mark equals value.
 func HasMark(value uint32) Part {
 	return Part{&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}, equals(number(value))}
 }
 
-// ICMPRedirect matches a router's advice to bypass it.
+// ICMPRedirect matches ICMP redirects, with which a router tells a sender to use a more direct route.
 func ICMPRedirect() Part {
 	const redirect = 5
 
@@ -157,7 +159,7 @@ func ToHost() Part {
 	return Part{&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, equals(number(unix.RTN_LOCAL))}
 }
 
-// NoReversePath matches a packet whose source is not routed through the interface that it came from.
+// NoReversePath matches a packet if the route back to its source does not use the interface on which it arrived.
 func NoReversePath() Part {
 	return Part{&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: true, ResultOIF: true}, equals(number(0))}
 }
@@ -171,22 +173,24 @@ func matchConntrack(key expr.CtKey, bits uint32) Part {
 	return Part{&expr.Ct{Register: 1, Key: key}, mask(number(bits)), &expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: number(0)}}
 }
 
-// New matches the packets of a flow that has had no reply.
+// New matches the packets of a flow that has not seen a reply yet (ct state new).
 func New() Part { return matchConntrack(expr.CtKeySTATE, expr.CtStateBitNEW) }
 
-// Established matches the packets of a flow that has had a reply, and the errors about it.
+// Established matches the packets of a flow that has seen a reply, and related packets such as ICMP errors (ct state
+// established,related).
 func Established() Part {
 	return matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
 }
 
-// Reply matches what the server of a flow sends. That excludes ICMP errors, which anybody can make up.
+// Reply matches the packets that the server side of an established flow sends. It does not match ICMP errors, because
+// anybody can forge them.
 func Reply() Part {
 	direction := &expr.Ct{Register: 1, Key: expr.CtKeyDIRECTION}
 
 	return append(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED), direction, equals([]byte{1}))
 }
 
-// Invalid matches the packets that fit no flow.
+// Invalid matches the packets that connection tracking cannot assign to a flow (ct state invalid).
 func Invalid() Part { return matchConntrack(expr.CtKeySTATE, expr.CtStateBitINVALID) }
 
 // Redirected matches the flows whose destination is translated.
@@ -202,13 +206,13 @@ func Accept() Part { return Part{&expr.Verdict{Kind: expr.VerdictAccept}} }
 // Drop discards a packet.
 func Drop() Part { return Part{&expr.Verdict{Kind: expr.VerdictDrop}} }
 
-// Return continues after the last Jump.
+// Return leaves the current chain, and continues after the rule that jumped to it.
 func Return() Part { return Part{&expr.Verdict{Kind: expr.VerdictReturn}} }
 
 // Jump continues in another chain.
 func Jump(chain string) Part { return Part{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }
 
-// Reset refuses a packet if it is one of TCP.
+// Reset rejects a TCP packet with a reset. Packets of other protocols continue with the next rule.
 func Reset() Part { return append(Protocol("tcp"), &expr.Reject{Type: unix.NFT_REJECT_TCP_RST}) }
 
 // Mark sets the mark of a packet.
@@ -219,7 +223,7 @@ func Mark(value uint32) Part {
 	}
 }
 
-// Record adds fields to a dynamic set. If that is full, the rest of the rule is skipped.
+// Record adds the packet's fields to a dynamic set. If the set is full, the rest of the rule is skipped.
 func Record(set string, fields ...Field) Part {
 	return append(load(fields...), &expr.Dynset{SrcRegKey: 1, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE})
 }
@@ -227,8 +231,9 @@ func Record(set string, fields ...Field) Part {
 // Masquerade gives a flow the source address of the outgoing interface.
 func Masquerade() Part { return Part{&expr.Masq{}} }
 
-// MasqueradeTo is Masquerade with a source port in a range. Its rule must match a Protocol, and its chain is
-// empty for a moment whenever Load writes that.
+// MasqueradeTo is like Masquerade, but chooses the source port from the range first to last. The rule must also match a
+// Protocol. Load fills a chain with such a rule in a separate transaction, so the chain is briefly empty whenever it
+// changes.
 func MasqueradeTo(first, last uint16) Part {
 	return Part{
 		&expr.Immediate{Register: 1, Data: PortBytes(first)},
@@ -237,7 +242,7 @@ func MasqueradeTo(first, last uint16) Part {
 	}
 }
 
-// Redirect translates the destination of a flow. Its rule must match a Protocol.
+// Redirect translates the destination of a flow (DNAT). The rule must also match a Protocol.
 func Redirect(to netip.AddrPort) Part {
 	return Part{
 		&expr.Immediate{Register: 1, Data: to.Addr().AsSlice()},
@@ -246,7 +251,8 @@ func Redirect(to netip.AddrPort) Part {
 	}
 }
 
-// RedirectBy is Redirect to the address and port that a map has for some fields, if any.
+// RedirectBy is like Redirect, but looks up the new address and port in a map, by the key fields. If the map has no
+// such key, the packet continues with the next rule.
 func RedirectBy(name string, key ...Field) Part {
 	return append(load(key...),
 		&expr.Lookup{SourceRegister: 1, SetName: name, DestRegister: 1, IsDestRegSet: true},
@@ -254,10 +260,10 @@ func RedirectBy(name string, key ...Field) Part {
 	)
 }
 
-// PortBytes encodes an inet_service.
+// PortBytes encodes a port as a set key or value of the type inet_service.
 func PortBytes(port uint16) []byte { return binary.BigEndian.AppendUint16(nil, port) }
 
-// AddrPortBytes encodes an ipv4_addr . inet_service.
+// AddrPortBytes encodes an address and port as a set key or value of the concatenated type "ipv4_addr . inet_service".
 func AddrPortBytes(address netip.AddrPort) []byte {
 	return slices.Concat(address.Addr().AsSlice(), PortBytes(address.Port()), []byte{0, 0})
 }

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// google/nftables 0.3 leaves out NF_NAT_RANGE_PROTO_SPECIFIED, so the kernel ignores the ports of a masquerade.
-// Once that is fixed, appendRules can use the library.
+// This file works around a bug in google/nftables 0.3. The library omits the flag NF_NAT_RANGE_PROTO_SPECIFIED, so the
+// kernel ignores the port range of a masquerade. Once that is fixed, appendRules can use the library.
 
 func isPortRange(e expr.Any) bool {
 	masquerade, ok := e.(*expr.Masq)
@@ -22,7 +22,8 @@ func (c *chain) hasPortRange() bool {
 	return slices.ContainsFunc(c.rules, func(rule Part) bool { return slices.ContainsFunc(rule, isPortRange) })
 }
 
-// appendRules adds the rules of a chain without the library, in a transaction of their own.
+// appendRules adds the rules of a chain in a separate transaction. It builds the netlink messages itself, to avoid the
+// bug in the library.
 func (c *chain) appendRules(conn *nftables.Conn) error {
 	boundary := func(kind netlink.HeaderType) netlink.Message {
 		header := netlink.Header{Type: kind, Flags: netlink.Request}

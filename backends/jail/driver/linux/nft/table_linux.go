@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 )
 
-// A Table has chains and sets. It must not be modified once it is loaded.
+// A Table describes the chains and sets of an nftables table. It must not be modified after it has been loaded.
 type Table struct {
 	table  *nftables.Table
 	chains map[string]*chain
@@ -35,7 +35,7 @@ func NewTable(family nftables.TableFamily, name string) *Table {
 // An AddRule appends a rule, which consists of matches and actions, to its chain.
 type AddRule func(parts ...Part)
 
-// Chain adds a chain for others to jump to.
+// Chain adds a regular chain, which only runs when another chain jumps to it.
 func (t *Table) Chain(name string) AddRule { return t.addChain(nftables.Chain{Name: name}) }
 
 // Filter adds a base chain whose policy is to accept.
@@ -43,7 +43,8 @@ func (t *Table) Filter(name string, hook *nftables.ChainHook, priority *nftables
 	return t.addChain(nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: priority})
 }
 
-// NAT adds a base chain that translates sources after routing, and destinations at the other hooks.
+// NAT adds a base chain for NAT. The chain has the priority of source NAT at the postrouting hook, and the priority of
+// destination NAT at all other hooks.
 func (t *Table) NAT(name string, hook *nftables.ChainHook) AddRule {
 	priority := nftables.ChainPriorityNATDest
 	if *hook == *nftables.ChainHookPostrouting {
@@ -62,11 +63,13 @@ func (t *Table) addChain(header nftables.Chain) AddRule {
 	return func(parts ...Part) { added.rules = append(added.rules, slices.Concat(parts...)) }
 }
 
-// Delay keeps a chain from the packets that have missed the others: a transaction is atomic for each hook, but not
-// for a packet that passes several. The chain gets its rules last, and goes first when the table is deleted.
+// Delay makes sure that a chain only sees packets that have also passed the table's other chains. A transaction is
+// atomic at each hook, but a packet passes several hooks, so it could pass the first hook before a table is loaded and
+// the last hook afterwards. A delayed chain therefore gets its rules last, and is removed first when the table is
+// deleted.
 func (t *Table) Delay(chain string) { t.chains[chain].isDelayed = true }
 
-// Include adds the chains and sets of another Table for the same table of the kernel.
+// Include adds the chains and sets of part to t. Both must describe the same table in the kernel.
 func (t *Table) Include(part *Table) {
 	maps.Copy(t.chains, part.chains)
 	maps.Copy(t.sets, part.sets)
@@ -75,7 +78,8 @@ func (t *Table) Include(part *Table) {
 // Has reports whether there is a chain or a set with the given name.
 func (t *Table) Has(name string) bool { return t.chains[name] != nil || t.sets[name] != nil }
 
-// A Set is a set or a map. Each field of a concatenation is padded to four bytes.
+// A Set is an nftables set or map. In the keys and values of a concatenated type, each field must be padded to four
+// bytes.
 type Set struct {
 	header   nftables.Set
 	elements map[string]string
@@ -91,14 +95,17 @@ func (t *Table) Map(name string, key, value nftables.SetDatatype) *Set {
 	return t.addSet(nftables.Set{Name: name, KeyType: key, IsMap: true, DataType: value})
 }
 
-// DynamicSet adds a set that rules fill. Its elements are no part of the Table.
+// DynamicSet adds a set that rules fill at run time. Its elements are not part of the Table, so Load and IsLoaded
+// ignore them.
 func (t *Table) DynamicSet(name string, key nftables.SetDatatype, size uint32, timeout time.Duration) {
 	t.addSet(nftables.Set{Name: name, KeyType: key, Dynamic: true, Size: size, HasTimeout: true, Timeout: timeout})
 }
 
 func (t *Table) addSet(header nftables.Set) *Set {
 	header.Table = t.table
-	header.ID = 1 // rules refer to names, and the library's counter is not safe for concurrent use
+	// Use a fixed ID, because the library's ID counter is not safe for concurrent use. Rules refer to sets by name, so
+	// the ID need not be unique.
+	header.ID = 1
 
 	added := &Set{header: header, elements: map[string]string{}}
 	t.sets[header.Name] = added
@@ -111,7 +118,7 @@ func (s *Set) Add(key, value []byte) { s.elements[string(key)] = string(value) }
 
 func (s *Set) hasVerdicts() bool { return s.header.DataType == nftables.TypeVerdict }
 
-// without returns the elements that another set, which may be nil, lacks.
+// without returns the elements of s that other lacks, or maps to a different value. other may be nil.
 func (s *Set) without(other *Set) (elements []nftables.SetElement) {
 	var others map[string]string
 	if other != nil {
@@ -141,8 +148,9 @@ func (t *Table) Delete(conn *nftables.Conn) error {
 	return conn.Flush()
 }
 
-// Load changes the kernel's table from old to t, and returns the chains that it has written. If old is nil, it
-// replaces whatever is there. A chain or set must keep its kind as long as it keeps its name.
+// Load changes the table in the kernel from old to t, and returns the names of the chains that it has written. If old
+// is nil, Load replaces the whole table. A chain or set that has the same name in old and t must also have the same
+// kind, because Load only updates its rules or elements.
 func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err error) {
 	if old == nil {
 		old = &Table{}
@@ -173,7 +181,8 @@ func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err err
 	return written, t.commit(conn, old, written)
 }
 
-// creationOrder returns the names of the chains. The kernel removes their hooks in the same order.
+// creationOrder returns the names of the chains, with the delayed chains first. When the table is deleted, the kernel
+// removes the hooks in the order in which the chains were created. See Delay.
 func (t *Table) creationOrder() (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(t.chains)) {
 		if t.chains[name].isDelayed {
@@ -186,7 +195,8 @@ func (t *Table) creationOrder() (names []string) {
 	return names
 }
 
-// commit fills the written chains, and sends the transaction.
+// commit adds the rules of the written chains, and sends the transaction. Delayed chains and chains with a port range
+// get their rules afterwards, each in a separate transaction.
 func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error {
 	var late []*chain
 
@@ -222,7 +232,7 @@ func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error 
 }
 
 func (s *Set) load(conn *nftables.Conn, old *Set) error {
-	// The elements of a message are one netlink attribute, which holds 64 KiB.
+	// All elements in a message are sent as one netlink attribute, which is limited to 64 KiB.
 	const perMessage = 256
 
 	if s == old {
@@ -254,7 +264,8 @@ func (s *Set) load(conn *nftables.Conn, old *Set) error {
 	return nil
 }
 
-// deleteRest deletes what only old has, each thing after those that may refer to it.
+// deleteRest deletes the chains and sets that are in old but not in t. It deletes rules first, then sets, then chains,
+// because the kernel refuses to delete an object that is still referenced.
 func (t *Table) deleteRest(conn *nftables.Conn, old *Table) {
 	var chains []*nftables.Chain
 
@@ -276,7 +287,7 @@ func (t *Table) deleteRest(conn *nftables.Conn, old *Table) {
 	}
 }
 
-// Equal reports whether Load would have nothing to send.
+// Equal reports whether two tables have the same rules and set elements, so that Load would have nothing to send.
 func (t *Table) Equal(other *Table) bool {
 	sameElements := func(a, b *Set) bool { return a == b || maps.Equal(a.elements, b.elements) }
 	sameRules := func(a, b *chain) bool { return reflect.DeepEqual(a.rules, b.rules) }

@@ -10,19 +10,22 @@ import (
 
 // An Overlay shows several directories as one.
 type Overlay struct {
-	// Lower has the read-only directories, the topmost first.
+	// Lower lists the read-only directories, the topmost first.
 	Lower []string
-	// Dir contains the directories upper and work. If it is empty, the overlay is read-only and needs two in Lower.
+	// Dir is the parent of the directories upper and work. If Dir is "", the overlay is read-only, and Lower must list
+	// at least two directories.
 	Dir string
-	// UserXattr is necessary inside a user namespace, which cannot use the attributes trusted.overlay.*.
+	// UserXattr makes overlayfs use the extended attributes user.overlay.*. Set it inside a user namespace, where
+	// trusted.overlay.* is not available.
 	UserXattr bool
 }
 
-// Mount mounts the overlay at an existing directory, without access to devices.
+// Mount mounts the overlay with the nodev flag. target must be an existing directory.
 func (o Overlay) Mount(target string) error {
 	var lower []string
 
-	// The kernel cuts the options after one page, which holds only some 40 ordinary paths.
+	// Refer to the layers by short /proc/self/fd paths. The kernel truncates the mount options at one page, which would
+	// only hold about 40 ordinary paths.
 	for _, dir := range o.Lower {
 		handle, err := os.Open(dir)
 		if err != nil {

@@ -1,3 +1,6 @@
-// Package userns gives Linux jails user namespaces. Files keep their IDs on disk, and idmapped mounts shift them,
-// so a jail can have another range of IDs, or none, each time that it is created.
+// Package userns runs Linux jails in user namespaces. A [Pool] gives each jail its own [Range] of host IDs, and the
+// Linux driver uses that Range to create the jail's namespaces and mount its root.
+//
+// Files keep their original owners on disk, and idmapped mounts shift the IDs. So each time a jail is created, it can
+// get a different range, or no user namespace at all.
 package userns

@@ -17,11 +17,12 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// mapping returns a line of uid_map and gid_map. See user_namespaces(7).
+// mapping returns the line for uid_map and gid_map that maps a jail's IDs to the range. See user_namespaces(7).
 func (r Range) mapping() string { return fmt.Sprintln(0, r, Size) }
 
-// withNamespaces calls use with the directory in /proc that has a new user namespace, and those that further
-// options of unshare(1) name. That takes a child, because a process with threads cannot create one.
+// withNamespaces creates a user namespace with the given ID mapping, and calls use with the /proc/PID/ns directory that
+// refers to it. options are extra arguments for unshare(1), such as --net. The namespaces belong to a child process
+// that lives until use returns, because a multithreaded process cannot create a user namespace.
 func withNamespaces(ctx context.Context, mapping string, use func(dir string) error, options ...string) error {
 	argv := slices.Concat([]string{"unshare", "--user"}, options, []string{"/bin/sh", "-c", "echo $$; read -r line"})
 
@@ -35,7 +36,7 @@ func withNamespaces(ctx context.Context, mapping string, use func(dir string) er
 	})
 
 	defer func() {
-		_ = errors.Join(release.Close(), output.Close()) // they never fail
+		_ = errors.Join(release.Close(), output.Close()) // closing a pipe never fails
 
 		child.Wait()
 	}()
@@ -59,7 +60,8 @@ func withNamespaces(ctx context.Context, mapping string, use func(dir string) er
 	return use(fmt.Sprintf("/proc/%d/ns", pid))
 }
 
-// Create pins a new user namespace at a path, and at another a network namespace that belongs to it.
+// Create creates a user namespace for the range, and a network namespace that it owns. It keeps them alive with bind
+// mounts at userPath and netPath.
 func (r Range) Create(ctx context.Context, userPath, netPath string) error {
 	return withNamespaces(ctx, r.mapping(), func(dir string) error {
 		for kind, path := range map[string]string{"user": userPath, "net": netPath} {
@@ -76,7 +78,8 @@ func (r Range) Create(ctx context.Context, userPath, netPath string) error {
 	}, "--net")
 }
 
-// Shift makes a tree from open_tree(2) show its files to a user namespace with the IDs that they have on disk.
+// Shift turns a detached mount from open_tree(2) into an idmapped mount. Processes in the user namespace at
+// namespacePath then see the files with the same owners that they have on disk.
 func Shift(tree int, namespacePath string) error {
 	namespace, err := os.Open(namespacePath)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/moby/sys/user"
 )
 
-// LastGID returns the end of the widest range of groups that begins with 0 and that the kernel accepts from this
-// process. Inside a container such as LXC's, that is usually 65535.
+// LastGID returns the highest group ID N for which the kernel accepts the range "0 N" from this process, as in the
+// sysctl net.ipv4.ping_group_range. Inside a container such as LXC, that is usually 65535.
 func LastGID() int64 {
 	mappings, err := user.ParseIDMapFile("/proc/self/gid_map")
 	if err != nil {
@@ -17,7 +17,8 @@ func LastGID() int64 {
 	return lastID(mappings)
 }
 
-// lastID skips IDs that are passed through from below the container's root, because the kernel compares the host's IDs.
+// lastID returns the highest mapped ID. It skips IDs that are mapped to a lower host ID than the container's root,
+// because the kernel compares the ends of a range by their host IDs.
 func lastID(mappings []user.IDMap) (last int64) {
 	var root int64
 
@@ -36,5 +37,5 @@ func lastID(mappings []user.IDMap) (last int64) {
 	return min(last, math.MaxInt32)
 }
 
-// IsNested reports whether this process runs in a user namespace itself, as in LXC.
+// IsNested reports whether this process itself runs in a user namespace, for example in an LXC container.
 func IsNested() bool { return LastGID() < math.MaxInt32 }

@@ -14,11 +14,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/overlay"
 )
 
-// overlayOwner owns the work directory and the whiteouts on disk. overlayfs creates them as the host's root, and is
-// read-only unless that has an ID too.
+// overlayOwner is the ID that owns the work directory and the whiteouts on disk. overlayfs creates them as the host's
+// root user, and falls back to read-only unless the mapping also contains an ID for that user.
 const overlayOwner = math.MaxInt32
 
-// MountOverlay mounts a writable overlay at target whose files have the IDs of the range.
+// MountOverlay mounts a writable overlay at target, with the owners of all files shifted into the range.
 func (r Range) MountOverlay(ctx context.Context, layers overlay.Overlay, target string) error {
 	tree, err := r.openOverlay(ctx, layers)
 	if err != nil {
@@ -33,8 +33,9 @@ func attach(tree int, target string) error {
 	return os.NewSyscallError("move_mount", unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH))
 }
 
-// openOverlay returns an overlay that is not attached. Before Linux 6.15 its layers must be, so they are mounted
-// in a namespace that leaves nothing behind.
+// openOverlay returns the file descriptor of a detached overlay with idmapped layers. Before Linux 6.15, the layers of
+// an overlay must be attached mounts. They are therefore mounted in a temporary mount namespace, which leaves no mounts
+// behind on the host.
 func (r Range) openOverlay(ctx context.Context, layers overlay.Overlay) (tree int, err error) {
 	dir := layers.Dir
 	mapping := r.mapping() + fmt.Sprintln(overlayOwner, 0, 1)
@@ -84,15 +85,16 @@ func shiftInPlace(path, namespace string) error {
 	return attach(tree, path)
 }
 
-// inOwnMountNamespace calls f on a thread that exits afterwards.
+// inOwnMountNamespace calls f on a thread with a new mount namespace. The thread exits afterwards, which discards the
+// namespace.
 func inOwnMountNamespace(f func() error) error {
 	done := make(chan error, 1)
 
 	go func() {
 		runtime.LockOSThread()
 
-		// The main thread never exits, and /proc/self shows its mounts. While it is locked, the next goroutine
-		// gets another.
+		// Do not use the main thread, because it never exits and /proc/self shows its mounts. Keep it locked during the
+		// recursive call, so that the new goroutine runs on another thread.
 		if unix.Gettid() == os.Getpid() {
 			defer runtime.UnlockOSThread()
 
@@ -116,8 +118,8 @@ func inOwnMountNamespace(f func() error) error {
 	return <-done
 }
 
-// Probe returns why jails whose roots are on the file system of a directory cannot have user namespaces. It
-// changes nothing.
+// Probe returns an error if jails whose roots are on the same file system as dir cannot have user namespaces. It
+// changes nothing on the host.
 func Probe(ctx context.Context, dir string) error {
 	if IsNested() {
 		return errors.New("this host is a container with a user namespace, which its jails have to share: set hostUsers: true")
@@ -129,7 +131,7 @@ func Probe(ctx context.Context, dir string) error {
 	}
 
 	version := make([]int, 2)
-	_, _ = fmt.Sscanf(unix.ByteSliceToString(kernel.Release[:]), "%d.%d", &version[0], &version[1]) // or else 0
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(kernel.Release[:]), "%d.%d", &version[0], &version[1]) // 0 if unparsable
 
 	if slices.Compare(version, []int{5, 19}) < 0 {
 		return errors.New("overlayfs cannot use idmapped layers: install Linux 5.19 or later")

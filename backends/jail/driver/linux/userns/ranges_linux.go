@@ -18,17 +18,18 @@ import (
 // IDs.
 type Range uint32
 
-// Size is that of Kubernetes and Podman.
+// Size is the number of IDs in a Range. Kubernetes and Podman use the same size.
 const Size = 1 << 16
 
-// These lie above the IDs that SSSD and systemd-nspawn hand out, and below systemd's "foreign" ones. See
-// https://systemd.io/UIDS-GIDS.
+// The first and the last Range that a Pool hands out. They are above the IDs that SSSD and systemd-nspawn use, and
+// below systemd's "foreign" IDs. See https://systemd.io/UIDS-GIDS.
 const (
 	firstRange Range = 0x78000000
 	lastRange  Range = 0x7ffd0000
 )
 
-// Check returns an error for an ID that a jail with this Range does not have.
+// Check returns an error if one of the IDs, as seen inside the jail, does not fit into the Range. The zero Range
+// accepts every ID.
 func (r Range) Check(ids ...int) error {
 	for _, id := range ids {
 		if r != 0 && id >= Size {
@@ -41,15 +42,17 @@ func (r Range) Check(ids ...int) error {
 
 // A Pool gives each jail a [Range] of IDs that no other jail has. It is safe for concurrent use for different jails.
 type Pool struct {
-	// Dir is lost at a reboot. All users must be able to pass its parents, because runc opens a root as the jail's
-	// root.
+	// Dir holds the claims and the exposed roots, and must be cleared at a reboot. All users need search permission on
+	// its parents, because runc opens a root with the IDs of the jail's root user.
 	Dir string
 
-	// Delegated are files in the format of subuid(5), whose IDs belong to others.
+	// Delegated lists files in the format of subuid(5). The Pool does not use the IDs in these files, because they
+	// belong to other users.
 	Delegated []string
 }
 
-// claimSuffix ends the name of a symlink whose text is the name of a jail.
+// claimSuffix ends the name of a claim. A claim is a symlink that is named after a Range, and whose target is the name
+// of the jail that owns the Range.
 const claimSuffix = ".jail"
 
 func (p Pool) dir(r Range) string { return fmt.Sprintf("%s/%d", p.Dir, r) }
@@ -57,7 +60,7 @@ func (p Pool) dir(r Range) string { return fmt.Sprintf("%s/%d", p.Dir, r) }
 // Root returns the path at which Expose puts the root of a jail.
 func (p Pool) Root(r Range) string { return p.dir(r) + "/root" }
 
-// Claim returns a range that no other jail has.
+// Claim reserves a free Range for a jail, and returns it.
 func (p Pool) Claim(jail string) (Range, error) {
 	var delegated []user.SubID
 
@@ -89,7 +92,8 @@ func (p Pool) Claim(jail string) (Range, error) {
 		firstRange, lastRange+Size-1, strings.Join(p.Delegated, " and "))
 }
 
-// Expose mounts the root of a jail where only the root of its range, and of the host, can reach it.
+// Expose bind-mounts a jail's root directory at p.Root(r). Only the root user of the range and the root user of the
+// host can access that path.
 func (p Pool) Expose(r Range, root string) error {
 	if err := os.MkdirAll(p.Root(r), 0o700); err != nil {
 		return err
@@ -102,17 +106,18 @@ func (p Pool) Expose(r Range, root string) error {
 	return os.NewSyscallError("mount", unix.Mount(root, p.Root(r), "", unix.MS_BIND, ""))
 }
 
-// Release undoes Claim and Expose for a jail that has no process. It need not have a range.
+// Release undoes Claim and Expose for a jail, which must have no running processes. It does nothing if the jail has no
+// range.
 func (p Pool) Release(jail string) error {
 	claims, err := filepath.Glob(p.Dir + "/*" + claimSuffix)
 
 	for _, claim := range claims {
-		if owner, _ := os.Readlink(claim); owner != jail { // that of another may be gone by now
+		if owner, _ := os.Readlink(claim); owner != jail { // another jail's claim may be gone by now
 			continue
 		}
 
 		dir := strings.TrimSuffix(claim, claimSuffix)
-		_ = unix.Unmount(dir+"/root", unix.MNT_DETACH) // if it is still mounted, it cannot be removed
+		_ = unix.Unmount(dir+"/root", unix.MNT_DETACH) // if this fails, the removal below reports an error
 
 		for _, path := range []string{dir + "/root", dir, claim} {
 			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// keepalive also makes a node that has rebooted greet its peers at once. They would otherwise use their
-	// old sessions for 15 seconds.
+	// keepalive is the persistent keepalive interval. Setting it also makes a rebooted node start a handshake with its
+	// peers at once. The peers would otherwise keep using their old sessions for 15 seconds.
 	keepalive = 25 * time.Second
 
 	// sessionLifetime is Reject-After-Time of the WireGuard paper, section 6.1.
@@ -32,13 +32,15 @@ var errStuck = errors.New("it does not respond: kill the process " + program + "
 // A Device configures the private key and the peers of the host's WireGuard interface. The zero value is ready for use.
 type Device struct {
 	busy sync.Mutex
-	// addresses has the endpoint that each peer was last given.
+	// addresses holds the endpoint address that was last configured for each peer.
 	addresses map[wgtypes.Key]netip.Addr
 }
 
-// Configure changes only what differs, so sessions continue. A peer that fails does not affect the others.
+// Configure sets the private key, port and peers of the interface. It only changes what differs, so that existing
+// sessions continue. An error for one peer does not keep the other peers from being configured.
 func (d *Device) Configure(ctx context.Context, want driver.Mesh) error {
-	// wgctrl has no deadlines, and wireguard-go can hang.
+	// wgctrl has no deadlines, and wireguard-go can hang. So the work runs in a goroutine, and no second one is started
+	// while the first is stuck.
 	if !d.busy.TryLock() {
 		return errStuck
 	}
@@ -100,8 +102,9 @@ func (d *Device) configure(want driver.Mesh) error {
 	return problem
 }
 
-// listen tries the port first, because wireguard-go releases its random one even if it fails. With that one, the
-// node can still call its peers.
+// listen moves the interface to the tunnel's port. It first checks that the port is free, because wireguard-go gives up
+// its random port even if it fails to bind the new one. With the random port, the node can at least still connect to
+// its peers.
 func listen(client *wgctrl.Client) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: clusterapi.TunnelPort})
 	if err != nil {
@@ -112,7 +115,8 @@ func listen(client *wgctrl.Client) error {
 	return client.ConfigureDevice(driver.TunnelInterface, wgtypes.Config{ListenPort: new(clusterapi.TunnelPort)})
 }
 
-// peerChanges returns the removals first. A peer may only send from its own subnet.
+// peerChanges returns the changes that turn the peers in have into the peers in routes, with the removals first. Each
+// peer is only allowed to send from its own subnet.
 func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]clusterapi.NodeRoute) []wgtypes.PeerConfig {
 	surplus := map[wgtypes.Key]wgtypes.Peer{}
 	for _, peer := range have {
@@ -127,7 +131,7 @@ func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]cluste
 	for subnet, route := range routes {
 		key, err := wgtypes.ParseKey(string(route.Key))
 		if err != nil {
-			continue // that node reports it
+			continue // the node with the invalid key reports the problem itself
 		}
 
 		if previous[key] != route.Address || !isCurrent(surplus[key], subnet, route.Address) {
@@ -145,8 +149,8 @@ func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]cluste
 	return append(removals, updates...)
 }
 
-// isCurrent accepts another address while that works. WireGuard follows a peer that has moved, even while the
-// control plane is away.
+// isCurrent reports whether a peer needs no update. It accepts an endpoint other than address as long as the peer has a
+// live session, because WireGuard follows a peer that has moved, even while the control plane is unreachable.
 func isCurrent(peer wgtypes.Peer, subnet netip.Prefix, address netip.Addr) bool {
 	hasSubnet := len(peer.AllowedIPs) == 1 && peer.AllowedIPs[0].String() == subnet.String()
 	hasEndpoint := peer.Endpoint.String() == endpoint(address).String()

@@ -16,9 +16,9 @@ import (
 
 const program = "wireguard-go"
 
-// Check returns why this host cannot run WireGuard, with a remedy.
+// Check returns an error with a remedy if this host cannot run WireGuard.
 func Check(ctx context.Context) error {
-	// Asking for the family loads the module.
+	// Looking up the netlink family makes the kernel load the module.
 	if _, err := netlink.GenlFamilyGet(unix.WG_GENL_NAME); err == nil {
 		return nil
 	}
@@ -65,7 +65,7 @@ func Remove() error {
 	return netlink.LinkDel(link)
 }
 
-// EnsureLink returns the interface, which is up and has an MTU.
+// EnsureLink creates the WireGuard interface if it is missing, sets its MTU, brings it up, and returns it.
 func EnsureLink(ctx context.Context, mtu int) (netlink.Link, error) {
 	link, err := Link()
 	if link == nil && err == nil {
@@ -94,7 +94,7 @@ func create(ctx context.Context) (netlink.Link, error) {
 
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		// It becomes a daemon once the interface and its socket exist.
+		// wireguard-go daemonizes once the interface and its control socket exist, so both are ready when Run returns.
 		_, err = command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"setsid", "-w", program, driver.TunnelInterface}, Daemons: true})
 	}
 	if err != nil {

@@ -2,5 +2,5 @@ package logfile
 
 import "errors"
 
-// monitor fails. The command of a FreeBSD jail needs no runtime that could detach from it.
+// monitor is not supported on FreeBSD, where a jail's command runs directly and not through a runtime that detaches.
 func monitor(*Writer, string, []string) (int, error) { return 0, errors.ErrUnsupported }

@@ -12,22 +12,26 @@ import (
 )
 
 const (
-	// setChildSubreaper is an option of prctl(2). This package cannot import x/sys; see init.
+	// setChildSubreaper is PR_SET_CHILD_SUBREAPER of prctl(2). It is defined here because this package must not import
+	// x/sys; see init.
 	setChildSubreaper = 36
 
-	// drainTimeout limits the wait for the end of the output. A jail may have passed its pipe to another.
+	// drainTimeout limits the wait for the remaining output after the command has exited. The pipe may never be closed,
+	// because a jail may have passed it to another jail.
 	drainTimeout = 10 * time.Second
 )
 
-// monitor runs a command that may leave a process behind, and returns the exit status of that. It does what conmon
-// does for Podman.
+// monitor runs a container runtime and copies its output to log. The runtime may exit and leave the container's process
+// running. monitor then waits for the process in pidFile, and returns the exit status of that process. conmon does the
+// same for Podman.
 func monitor(log *Writer, pidFile string, argv []string) (status int, err error) {
 	var out [2]int
 	if err := syscall.Pipe2(out[:], syscall.O_CLOEXEC); err != nil {
 		return 0, os.NewSyscallError("pipe2", err)
 	}
 
-	// This comes first, because a subreaper would adopt the standby, and then always have a child to wait for.
+	// Start the standby before becoming a subreaper. Otherwise this process would adopt the standby, and would always
+	// have a child left to wait for.
 	dismiss, err := startStandby(log.path, out[0])
 	if err != nil {
 		return 0, fmt.Errorf("start the standby of the log: %w", err)
@@ -51,7 +55,7 @@ func monitor(log *Writer, pidFile string, argv []string) (status int, err error)
 	go func() {
 		defer close(copied)
 
-		_, _ = io.Copy(log, output) // a pipe has no errors, and neither has the log
+		_, _ = io.Copy(log, output) // neither reading a pipe nor writing the log can fail
 	}()
 
 	status, err = await(pid, pid)
@@ -67,7 +71,9 @@ func monitor(log *Writer, pidFile string, argv []string) (status int, err error)
 	return status, err
 }
 
-// standby holds the output as descriptor 3, and goes on with the log if its input ends without a line.
+// standby is a shell script that holds the read end of the output pipe as descriptor 3, and waits for a line on its
+// standard input. A line means that the monitor has finished normally. If the input ends without one, the monitor has
+// died, and the script runs its arguments as the new log writer.
 const standby = `trap '' HUP INT QUIT TERM
 exec 4<&0 >/dev/null 2>&1
 (
@@ -77,8 +83,9 @@ exec 4<&0 >/dev/null 2>&1
 	done
 ) &`
 
-// startStandby leaves a shell that takes over the output if this process is killed, as by kill -9 $(pidof keel).
-// Without a reader, the command would die of SIGPIPE or lose all further output.
+// startStandby starts a background shell that takes over the output if this process is killed, for example by kill -9
+// $(pidof keel). Without a reader, the command would die of SIGPIPE or lose all further output. Calling dismiss makes
+// the shell exit.
 func startStandby(logPath string, output int) (dismiss func(), err error) {
 	var lifeline [2]int
 	if err := syscall.Pipe2(lifeline[:], syscall.O_CLOEXEC); err != nil {
@@ -98,12 +105,13 @@ func startStandby(logPath string, output int) (dismiss func(), err error) {
 		return nil, fmt.Errorf("exit status %d", status)
 	}
 
-	// Both ends stay open here, so the write cannot fail.
+	// This process keeps both ends of the pipe open, so the write cannot fail.
 	return func() { _, _ = syscall.Write(lifeline[1], []byte("\n")) }, err
 }
 
-// start gives a command pipes that any user may open again as /dev/stdout. Its input is an empty one, because runc
-// would give the host's /dev/null to the root of a user namespace.
+// start starts a command with the pipe out as its standard output and error. It makes the pipes accessible to all
+// users, so that a process in the jail can reopen them, for example as /dev/stdout. Standard input is an empty pipe
+// instead of /dev/null, because runc would make the root of a user namespace the owner of the host's /dev/null.
 func start(argv []string, out int) (pid int, err error) {
 	var in [2]int
 	if err := syscall.Pipe2(in[:], syscall.O_CLOEXEC); err != nil {
@@ -116,7 +124,7 @@ func start(argv []string, out int) (pid int, err error) {
 
 	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(in[0]), uintptr(out), uintptr(out)}}
 
-	// env searches the PATH.
+	// Run the command through env, because ForkExec does not search the PATH.
 	pid, err = syscall.ForkExec("/usr/bin/env", append([]string{"env", "-u", "GOMAXPROCS"}, argv...), attr)
 
 	for _, fd := range []int{in[0], in[1], out} {
@@ -126,8 +134,9 @@ func start(argv []string, out int) (pid int, err error) {
 	return pid, err
 }
 
-// outliveTheAgent keeps this process from signals that are meant for all processes, or for all that are named keel.
-// Without it, the exit status would be lost. Children would inherit this.
+// outliveTheAgent protects this process from signals that are sent to all processes, or to all processes named keel. It
+// ignores the usual termination signals, and changes the name of the process. If this process died, the exit status
+// would be lost. Call it only after starting the children, which would inherit the ignored signals.
 func outliveTheAgent() {
 	const maskSize = 8
 
@@ -137,10 +146,11 @@ func outliveTheAgent() {
 		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(signal), uintptr(unsafe.Pointer(&ignore)), 0, maskSize, 0, 0)
 	}
 
-	_ = os.WriteFile("/proc/self/comm", []byte(MonitorArgument), 0) //nolint:forbidigo // it is no file
+	_ = os.WriteFile("/proc/self/comm", []byte(MonitorArgument), 0) //nolint:forbidigo // this is not a regular file
 }
 
-// awaitOrphan returns 0 if the command has waited for that process itself.
+// awaitOrphan waits for the process whose ID is in pidFile, and returns its exit status. It returns 0 if there is no
+// such child, because the runtime has already waited for the process itself.
 func awaitOrphan(pidFile string) (int, error) {
 	const anyChild = -1
 
@@ -162,8 +172,8 @@ func awaitOrphan(pidFile string) (int, error) {
 	return status, err
 }
 
-// await reaps children, as the first argument of wait4(2) selects them, until pid has exited. It returns the status
-// that a shell would.
+// await reaps child processes until pid has exited, and returns its exit status as a shell would report it. children is
+// the first argument of wait4(2), and selects which children to reap.
 func await(pid, children int) (int, error) {
 	for {
 		var status syscall.WaitStatus

@@ -8,22 +8,25 @@ import (
 	"time"
 )
 
-// As its first argument, each of these makes every program that contains this package write the log that the next
-// argument names, and do nothing else.
+// These arguments turn any program that imports this package into a log writer; see init. One of them must be the first
+// argument, and the path of the log the second. The program's main function then never runs.
 const (
-	// Argument copies the standard input.
+	// Argument makes the program copy its standard input to the log.
 	Argument = "jail-log-writer"
 
-	// MonitorArgument also takes a PID file and a command, and copies the output of that. It exits with the status of
-	// the command if that fails, and otherwise with that of the process whose ID the command has written to the file.
+	// MonitorArgument makes the program run a command and copy the command's output to the log. The path of the log is
+	// followed by the path of a PID file, and then by the command. If the command fails, the program exits with the
+	// command's status. Otherwise it exits with the status of the process whose ID the command wrote to the PID file.
 	MonitorArgument = "jail-monitor"
 )
 
-// exitUnknown is the status if that of a command is not known. Docker has it for its own failures too.
+// exitUnknown is the exit status of the monitor if it cannot determine the status of the command. Docker uses the same
+// value for its own failures.
 const exitUnknown = 125
 
-// A host has one such process for each jail. This package imports only a few of the standard library, so it is
-// initialized before Keel's other libraries, which would cost each of them time and memory.
+// init runs the log writer instead of main if the arguments ask for it. A host runs one log writer for each jail, so
+// the process must be cheap. This package imports only a few standard packages, so Go initializes it before Keel's
+// other dependencies, and a log writer never spends time or memory on those.
 func init() { //nolint:gochecknoinits // main is too late
 	copies := len(os.Args) == 3 && os.Args[1] == Argument
 	monitors := len(os.Args) > 4 && os.Args[1] == MonitorArgument

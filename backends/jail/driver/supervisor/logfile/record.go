@@ -1,14 +1,16 @@
-// Package logfile stores the output of a jail's command, with timestamps and within a size limit.
-// On Linux, the process that does so also waits for the container; see [MonitorArgument].
+// Package logfile stores the output of a jail's command, with timestamps and within a size limit. A [Writer] appends to
+// a log, and [Parse] reads a [Record] back. Package supervisor runs a Writer in a separate process for each jail. On
+// Linux, that process also waits for the container; see [MonitorArgument].
 //
-// A log is the files NAME and NAME.1, which has the older part. Each line of a file is a record, much as
-// in the logs of Kubernetes' container runtimes:
+// A log consists of the file NAME, and the file NAME.1 with the older output. Each line of a file is one record, in a
+// format similar to the logs of Kubernetes' container runtimes:
 //
 //	2026-12-26T15:04:05.123456789Z F a line
 //	2026-12-26T15:04:05.123456789Z P a line that the next record continues
 //	2026-12-26T15:04:05.123456789Z R 1234
 //
-// The third kind begins a file after a rotation. Any other line is damaged, and has no time.
+// An R record begins the new file after a rotation, and identifies the previous file. A line in any other format is
+// damaged, and is read as output without a timestamp.
 package logfile
 
 import (
@@ -19,7 +21,7 @@ import (
 )
 
 const (
-	// MaxSize is the size in bytes from which a file is rotated.
+	// MaxSize is the size in bytes at which a file is rotated.
 	MaxSize = 8 << 20
 
 	// OlderSuffix is added to the name of a file when it is rotated.
@@ -34,22 +36,22 @@ type Kind byte
 
 // The kinds of records.
 const (
-	Full    Kind = 'F' // the end of a line, or all of it
-	Partial Kind = 'P' // a part of a line
-	Rotated Kind = 'R' // the FileID of the previous file
+	Full    Kind = 'F' // a whole line, or the last part of one
+	Partial Kind = 'P' // a part of a line that the next record continues
+	Rotated Kind = 'R' // the text is the FileID of the previous file
 )
 
 // A Record is one line of a log file: a timestamp, a [Kind] and the text.
 type Record struct {
-	Time []byte // in TimeFormat, which sorts like time; empty if it is unknown
+	Time []byte // in TimeFormat, so byte order is chronological order; empty if unknown
 	Kind Kind
 	Text []byte // without a newline
 }
 
-// FormatTime returns the Time of a record.
+// FormatTime formats t for the field Record.Time.
 func FormatTime(t time.Time) []byte { return t.UTC().AppendFormat(nil, TimeFormat) }
 
-// Append adds the line of the record to buf.
+// Append appends the record to buf as one line, including the newline, and returns the extended buffer.
 func (r Record) Append(buf []byte) []byte {
 	buf = append(buf, r.Time...)
 	buf = append(buf, ' ', byte(r.Kind), ' ')
@@ -58,7 +60,8 @@ func (r Record) Append(buf []byte) []byte {
 	return append(buf, '\n')
 }
 
-// Parse returns the record in a line without its newline. The result refers to line.
+// Parse parses one line of a log file, given without its newline. A damaged line becomes a Full record without a Time.
+// The result shares its memory with line.
 func Parse(line []byte) Record {
 	const end = len(TimeFormat)
 
@@ -75,7 +78,7 @@ func Parse(line []byte) Record {
 	}
 }
 
-// FileID identifies a file for as long as it exists or is open.
+// FileID returns the inode number of a file, which identifies the file for as long as it exists or is open.
 func FileID(info fs.FileInfo) string {
 	return strconv.FormatUint(info.Sys().(*syscall.Stat_t).Ino, 10)
 }

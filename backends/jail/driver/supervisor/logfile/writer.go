@@ -11,31 +11,31 @@ import (
 )
 
 const (
-	// maxText is the length from which a line is split into several records.
+	// maxText is the longest text of one record, in bytes. A longer line is split into several records.
 	maxText = 16 << 10
 
-	// maxPending is how much output waits in memory while the file cannot be written.
+	// maxPending is how many bytes of records are kept in memory while the file cannot be written.
 	maxPending = 1 << 20
 
-	// maxOvershoot is how far a file may exceed MaxSize, so that it ends with a whole line.
+	// maxOvershoot is how many bytes a file may grow beyond MaxSize, so that a rotation does not split a line.
 	maxOvershoot = 1 << 20
 
 	retryInterval = time.Second
 )
 
-// A Writer adds output to a log. It never fails and never waits for space, because a command would
-// die of SIGPIPE or hang. On a full disk it keeps some output in memory, drops the rest, and later
-// says so in the log.
+// A Writer appends output to a log. It never fails and never waits for disk space, because the command that produces
+// the output would then die of SIGPIPE or hang. On a full disk, the Writer keeps some output in memory and drops the
+// rest. It later notes in the log how much was lost.
 //
-// Several Writers may use one log, as when the children of an earlier command are still running.
+// Several Writers may use the same log, for example while the children of an earlier command are still running.
 type Writer struct {
 	path string
 	now  func() time.Time
 
 	mu      sync.Mutex
 	pending []byte // records that are not written yet
-	dropped int    // bytes of output, since the last of pending
-	cause   error  // of the last failure
+	dropped int    // bytes of output that were dropped after the last pending record
+	cause   error  // the error of the last failed write
 	retry   *time.Timer
 }
 
@@ -44,7 +44,7 @@ func NewWriter(path string, now func() time.Time) *Writer {
 	return &Writer{path: path, now: now}
 }
 
-// Write adds output. It always succeeds.
+// Write appends output to the log. It always reports success.
 func (w *Writer) Write(output []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,7 +94,7 @@ func (w *Writer) add(output []byte) {
 	}
 }
 
-// flush writes the pending records, or tries again later.
+// flush writes the pending records. If that fails, it schedules another attempt.
 func (w *Writer) flush() {
 	for len(w.pending) > 0 {
 		written, err := w.write(w.pending)
@@ -128,8 +128,9 @@ func (w *Writer) flushLater() {
 	})
 }
 
-// write appends as many whole records as belong in the current file, and returns their size. It opens the
-// file each time, because another Writer or an operator may have moved it.
+// write appends as many whole records as belong in the current file, and returns the number of bytes written. If the
+// file is full, write rotates it instead and returns 0. It opens the file on every call, because another Writer or an
+// operator may have moved the file.
 func (w *Writer) write(records []byte) (int, error) {
 	file, err := w.open()
 	if err != nil {
@@ -166,7 +167,7 @@ func (w *Writer) open() (*os.File, error) {
 	return os.OpenFile(w.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
-// fitting returns the records that begin within the first room bytes, and at least one.
+// fitting returns the records that begin within the first room bytes. It always returns at least one record.
 func fitting(records []byte, room int64) []byte {
 	if room >= int64(len(records)) {
 		return records
@@ -177,7 +178,8 @@ func fitting(records []byte, room int64) []byte {
 	return records[:start+bytes.IndexByte(records[start:], '\n')+1]
 }
 
-// lastRecord returns the last record of a file that is due for rotation, and otherwise nothing.
+// lastRecord returns the last record of a file that has reached MaxSize. For a smaller file, it returns the zero
+// Record.
 func lastRecord(file *os.File, size int64) Record {
 	if size < MaxSize {
 		return Record{}
@@ -193,10 +195,11 @@ func lastRecord(file *os.File, size int64) Record {
 	return Parse(end[bytes.LastIndexByte(end, '\n')+1:])
 }
 
-// rotate renames the current file, which readers can then finish, and begins the next one.
+// rotate renames the current file to NAME.1, and begins a new file with a Rotated record. Readers that have the old
+// file open can still read it to the end.
 func (w *Writer) rotate(current fs.FileInfo) error {
 	if info, err := os.Stat(w.path); err != nil || !os.SameFile(info, current) {
-		return nil //nolint:nilerr // another Writer has just done it
+		return nil //nolint:nilerr // another Writer has just rotated the file
 	}
 
 	if err := os.Rename(w.path, w.path+OlderSuffix); err != nil { //nolint:forbidigo // as in open
@@ -208,11 +211,12 @@ func (w *Writer) rotate(current fs.FileInfo) error {
 	return err
 }
 
-// endLastLine completes a record that a power cut has left without a newline.
+// endLastLine queues a newline if the log does not end with one, as can happen after a power cut. The next record then
+// begins on its own line.
 func (w *Writer) endLastLine() {
 	file, err := w.open()
 	if err != nil {
-		return // write reports it
+		return // write will run into the same error
 	}
 	defer file.Close() //nolint:errcheck // logs are not synced
 
