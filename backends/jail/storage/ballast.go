@@ -9,15 +9,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The space comes in portions, because a jail that is still writing takes what is left of each.
+// The ballast is freed in portions, because a jail that is still writing soon uses up whatever remains of a freed
+// portion.
 const (
 	portions    = 8
 	portionSize = 256 << 10
 )
 
 // Ballast is a set of files that only occupy disk space, and are deleted when the disk is full. The agent can then
-// still write the small records that it needs to stop or delete a jail, or to move a volume. The files are in the top
-// directory of Files; the zero value has none. It is safe for concurrent use.
+// still write the small records that it needs to stop or delete a jail, or to move a volume. The ballast files are in
+// the top directory of Files. The zero value has no ballast. A Ballast is safe for concurrent use.
 type Ballast struct{ Files *host.Tree }
 
 func portion(number int) string { return fmt.Sprint("/.ballast-", number) }
@@ -39,7 +40,8 @@ func (b Ballast) Fill(ctx context.Context) error {
 	return nil
 }
 
-// Use calls write. While that finds the disk full, it frees a portion and calls it again.
+// Use calls write. As long as write fails because the disk is full, Use deletes one ballast file and calls write again.
+// It returns the result of the last call.
 func (b Ballast) Use(write func() error) error {
 	err := write()
 
@@ -48,7 +50,7 @@ func (b Ballast) Use(write func() error) error {
 			break
 		}
 
-		if freed, _ := b.Files.Remove(portion(number)); freed { // otherwise the next one may help
+		if freed, _ := b.Files.Remove(portion(number)); freed { // otherwise try the next portion
 			err = write()
 		}
 	}

@@ -14,19 +14,21 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// answerLifetime is the time after which a repository is asked again, or a failed load is repeated.
+// answerLifetime is how long the result of a background job is reused. After that, the repository is asked again, or a
+// failed load is repeated.
 const answerLifetime = 30 * time.Second
 
-// ErrPreparing is wrapped by a refusal of the Admission that will end by itself.
+// ErrPreparing is wrapped by an [Admission] error that is only temporary, because the volume is still being prepared.
+// The caller should try again later.
 var ErrPreparing = jailapi.NewError(jailapi.Conflict, "the volume is being prepared")
 
 // A Use describes a volume that a jail is about to mount: its name, its backup settings, and whether the jail has used
 // it before.
 type Use struct {
-	DeclaredBackup // only Volume and Jail are set if it has none
+	DeclaredBackup // only Volume and Jail are set if the volume has no backup
 
 	Owner   jailapi.Owner // of the jail
-	HadData bool          // the jail has used it before
+	HadData bool          // the jail has used the volume before
 }
 
 // CheckNotLost fails if the jail has used the volume before, and the volume no longer exists.
@@ -39,14 +41,16 @@ func (u Use) CheckNotLost(exists bool) error {
 }
 
 // Admission decides whether a jail may start on a volume, and creates new volumes. For example, it refuses to create an
-// empty volume in place of one that had data and is missing. Only a new volume depends on its repository.
+// empty volume in place of a missing volume that had data. Only a new volume needs its backup repository to be
+// reachable.
 type Admission struct {
 	store   *store
 	guard   *Guard
 	backups *Backups
 }
 
-// Admit returns why a jail must not start on an existing volume.
+// Admit returns nil if a jail may start on an existing volume, and otherwise the reason why not. If a backup still has
+// to be restored into the volume, Admit starts the restore in the background and returns [ErrPreparing].
 func (a *Admission) Admit(ctx context.Context, use Use) error {
 	if err := a.checkOwner(ctx, use); err != nil {
 		return err
@@ -85,13 +89,16 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	return cmp.Or(a.backups.backgroundJobs.result(use.DeclaredBackup, activity, load), ErrPreparing.Withf("%s", activity))
 }
 
-// checkOwner repeats the check that a jail has passed when it was applied. That check is skipped if the host does not
-// respond, and two jails that are applied at the same moment can both pass it.
+// checkOwner verifies that the jail and the volume have the same owner. The jail was already checked when it was
+// applied, but that check is skipped if the host does not respond, and two jails that are applied at the same moment
+// can both pass it.
 func (a *Admission) checkOwner(ctx context.Context, use Use) error {
 	return a.store.checkOwner(ctx, cmp.Or(use.Owner, jailapi.HostOwner), []string{use.Volume})
 }
 
-// ask fails until the repository has said that it has no backups. flags are those that keel volume promote would need.
+// ask checks in the background whether the repository has backups of a new volume. It returns an error until the
+// repository has answered that there are none. flags is appended to the keel volume promote command that the error
+// suggests.
 func (a *Admission) ask(declared DeclaredBackup, flags string) error {
 	check := func(ctx context.Context) error { return a.backups.checkNone(ctx, declared) }
 
@@ -103,7 +110,7 @@ func (a *Admission) ask(declared DeclaredBackup, flags string) error {
 	return fmt.Errorf("%w, or start without them with keel volume promote %s%s", err, declared.Volume, flags)
 }
 
-// AdmitNew returns why a missing volume must not be created empty.
+// AdmitNew returns nil if a missing volume may be created empty, and otherwise the reason why not.
 func (a *Admission) AdmitNew(use Use) error {
 	_, err := a.metadataForNew(use)
 
@@ -114,7 +121,8 @@ func (a *Admission) metadataForNew(use Use) (metadata.Volume, error) {
 	volume := use.Volume
 	fresh := metadata.New(a.store.Now())
 
-	// A permission that was used is none to replace the volume again.
+	// The control plane's permission to start empty is valid only once. If the volume was already created with the
+	// assigned ID and has been lost since, it must not be replaced again.
 	if assigned := a.store.cluster.assignment(volume); assigned.StartsEmpty {
 		if last, _ := a.store.metadata.Get(volume); last.ID != assigned.Identity.ID || !a.store.metadata.Had(volume) {
 			fresh.VolumeIdentity = assigned.Identity
@@ -133,7 +141,8 @@ func (a *Admission) metadataForNew(use Use) (metadata.Volume, error) {
 		return fresh, errMissing(volume)
 	}
 
-	// A jail that shares the volume must not create it while another waits.
+	// If another jail is waiting for the repository's answer about this volume, a jail without a backup must wait too,
+	// instead of creating the volume.
 	declared := use.DeclaredBackup
 	if other, waits := a.backups.backgroundJobs.declared(volume); waits && !use.IsSet() && other.Jail != use.Jail {
 		declared = other
@@ -147,7 +156,7 @@ func (a *Admission) metadataForNew(use Use) (metadata.Volume, error) {
 	return fresh, a.ask(declared, " --empty")
 }
 
-// errMissing says what to do about a volume that had data.
+// errMissing returns the error for a missing volume that had data. The message lists the remedies.
 func errMissing(volume string) error {
 	return jailapi.Conflict.Errorf("volume %s had data, and is missing: mount its disk or import its pool; "+
 		"or go back to its last backup with keel volume restore %[1]s; or discard its data with keel volume promote %[1]s --empty",
@@ -160,7 +169,8 @@ func hasFiles(dir string) bool {
 	return err == nil && !isBlank
 }
 
-// Create is driver.Datasets.Create for a volume that AdmitNew allows. It adopts a directory of the host as it is.
+// Create creates a volume like driver.Datasets.Create, provided that [Admission.AdmitNew] allows it. If use has a
+// HostPath, Create adopts that directory with its present content instead, and does not call fill.
 func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(dir string) error) error {
 	claim, err := a.guard.acquire(ctx, creating(), use.Volume)
 	if err != nil {
@@ -176,7 +186,7 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 
 	switch {
 	case refusal != nil:
-		// Another jail may have created it meanwhile.
+		// Ignore the refusal if another jail has created the volume meanwhile.
 		if exists, _ := a.store.hasVolume(ctx, use.Volume); !exists {
 			return refusal
 		}
@@ -193,8 +203,8 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 	return err
 }
 
-// PromoteEmpty lets a jail start with a new, empty volume in place of the missing one that it waits for. The backups so
-// far stay.
+// PromoteEmpty allows a jail that is waiting for a missing volume to start with a new, empty volume instead. The
+// existing backups remain in the repository.
 func (a *Admission) PromoteEmpty(ctx context.Context, volume string) error {
 	exists, err := a.store.hasVolume(ctx, volume)
 

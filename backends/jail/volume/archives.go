@@ -19,7 +19,7 @@ type Archives struct {
 	named     *Snapshots
 }
 
-// Export writes a volume as a tar archive: as it is in the named snapshot, or else in a temporary one.
+// Export writes a volume as a tar archive. It reads the snapshot name, or takes a temporary snapshot if name is empty.
 // After an error, the archive is empty or incomplete.
 func (a *Archives) Export(ctx context.Context, volume, name string, maxPause time.Duration, to io.Writer) error {
 	var err error
@@ -35,7 +35,7 @@ func (a *Archives) Export(ctx context.Context, volume, name string, maxPause tim
 
 	export := func(ctx context.Context, claim *volumeClaim) error {
 		if name == "" {
-			// Damaged metadata must not keep the data from leaving.
+			// Ignore the error, because damaged metadata must not prevent an export of the data.
 			if current, _ := a.store.metadata.Get(volume); current.Unloaded != "" && !a.store.hasContent(ctx, volume) {
 				return checkComplete(volume, current)
 			}
@@ -68,9 +68,9 @@ func (a *Archives) exportInPlace(ctx context.Context, claim *volumeClaim, maxPau
 	})
 }
 
-// Import creates a volume from a tar archive. With replace, it restores an existing one from the
-// archive, like Snapshots.Restore; without, that is ErrExists. Nothing changes until the whole archive has been
-// extracted. It may also return volumefs.ErrBadArchive and ErrNoSpace.
+// Import creates a volume from a tar archive. If the volume exists, Import returns driver.ErrExists, unless replace is
+// set. With replace, it replaces the content like [Snapshots.Restore]. Nothing changes until the whole archive has been
+// extracted. Import may also return volumefs.ErrBadArchive and driver.ErrNoSpace.
 func (a *Archives) Import(ctx context.Context, volume string, replace bool, from io.Reader) (jailapi.Restored, error) {
 	restored := jailapi.Restored{Volumes: []string{volume}}
 

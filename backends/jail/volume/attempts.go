@@ -14,8 +14,8 @@ const (
 	maxBackupRetry = 30 * time.Minute
 )
 
-// attempts has the failure of the last attempt for each volume. A new agent tries again at once. The zero value is
-// ready for concurrent use.
+// attempts records the last failed backup or verification of each volume. The failures are only kept in memory, so a
+// restarted agent retries immediately. The zero value is ready for use, and is safe for concurrent use.
 type attempts struct{ failures sync.Map }
 
 type backupFailure struct {
@@ -25,13 +25,15 @@ type backupFailure struct {
 	retry    time.Time
 }
 
-// errRetention is wrapped by the failure of an attempt that has made its backup.
+// errRetention is wrapped by the error of an attempt that stored its backup, but failed to remove the expired backups.
 var errRetention = errors.New("the backup is complete, but older ones were not removed")
 
-// errPostponed is wrapped if another operation, such as a move, has the volume.
+// errPostponed is wrapped by the error of a backup that could not start, because another operation, such as a move,
+// holds the volume.
 var errPostponed = errors.New("the backup has to wait")
 
-// reported leaves out an attempt that other work has postponed only a few times.
+// reported returns the error to show to the user. If other work has only postponed the attempt, reported returns nil
+// until the pause between retries has grown to maxBackupRetry.
 func (f backupFailure) reported() error {
 	isPostponed := errors.Is(f.err, errUploading) || errors.Is(f.err, errPostponed) || errors.Is(f.err, restic.ErrLocked)
 	if isPostponed && f.pause < maxBackupRetry {
@@ -54,7 +56,8 @@ func (a *attempts) failureOf(volume string) backupFailure {
 
 func (a *attempts) forget(volume string) { a.failures.Delete(volume) }
 
-// repeat makes the settings that have failed count as untried.
+// repeat makes the scheduler retry a failed backup immediately, by pretending that the failed attempt used different
+// settings.
 func (a *attempts) repeat(volume string) {
 	if failure := a.failureOf(volume); failure.err != nil {
 		failure.settings = "none"
@@ -62,7 +65,8 @@ func (a *attempts) repeat(volume string) {
 	}
 }
 
-// postponeRetention leaves it to the next round of the scheduler.
+// postponeRetention makes the scheduler apply the volume's retention in its next round. It records a failure that is
+// not reported and has no pause.
 func (a *attempts) postponeRetention(volume string) {
 	a.failures.Store(volume, backupFailure{err: errors.Join(errRetention, errUploading)})
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
-// backupParents spares restic from reading the files that have not changed since a volume's last backup. It is
-// only kept in memory, and is safe for concurrent use.
+// backupParents remembers the last backup of each volume, so that restic can skip the files that have not changed
+// since. The data is only kept in memory. It is safe for concurrent use.
 type backupParents struct {
 	mu       sync.Mutex
 	byVolume map[string]backupParent
@@ -20,8 +20,9 @@ type backupParent struct {
 	index      *volumefs.Index
 }
 
-// take returns the ID of the backup that restic can compare the snapshot of an index with, or "". That is then
-// forgotten, because it may be the cause if the backup fails.
+// take returns the ID of the volume's last backup, if restic can safely use it as the parent for the snapshot that
+// index describes. Otherwise it returns "". take also forgets the parent, so that a bad parent cannot make the next
+// backup fail too.
 func (p *backupParents) take(volume, repository string, index *volumefs.Index) string {
 	parent := p.forget(volume)
 
@@ -46,7 +47,7 @@ func (p *backupParents) put(volume string, parent backupParent) {
 	p.byVolume[volume] = parent
 }
 
-// forget returns what it has removed, or the zero value.
+// forget removes the parent of a volume, and returns it. It returns the zero value if there was no parent.
 func (p *backupParents) forget(volume string) backupParent {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,8 +23,8 @@ import (
 // readinessTimeout is how long a dump, or the first backup of a volume, waits for its jail to become ready.
 const readinessTimeout = 10 * time.Minute
 
-// A backupScheduler makes the backups that are due. Each jail's have their own goroutine, so a repository that
-// hangs delays no other.
+// A backupScheduler makes the backups that are due. The backups of each jail run in their own goroutine, so a
+// repository that hangs does not delay other jails.
 type backupScheduler struct {
 	store     *store
 	guard     *Guard
@@ -33,7 +33,7 @@ type backupScheduler struct {
 
 	writer   string // see backup.History
 	attempts attempts
-	unsaved  sync.Map // the backup.History that a full disk has not taken, by jailapi.VolumeIdentity
+	unsaved  sync.Map // each backup.History that a full disk kept from being saved, by jailapi.VolumeIdentity
 	running  sync.Map // the runningJob of each volume
 }
 
@@ -82,11 +82,11 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 		return status
 	}
 
-	// A copy that was just restored from an old backup is not late.
+	// Due is never before the copy was created, so that a copy just restored from an old backup is not overdue.
 	every, _ := plan.Interval() // plans are valid
 	status.Due = slices.MaxFunc([]time.Time{history.Last.Add(every), plan.meta.Since}, time.Time.Compare)
 
-	// A backup in another repository is not the one that is declared.
+	// Report the last backup only if it is in the repository that is declared now.
 	config, _ := restic.ParseConfig(plan.Values) // the attempt reports the error
 	if plan.Values == nil || history.Repository == config.Fingerprint() {
 		status.Last = &history.Last
@@ -96,7 +96,8 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	return status
 }
 
-// isUntried reports whether the settings differ from those of the last attempt. The first waits for its jail to run.
+// isUntried reports whether no backup has been attempted with the current settings yet. If there has been no attempt at
+// all, it returns true only once the jail is running.
 func (b *backupScheduler) isUntried(plan backupPlan) bool {
 	tried := cmp.Or(b.attempts.failureOf(plan.Volume).settings, b.history(plan).Settings)
 	if tried == "" {
@@ -121,22 +122,23 @@ func (b *backupScheduler) isDue(plan backupPlan) bool {
 	case status.Last == nil && now.Sub(status.Due).Abs() < readinessTimeout:
 		return plan.jail.Ready // a database that is still being initialised is not worth a backup
 	case plan.dumps() && isStarting && now.Sub(status.Due) < readinessTimeout:
-		return false // it would fail
+		return false // the dump would fail while the jail is starting
 	case failure.err != nil && !errors.Is(failure.err, errRetention):
-		return true // even a manual one, whose failure would otherwise be reported until the next is due
+		return true // also retry a manual backup, or its failure would be reported until the next is due
 	}
 
 	clockWentBack := status.Last != nil && status.Last.After(now.Add(time.Hour))
 
-	// The repository should soon know the highest epoch.
+	// Back up soon after a takeover, so that the repository shows the new epoch.
 	hasTakenOver := plan.meta.History.Epoch < plan.meta.Epoch && plan.jail.Ready
 	_, isUnsaved := b.unsaved.Load(plan.meta.VolumeIdentity)
 
 	return status.Last == nil || !now.Before(status.Due) || clockWentBack || (hasTakenOver && !isUnsaved)
 }
 
-// due returns the backups that should begin now, by jail. A volume takes those with its schedule along, because
-// a recovery needs one instant of them all. After one failure, their times would otherwise never meet again.
+// due returns the backups that should begin now, by jail. If one volume is due, all volumes that share its schedule are
+// included, because a recovery needs backups of them all from the same instant. Otherwise a single failure would shift
+// their backup times apart for good.
 func (b *backupScheduler) due() map[jailID][]backupPlan {
 	all := b.store.activePlans()
 
@@ -155,14 +157,15 @@ func (b *backupScheduler) due() map[jailID][]backupPlan {
 	return byJail
 }
 
-// A backupJob needs the slots of its plans. Its result is in their statuses.
+// A backupJob is a backup or a retention for the scheduler to run. The backup slots of its plans must be claimed first.
+// The result appears in the backup status of each volume.
 type backupJob struct {
 	plans   []backupPlan
 	perform func(context.Context)
 }
 
-// jobs returns what should begin now. A retention that has failed does not wait for the next backup, because it
-// would then meet the lock of another host with the same schedule again.
+// jobs returns the jobs that should begin now. A failed retention is retried on its own, rather than after the next
+// backup. At that time it would again run into the lock of another host with the same schedule.
 func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 	b.store.savePlans(ctx)
 
@@ -186,7 +189,7 @@ func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 	return jobs
 }
 
-// retryRetention does nothing if a backup has been attempted meanwhile.
+// retryRetention repeats a failed retention. It does nothing if a backup has been attempted since the job was planned.
 func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
 	if !errors.Is(b.attempts.failureOf(plan.Volume).err, errRetention) {
 		return
@@ -212,7 +215,8 @@ func (b *backupScheduler) run(ctx context.Context) {
 	}
 }
 
-// start does nothing if the job is still running.
+// start runs a job in the background. It does nothing if a backup slot of the job is still claimed, for example by the
+// previous run.
 func (b *backupScheduler) start(job backupJob) {
 	claim, err := b.guard.claimBackupSlots(job.plans)
 	if err != nil {
@@ -241,12 +245,13 @@ func (b *backupScheduler) start(job backupJob) {
 	}
 }
 
-// cancelOutdated makes way for new settings. restic tries a wrong URL for a quarter of an hour.
+// cancelOutdated cancels the running jobs whose settings have changed, so that the new settings are tried promptly.
+// Otherwise restic would keep retrying a wrong URL for 15 minutes.
 func (b *backupScheduler) cancelOutdated() {
 	for volume, stored := range b.running.Range {
 		job := stored.(runningJob)
 
-		plan, _ := b.store.planOf(volume.(string)) // without one, it has no values
+		plan, _ := b.store.planOf(volume.(string)) // after an error, plan.Values is nil
 		if plan.Values != nil && plan.settings() != job.settings {
 			job.cancel()
 		}

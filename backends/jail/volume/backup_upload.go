@@ -22,7 +22,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A backupRun stores volumes of one jail as they are at one instant. Its caller has their slots.
+// A backupRun backs up several volumes of one jail as they are at one instant. The caller must hold the backup slots of
+// the volumes.
 type backupRun struct {
 	*backupScheduler
 
@@ -31,12 +32,12 @@ type backupRun struct {
 	taken   time.Time
 }
 
-// An upload is the part of one volume in a run.
+// An upload is the backup of one volume within a backupRun.
 type upload struct {
 	backupPlan
 
 	repository allowedRepository
-	backup     restic.Backup // with an ID once it is stored
+	backup     restic.Backup // its ID is set once the backup is stored
 	size       int64
 	index      *volumefs.Index
 	err        error
@@ -76,22 +77,23 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual
 	return made, cmp.Or(sharedErr, err)
 }
 
-// conclude applies the retention, and notes the result.
+// conclude applies the retention for one volume, and records the result of the attempt.
 func (r *backupRun) conclude(ctx context.Context, u *upload) {
-	// The last instant that all volumes have must stay until they have another one.
+	// Skip the retention if any volume on the same schedule has failed. The last instant for which all volumes have a
+	// backup must be kept until there is a newer one.
 	holdsBack := func(other *upload) bool { return other.sharesSchedule(u.backupPlan) && other.err != nil }
 
 	switch {
 	case slices.ContainsFunc(r.uploads, holdsBack):
 		r.note(u.backupPlan, u.err)
-	case r.manual: // it displaces none, so the operator need not wait
+	case r.manual: // a manual backup expires no others, so the operator need not wait for the retention
 		r.attempts.postponeRetention(u.Volume)
 	default:
 		r.note(u.backupPlan, r.applyRetention(ctx, u.backupPlan))
 	}
 }
 
-// perform returns a failure that concerns all volumes.
+// perform stores the backups. It returns only errors that affect all volumes, and records the others in each upload.
 func (r *backupRun) perform(ctx context.Context) error {
 	claim, err := r.guard.acquire(ctx, backingUp(), volumesOf(r.uploads)...)
 	if err != nil {
@@ -123,7 +125,7 @@ func (r *backupRun) perform(ctx context.Context) error {
 	var dumping sync.WaitGroup
 	defer dumping.Wait()
 
-	// They begin as close to the instant of the snapshot as they can.
+	// Start the dumps right after the snapshot, so that they are as close to its instant as possible.
 	beginDumps := sync.OnceFunc(func() {
 		claim.release()
 
@@ -151,7 +153,8 @@ func volumesOf(uploads []*upload) (volumes []string) {
 	return volumes
 }
 
-// prepare keeps anything but the volume's own data from becoming its latest backup.
+// prepare opens the repository, and describes the backup in u.backup. It fails if the volume is missing, damaged or
+// incomplete, so that the wrong data cannot become the latest backup.
 func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]driver.Dataset) (err error) {
 	dataset, exists := datasets[Dataset(r.store.Pool, u.Volume)]
 	if !exists {
@@ -194,7 +197,8 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 	return checkComplete(u.Volume, u.meta)
 }
 
-// date gives all backups one time, and claims them. On a full disk they may stay unclaimed, and are then never removed.
+// date gives all backups of the run the same time, and records them in each volume's history as backups of this copy.
+// If the history cannot be saved, as on a full disk, the backup gets no writer, and the retention never removes it.
 func (r *backupRun) date(ctx context.Context) {
 	r.taken = r.store.Now().UTC().Truncate(time.Second)
 
@@ -206,7 +210,8 @@ func (r *backupRun) date(ctx context.Context) {
 	for _, u := range r.uploads {
 		u.backup.Created = dated
 
-		// A later copy on this host may not descend from all of these.
+		// Include the epoch in the writer. A later copy on this host may not descend from all backups that this agent
+		// has made.
 		writer := fmt.Sprint(r.writer, ".", u.meta.Epoch)
 		claim := func(h *backup.History) { h.Add(writer, dated) }
 
@@ -216,7 +221,8 @@ func (r *backupRun) date(ctx context.Context) {
 	}
 }
 
-// storeFiles calls captured once it has a snapshot. That releases the claim, so that an update or a restore can go ahead.
+// storeFiles takes a snapshot of the volumes, and uploads their files from it. It calls captured as soon as the
+// snapshot exists. captured releases the claim, so that an update or a restore can go ahead during the upload.
 func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []*upload, captured func()) error {
 	for _, u := range files {
 		dir := cmp.Or(u.HostPath, r.store.Driver.Datasets.Path(Dataset(r.store.Pool, u.Volume)))
@@ -251,7 +257,8 @@ func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []
 	return nil
 }
 
-// storeInPlace is for a disk without room for a snapshot.
+// storeInPlace uploads the files directly from the volumes, while their jails are stopped or paused. It is the fallback
+// for a disk without room for a snapshot.
 func (r *backupRun) storeInPlace(ctx context.Context, claim *volumeClaim, files []*upload) error {
 	err := r.snapshots.whileStill(ctx, claim, r.store.BackupPause, func(ctx context.Context) error {
 		for _, u := range files {
@@ -264,7 +271,7 @@ func (r *backupRun) storeInPlace(ctx context.Context, claim *volumeClaim, files 
 		return nil
 	})
 
-	// A jail may have written before restic was done.
+	// After an error, remove the stored backups, because a jail may have resumed writing before restic was done.
 	for _, u := range files {
 		if err != nil && u.backup.ID != "" {
 			err = errors.Join(err, u.repository.Forget(context.WithoutCancel(ctx), []string{u.backup.ID}, false))
@@ -314,7 +321,8 @@ func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 	return r.transfer(ctx, u, func() (string, int64, error) { return u.repository.StoreDump(ctx, dump, u.backup) })
 }
 
-// transfer calls store, and creates the repository if necessary.
+// transfer calls store to upload a backup. If the repository does not exist yet, transfer creates it and calls store
+// again.
 func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id string, size int64, err error)) error {
 	end, err := u.repository.lock.beginUpload(ctx)
 	if err != nil {
@@ -328,7 +336,7 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 		return err
 	}
 
-	// It may only be unmounted. A new one would hide that.
+	// The repository had backups of this volume, so it may only be unmounted. Creating a new one would hide that.
 	if u.meta.History.Repository == u.repository.fingerprint {
 		return fmt.Errorf("this host does not find the repository with the earlier backups of volume %s: "+
 			"make it reachable, or run restic init here to go on without them: %w", u.Volume, err)
@@ -343,7 +351,8 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 	return err
 }
 
-// remember records a backup that is stored.
+// remember records a stored backup in the volume's history. If the disk is full, it keeps the history in memory
+// instead.
 func (r *backupRun) remember(ctx context.Context, u *upload) error {
 	note := func(h *backup.History) {
 		h.Repository = u.repository.fingerprint
@@ -366,7 +375,8 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 	return nil
 }
 
-// updateHistory leaves a copy alone that has taken the place of the plan's.
+// updateHistory changes the backup history of the plan's volume. It does not apply the change if the volume has got
+// another ID or epoch since the plan was made.
 func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
 	_, err := s.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) {
 		if l.VolumeIdentity == plan.meta.VolumeIdentity {
@@ -377,7 +387,7 @@ func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(
 	return err
 }
 
-// describeBackup takes the ID of the volume that the host has, or "".
+// describeBackup converts a backup to its API type. own is the ID of the volume on this host, or "" if there is none.
 func describeBackup(backup restic.Backup, own string) jailapi.Backup {
 	return jailapi.Backup{
 		ID:          backup.ShortID(),

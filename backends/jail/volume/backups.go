@@ -30,10 +30,11 @@ type Backups struct {
 	backgroundJobs *backgroundJobs
 
 	verifications attempts
-	deferredFrom  sync.Map // the BackupSecret of a backup that has yet to be loaded, by volume
+	deferredFrom  sync.Map // by volume: the BackupSecret of a backup that has yet to be loaded
 }
 
-// Statuses returns the state of the backups by volume. It waits for neither the host nor a repository.
+// Statuses returns the state of the backups, by volume. It queries neither the driver nor a repository, so it returns
+// quickly.
 func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 	statuses := map[string]jailapi.BackupStatus{}
 
@@ -49,7 +50,7 @@ func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 	return statuses
 }
 
-// A backupSource is the repository of a volume, and backups in it.
+// A backupSource is the repository of a volume, together with the backups that were listed in it.
 type backupSource struct {
 	store      *store
 	declared   DeclaredBackup
@@ -57,7 +58,8 @@ type backupSource struct {
 	backups    []restic.Backup
 }
 
-// declared returns the backup of a volume, which may be one that a jail waits for.
+// declared returns the backup settings of a volume. If the volume has no usable plan, it falls back to the settings of
+// a jail that is waiting for the volume.
 func (b *Backups) declared(volume string) (DeclaredBackup, error) {
 	plan, err := b.store.planOf(volume)
 
@@ -77,12 +79,12 @@ type BackupSecret struct {
 	Values apijail.SecretData
 }
 
-// withRepository returns the backup of a volume that no jail has to declare. Its repository is that of the Secret, or
-// else that of the volume from, or else its own.
+// withRepository returns backup settings for a volume, even if no jail declares a backup for it. The repository is the
+// first of these that is set: secret, the repository of the volume from, and the volume's own repository.
 func (b *Backups) withRepository(
 	ctx context.Context, volume, from string, secret BackupSecret,
 ) (declared DeclaredBackup, err error) {
-	declared, _ = b.declared(volume) // it need not have a plan
+	declared, _ = b.declared(volume) // the volume need not have a plan
 	declared.Volume = volume
 
 	original, _ := b.declared(from)
@@ -117,7 +119,7 @@ func (b *Backups) withRepository(
 	return declared.withSecret(secret), nil
 }
 
-// source lists the backups of the volumes with a name, or of [jailapi.AllVolumes].
+// source opens the declared repository, and lists the backups with a volume name. name may be [jailapi.AllVolumes].
 func (b *Backups) source(ctx context.Context, declared DeclaredBackup, name string) (source backupSource, err error) {
 	source = backupSource{store: b.store, declared: declared}
 
@@ -132,8 +134,9 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, name stri
 	return source, err
 }
 
-// lookUp finds a backup of any volume by its ID. With mayBeStale, an earlier list that has it will do, because a backup
-// never changes.
+// lookUp finds a backup of any volume by its ID. If mayBeStale is set, lookUp first searches the cached result of the
+// last listing. That is safe for the backup itself, which never changes, but the returned source may then lack newer
+// backups.
 func (b *Backups) lookUp(ctx context.Context, declared DeclaredBackup, id string, mayBeStale bool) (backupSource, restic.Backup, error) {
 	repository, err := b.store.repository(declared.secret())
 	if err != nil {
@@ -158,7 +161,8 @@ func (b *Backups) lookUp(ctx context.Context, declared DeclaredBackup, id string
 	return source, found, nil // one damaged backup must not hide the others
 }
 
-// describe takes the metadata of the volume that the host has, or the zero value.
+// describe converts the listed backups to their API type. own is the metadata of the volume on this host, or the zero
+// value if there is none.
 func (s backupSource) describe(own metadata.Volume) []jailapi.Backup {
 	list := []jailapi.Backup{}
 	for _, backup := range s.backups {
@@ -180,7 +184,7 @@ func (s backupSource) find(id string) (restic.Backup, error) {
 		"see keel volume backups, or name another with --secret", s.declared.Secret, id)
 }
 
-// extract fills a directory with a backup that needs at most budget bytes.
+// extract restores a backup into a directory, using at most budget bytes of disk space.
 func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir string, budget int64) error {
 	end, err := s.repository.lock.beginUpload(ctx)
 	if err != nil {
@@ -199,8 +203,8 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 	return volumefs.SetOwner(dir, backup.Root.UID, backup.Root.GID, backup.Root.Mode)
 }
 
-// List returns the backups in a volume's repository that have its name, the oldest first. ErrNotFound: it has no backup
-// plan. Like the other methods, it may return restic.ErrFailed.
+// List returns the backups with a volume's name from the volume's repository, oldest first. It returns
+// driver.ErrNotFound if the volume has no backup plan. Like the other methods, it may return restic.ErrFailed.
 func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, error) {
 	declared, err := b.declared(volume)
 	if err != nil {
@@ -211,13 +215,14 @@ func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, er
 
 	source, err := b.source(ctx, declared, volume)
 	if errors.Is(err, restic.ErrMissing) && own.History.Repository != source.repository.fingerprint {
-		err = nil // the first backup creates it
+		err = nil // the first backup will create the repository
 	}
 
 	return source.describe(own), err
 }
 
-// Find is like List, but needs no backup plan. It also takes [jailapi.AllVolumes].
+// Find is like List, but the volume needs no backup plan if secret names the repository. volume may be
+// [jailapi.AllVolumes].
 func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
 	if err := checkName(volume); err != nil && volume != jailapi.AllVolumes {
 		return nil, err
@@ -237,11 +242,12 @@ func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) 
 	return source.describe(b.store.metadata.Known()[volume]), err
 }
 
-// checkNone fails unless a repository answers that it has no backup with the name of a new volume.
+// checkNone returns nil only if the repository confirms that it has no backup with the name of a new volume.
 func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error {
 	source, err := b.source(ctx, declared, declared.Volume)
 
-	// A directory may only be unmounted, and then cannot be created either.
+	// A local repository may only seem to be missing because its disk is not mounted. Try to create the repository,
+	// which fails in that case.
 	if errors.Is(err, restic.ErrMissing) {
 		err = b.store.createRepository(ctx, source.repository)
 		if err == nil {
@@ -264,8 +270,9 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 		declared.Volume, last.Created.Format(time.RFC3339), last.Host)
 }
 
-// checkNotMoved fails if an empty directory of the host seems to have backups from another path. keel compose ends the
-// name of such a volume with a hash of its path.
+// checkNotMoved fails if the volume is an empty host directory, and the repository seems to have backups of the same
+// directory under another path. Such backups have a different volume name, because keel compose ends the name with a
+// hash of the path.
 func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) error {
 	if declared.HostPath == "" || hasFiles(declared.HostPath) {
 		return nil
@@ -292,13 +299,13 @@ func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) er
 	return nil
 }
 
-// The endings of names that may differ on another host.
+// These patterns match the suffixes of volume and jail names that may differ on another host.
 var (
 	pathHash     = regexp.MustCompile(`-[0-9a-f]{6}$`)
 	replicaIndex = regexp.MustCompile(`-\d+$`)
 )
 
-// Retry has the scheduler repeat a failed backup without its pause, and returns the result.
+// Retry makes the scheduler repeat a failed backup without the usual pause, and waits for the result.
 func (b *Backups) Retry(ctx context.Context, volume string) error {
 	b.scheduler.attempts.repeat(volume)
 
@@ -312,7 +319,8 @@ func (b *Backups) Retry(ctx context.Context, volume string) error {
 	})
 }
 
-// Take backs up a volume at once, with the other volumes of its jail that have a backup. No retention removes these.
+// Take backs up a volume now, together with the other volumes of its jail that have a backup plan. The backups are
+// marked as manual, so the retention never removes them.
 func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
 	b.store.savePlans(ctx)
 
@@ -330,9 +338,10 @@ func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backu
 	err = b.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var claim *volumeClaim
 
-		// A backup that is running may lack what the operator wants to save, so this one follows it.
+		// Wait for a running backup, and then make another. The running backup may lack the data that the operator
+		// wants to save.
 		err := wait.Poll{Interval: 200 * time.Millisecond}.Until(ctx, func() (bool, error) {
-			claim, _ = b.scheduler.guard.claimBackupSlots(plans) // the only error is that it is busy
+			claim, _ = b.scheduler.guard.claimBackupSlots(plans) // the only error is a busy slot
 			return claim != nil, nil
 		})
 		if err != nil {

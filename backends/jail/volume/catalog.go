@@ -60,9 +60,11 @@ func (c *Catalog) Disk(ctx context.Context) (jailapi.Disk, error) {
 	return jailapi.Disk{Size: used + free, Free: free, LowSpace: c.store.LowDiskSpace}, nil
 }
 
-// Delete destroys a volume with its data and its snapshots. ErrNotFound: there is none.
-// ErrBusy: a jail declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
-// afterwards, the deletion continues, and the error reports it.
+// Delete destroys a volume with its data and its snapshots. It returns driver.ErrNotFound if there is no such volume,
+// and driver.ErrBusy if a jail declares the volume or may declare it.
+//
+// If ctx is done before the deletion has started, Delete does nothing. If ctx is done later, the deletion continues in
+// the background, and the error says so.
 func (c *Catalog) Delete(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
 		return noVolume(name)
@@ -92,14 +94,15 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 
 	err := c.store.Driver.Datasets.Destroy(ctx, Dataset(c.store.Pool, name))
 
-	// Only the attempt shows whether a process of the host uses the volume, so all else goes after it.
+	// Delete the snapshots and the metadata only after the dataset. The dataset may be in use by a process of the host,
+	// and only the attempt to destroy it shows that.
 	if err == nil || errors.Is(err, driver.ErrNotFound) {
 		err = cmp.Or(c.destroySnapshots(ctx, name), err)
 	}
 
 	c.store.Jails.DatasetsChanged()
 
-	// An operator discards a volume that is missing.
+	// Deleting a volume whose data is missing succeeds. This is how an operator discards such a volume.
 	if errors.Is(err, driver.ErrNotFound) && c.store.metadata.Had(name) {
 		err = nil
 	}
@@ -120,8 +123,9 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// forget drops what is known about a destroyed volume. While its metadata exists, it counts as missing,
-// so after a crash no new volume of that name inherits the rest.
+// forget removes all records of a destroyed volume. The metadata is removed late, because as long as it exists, the
+// volume is considered missing and is not created again. So after a crash, a new volume with the same name does not
+// inherit the other records.
 func (c *Catalog) forget(name string) error {
 	c.parents.forget(name)
 	c.backups.deferredFrom.Delete(name)
@@ -129,7 +133,7 @@ func (c *Catalog) forget(name string) error {
 	c.backups.verifications.forget(name)
 	c.backups.scheduler.attempts.forget(name)
 
-	_, _ = c.store.Files.Remove(name + errorsSuffix) // it is private
+	_, _ = c.store.Files.Remove(name + errorsSuffix) // a leftover is harmless, because the file is private
 
 	if err := c.store.records().forgetVersion(name); err != nil {
 		return err

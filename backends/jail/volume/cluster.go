@@ -22,8 +22,8 @@ type Cluster struct {
 }
 
 // Follow applies the control plane's assignments: it activates the local copies that are primaries, and marks the
-// replaced ones as outdated. Call it before the jails of the assignments are applied, and do not change them
-// afterwards.
+// replaced copies as outdated. Call it before applying the assigned jails. Follow keeps the pointer, so the caller must
+// not modify the assignments afterwards.
 func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignments) error {
 	c.assigned.Store(assignments)
 	c.inTouchUntil.CompareAndSwap(nil, new(time.Time))
@@ -44,7 +44,7 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 		_, updateErr := c.store.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 			*l = l.Following(assigned, c.store.Node, fenced)
 		})
-		if !errors.Is(updateErr, metadata.ErrDamaged) { // the volume reports that
+		if !errors.Is(updateErr, metadata.ErrDamaged) { // the volume's own status reports damage
 			err = errors.Join(err, updateErr)
 		}
 	}
@@ -52,8 +52,8 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 	return err
 }
 
-// CheckPresent fails unless this node has the primary copies of some volumes. It may have been installed again
-// under its old name, or have got back an old disk.
+// CheckPresent fails unless this node has the primary copy of each of the volumes. A copy can be missing or outdated if
+// the node was reinstalled under its old name, or if an old disk was put back.
 func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 	for _, volume := range volumes {
 		exists, err := c.store.hasVolume(ctx, volume)
@@ -79,7 +79,7 @@ func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 	return nil
 }
 
-// assignment returns the zero value unless a volume belongs on this node.
+// assignment returns the assignment of a volume, or the zero value if the volume is not assigned to this node.
 func (c *Cluster) assignment(volume string) clusterapi.VolumeAssignment {
 	if all := c.assigned.Load(); all != nil && all.Volumes[volume].Node == c.store.Node {
 		return all.Volumes[volume]
@@ -96,7 +96,8 @@ func (c *Cluster) lostHosts() []string {
 	return nil
 }
 
-// InTouchFor says that this node will not be declared lost for some time.
+// InTouchFor records that the control plane will not declare this node lost within the next d. The agent calls it after
+// each successful heartbeat.
 func (c *Cluster) InTouchFor(d time.Duration) { c.inTouchUntil.Store(new(c.store.Now().Add(d))) }
 
 func (c *Cluster) mayBeLost() bool {
@@ -105,7 +106,8 @@ func (c *Cluster) mayBeLost() bool {
 	return until != nil && c.store.Now().After(*until)
 }
 
-// whileInTouch is for work that needs its lock on a repository, which others remove if this node is declared lost.
+// whileInTouch calls work, and cancels it as soon as this node may have been declared lost. Use it for work that relies
+// on a repository lock, because other nodes remove the locks of a lost node.
 func (c *Cluster) whileInTouch(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// CheckSource fails if the dataset of a volume has its content elsewhere than a jail would mount it from. Backups
-// would then miss what the jail writes.
+// CheckSource fails if an existing volume keeps its data in a different directory than v would mount, for example after
+// its hostPath was changed. Backups would then miss what the jail writes.
 func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset) error {
 	existing, exists := all[dataset]
 	if !v.IsManaged() || !exists || existing.Unknown != "" || existing.HostPath == v.HostPath {
@@ -22,8 +22,8 @@ func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset
 		v.Name, cmp.Or(existing.HostPath, "the agent's state directory"))
 }
 
-// CheckDirectories fails if two jails mean different things by the name of a volume, or if the trial of one could
-// roll back a directory that the other uses.
+// CheckDirectories fails if two jails declare the same volume with different hostPaths, or if an update trial of one
+// jail could roll back a host directory that the other jail uses.
 func CheckDirectories(j, other *apijail.Jail) error {
 	for _, mine := range j.Spec.Volumes {
 		for _, its := range other.Spec.Volumes {
@@ -47,7 +47,7 @@ func CheckDirectories(j, other *apijail.Jail) error {
 	return nil
 }
 
-// withContent calls use with the directory that has the files of a dataset.
+// withContent calls use with the directory that contains the files of a dataset.
 func (s *store) withContent(ctx context.Context, dataset string, use func(dir string) error) error {
 	// A volume that is a file system of its own looks empty until it is mounted.
 	if s.Driver.Serial != nil {
@@ -63,7 +63,8 @@ func (s *store) withContent(ctx context.Context, dataset string, use func(dir st
 	return s.Driver.Directories.Open(dataset, use)
 }
 
-// CheckAdoptions rejects a volume that cannot be where the spec says.
+// CheckAdoptions validates the locations of a jail's volumes. Each volume must pass [CheckSource], and the driver must
+// be able to adopt each managed hostPath. directories is nil on a system that cannot adopt host directories.
 func CheckAdoptions(j *apijail.Jail, pool string, all map[string]driver.Dataset, directories driver.Directories) error {
 	for _, v := range j.Spec.Volumes {
 		if err := CheckSource(v, Dataset(pool, v.Name), all); err != nil {

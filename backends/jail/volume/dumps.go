@@ -19,11 +19,12 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// copyTimeout is how long the copy of a jail has to become ready, unless a request says otherwise.
+// copyTimeout is how long a temporary copy of a jail may take to become ready, unless the request sets another timeout.
 const copyTimeout = 5 * time.Minute
 
-// loadDump fills an empty directory from a dump. A copy of the jail starts on it as on a new volume, gets the dump,
-// and is stopped. So a dump never meets existing data, and half of one is never used.
+// loadDump fills an empty directory from a dump. It starts a temporary copy of the jail with the directory as a new
+// volume, pipes the dump into the restore command, and stops the copy. This way, a dump is never loaded over existing
+// data, and a half-loaded dump is never used.
 func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir string) error {
 	declared := s.declared
 
@@ -45,7 +46,8 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 
 	err := s.runCopyOn(ctx, dir, feed)
 
-	// What it has put into its other volumes is gone, and must not be needed.
+	// Whatever the restore command wrote to the copy's other volumes has been discarded. Start a second copy to prove
+	// that the jail works without that data.
 	if err == nil && len(jails[index].Volumes) > 1 {
 		err = s.runCopyOn(ctx, dir, func(Copy) error { return nil })
 	}
@@ -79,7 +81,7 @@ func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) 
 		return err
 	}
 
-	// If it were killed, what it has only in memory would be missing.
+	// The copy has to stop cleanly. If it were killed, data that is only in its memory would be lost.
 	if err := temporary.Stop(ctx); err != nil {
 		return fmt.Errorf("it has not stopped: %w: check its stopSignal and stopGracePeriod", err)
 	}
@@ -89,7 +91,8 @@ func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) 
 
 const errorsSuffix = ".dump-errors"
 
-// keepingErrors puts the error output of a failed command into a private file, because it may have secrets or data.
+// keepingErrors calls run, and saves the end of the error output in a private file if run fails. The returned error
+// only points to the file, because the output may contain secrets or data.
 func (s *store) keepingErrors(ctx context.Context, volume string, run func(stderr io.Writer) error) error {
 	var stderr lastOutput
 
@@ -120,12 +123,13 @@ func (l *lastOutput) Write(p []byte) (int, error) {
 // urlPassword matches the password in a connection string, which may come from a file that Keel does not know.
 var urlPassword = regexp.MustCompile(`(?i)(://[^:/\s]*:)\S*@|(password=)\S+`)
 
-// cause returns the first line that names an error, or else the first of all, without the sensitive values. Other lines may
-// quote data.
+// cause returns one line of the output for an error message: the first line that contains "error", or else the first
+// line. It masks the sensitive values. Other lines are omitted, because they may quote data.
 func (l *lastOutput) cause(sensitive []string) string {
 	const maxLength = 300
 
-	// A value may be a whole file of settings, and contain another.
+	// Mask single words, because a value may be a whole configuration file. Mask the longest words first, because one
+	// word may contain another.
 	words := strings.FieldsFunc(strings.Join(sensitive, " "), func(r rune) bool { return strings.ContainsRune(" \t\r\n=:\"'", r) })
 	slices.SortFunc(words, func(a, b string) int { return len(b) - len(a) })
 
@@ -142,7 +146,8 @@ func (l *lastOutput) cause(sensitive []string) string {
 	return document.Printable(document.Cut(cause, maxLength))
 }
 
-// CheckDump refuses a dump that may turn out not to load, because a copy of its jail cannot write to the host.
+// CheckDump rejects a backup with a dump if the jail has a writable hostPath that is not managed. Dumps are loaded in a
+// temporary copy of the jail, which cannot write to the host, so such a dump might be impossible to restore.
 func CheckDump(backup DeclaredBackup, j *apijail.Jail) error {
 	for _, v := range j.Spec.Volumes {
 		if backup.Dump != nil && !v.IsManaged() && !v.ReadOnly {

@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// DropStaleFences removes the fences that a killed agent has left without a volume. If it cannot, they stay.
+// DropStaleFences removes the fence of each listed volume that does not exist. A killed agent can leave such fences
+// behind. After an error, the fence remains, and the error is ignored.
 func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	for _, volume := range volumes {
 		if m.store.records().checkUnfenced(volume) == nil {
@@ -27,8 +28,8 @@ func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	}
 }
 
-// Fence waits until no jail declares the volumes of a move, and then keeps all jails off them, also after
-// a restart.
+// Fence waits until no jail declares the volumes of a move, and then fences them. No jail starts on a fenced volume,
+// even after a restart of the agent.
 func (m *Moves) Fence(ctx context.Context, move Move) error {
 	if err := m.CheckSnapshots(ctx, move); err != nil {
 		return err
@@ -58,7 +59,7 @@ func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	return m.store.records().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
-// Keep lifts the fences of a move.
+// Keep lifts the fences of a move, so that jails can use this host's copies of the volumes.
 func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	for _, volume := range move.Volumes {
 		lift := func() error { return m.store.records().removeFence(volume) }
@@ -69,7 +70,7 @@ func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	return err
 }
 
-// Discard deletes the volumes that have the fence of a move, with their snapshots.
+// Discard deletes the volumes that this move has fenced, with their snapshots.
 func (m *Moves) Discard(ctx context.Context, move Move) error {
 	return m.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var errs []error
@@ -85,14 +86,16 @@ func (m *Moves) Discard(ctx context.Context, move Move) error {
 	})
 }
 
-// ifFenced acquires a volume for work if it has the fence of a move, and otherwise leaves it alone.
+// ifFenced acquires a volume, and calls work if this move has fenced the volume. Otherwise it does nothing, and ignores
+// a refusal of the Guard.
 func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume string, work func() error) error {
 	claim, refusal := m.guard.acquire(ctx, op, volume)
 	if refusal == nil {
 		defer claim.release()
 	}
 
-	// Until now, a recovery could replace the content and lift the fence.
+	// Read the fence only after acquiring the volume. Before that, a recovery could replace the content and lift the
+	// fence.
 	record, err := m.store.records().loadFence(volume)
 
 	switch {

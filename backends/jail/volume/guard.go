@@ -23,7 +23,7 @@ type Guard struct {
 	claims map[string]*volumeClaim // by volume or backupSlot
 }
 
-// A volumeClaim is what one operation has acquired.
+// A volumeClaim holds the volumes and reservations that one operation has acquired.
 type volumeClaim struct {
 	guard        *Guard
 	volumes      []string
@@ -32,8 +32,11 @@ type volumeClaim struct {
 	evicts       bool     // guarded by guard.mu
 }
 
-// acquire is the only way for an operation to get volumes. It gets all of them or none. A refusal wraps
-// driver.ErrBusy, unless a fence is unreadable, or a control plane asks for a volume of the host. Otherwise call release.
+// acquire claims all the volumes for an operation, or none of them. Every operation must get its volumes this way, and
+// must release the claim afterwards.
+//
+// A refusal wraps driver.ErrBusy, with two exceptions: a fence file is unreadable, or a control plane asks for a volume
+// that belongs to the host.
 func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
 	const retryInterval = 10 * time.Millisecond
 
@@ -57,13 +60,14 @@ func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*
 		claim.release()
 
 		if op.awaits&refusing == 0 || wait.Sleep(waiting, retryInterval) != nil {
-			return nil, err // which explains a timeout better
+			return nil, err // the refusal is more helpful than a timeout error
 		}
 	}
 }
 
-// pass returns the first guard that refuses. Those that take something come first, so that the other two are
-// checked while the operation has the volumes.
+// pass checks the guards that op heeds, and returns the first guard that refuses. declared and claimed come first,
+// because they reserve and claim the volumes. onTrial and fenced are then checked while the operation already holds the
+// volumes.
 func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	checks := []struct {
 		guard guards
@@ -88,7 +92,7 @@ func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	return 0, nil
 }
 
-// keys returns what an operation on volumes occupies.
+// keys returns the keys in Guard.claims that the operation occupies for these volumes.
 func (o operation) keys(volumes []string) []string {
 	keys := slices.Clone(volumes)
 
@@ -101,11 +105,12 @@ func (o operation) keys(volumes []string) []string {
 	return keys
 }
 
-// backupSlot is claimed instead of a volume while restic reads a snapshot of that. An update or a restore can
-// go ahead meanwhile.
+// backupSlot returns the key that a backup claims while restic reads a snapshot of the volume. The volume itself is not
+// claimed during that time, so an update or a restore can go ahead.
 func backupSlot(volume string) string { return volume + "'s backup" }
 
-// claimBackupSlots gives no access to the volumes. It returns driver.ErrBusy if one of the backups is running.
+// claimBackupSlots claims the backup slots of the plans' volumes, but not the volumes themselves. It returns
+// driver.ErrBusy if a backup of one of the volumes is running.
 func (g *Guard) claimBackupSlots(plans []backupPlan) (*volumeClaim, error) {
 	var slots []string
 	for _, plan := range plans {
@@ -167,7 +172,8 @@ func (c *volumeClaim) release() {
 	maps.DeleteFunc(c.guard.claims, func(_ string, owner *volumeClaim) bool { return owner == c })
 }
 
-// setEviction determines whether the jails that declare the volumes must stay stopped, from their next run on.
+// setEviction sets whether the jails that declare the claimed volumes must stay stopped. It takes effect the next time
+// that each jail is reconciled.
 func (c *volumeClaim) setEviction(evicts bool) {
 	c.guard.mu.Lock()
 	defer c.guard.mu.Unlock()
@@ -175,7 +181,8 @@ func (c *volumeClaim) setEviction(evicts bool) {
 	c.evicts = evicts
 }
 
-// Evicts reports whether a jail with these volumes must stay stopped, because one is being restored.
+// Evicts reports whether a jail with these volumes must stay stopped, because one of the volumes is being restored, or
+// is being read without a snapshot.
 func (g *Guard) Evicts(volumes []string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -202,7 +209,8 @@ func (g *Guard) checkUndeclared(volume string) error {
 	return nil
 }
 
-// checkNoTrial refuses volumes that an update needs. With a snapshot, that is only so if it may have to restore that.
+// checkNoTrial returns driver.ErrBusy if one of the volumes belongs to a jail that is in an update trial. If snapshot
+// is not empty, checkNoTrial only considers the trials that may have to restore that snapshot.
 func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 	for _, jail := range g.store.Jails.List() {
 		if !jail.isOnTrial() || (snapshot != "" && snapshot != jail.Trial.Snapshot) {
@@ -220,8 +228,8 @@ func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 	return nil
 }
 
-// CheckUnfenced returns driver.ErrBusy if a move keeps jails off one of the volumes, and another error if that is
-// unknown.
+// CheckUnfenced returns driver.ErrBusy if a move has fenced one of the volumes. It returns a different error if a fence
+// file cannot be read.
 func (g *Guard) CheckUnfenced(volumes []string) error {
 	for _, volume := range volumes {
 		if err := g.store.records().checkUnfenced(volume); err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// create makes a claimed volume with its metadata, unless there is one. It reports whether it did.
+// create creates the dataset and the metadata of a claimed volume, unless the volume exists. fill writes the content,
+// and returns the metadata. create reports whether it has created the volume.
 func (s *store) create(
 	ctx context.Context, volume string, quota int64, fill func(dir string) (metadata.Volume, error),
 ) (created bool, err error) {
@@ -45,7 +46,7 @@ func (s *store) create(
 	return true, s.metadata.Put(context.WithoutCancel(ctx), volume, arriving)
 }
 
-// adopt is create for a directory of the host.
+// adopt is like create, but turns an existing directory of the host into the volume.
 func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata.Volume) (err error) {
 	if exists, err := s.hasVolume(ctx, volume); exists || err != nil {
 		return err
@@ -67,7 +68,7 @@ func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata
 	return s.metadata.Put(ctx, volume, arriving)
 }
 
-// setMetadata gives an existing, claimed volume another identity, and frees it from a move that has failed.
+// setMetadata gives an existing, claimed volume a new identity. It also removes any fence that a failed move has left.
 func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Volume) (err error) {
 	next.Owner, err = s.ownerForNew(ctx, volume)
 	if err != nil {
@@ -82,13 +83,14 @@ func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Vo
 		return err
 	}
 
-	_, _ = s.identify(ctx, volume) // for its place; the next start reports a failure
+	_, _ = s.identify(ctx, volume) // records the Place; the next start reports any failure
 
 	return s.records().removeFence(volume)
 }
 
-// identify returns the metadata of an existing volume, unless the content is not where it was. A volume that an
-// operator has put there gets its first one.
+// identify returns the metadata of an existing volume, and records the current Place of its content. It fails if the
+// content seems to be missing; see locate. If the volume has no metadata, because an operator has created it by hand,
+// identify creates the metadata.
 func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, error) {
 	before, err := s.metadata.Get(volume)
 	if err != nil {
@@ -120,7 +122,9 @@ func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, e
 	return after, err
 }
 
-// locate finds a disk missing that has the content of a volume, but not its metadata.
+// locate returns the current Place of a volume's content, and compares it with the recorded Place was. It returns
+// metadata.ErrDamaged if the content seems to be missing. This detects an unmounted disk that holds the content of a
+// volume, but not its metadata.
 func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (place volumefs.Place, err error) {
 	if s.Driver.Serial != nil {
 		return s.locateDataset(ctx, volume, was)
@@ -139,7 +143,8 @@ func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (
 		return err
 	})
 
-	// A directory of the host may still have to be created.
+	// With no recorded Place, there is nothing to compare. Ignore an error too, because a host directory may not have
+	// been created yet.
 	if was == (volumefs.Place{}) {
 		return place, nil
 	}
@@ -179,7 +184,7 @@ func (s *store) locateDataset(ctx context.Context, volume string, was volumefs.P
 	return volumefs.Place{Serial: serial}, nil
 }
 
-// hasContent is false if that is unknown.
+// hasContent reports whether a volume contains any files. It returns false if the volume cannot be read.
 func (s *store) hasContent(ctx context.Context, volume string) (has bool) {
 	_ = s.withContent(ctx, Dataset(s.Pool, volume), func(dir string) error {
 		has = hasFiles(dir)
@@ -189,7 +194,8 @@ func (s *store) hasContent(ctx context.Context, volume string) (has bool) {
 	return has
 }
 
-// checkComplete fails for a copy that has yet to be put to use.
+// checkComplete fails if a copy is not ready for use: the control plane has not completed its move or recovery, or a
+// backup still has to be loaded.
 func checkComplete(volume string, l metadata.Volume) error {
 	switch {
 	case l.Pending:
@@ -202,7 +208,7 @@ func checkComplete(volume string, l metadata.Volume) error {
 	}
 }
 
-// describe returns what a heartbeat says about an existing volume.
+// describe returns the description of an existing volume for a heartbeat.
 func (s *store) describe(volume string) jailapi.VolumeCopy {
 	l, err := s.metadata.Get(volume)
 
@@ -216,8 +222,8 @@ func (s *store) describe(volume string) jailapi.VolumeCopy {
 	return described
 }
 
-// Promote makes this host's copy of a volume the primary, even if another copy conflicts with it. It gets an epoch
-// above all that are known, and at least lowest.
+// Promote makes this host's copy of a volume the primary, even if another copy conflicts with it. The copy gets an
+// epoch that is higher than all known epochs, and at least lowest. Promote returns the new identity.
 func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (chosen jailapi.VolumeIdentity, err error) {
 	err = b.snapshots.with(ctx, choosing(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		if _, err := b.store.existingVolumes(ctx, volume); err != nil {
@@ -229,7 +235,8 @@ func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (ch
 			return err
 		}
 
-		// The backups so far may have more than this data, so they must not be counted with its own.
+		// If the metadata or the content is damaged, the existing backups may contain more than this copy does. Reset
+		// the history, so that this copy's retention does not remove them.
 		if err != nil {
 			current.History = backup.History{}
 		}

@@ -9,10 +9,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// An extractor fills an empty directory with content that needs at most budget bytes.
+// An extractor fills an empty directory, using at most budget bytes of disk space.
 type extractor func(ctx context.Context, dir string, budget int64) error
 
-// importVolume creates a claimed volume with foreign content, or restores it from that. Only a new one gets the metadata.
+// importVolume fills a claimed volume with the content that fill extracts, such as an archive or a backup. A missing
+// volume is created with the metadata fresh. An existing volume keeps its identity, and is only overwritten if replace
+// is set. In that case, kept is the name of the snapshot with the previous content.
 func (s *snapshotter) importVolume(
 	ctx context.Context, claim *volumeClaim, fresh metadata.Volume, replace bool, fill extractor,
 ) (kept string, err error) {
@@ -39,7 +41,7 @@ func (s *snapshotter) importVolume(
 	if !exists {
 		defer s.store.Jails.DatasetsChanged()
 
-		// A jail may have created it since the listing.
+		// created is false if a jail has created the volume since the listing.
 		created, err := s.store.create(ctx, volume, 0, func(dir string) (metadata.Volume, error) { return fresh, extract(dir) })
 		if err != nil || created {
 			return "", err

@@ -11,21 +11,22 @@ import (
 )
 
 // Jails is the interface through which this package lists, pauses and stops the jails that use volumes. Package manager
-// implements it. It is called concurrently.
+// implements it. The methods must be safe for concurrent use.
 type Jails interface {
-	// List returns all jails, sorted by name. It does not wait for any.
+	// List returns all jails, sorted by name. It does not wait for a jail that is being changed.
 	List() []Jail
 
-	// Reserve calls check while no jail is being admitted. Unless that fails, no jail that declares the volume is
-	// admitted until release is called. It returns driver.ErrBusy if the volume is reserved already.
+	// Reserve calls check while no jail is being admitted. If check succeeds, no jail that declares the volume is
+	// admitted until release is called. Reserve returns driver.ErrBusy if the volume is already reserved.
 	Reserve(volume string, check func() error) (release func(), err error)
 
-	// Hold calls capture with the driver's names of the sorted jails. Meanwhile none of them is started or
-	// probed. It reports whether any is running. It fails if one runs on another directory than a volume has.
+	// Hold locks the jails, whose names must be sorted, and calls capture with the names that the driver uses for them.
+	// None of the jails is started or probed until capture returns. Hold reports whether any of the jails is running.
+	// It fails if a running jail has mounted a directory that is no longer the directory of its volume.
 	Hold(ctx context.Context, jails, volumes []string, capture func(hostNames []string) error) (running bool, err error)
 
-	// Evict takes a step towards stopping a jail that [Guard.Evicts]. It reports whether the jail has stopped,
-	// and has no volume mounted.
+	// Evict reconciles a jail once, to stop it because [Guard.Evicts] says so. It reports whether the jail has stopped
+	// and has no volume mounted. Call it repeatedly until it returns true.
 	Evict(ctx context.Context, jail string) (left bool)
 
 	// Readmit starts a jail that was evicted, without a backoff.
@@ -34,33 +35,36 @@ type Jails interface {
 	// Exec runs a command in a jail, and fails unless that exits with 0.
 	Exec(ctx context.Context, jail string, argv []string, streams command.Streams) error
 
-	// DatasetsChanged says that earlier listings of the host are out of date.
+	// DatasetsChanged invalidates any cached listing of the host's datasets.
 	DatasetsChanged()
 }
 
 // A Jail describes a jail to this package: whether it runs, which volumes it mounts, and which backups it declares.
 type Jail struct {
 	Name    string
-	Owner   jailapi.Owner // empty if its record is unreadable
+	Owner   jailapi.Owner // empty if the jail's record is unreadable
 	Ready   bool
 	Running bool
 
-	// IsDown is true if its command is known not to be running.
+	// IsDown is true if the jail's command is known not to be running. If the state is unknown, both IsDown and Running
+	// are false.
 	IsDown bool
 
-	// Unreadable is why its record cannot be read. It may then use any volume.
+	// Unreadable is the error from reading the jail's record, or nil. A jail with an unreadable record may use any
+	// volume.
 	Unreadable error
 
-	// Volumes includes those of its next version, and of the one that it may return to.
+	// Volumes names the jail's volumes, including the volumes of its next version and of the version that a rollback
+	// would restore.
 	Volumes []string
 
 	// Backups has the backup settings of the volumes that the jail has used.
 	Backups []DeclaredBackup
 
-	// Unprotected are the volumes that it declares without a backup.
+	// Unprotected names the volumes that the jail declares without a backup.
 	Unprotected []string
 
-	// Trial is nil unless it has an update that can be rolled back.
+	// Trial is nil unless the jail has an update that can still be rolled back.
 	Trial *Trial
 }
 
@@ -71,16 +75,16 @@ type DeclaredBackup struct {
 
 	Volume   string
 	HostPath string
-	Values   apijail.SecretData // of its Secret
+	Values   apijail.SecretData // the values of the repository's Secret
 
-	// Sensitive has the secret values that the jail gets, which the error of a dump must not show.
+	// Sensitive lists the secret values that the jail receives. They are removed from the error message of a dump.
 	Sensitive []string
 }
 
 // A Trial is an update of a jail that can be rolled back with its data.
 type Trial struct {
-	Postponed bool   // it begins when the jail is started, and needs no volume until then
-	Snapshot  string // the one to return to; empty: not taken yet
+	Postponed bool   // the trial begins when the jail is started, and needs no volume until then
+	Snapshot  string // the snapshot that a rollback restores; empty if not taken yet
 }
 
 func (j Jail) isOnTrial() bool { return j.Trial != nil && !j.Trial.Postponed }
@@ -89,7 +93,7 @@ func (j Jail) declaresAny(volumes ...string) bool {
 	return slices.ContainsFunc(volumes, func(volume string) bool { return slices.Contains(j.Volumes, volume) })
 }
 
-// usersOf returns the names of the jails that declare one of the volumes. It is never nil.
+// usersOf returns the names of the jails that declare one of the volumes. The result is never nil.
 func usersOf(jails []Jail, volumes ...string) []string {
 	names := []string{}
 	for _, jail := range jails {

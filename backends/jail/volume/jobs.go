@@ -11,10 +11,11 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// backgroundJobs uses repositories in the background, for jails that wait for a volume.
+// backgroundJobs runs the slow repository requests that a jail needs before it can start on a volume, such as looking
+// for earlier backups. There is at most one job for each volume.
 type backgroundJobs struct {
 	store  *store
-	chosen sync.Map // the volumes that an operator lets start empty
+	chosen sync.Map // the volumes that an operator has allowed to start empty
 
 	mu       sync.Mutex
 	byVolume map[string]*backgroundJob
@@ -24,12 +25,13 @@ type backgroundJob struct {
 	declared DeclaredBackup
 	activity string
 	err      error
-	ended    time.Time // zero while it runs
+	ended    time.Time // zero while the job runs
 	unwanted wait.Signal
 }
 
-// result returns what work has recently returned, and starts it if necessary. Until the first result, that is
-// ErrPreparing.
+// result returns the latest result of work for a volume, without blocking. It starts work in the background if there is
+// no such job yet, if the activity or the Secret has changed, or if the result is older than answerLifetime. While the
+// job runs, result returns ErrPreparing, or the error of the previous attempt.
 func (b *backgroundJobs) result(declared DeclaredBackup, activity string, work func(context.Context) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -60,7 +62,7 @@ func (b *backgroundJobs) result(declared DeclaredBackup, activity string, work f
 func (b *backgroundJobs) start(next *backgroundJob, work func(context.Context) error) {
 	next.unwanted = wait.NewSignal()
 
-	// It only fails to start if the agent is ending.
+	// The task only fails to start if the agent is shutting down.
 	b.store.Tasks.TryStart(func(ctx context.Context) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -68,7 +70,7 @@ func (b *backgroundJobs) start(next *backgroundJob, work func(context.Context) e
 		go func() {
 			defer cancel()
 
-			_ = next.unwanted.Wait(ctx, CopyTimeout) // the work ends in any case
+			_ = next.unwanted.Wait(ctx, CopyTimeout) // cancel the work after either a notification or the timeout
 		}()
 
 		err := task.Recovered(func() error { return work(ctx) })
@@ -81,7 +83,8 @@ func (b *backgroundJobs) start(next *backgroundJob, work func(context.Context) e
 	})
 }
 
-// declared returns the backup of a jail that still waits for a volume.
+// declared returns the backup settings of the jail that is waiting for a volume. It returns false if there is no job
+// for the volume, or if the job's jail no longer declares the volume.
 func (b *backgroundJobs) declared(volume string) (DeclaredBackup, bool) {
 	b.mu.Lock()
 	last := b.byVolume[volume]

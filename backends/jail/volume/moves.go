@@ -37,7 +37,8 @@ type Moves struct {
 	catalog   *Catalog
 }
 
-// CheckSnapshots refuses a move that would delete snapshots which no retention would.
+// CheckSnapshots refuses a move if a volume has snapshots that only an operator may delete, unless the move has
+// DiscardSnapshots set. Snapshots are not transferred, so the move would destroy them.
 func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	if move.DiscardSnapshots {
 		return nil
@@ -57,8 +58,9 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	return err
 }
 
-// Send is volumefs.Send for a volume, after a line with its metadata. The caller closes fenced once Fence has
-// succeeded. It needs no space on this host. Snapshots, restores and backups of the volume are refused meanwhile.
+// Send writes one line with a volume's metadata, followed by the stream of volumefs.Send. The caller closes fenced once
+// [Moves.Fence] has succeeded, which starts the last round. Send needs no disk space on this host. Snapshots, restores
+// and backups of the volume are refused meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		exists, err := m.store.hasVolume(ctx, volume)
@@ -91,9 +93,9 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 	})
 }
 
-// Receive creates a fenced volume from what Send writes to the stream that connect returns. The
-// volume appears once it is complete and on the disk. If an earlier call for the move has got that far, it does
-// nothing. See volumefs.ReceiveOptions for caughtUp.
+// Receive creates a fenced volume from the output of [Moves.Send], which it reads from the stream that connect returns.
+// The volume only appears once it is complete and on the disk. If an earlier call for the same move has already created
+// the volume, Receive does nothing. See volumefs.ReceiveOptions for caughtUp.
 func (m *Moves) Receive(
 	ctx context.Context, move Move, volume string, connect func(context.Context) (io.ReadCloser, error), caughtUp func(),
 ) error {
@@ -103,7 +105,7 @@ func (m *Moves) Receive(
 			return err
 		}
 
-		claim.endReservations() // the fence keeps the jails off, and tells them why
+		claim.endReservations() // the fence now keeps jails from starting, and gives the reason
 
 		stream, err := connect(ctx)
 		if err != nil {
@@ -116,7 +118,8 @@ func (m *Moves) Receive(
 	})
 }
 
-// prepareReception fences the name of a volume that this host lacks, or reports that the move has brought it.
+// prepareReception fences the name of a volume before the volume is received. It returns true if this move has already
+// delivered the volume, and fails if an unrelated volume has the same name.
 func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) (complete bool, err error) {
 	if err := apijail.CheckName(volume); err != nil {
 		return false, noVolume(volume)
@@ -161,7 +164,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 	next.Pending = true
 	next.Plan.Local = false // another node must not choose a Secret of this host
 
-	// The start of its jail sets the quota.
+	// The quota is set later, when the volume's jail starts.
 	received, err := m.store.create(ctx, volume, 0, func(dir string) (metadata.Volume, error) {
 		return next, filework.Receive(ctx, buffered, dir, free-storage.MinFreeSpace, caughtUp)
 	})

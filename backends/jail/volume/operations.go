@@ -8,33 +8,36 @@ import (
 type guards uint8
 
 const (
-	// declared: a jail declares the volume, or may do so. While an operation heeds this, no such jail is admitted.
+	// declared: a jail declares the volume, or an unreadable jail record may declare it. While an operation that heeds
+	// this guard is running, no jail that declares the volume is admitted.
 	declared guards = 1 << iota
 
-	// claimed: another operation has the volume. One that ignores this keeps no other off the volume either.
+	// claimed: another operation has claimed the volume. An operation that ignores this guard takes no claim itself, so
+	// it does not block other operations either.
 	claimed
 
-	// onTrial: an update may have to restore the volume.
+	// onTrial: an update trial may have to restore the volume.
 	onTrial
 
-	// fenced: this copy is part of a move, which may have sent its content already, and may delete it.
+	// fenced: this copy is part of a move. The move may already have sent the content, and may delete the copy.
 	fenced
 )
 
-// An operation is something that is done to volumes. Every guard refuses it, unless it says otherwise.
+// An operation describes one kind of work on volumes for Guard.acquire. All guards apply to an operation, except for
+// the guards in ignores. The functions below return the operations, and explain why each may ignore a guard.
 type operation struct {
 	activity string // completes "volume data is busy with"
 	ignores  guards
 
-	// awaits are the guards that get up to timeout to clear. The others refuse at once.
+	// awaits lists the guards for which acquire waits up to timeout. The other guards refuse the operation immediately.
 	awaits  guards
 	timeout time.Duration
 
-	// onlySnapshot is set if it touches nothing but this snapshot. A trial that has another one allows that,
-	// because it may need the space.
+	// onlySnapshot is the name of a snapshot, if the operation touches nothing else. A trial that relies on a different
+	// snapshot allows the operation, because the trial may need the freed space.
 	onlySnapshot string
 
-	// excludesBackups also claims the backupSlot of each volume.
+	// excludesBackups makes the operation also claim the backupSlot of each volume, so that no backup runs meanwhile.
 	excludesBackups bool
 }
 
@@ -44,27 +47,31 @@ const (
 	// moveClaimTimeout lets a move wait for a short operation, such as the snapshot of a backup.
 	moveClaimTimeout = 30 * time.Second
 
-	// trialClaimTimeout is shorter, because the jail is down meanwhile.
+	// trialClaimTimeout is shorter than moveClaimTimeout, because the jail is down while a trial waits.
 	trialClaimTimeout = 10 * time.Second
 )
 
-// reading leaves the content as it is, so it harms neither a jail nor a move.
+// reading is an operation that does not change the content, such as an export. It can harm neither a jail nor a move.
 func reading(activity string) operation {
 	return operation{activity: activity, ignores: declared | fenced}
 }
 
-// backingUp must not store an obsolete copy as the latest backup.
+// backingUp is the start of a backup. Unlike reading, it heeds fenced, so that an obsolete copy cannot become the
+// latest backup.
 func backingUp() operation {
 	return operation{activity: "a backup", ignores: declared}
 }
 
-// replacing evicts the jails for as long as it needs to.
+// replacing is an operation that replaces the content, such as a restore. It ignores declared, because it stops the
+// jails itself for as long as necessary.
 func replacing(activity string) operation {
 	return operation{activity: activity, ignores: declared}
 }
 
-// recovering is the way out of a failed move, and serves a jail whose volume is lost. See restoration.checkUnused.
-// A trial cannot need a volume that does not exist, but may wait for it.
+// recovering is a restore that gives the volume a new identity. It ignores fenced, because it is the way out of a
+// failed move. It ignores declared, because it serves a jail whose volume is lost; restoration.checkUnused protects the
+// other jails. For a missing volume it also ignores onTrial: a trial has nothing to restore there, but may be waiting
+// for the volume.
 func recovering(exists bool) operation {
 	if !exists {
 		return operation{activity: "a recovery", ignores: declared | fenced | onTrial}
@@ -73,17 +80,18 @@ func recovering(exists bool) operation {
 	return operation{activity: "a recovery", ignores: declared | fenced}
 }
 
-// loading completes a recovery, before anything else happens to the jail.
+// loading restores a backup that a recovery has deferred to the jail's first start. It ignores declared and onTrial,
+// because it has to complete before anything else happens to the jail.
 func loading() operation {
 	return operation{activity: "a recovery", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// choosing changes no content.
+// choosing promotes a copy to be the primary. It changes no content, so only another claim blocks it.
 func choosing() operation {
 	return operation{activity: "its choice", ignores: declared | fenced | onTrial, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// creating leaves an existing volume as it is.
+// creating creates a volume for a jail. It never changes an existing volume, so only another claim blocks it.
 func creating() operation {
 	return operation{activity: "its creation", ignores: declared | fenced | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
@@ -92,37 +100,42 @@ func removingSnapshot(name string) operation {
 	return operation{activity: "the removal of a snapshot", ignores: declared | fenced, onlySnapshot: name}
 }
 
-// deleting is also how a move or an operator removes a fenced copy. It gives a backup a moment to end.
+// deleting deletes a volume. It ignores fenced, because this is also how a move or an operator removes a fenced copy.
+// It waits briefly for a running backup to end.
 func deleting() operation {
 	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// handingOver changes no content. It heeds declared, because a jail must never have a volume of the other owner.
+// handingOver changes the owner of a volume. It changes no content, but heeds declared, because a jail must never use a
+// volume of the other owner.
 func handingOver() operation {
 	return operation{activity: "a change of its owner", awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// updating is the trial itself.
+// updating takes or restores the snapshot of an update trial. It ignores onTrial, because it is part of that trial.
 func updating() operation {
 	return operation{activity: "an update", ignores: declared | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// sending begins while the jails run, and may be repeated behind its fence.
+// sending is the source side of a move. It ignores declared, because it begins while the jails still run. It ignores
+// fenced, because it may be repeated after the move has set its fence.
 func sending() operation {
 	return operation{activity: "a move", ignores: declared | fenced, awaits: claimed | onTrial, timeout: moveClaimTimeout}
 }
 
-// receiving may find the fence of its earlier attempt.
+// receiving is the target side of a move. It ignores fenced, because an earlier attempt may have left its fence.
 func receiving() operation {
 	return operation{activity: "a move", ignores: fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// fencing happens while sending has the volume, as soon as the jails have gone.
+// fencing sets the fence on the source of a move, as soon as the jails are gone. It ignores claimed, because sending
+// holds the claim at that time.
 func fencing() operation {
 	return operation{ignores: claimed | fenced, awaits: declared, timeout: evictionTimeout}
 }
 
-// unfencing changes no content, and must not wait for a long export while the jails are down.
+// unfencing lifts the fence of a move. It changes no content. It ignores claimed, because it must not wait for a long
+// export while the jails are down.
 func unfencing() operation {
 	return operation{ignores: declared | claimed | fenced}
 }

@@ -52,7 +52,8 @@ func (s *store) checkOwner(ctx context.Context, user jailapi.Owner, volumes []st
 	return nil
 }
 
-// ownerOf returns "" if the name is not in use. A volume keeps its owner while its data is missing.
+// ownerOf returns the owner of a volume, or "" if the name is not in use. A volume keeps its owner while its data is
+// missing.
 func (s *store) ownerOf(ctx context.Context, volume string) (jailapi.Owner, error) {
 	if checkName(volume) != nil {
 		return "", nil
@@ -95,9 +96,9 @@ func (s *store) ownerForNew(ctx context.Context, volume string) (jailapi.Owner, 
 	return cmp.Or(owner, jailapi.HostOwner), err
 }
 
-// Set hands an existing volume over, with its snapshots, and reports whether the owner has changed. Scheduled backups
-// end until a jail of the new owner declares them. Set returns driver.ErrBusy while a jail declares the volume, because
-// that jail would keep its access.
+// Set hands an existing volume and its snapshots over to owner, and reports whether the owner has changed. Scheduled
+// backups stop until a jail of the new owner declares them. Set returns driver.ErrBusy while a jail declares the
+// volume, because that jail would keep its access.
 func (o *Owners) Set(ctx context.Context, volume string, owner jailapi.Owner) (changed bool, err error) {
 	if owner != jailapi.HostOwner && owner != jailapi.ClusterOwner {
 		return false, jailapi.Invalid.Errorf("the owner of a volume is host or cluster, not %s", document.Quote(string(owner)))

@@ -15,11 +15,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// A backupPlan is the backup of a volume.
+// A backupPlan combines the backup settings of a volume with the state of its jail and its metadata.
 type backupPlan struct {
 	DeclaredBackup
 
-	jail Jail            // the zero value if it is gone
+	jail Jail            // the zero value if the jail no longer exists
 	meta metadata.Volume // as last seen
 }
 
@@ -34,7 +34,8 @@ func (d DeclaredBackup) withSecret(secret BackupSecret) DeclaredBackup {
 	return d
 }
 
-// settings returns a digest of what an operator could get wrong.
+// settings returns a digest of the settings that an operator could get wrong: the Secret's values and the dump
+// commands.
 func (p backupPlan) settings() string {
 	encoded, _ := json.Marshal([]any{p.Values, p.Dump}) // plain data
 
@@ -43,8 +44,8 @@ func (p backupPlan) settings() string {
 
 func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
 
-// A jailID tells the jail of a plan from a namesake of the other owner. A plan outlasts its jail, so root and the
-// cluster may both have plans for one name.
+// A jailID identifies the jail of a plan by its name and its owner. The name alone is not enough: a plan outlasts its
+// jail, so root and the cluster may both have plans for the same jail name.
 type jailID struct {
 	name    string
 	isLocal bool
@@ -56,18 +57,23 @@ func (p backupPlan) sharesSchedule(other backupPlan) bool {
 	return p.jailID() == other.jailID() && p.Every == other.Every
 }
 
-// dumps is false while the jail is down. Its files are then complete, and need no pause.
+// dumps reports whether the backup should run the dump command instead of copying files. While the jail is down, the
+// files are backed up instead, because they are then complete and need no pause.
 func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
 
-// isActive is false for a copy that is not yet in use, or no longer.
+// isActive reports whether this copy should be backed up. It returns false for a copy that is not yet in use, and for a
+// replaced copy whose jail is gone.
 func (p backupPlan) isActive() bool {
 	isReplaced := p.meta.ReplacedBy.Epoch != 0 && p.jail.Name == ""
 
 	return !isReplaced && checkComplete(p.Volume, p.meta) == nil
 }
 
-// plans returns the backup of each volume that has one, sorted. If jails share a volume, the first that declares a dump,
-// or else a backup, decides. Without any, the last plan stays in force, unless its jail has dropped it.
+// plans returns the plan of each volume that has backups, sorted by volume.
+//
+// If several jails share a volume, the first jail that declares a dump provides the plan, or else the first jail that
+// declares a backup. If no jail declares a backup, the plan in the volume's metadata remains in force, unless the
+// plan's jail now declares the volume without a backup.
 func (s *store) plans() (plans []backupPlan) {
 	all := s.metadata.Known()
 	byVolume := map[string]backupPlan{}
@@ -106,7 +112,7 @@ func (s *store) plans() (plans []backupPlan) {
 	for _, volume := range slices.Sorted(maps.Keys(byVolume)) {
 		plan := byVolume[volume]
 
-		// A jail that was rolled back has earlier values.
+		// Prefer the Secret's current values, because a jail that was rolled back still has the earlier values.
 		if current := s.currentValues(plan.DeclaredBackup); current != nil {
 			plan.Values = current
 		}
@@ -117,13 +123,13 @@ func (s *store) plans() (plans []backupPlan) {
 	return plans
 }
 
-// currentValues returns those of the Secret of a backup, or nil if it is missing.
+// currentValues returns the current values of a backup's Secret, or nil if the Secret is missing.
 func (s *store) currentValues(declared DeclaredBackup) apijail.SecretData {
 	if !declared.Local {
 		return s.cluster.assignment(declared.Volume).Repository
 	}
 
-	values, _ := s.Secrets(declared.Secret) // the attempt reports it
+	values, _ := s.Secrets(declared.Secret) // the backup attempt reports a missing Secret
 
 	return values
 }
@@ -132,7 +138,7 @@ func (s *store) activePlans() []backupPlan {
 	return slices.DeleteFunc(s.plans(), func(plan backupPlan) bool { return !plan.isActive() })
 }
 
-// planOf returns the backup of one volume, or ErrNotFound.
+// planOf returns the plan of one volume, or driver.ErrNotFound.
 func (s *store) planOf(volume string) (backupPlan, error) {
 	for _, plan := range s.plans() {
 		if plan.Volume == volume {
@@ -144,7 +150,7 @@ func (s *store) planOf(volume string) (backupPlan, error) {
 		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
 }
 
-// savePlans brings the metadata up to date with the jails.
+// savePlans writes the current plan of each volume to its metadata, if the plan has changed.
 func (s *store) savePlans(ctx context.Context) {
 	all := s.metadata.Known()
 
@@ -160,7 +166,7 @@ func (s *store) savePlans(ctx context.Context) {
 	}
 }
 
-// savePlan leaves a failure to the next round.
+// savePlan writes a plan to the volume's metadata. It ignores errors, because the scheduler's next round tries again.
 func (s *store) savePlan(ctx context.Context, volume string, plan metadata.Plan) {
 	_, _ = s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 		if !l.Plan.IsSet() {

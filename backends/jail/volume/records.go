@@ -9,21 +9,22 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A recordFiles keeps what is known about volumes, private and synced, in the top directory of a tree.
+// A recordFiles stores the fences and last versions of volumes, as private, synced files in the top directory of a
+// tree.
 type recordFiles struct{ files *host.Tree }
 
 const fenceSuffix = ".fence.json"
 
-// A fence keeps all jails off a copy of a volume that a move has made obsolete, or has yet to put to use. A
-// move deletes no copy but one that has its fence.
+// A fence keeps all jails from starting on one copy of a volume. A move fences the source copy, which becomes obsolete,
+// and the target copy, until that is put to use. A move only deletes copies that carry its own fence.
 type fence struct {
-	Move string `json:"move"` // its ID
+	Move string `json:"move"` // the ID of the move
 	Peer string `json:"peer"` // the node with the other copy
 }
 
 func fenceFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// loadFence returns the zero value if a volume has none.
+// loadFence returns the fence of a volume, or the zero value if the volume is not fenced.
 func (r recordFiles) loadFence(volume string) (fence, error) {
 	var record fence
 
@@ -57,8 +58,9 @@ func (r recordFiles) checkUnfenced(volume string) error {
 		volume, record.Peer)
 }
 
-// fillBallast lets volumes leave a disk that fills up, even if no jail has started since the last time. It takes no
-// space that is scarce.
+// fillBallast creates the missing ballast files on a system that does not enforce quotas. The ballast lets volumes move
+// off a full disk, even if no jail has started since the ballast was last used. fillBallast does nothing while free
+// space is scarce.
 func (s *store) fillBallast(ctx context.Context) {
 	if s.Driver.QuotaNotEnforced == "" {
 		return

@@ -38,7 +38,8 @@ type allowedRepository struct {
 	lock        *repositoryLock
 }
 
-// repository checks the permission again, because the operator may have withdrawn it.
+// repository returns the client for the repository in a Secret. It checks the allow-list on every call, because the
+// operator may have withdrawn the permission since the jail was applied.
 func (s *store) repository(secret BackupSecret) (allowedRepository, error) {
 	if secret.Values == nil {
 		return allowedRepository{}, jailapi.Invalid.Errorf("the volume has lost the Secret %s of its backups: apply that again", secret.Name)
@@ -68,7 +69,8 @@ func (s *store) repository(secret BackupSecret) (allowedRepository, error) {
 	}, nil
 }
 
-// createRepository takes a lease, because the replicas of a new Service all find theirs missing at the same time.
+// createRepository creates a missing repository. In a cluster, it takes a lease first, because all replicas of a new
+// Service find the repository missing at the same time.
 func (s *store) createRepository(ctx context.Context, repository allowedRepository) error {
 	return repository.lock.exclusive.With(ctx, func() error {
 		if s.WithLease == nil {
@@ -79,14 +81,15 @@ func (s *store) createRepository(ctx context.Context, repository allowedReposito
 	})
 }
 
-// removeUnusedCaches keeps those of the repositories that have the last backup of a volume, or that this agent has used.
+// removeUnusedCaches deletes restic's caches for the repositories that are no longer used. It keeps a cache if the
+// repository holds the last backup of a volume, or if this agent has opened the repository.
 func (s *store) removeUnusedCaches(ctx context.Context) {
 	used := map[string]bool{}
 	for _, l := range s.metadata.Known() {
 		used[l.History.Repository] = true
 	}
 
-	entries, _ := os.ReadDir(s.CacheDir) // there may be none
+	entries, _ := os.ReadDir(s.CacheDir) // the directory may not exist
 
 	for _, entry := range entries {
 		if _, isOpen := s.repositoryLocks.Load(entry.Name()); !isOpen && !used[entry.Name()] {
@@ -95,19 +98,20 @@ func (s *store) removeUnusedCaches(ctx context.Context) {
 	}
 }
 
-// errUploading postpones a retention.
+// errUploading means that a retention has to wait, because a backup or a restore is using the repository.
 var errUploading = errors.New("another backup is using the repository")
 
-// A repositoryLock lets the backups to one repository run side by side, so that a large one delays no other. restic's
-// retention needs the repository for itself.
+// A repositoryLock coordinates this agent's use of one repository. Backups run side by side, so that a large backup
+// does not delay the others. A retention runs alone, because restic needs an exclusive lock for it.
 type repositoryLock struct {
 	exclusive task.Lock
 	uploads   atomic.Int32
 	pruned    time.Time                       // guarded by exclusive
-	listed    atomic.Pointer[[]restic.Backup] // for the last request
+	listed    atomic.Pointer[[]restic.Backup] // the result of the last listing; see Backups.lookUp
 }
 
-// beginUpload waits for a retention that is running, and keeps off the next. A restore needs that too.
+// beginUpload waits for a running retention to finish, and prevents the next retention until end is called. Restores
+// call it too.
 func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
 	err = l.exclusive.With(ctx, func() error {
 		l.uploads.Add(1)
@@ -117,7 +121,8 @@ func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error
 	return func() { l.uploads.Add(-1) }, err
 }
 
-// alone returns errUploading rather than wait for a backup.
+// alone calls work with exclusive use of the repository. If a backup or a restore is running, alone returns
+// errUploading instead of waiting.
 func (l *repositoryLock) alone(ctx context.Context, work func() error) error {
 	return l.exclusive.With(ctx, func() error {
 		if l.uploads.Load() > 0 {

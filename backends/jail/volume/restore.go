@@ -22,11 +22,11 @@ type RestoreRequest struct {
 	jailapi.RestoreOptions
 
 	Volume string
-	Backup string // the ID of any backup in the repository; empty: the latest of From, or else of Volume
+	Backup string // the ID of any backup in the repository; if empty, the latest of From, or else of Volume
 	Secret BackupSecret
 
-	// Epoch is set by a control plane whose cluster lacks the volume. The result gets at least that, and is pending
-	// until it is assigned.
+	// Epoch is set by a control plane that recovers a volume which its cluster has lost or never had. The restored
+	// volume gets at least this epoch, and is pending until the control plane assigns it.
 	Epoch uint64
 }
 
@@ -36,8 +36,9 @@ type RestoreRequest struct {
 //   - With TakeOver, or if this host has lost that very volume, it continues the original at a higher epoch.
 //   - Otherwise it is a new volume, whose backups are a series of their own.
 //
-// Content that is replaced becomes a snapshot. Nothing changes until the whole backup has been read, but a dump whose
-// jail has yet to start is only read then.
+// Content that is replaced is kept as a snapshot. Nothing changes until the whole backup has been read. The exception
+// is a restore that is deferred, such as a dump whose jail has yet to start: that backup is only read when the jail
+// starts.
 func (b *Backups) Restore(ctx context.Context, request RestoreRequest) (jailapi.RecoveredVolume, error) {
 	r := &restoration{RestoreRequest: request, store: b.store, backups: b}
 
@@ -68,7 +69,7 @@ type restoration struct {
 	backups *Backups
 
 	exists bool
-	last   metadata.Volume // what the host has or had under the name
+	last   metadata.Volume // the metadata that the host has or had under this name
 	source backupSource
 	chosen restic.Backup
 	kept   string // the snapshot of the replaced content
@@ -149,7 +150,7 @@ func (r *restoration) chooseLatest(ctx context.Context, declared DeclaredBackup)
 }
 
 func (r *restoration) chooseByID(ctx context.Context, declared DeclaredBackup) (err error) {
-	// A successor has to know the epochs of all backups.
+	// Only a restore in place may use a cached listing. A new identity needs the epochs of all backups.
 	r.source, r.chosen, err = r.backups.lookUp(ctx, declared, r.Backup, r.isInPlace())
 
 	if err == nil && r.From != "" && r.chosen.Volume != r.From {
@@ -160,14 +161,15 @@ func (r *restoration) chooseByID(ctx context.Context, declared DeclaredBackup) (
 	return err
 }
 
-// isPlaceholder reports whether another jail has created the volume, and the one with its backups still waits.
+// isPlaceholder reports whether the volume is only a placeholder: a jail without a backup has created it, and the jail
+// that declares the backup is still waiting to start.
 func (r *restoration) isPlaceholder() bool {
 	_, isAsking := r.backups.backgroundJobs.declared(r.Volume)
 
 	return r.last.Unasked && isAsking
 }
 
-// checkIntent refuses what is more likely a mixed-up name or a repeated command.
+// checkIntent refuses a restore that is probably a mistake, such as a mixed-up name or a command that was run twice.
 func (r *restoration) checkIntent() error {
 	isRenamed := r.chosen.Volume != r.Volume
 	replacesData := r.isInPlace() && !r.isPlaceholder()
@@ -187,7 +189,8 @@ func (r *restoration) checkIntent() error {
 	}
 }
 
-// checkEncryption keeps data that was encrypted at rest from being written in the clear unasked.
+// checkEncryption refuses to restore the backup of an encrypted dataset into an unencrypted dataset, unless the request
+// has AllowUnencrypted set.
 func (r *restoration) checkEncryption(ctx context.Context) error {
 	if !r.chosen.Encrypted || r.AllowUnencrypted {
 		return nil
@@ -200,7 +203,7 @@ func (r *restoration) checkEncryption(ctx context.Context) error {
 
 	dataset := Dataset(r.store.Pool, r.Volume)
 
-	// A new dataset inherits from its nearest ancestor.
+	// A new dataset inherits the encryption of its nearest existing ancestor.
 	for _, name := range []string{dataset, path.Dir(dataset), path.Dir(path.Dir(dataset))} {
 		found, exists := all[name]
 		if found.Encrypted {
@@ -237,14 +240,15 @@ func (r *restoration) inPlace(ctx context.Context, claim *volumeClaim) (err erro
 	return err
 }
 
-// deferLoad leaves the content to the next start of the volume's jail.
+// deferLoad marks the chosen backup in the metadata, so that it is restored at the next start of the volume's jail.
 func (r *restoration) deferLoad(l *metadata.Volume) {
 	l.Unloaded = r.chosen.ShortID()
 
 	r.backups.deferredFrom.Store(r.Volume, r.source.declared.secret())
 }
 
-// withNewIdentity creates the volume, or replaces a copy that no jail can use.
+// withNewIdentity restores the backup under a new ID or epoch. It creates the volume, or replaces a copy that no jail
+// can use.
 func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (err error) {
 	if err := r.checkUnused(ctx); err != nil {
 		return err
@@ -288,7 +292,8 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 	return r.store.setMetadata(context.WithoutCancel(ctx), r.Volume, next)
 }
 
-// newMetadata decides whether the result continues the volume that was backed up.
+// newMetadata returns the metadata of the restored volume. After a takeover, or if this host has lost that very volume,
+// the result continues the original at a higher epoch. Otherwise it is an independent volume with a new ID.
 func (r *restoration) newMetadata() metadata.Volume {
 	next := metadata.New(r.store.Now())
 	next.Epoch = max(next.Epoch, r.Epoch)
@@ -313,7 +318,8 @@ func (r *restoration) newMetadata() metadata.Volume {
 	next.History = backup.Inherit(r.chosen, namesakes)
 	next.History.Repository = r.source.repository.fingerprint
 
-	// Its replica may not start for a long time. Until then, nothing is removed.
+	// The volume's replica may not start for a long time, so rebuild a plan from the backup's tags. This plan has no
+	// retention rules, so no backup is removed until the replica starts.
 	tagged := metadata.Plan{Backup: apijail.Backup{Secret: r.source.declared.Secret}, Application: r.chosen.Application}
 	tagged.Jail, tagged.Every, _ = strings.Cut(r.chosen.Schedule, "/")
 
@@ -328,7 +334,7 @@ func (r *restoration) newMetadata() metadata.Volume {
 	return next
 }
 
-// checkUnused refuses to replace data on which a jail runs, or would rightly start.
+// checkUnused refuses to replace a copy on which a jail is running, or on which a jail would be allowed to start.
 func (r *restoration) checkUnused(ctx context.Context) error {
 	jails := r.store.Jails.List()
 
@@ -358,13 +364,14 @@ func (r *restoration) checkUnused(ctx context.Context) error {
 	}
 }
 
-// load restores the backup that Restore has left to the first start.
+// load restores the backup that Restore has deferred to the first start of the jail.
 func (b *Backups) load(ctx context.Context, declared DeclaredBackup, id string) (err error) {
 	r := &restoration{RestoreRequest: RestoreRequest{Volume: declared.Volume}, store: b.store, backups: b}
 
 	r.source, r.chosen, err = b.lookUp(ctx, declared, id, true)
 
-	// A staging copy may have a repository of its own.
+	// The jail may declare a different repository than the backup came from, as a staging copy does. Try the repository
+	// that Restore used.
 	if from, isKnown := b.deferredFrom.Load(r.Volume); err != nil && isKnown {
 		r.source, r.chosen, err = b.lookUp(ctx, declared.withSecret(from.(BackupSecret)), id, true)
 	}

@@ -12,11 +12,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// pruneInterval is the time between two passes of restic over all data of a repository.
+// pruneInterval is the minimum time between two prunes of a repository. A prune deletes unused data, and has to examine
+// the whole repository.
 const pruneInterval = 24 * time.Hour
 
-// applyRetention removes the backups of a volume that its plan does not keep, unless another copy makes backups too.
-// The caller has its slot.
+// applyRetention removes the backups of a volume that its plan does not keep. It removes nothing if another copy has
+// replaced this copy, or makes backups too. The caller must hold the volume's backup slot.
 func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
 	if err := b.removeExpired(ctx, plan); err != nil {
 		return fmt.Errorf("%w: %w", errRetention, err)
@@ -54,7 +55,7 @@ func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) er
 }
 
 func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repository allowedRepository, listed []restic.Backup) error {
-	// A verification may have ended meanwhile.
+	// Read the history again, because a verification may have marked another backup as trusted meanwhile.
 	current, err := b.store.metadata.Get(plan.Volume)
 	if err != nil {
 		return err
@@ -83,7 +84,8 @@ func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repositor
 	return b.store.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
 }
 
-// noteOtherWriter records whether the backups of a volume show another copy in use.
+// noteOtherWriter updates OtherWriter in a volume's metadata, according to whether the listed backups show that another
+// copy is in use.
 func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []restic.Backup) error {
 	const maxHostName = 100
 

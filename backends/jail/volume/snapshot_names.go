@@ -9,15 +9,15 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// The causes of a snapshot. Its name has the time and the cause, so nothing else needs to be stored.
+// The causes of a snapshot. The name of a snapshot contains its time and its cause, so nothing else needs to be stored.
 const (
 	causeManual  = "manual"
 	causeRestore = "before-restore"
 	causeUpdate  = "before-update"
 	causeRevert  = "failed-update"
 
-	// causeTransfer is that of a snapshot that only exists during a backup, an export or an import.
-	// Nothing else can name it, and the next agent removes it.
+	// causeTransfer marks a temporary snapshot that only exists during a backup, an export or an import. Requests
+	// cannot refer to such a snapshot, and the next agent removes any that are left.
 	causeTransfer = "transfer"
 )
 
@@ -27,10 +27,10 @@ func snapshotName(created time.Time, cause string) string {
 	return created.UTC().Format(snapshotTimeLayout) + "-" + cause
 }
 
-// A snapshotList has the snapshots of a host, the oldest first.
+// A snapshotList lists the snapshots of a host, oldest first.
 type snapshotList []jailapi.Snapshot
 
-// parseSnapshots converts the listing of a driver. It leaves out what Keel has not named.
+// parseSnapshots converts the listing of a driver. It skips the snapshots whose names do not have Keel's format.
 func parseSnapshots(listed map[string][]string, pool string) snapshotList {
 	var list snapshotList
 
@@ -54,7 +54,7 @@ func parseSnapshots(listed map[string][]string, pool string) snapshotList {
 	return list
 }
 
-// of returns the snapshots that have a volume.
+// of returns the snapshots that include a volume.
 func (l snapshotList) of(volume string) snapshotList {
 	return slices.DeleteFunc(slices.Clone(l), func(s jailapi.Snapshot) bool {
 		return !slices.Contains(s.Volumes, volume)
@@ -70,8 +70,8 @@ func (l snapshotList) find(name string) (jailapi.Snapshot, bool) {
 	return l[index], true
 }
 
-// nextTime returns the time for a new snapshot of volumes. It is later than that of their other snapshots,
-// even if the clock has gone back: retention would otherwise remove the newest one.
+// nextTime returns the time for a new snapshot of volumes. The result is later than their existing snapshots, even if
+// the clock has gone back. Otherwise the retention could remove the newest snapshot.
 func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
 	next := now.Truncate(time.Second)
 
@@ -86,11 +86,13 @@ func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
 	return next
 }
 
-// isPermanent reports whether only an operator may delete a snapshot. What a restore has replaced exists nowhere else.
+// isPermanent reports whether only an operator may delete a snapshot. That applies to manual snapshots, and to the
+// snapshot before a restore, which is the only copy of the replaced content.
 func isPermanent(s jailapi.Snapshot) bool { return s.Cause == causeManual || s.Cause == causeRestore }
 
-// expired returns the snapshots that are not among the newest keep of their cause for any of their volumes.
-// Each cause counts by itself.
+// expired returns the snapshots that the retention removes. For each volume and each cause, the newest keep snapshots
+// are kept. A snapshot of several volumes is kept as long as one of the volumes needs it. Permanent snapshots never
+// expire, and temporary snapshots always do.
 func (l snapshotList) expired(keep int) snapshotList {
 	type series struct {
 		volume string

@@ -17,7 +17,8 @@ type Snapshots struct {
 	snapshots *snapshotter
 }
 
-// List returns the snapshots of a volume, the oldest first. ErrNotFound: there is no trace of the volume.
+// List returns the snapshots of a volume, oldest first. It returns driver.ErrNotFound if neither the volume nor any
+// snapshot of it exists.
 func (s *Snapshots) List(ctx context.Context, volume string) ([]jailapi.Snapshot, error) {
 	all, err := s.snapshots.list(ctx)
 	if err != nil {
@@ -37,7 +38,7 @@ func (s *Snapshots) List(ctx context.Context, volume string) ([]jailapi.Snapshot
 	return []jailapi.Snapshot{}, err
 }
 
-// find returns a snapshot that has a volume, or ErrNotFound.
+// find returns the named snapshot if it includes the volume, and driver.ErrNotFound otherwise.
 func (s *Snapshots) find(ctx context.Context, volume, name string) (jailapi.Snapshot, error) {
 	all, err := s.List(ctx, volume)
 	if err != nil {
@@ -88,7 +89,8 @@ func (s *Snapshots) Take(ctx context.Context, volume string, maxPause time.Durat
 	return taken, err
 }
 
-// Delete destroys a snapshot of a volume, also for its other volumes, and returns it.
+// Delete destroys a snapshot of a volume, and returns its description. If the snapshot includes other volumes, it is
+// destroyed for them too.
 func (s *Snapshots) Delete(ctx context.Context, volume, name string) (jailapi.Snapshot, error) {
 	snapshot, err := s.find(ctx, volume, name)
 	if err != nil {
@@ -96,7 +98,8 @@ func (s *Snapshots) Delete(ctx context.Context, volume, name string) (jailapi.Sn
 	}
 
 	remove := func(ctx context.Context, _ *volumeClaim) error {
-		// Half a snapshot would restore half a state.
+		// Do not stop halfway: restoring a partly deleted snapshot would leave the volumes inconsistent with each
+		// other.
 		return s.snapshots.destroy(context.WithoutCancel(ctx), name, snapshot.Volumes...)
 	}
 
@@ -105,8 +108,9 @@ func (s *Snapshots) Delete(ctx context.Context, volume, name string) (jailapi.Sn
 	return snapshot, err
 }
 
-// Restore restores all volumes of a snapshot, or only the named one. It stops their jails, keeps the
-// content that it replaces as a new snapshot, and starts the jails again. It changes all volumes or none.
+// Restore restores all volumes of a snapshot, or just the given volume if only is set. It stops the jails of the
+// volumes, keeps the replaced content as a new snapshot, and starts the jails again. It changes either all volumes or
+// none.
 func (s *Snapshots) Restore(ctx context.Context, volume, name string, only bool) (jailapi.Restored, error) {
 	var restored jailapi.Restored
 

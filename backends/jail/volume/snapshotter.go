@@ -23,14 +23,13 @@ const DefaultKeepSnapshots = 5
 // evictionTimeout is how long a restore waits for jails to stop. It exceeds the longest grace period.
 const evictionTimeout = 3 * time.Minute
 
-// A snapshotter takes and restores snapshots in step with the jails that use the volumes. Its methods run
-// outside the jails' locks, and only take those for a moment, so a long copy does not keep a jail from being
-// restarted.
+// A snapshotter takes and restores snapshots, and pauses or stops the jails that use the volumes as needed. It holds
+// the jails' locks only briefly, so a long copy does not keep a jail from being restarted.
 type snapshotter struct {
 	store *store
 	guard *Guard
 
-	unsettled wait.Signal // a restore may be unfinished
+	unsettled wait.Signal // wakes run, because a restore may be unfinished
 
 	mu     sync.Mutex
 	naming map[string]bool // the names of the snapshots that are being made
@@ -47,8 +46,8 @@ func newSnapshotter(o *store, guard *Guard) *snapshotter {
 	}
 }
 
-// with acquires volumes for a request, and applies the retention afterwards. The work is cancelled with ctx and
-// with the agent, and has ended when this returns.
+// with acquires the volumes for op, calls work, and applies the snapshot retention afterwards. The work is cancelled
+// when ctx is done or the agent stops. with never returns before the work has ended.
 func (s *snapshotter) with(
 	ctx context.Context, op operation, volumes []string, work func(context.Context, *volumeClaim) error,
 ) error {
@@ -67,7 +66,8 @@ func (s *snapshotter) with(
 
 // run cleans up after an earlier agent and after failed restores, until ctx is done.
 func (s *snapshotter) run(ctx context.Context) {
-	// The operator's backup job may have held a temporary dataset.
+	// Also clean up every hour. An earlier cleanup may have left a temporary dataset on which the operator's own backup
+	// job had a hold.
 	cleanups := time.NewTicker(time.Hour)
 	defer cleanups.Stop()
 
@@ -109,7 +109,8 @@ func (s *snapshotter) datasets(volumes []string) (datasets []string) {
 	return datasets
 }
 
-// create calls build with a new snapshot of claimed volumes, whose name no other snapshot of the host has.
+// create reserves a name that is unique on this host for a new snapshot of claimed volumes, and calls build to make the
+// snapshot.
 func (s *snapshotter) create(
 	ctx context.Context, cause string, volumes []string, build func(name string) error,
 ) (jailapi.Snapshot, error) {
@@ -148,7 +149,7 @@ func (s *snapshotter) reserveName(ctx context.Context, cause string, volumes []s
 	}
 }
 
-// take captures claimed volumes while their jails run.
+// take takes a snapshot of claimed volumes while their jails run. The jails may be paused for up to maxPause.
 func (s *snapshotter) take(
 	ctx context.Context, cause string, volumes []string, maxPause time.Duration,
 ) (jailapi.Taken, error) {
@@ -196,8 +197,8 @@ func (s *snapshotter) writers(volumes []string) (names []string) {
 	return names
 }
 
-// holdWriters calls capture under the locks of all jails that may write to the volumes, so that none of them
-// is started meanwhile. Their probes wait. It returns how long running jails were held up.
+// holdWriters calls capture while holding the locks of all jails that may write to the volumes, so that none of the
+// jails is started or probed meanwhile. It returns how long capture took, or 0 if none of the jails was running.
 func (s *snapshotter) holdWriters(
 	ctx context.Context, volumes []string, capture func([]string) error,
 ) (paused time.Duration, err error) {
@@ -225,8 +226,8 @@ func (s *snapshotter) holdWriters(
 	return paused, nil
 }
 
-// restore replaces the content of claimed volumes. Their jails run until everything is prepared, and start
-// again afterwards, whatever the result.
+// restore replaces the content of claimed volumes with a snapshot. Their jails keep running until everything is
+// prepared, and are started again afterwards, even if the restore fails.
 func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot string) (jailapi.Restored, error) {
 	evicted := false
 
@@ -245,8 +246,8 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 	return jailapi.Restored{Volumes: claim.volumes, Kept: kept}, err
 }
 
-// replaceContent restores claimed volumes, and returns the snapshot of what they had. See driver.Restoration
-// for unmount.
+// replaceContent restores claimed volumes from a snapshot, and returns the name of a new snapshot with their previous
+// content. See driver.Restoration for unmount.
 func (s *snapshotter) replaceContent(
 	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
@@ -267,7 +268,7 @@ func (s *snapshotter) replaceContent(
 	}
 
 	for _, volume := range volumes {
-		place, _ := s.store.locate(ctx, volume, volumefs.Place{}) // nothing can differ from that
+		place, _ := s.store.locate(ctx, volume, volumefs.Place{}) // the zero Place skips the comparison
 
 		_, metadataErr := s.store.metadata.Update(context.WithoutCancel(ctx), volume, func(l *metadata.Volume) {
 			l.Unloaded = ""
@@ -275,7 +276,8 @@ func (s *snapshotter) replaceContent(
 			l.Place = place
 		})
 
-		// Its jail then waits with the reason, if that matters.
+		// The restore itself has succeeded, so only log the error. If the stale metadata matters, the jail does not
+		// start, and reports why.
 		if metadataErr != nil {
 			s.store.Done(drift.Result{Target: "volume/" + volume, Err: metadataErr})
 		}
@@ -284,8 +286,8 @@ func (s *snapshotter) replaceContent(
 	return replaced.Name, nil
 }
 
-// whileStill calls read while nothing writes to claimed volumes, and needs no space for that. Jails that are down stay
-// so. Others are paused, for up to maxPause.
+// whileStill calls read while nothing writes to the claimed volumes. Unlike a snapshot, this needs no disk space. If
+// all jails of the volumes are down, they are kept down. Otherwise they are paused, for up to maxPause.
 func (s *snapshotter) whileStill(
 	ctx context.Context, claim *volumeClaim, maxPause time.Duration, read func(context.Context) error,
 ) error {
@@ -316,7 +318,7 @@ func (s *snapshotter) whileStill(
 	return err
 }
 
-// destroyIfEmpty removes a snapshot of one claimed volume that is known to have nothing.
+// destroyIfEmpty removes a snapshot of one claimed volume if the snapshot contains no files. It ignores errors.
 func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
 	var isBlank bool
 
@@ -325,11 +327,11 @@ func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
 		return err
 	})
 	if err == nil && isBlank {
-		_ = s.destroy(ctx, name, volume) // it takes no space
+		_ = s.destroy(ctx, name, volume) // an empty snapshot that remains takes no space
 	}
 }
 
-// awaitEviction runs the jails of the volumes until they have stopped.
+// awaitEviction calls Jails.Evict for the jails of the volumes until all have stopped, for up to evictionTimeout.
 func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error {
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
@@ -371,7 +373,8 @@ func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...strin
 	return nil
 }
 
-// pin keeps prune from removing a snapshot of claimed volumes after their release.
+// pin keeps prune from removing a temporary snapshot after the claim on its volumes is released. Call pin while the
+// volumes are still claimed.
 func (s *snapshotter) pin(name string) (unpin func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -393,9 +396,10 @@ func (s *snapshotter) isPinned(name string) bool {
 	return s.pinned[name]
 }
 
-// prune applies the retention. It skips what it cannot acquire, and logs its errors.
+// prune removes the expired snapshots. It skips a snapshot whose volumes it cannot acquire, and logs errors instead of
+// returning them.
 func (s *snapshotter) prune(ctx context.Context) {
-	all, _ := s.list(ctx) // the next snapshot reports that
+	all, _ := s.list(ctx) // the next snapshot reports the error
 
 	for _, snapshot := range all.expired(s.store.KeepSnapshots) {
 		claim, err := s.guard.acquire(ctx, removingSnapshot(snapshot.Name), snapshot.Volumes...)

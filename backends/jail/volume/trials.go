@@ -18,8 +18,8 @@ type Trials struct {
 	snapshots *snapshotter
 }
 
-// Prepare captures the volumes of a stopped jail, unless there would be no space to restore them. It returns
-// the name of the snapshot.
+// Prepare takes a snapshot of a stopped jail's volumes, and returns the snapshot's name. It fails if there would not be
+// enough space to restore the snapshot.
 func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, err error) {
 	claim, err := t.guard.acquire(ctx, updating(), volumes...)
 	if err != nil {
@@ -43,7 +43,7 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 		return "", explainSpace(err)
 	}
 
-	// A restore costs as much as the snapshot has.
+	// Assume that a restore needs as much space as the snapshot has just used.
 	free, err := drv.Datasets.Free(ctx)
 	if cost := max(0, freeBefore-free); err == nil && free-cost < storage.MinFreeSpace {
 		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
@@ -57,8 +57,9 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 	return snapshot.Name, nil
 }
 
-// Revert restores the volumes of a stopped jail, and returns the snapshot of what they had. If there is
-// no space to keep that, it returns "": a version that has filled the disk must not keep the previous one down.
+// Revert restores the volumes of a stopped jail from a snapshot. It keeps what the failed version wrote as a new
+// snapshot, and returns that snapshot's name. If there is no space for it, Revert discards that data and returns "",
+// because a version that has filled the disk must not keep the previous version from starting.
 func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) (kept string, err error) {
 	claim, err := t.guard.acquire(ctx, updating(), volumes...)
 	if err != nil {
@@ -68,7 +69,7 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 	defer t.snapshots.prune(ctx)
 	defer claim.release()
 
-	claim.setEviction(true) // also of a jail that is applied meanwhile
+	claim.setEviction(true) // also keeps down a jail that is applied meanwhile
 
 	kept, err = t.snapshots.replaceContent(ctx, causeRevert, snapshot, volumes, nil)
 	if !errors.Is(err, driver.ErrNoSpace) {
@@ -91,12 +92,13 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 		return "", err
 	}
 
-	_ = t.snapshots.destroy(ctx, kept, volumes...) // it is empty, and the retention removes it otherwise
+	_ = t.snapshots.destroy(ctx, kept, volumes...) // the snapshot is empty; after an error, the retention removes it
 
 	return "", nil
 }
 
-// discardContent empties the claimed volumes of a stopped jail, if a snapshot has all of them.
+// discardContent empties the claimed volumes of a stopped jail. It first checks that the snapshot can be read for all
+// the volumes, and deletes nothing otherwise.
 func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []string) error {
 	drv := t.store.Driver
 

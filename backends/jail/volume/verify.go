@@ -18,12 +18,13 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Copies runs temporary copies of jails, which have no network and volumes of their own.
+// Copies runs temporary copies of jails. A copy has no network, and has its own volumes instead of the original's.
 type Copies interface {
-	// Prepare creates nothing yet. It refuses if no probe could tell whether the copy works.
+	// Prepare returns a Copy of a jail, without creating anything yet. It fails if the jail has no readiness probe that
+	// could tell whether the copy works.
 	Prepare(jail string) (Copy, error)
 
-	// RemoveAll removes all copies with their volumes, also those of an earlier agent.
+	// RemoveAll removes all copies with their volumes, including the copies that an earlier agent has left.
 	RemoveAll(ctx context.Context) error
 }
 
@@ -32,17 +33,18 @@ type Copy interface {
 	// Start calls restore with an empty directory for each volume that declares a backup, and starts the command.
 	Start(ctx context.Context, restore func(volume, dir string) error) error
 
-	// StartOn starts the command with a directory as one volume, and the others new. With seed, the directory is first
-	// filled like a new volume.
+	// StartOn starts the command with dir mounted as the given volume. All other volumes are new. If seed is set, dir
+	// is first filled from the image, like a new volume.
 	StartOn(ctx context.Context, volume, dir string, seed bool) error
 
-	// Exec runs a command, and fails unless that exits with 0.
+	// Exec runs a command in the copy, and fails unless the command exits with 0.
 	Exec(ctx context.Context, argv []string, streams command.Streams) error
 
-	// Stop sends the stop signal, and fails unless the command ends by itself, soon after its grace period.
+	// Stop sends the stop signal. It fails if the command has not exited by itself shortly after its grace period.
 	Stop(ctx context.Context) error
 
-	// AwaitReady returns why the command has exited, or why its readiness probe still fails after timeout.
+	// AwaitReady waits until the readiness probe succeeds. It fails if the command exits, or if the probe still fails
+	// after timeout.
 	AwaitReady(ctx context.Context, timeout time.Duration) error
 
 	// Remove removes the copy with its volumes.
@@ -57,8 +59,8 @@ type Verifier struct {
 	locks   task.Locks // by jail
 }
 
-// Verify restores the latest backups of all volumes of a volume's jail into a Copy, and waits up to timeout for
-// its readiness probe. It returns the backups that it has used.
+// Verify tests the latest backups of the jail that uses a volume. It restores the backups of all the jail's volumes
+// into a [Copy], and waits up to timeout for the copy's readiness probe. It returns the backups that it has used.
 func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Duration) ([]jailapi.Backup, error) {
 	plan, err := v.store.planOf(volume)
 	if err != nil {
@@ -78,7 +80,7 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
 			if err != nil && v.awaitsFirstBackup(volume) {
-				return err // no backup has failed
+				return err // there is no backup yet, so record no failed verification
 			}
 
 			for _, other := range v.store.plans() {
@@ -94,15 +96,16 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	return used, err
 }
 
-// awaitsFirstBackup reads the metadata again, because that backup may have ended during the verification.
+// awaitsFirstBackup reports whether a volume has never been backed up. It reads the metadata again, because the first
+// backup may have completed during the verification.
 func (v *Verifier) awaitsFirstBackup(volume string) bool {
 	current, err := v.store.metadata.Get(volume)
 
 	return err == nil && current.History.Last.IsZero()
 }
 
-// removeLeftovers removes the copies that a killed agent has left, or that were busy. While another copy is in use,
-// it leaves that to the end of its verification.
+// removeLeftovers removes the copies that a killed agent has left, or that were too busy to remove earlier. It does
+// nothing while any copy is in use. The end of the next verification then cleans up.
 func (v *Verifier) removeLeftovers(ctx context.Context) {
 	if !v.store.copiesInUse.TryLock() {
 		return
@@ -162,7 +165,9 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	return used, err
 }
 
-// extractLatest keeps the retention off the repository until the function that it adds to ends is called.
+// extractLatest restores the latest backup of this copy of a volume into dir. It also blocks the retention on the
+// repository, and appends the function that unblocks it to ends. The caller must call that function, even after an
+// error.
 func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *[]func()) (jailapi.Backup, error) {
 	plan, err := v.store.planOf(volume)
 	if err != nil {
@@ -215,7 +220,8 @@ func (p backupPlan) verifyDue() time.Time {
 	}
 }
 
-// run verifies the backups that are due until ctx is done. It takes one at a time, because each needs room for a jail.
+// run verifies the backups that are due, until ctx is done. It runs one verification at a time, because each needs the
+// resources for a whole jail.
 func (v *Verifier) run(ctx context.Context) {
 	v.removeLeftovers(ctx)
 
@@ -225,7 +231,7 @@ func (v *Verifier) run(ctx context.Context) {
 			continue
 		}
 
-		// One that keeps failing comes last.
+		// Choose the earliest retry time, so that a verification that keeps failing does not starve the others.
 		retry := func(plan backupPlan) time.Time { return v.backups.verifications.failureOf(plan.Volume).retry }
 		next := slices.MinFunc(due, func(a, b backupPlan) int { return retry(a).Compare(retry(b)) })
 

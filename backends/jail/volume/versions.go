@@ -10,15 +10,16 @@ import (
 
 const versionSuffix = ".version.json"
 
-// versionRecord says what ran on a volume when its jail was deleted. It is removed with the volume.
+// versionRecord stores which version of a jail last ran on a volume before the jail was deleted. The record is removed
+// with the volume.
 type versionRecord struct {
 	Version string `json:"version"`
 }
 
 func versionFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// Remember records the version of a jail that leaves its volumes, for [LastVersion]. A full disk is no error, because
-// a deletion may be the only way to make room.
+// Remember records the version of a jail that is being deleted on each of its volumes, for [LastVersion]. A full disk
+// is not an error, because deleting the jail may be the only way to make room.
 func (t *Trials) Remember(ctx context.Context, volumes []string, version string) error {
 	record := versionRecord{Version: version}
 
@@ -27,7 +28,7 @@ func (t *Trials) Remember(ctx context.Context, volumes []string, version string)
 	}
 
 	for _, name := range volumes {
-		_, _ = t.store.metadata.Update(ctx, name, func(l *metadata.Volume) { l.Used = t.store.Now().UTC() }) // only people need it
+		_, _ = t.store.metadata.Update(ctx, name, func(l *metadata.Volume) { l.Used = t.store.Now().UTC() }) // only informational
 
 		err := versionFormat().Save(ctx, t.store.Files, name+versionSuffix, record, host.Attr{Private: true})
 		if host.IsNoSpace(err) {
@@ -42,7 +43,8 @@ func (t *Trials) Remember(ctx context.Context, volumes []string, version string)
 	return nil
 }
 
-// LastVersion returns what [Trials.Remember] has recorded in [Options.Files], or "".
+// LastVersion returns the version that [Trials.Remember] has recorded for a volume, or "" if there is none. files must
+// be the tree in [Options.Files].
 func LastVersion(files *host.Tree, volume string) (string, error) {
 	var record versionRecord
 

@@ -1,7 +1,9 @@
-// Package volume manages the data of the jails on one host: volumes, their snapshots and backups, and their moves
-// to other nodes. All that it knows of jails comes through [Jails].
+// Package volume manages the data of the jails on one host: volumes, their snapshots and backups, and their moves to
+// other nodes. Package manager creates the [Manager], whose fields, such as [Snapshots], [Backups] and [Moves], serve
+// the agent's requests. This package learns about jails only through the [Jails] interface.
 //
-// Every operation acquires its volumes from the [Guard] first. operations.go lists what each may ignore.
+// Every operation first acquires its volumes from the [Guard]. operations.go lists which of the Guard's checks each
+// operation may skip.
 package volume
 
 import (
@@ -26,38 +28,40 @@ const CopyTimeout = 12 * time.Hour
 // interval is the time between two rounds of a background loop.
 const interval = 5 * time.Second
 
-// Dataset returns the dataset of a volume. pool is the parent dataset of Keel's.
+// Dataset returns the name of a volume's dataset. pool is the dataset below which Keel keeps its own, such as "zroot".
 func Dataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
 
 // Options configure a [Manager].
 type Options struct {
 	Driver driver.Driver
-	Pool   string     // parent dataset of Keel's, such as "zroot"
+	Pool   string     // the dataset below which Keel keeps its own, such as "zroot"
 	Node   string     // the name of this host in its backups
-	Files  *host.Tree // its top directory gets NAME.volume.json, NAME.version.json and NAME.fence.json
+	Files  *host.Tree // stores NAME.volume.json, NAME.version.json and NAME.fence.json
 
 	Jails   Jails
 	Copies  Copies
-	Secrets secret.Lookup // those of this host
+	Secrets secret.Lookup // looks up the host's own Secrets
 	Allowed permission.Policy
 
 	// OpenRepository returns the client for a repository, without any I/O. It is [Restic], except in tests.
 	OpenRepository func(restic.Repository) Repository
 
-	// CacheDir is for the caches of restic. Without it, there are none.
+	// CacheDir is the directory for restic's caches. If it is empty, restic runs without a cache.
 	CacheDir string
 
-	// Tasks runs the requests. They wait until it is running, and return task.ErrStopped after that.
+	// Tasks runs the requests. A request waits until the group has started, and returns task.ErrStopped once the group
+	// has stopped.
 	Tasks *task.Group
 
-	// KeepSnapshots is how many snapshots from before updates, and after failed ones, a volume keeps. Zero means DefaultKeepSnapshots.
+	// KeepSnapshots is how many before-update snapshots, and how many failed-update snapshots, are kept for each
+	// volume. Zero means DefaultKeepSnapshots.
 	KeepSnapshots int
 
 	// LowDiskSpace is the free space, in bytes, below which the disk is almost full. Zero selects the default of
 	// [jailapi.Disk.Threshold].
 	LowDiskSpace int64
 
-	// BackupPause limits the pause of a jail for the snapshot of a backup.
+	// BackupPause is the longest time for which a jail may be paused to take the snapshot for a backup.
 	BackupPause time.Duration
 
 	// WithLease, if set, calls create while no other node of the cluster creates the same backup repository.
@@ -69,15 +73,15 @@ type Options struct {
 	Now func() time.Time
 }
 
-// A store is the volumes of one host as they are on disk: their datasets, their metadata and their backup
-// repositories. All parts of a Manager share one store.
+// A store gives access to the volumes of one host: their datasets, their metadata and their backup repositories. All
+// parts of a Manager share one store.
 type store struct {
 	Options
 
 	metadata        *metadata.Store
 	cluster         *Cluster
 	repositoryLocks sync.Map     // the *repositoryLock by fingerprint
-	copiesInUse     sync.RWMutex // has a reader for each copy of a jail that is needed
+	copiesInUse     sync.RWMutex // read-locked while a temporary copy of a jail is in use
 }
 
 func (s *store) records() recordFiles { return recordFiles{files: s.Files} }
@@ -133,7 +137,8 @@ func NewManager(o Options) *Manager {
 	return m
 }
 
-// Run cleans up after an earlier agent, and makes and verifies the backups that are due, until ctx is done. Call it once.
+// Run does the background work until ctx is done: it cleans up after an earlier agent, and makes and verifies the
+// backups that are due. Call Run only once.
 func (m *Manager) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 

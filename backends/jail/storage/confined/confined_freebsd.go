@@ -16,19 +16,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The limit on data does not cover mmap(2), so it is one on the address space. Go reserves some of that.
+// On FreeBSD, the data limit does not cover mmap(2), so the address space is limited instead. reservedMemory allows for
+// the address space that the Go runtime reserves without using it.
 const (
 	memoryOption   = "-v"
 	reservedMemory = 2 << 30
 )
 
-// Isolates reports whether a Sandbox keeps a program from other files.
+// Isolates reports whether a Sandbox really hides the files that are not shared. That requires root.
 func Isolates() bool { return os.Geteuid() == 0 }
 
 // Self returns the path of this program.
 func Self() (string, error) { return os.Executable() }
 
-// LimitSelf lets this process allocate a number of bytes.
+// LimitSelf limits the memory of this process to about size bytes.
 func LimitSelf(size uint64) error {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_AS, &limit); err != nil {
@@ -41,19 +42,20 @@ func LimitSelf(size uint64) error {
 }
 
 func hostMemory() uint64 {
-	size, _ := unix.SysctlUint64("hw.physmem") // the minimum then applies
+	size, _ := unix.SysctlUint64("hw.physmem") // after an error, MaxMemory uses its minimum
 
 	return size
 }
 
-// roots has the root directory of each sandbox, named PID-RANDOM after the process that has made it.
+// roots is the parent of all sandbox root directories. Each is named PID-RANDOM, after the process that created it.
 const roots = "/var/run/keel-sandboxes"
 
-// placeOf keeps the path, which is then also right for a privileged program.
+// placeOf returns the path of a shared directory in the sandbox. It is the same as the host path, so it also works for
+// a privileged program, which runs without chroot.
 func placeOf(dir string, _ int) string { return dir }
 
-// systemShares returns what programs need to start, to resolve names and to trust servers. nullfs(4) does not
-// show the file systems below its source, so these are narrower than /usr.
+// systemShares returns the files that programs need to start, resolve host names and verify certificates. It lists
+// subdirectories instead of /usr, because nullfs(4) does not show file systems that are mounted below its source.
 func systemShares() []share {
 	return existingShares(
 		"/bin", "/lib", "/libexec", "/usr/bin", "/usr/lib", "/usr/local/bin", "/usr/local/lib",
@@ -63,9 +65,10 @@ func systemShares() []share {
 	)
 }
 
-// run uses chroot(8). In a jail, restic would not see the other processes, and would take their locks for stale.
+// run calls start with a command line that runs argv in the sandbox. It uses chroot(8) rather than a jail, because
+// restic in a jail would not see other restic processes, and would treat their locks as stale.
 func (s *Sandbox) run(argv []string, start func(argv []string) error) error {
-	// Keel's own program has to see the mounts in a volume, and follows no symlink.
+	// Keel's own binary runs without chroot, because it has to see the mounts inside a volume. It follows no symlinks.
 	if s.Privileged || !Isolates() {
 		return start(argv)
 	}
@@ -91,7 +94,8 @@ func (s *Sandbox) makeRoot(root string) error {
 		return err
 	}
 
-	// An empty file is enough for redirections. devfs(4) has the host's disks unless a ruleset is loaded.
+	// An empty file as /dev/null is enough for redirections. Mounting devfs(4) would expose the host's disks, unless a
+	// ruleset is loaded.
 	if err := errors.Join(os.Mkdir(root+"/tmp", 0o700), makeMountPoint(root+os.DevNull, false)); err != nil {
 		return err
 	}
@@ -123,7 +127,7 @@ func (s share) attach(root string) error {
 	return mount("nullfs", s.source, root+s.target, flags)
 }
 
-// mount calls nmount(2). The options are pairs of a name and a value. Only mount -v lists the result.
+// mount calls nmount(2). The options are pairs of a name and a value. The mount is hidden, so only mount -v lists it.
 func mount(kind, source, target string, flags int, options ...string) error {
 	var vector []unix.Iovec
 
@@ -155,7 +159,8 @@ func RemoveAbandoned() {
 	}
 }
 
-// removeRoot deletes no file, because a volume may still be mounted there. RemoveAbandoned gets what is left.
+// removeRoot unmounts everything in a sandbox root, and removes the empty directory. It never deletes files, because a
+// volume may still be mounted there. If an unmount fails, RemoveAbandoned cleans up after this process has exited.
 func removeRoot(root string, flags int) {
 	root, err := filepath.EvalSymlinks(root)
 	if err != nil {

@@ -16,7 +16,8 @@ const (
 	reservedMemory = 0
 )
 
-// Isolates reports whether a Sandbox keeps a program from other files. It does for every agent that can run jails.
+// Isolates reports whether a Sandbox really hides the files that are not shared. That requires CAP_SYS_ADMIN, which
+// every agent that can run jails has.
 func Isolates() bool {
 	var sets [2]unix.CapUserData
 
@@ -25,10 +26,11 @@ func Isolates() bool {
 	return err != nil || sets[0].Effective&(1<<unix.CAP_SYS_ADMIN) != 0
 }
 
-// Self returns a path that leads to this program in a privileged Sandbox, even after an upgrade has replaced it.
+// Self returns a path to this program that works in a privileged Sandbox, even after an upgrade has replaced the
+// binary.
 func Self() (string, error) { return "/proc/self/exe", nil }
 
-// LimitSelf lets this process allocate a number of further bytes, and makes it the first victim of the OOM killer.
+// LimitSelf limits this process to size bytes more than it uses now, and makes it the first victim of the OOM killer.
 func LimitSelf(size uint64) error {
 	statm, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -52,12 +54,12 @@ func LimitSelf(size uint64) error {
 
 func hostMemory() uint64 {
 	var info unix.Sysinfo_t
-	_ = unix.Sysinfo(&info) // the minimum then applies
+	_ = unix.Sysinfo(&info) // after an error, MaxMemory uses its minimum
 
 	return info.Totalram * uint64(info.Unit)
 }
 
-// systemShares returns what programs need to start, to resolve names and to trust servers.
+// systemShares returns the files that programs need to start, resolve host names and verify certificates.
 func systemShares() []share {
 	return existingShares(
 		"/bin", "/sbin", "/lib", "/lib64", "/usr", "/nix/store", os.DevNull,
@@ -67,17 +69,19 @@ func systemShares() []share {
 	)
 }
 
-// placeOf returns the path of a directory in a sandbox that has a number of others.
+// placeOf returns the path of a shared directory in the sandbox, such as /files0. others is the number of earlier
+// shares.
 func placeOf(_ string, others int) string { return fmt.Sprint("/files", others) }
 
-// RemoveAbandoned has nothing to do, because a sandbox ends with its last process.
+// RemoveAbandoned does nothing on Linux, because the kernel removes a sandbox when its last process exits.
 func RemoveAbandoned() {}
 
 func (s *Sandbox) run(argv []string, start func(argv []string) error) error {
 	return s.enter(func() error { return start(argv) })
 }
 
-// enter calls start on a thread that has become the sandbox, so that its children inherit that.
+// enter moves a dedicated thread into the sandbox, and calls start on that thread. The processes that start creates
+// inherit the sandbox.
 func (s *Sandbox) enter(start func() error) error {
 	if !Isolates() {
 		return start()
@@ -86,9 +90,10 @@ func (s *Sandbox) enter(start func() error) error {
 	result := make(chan error)
 
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with this goroutine
+		runtime.LockOSThread() // never unlocked, so the confined thread exits with this goroutine
 
-		// /proc/self describes the main thread. While that is locked, another one is chosen.
+		// Never confine the main thread, because /proc/self describes it. While this goroutine keeps the main thread
+		// locked, the recursive call has to run on another thread.
 		if unix.Gettid() == unix.Getpid() {
 			defer runtime.UnlockOSThread()
 
@@ -108,13 +113,14 @@ func (s *Sandbox) enter(start func() error) error {
 	return <-result
 }
 
-// newRoot is where the root is put together. Any existing directory would do.
+// newRoot is the mount point on which the new root is assembled. Any existing directory would do.
 const newRoot = "/dev"
 
 func (s *Sandbox) confineThread() error {
 	shares := append(systemShares(), s.shares...)
 
-	// A source may be a descriptor, which can only be cloned in its own namespace.
+	// Clone the sources before leaving the mount namespace. A source may name a file descriptor, whose mount can only
+	// be cloned in the original namespace.
 	var trees []int
 
 	for _, one := range shares {
@@ -202,7 +208,8 @@ func (s share) attach(tree int) error {
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, s.target, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-// dropCapabilities leaves the children of this thread those that it takes to copy any file.
+// dropCapabilities restricts the children of this thread to the capabilities that are needed to copy any file with its
+// attributes.
 func (s *Sandbox) dropCapabilities() error {
 	kept := []uintptr{unix.CAP_CHOWN, unix.CAP_DAC_OVERRIDE, unix.CAP_FOWNER, unix.CAP_FSETID, unix.CAP_SETFCAP, unix.CAP_MKNOD}
 	if s.Privileged {

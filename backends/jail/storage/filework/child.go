@@ -19,36 +19,37 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// argument makes every program that contains this package do the job on its standard input, and nothing else.
+// argument is the command-line argument that starts a child. Any program that imports this package then runs the job
+// from its standard input and exits, without reaching main.
 const argument = "jail-file-worker"
 
-// exitFailed means that the child has written a failure to its standard error.
+// exitFailed is the exit status of a child that has written a JSON-encoded failure to its standard error.
 const exitFailed = 3
 
-func init() { //nolint:gochecknoinits // the child need not wait for the libraries, and tests need no main
+func init() { //nolint:gochecknoinits // the child skips other initializers, and works in test binaries too
 	if len(os.Args) != 2 || os.Args[1] != argument {
 		return
 	}
 
-	err := serve(context.Background(), bufio.NewReaderSize(os.Stdin, bufferSize), os.Stdout) //nolint:forbidigo // this is its main
+	err := serve(context.Background(), bufio.NewReaderSize(os.Stdin, bufferSize), os.Stdout) //nolint:forbidigo // this is the child's main
 	if err == nil {
 		syscall.Exit(0) // os.Exit would pause for a second under the race detector
 	}
 
-	_ = json.NewEncoder(os.Stderr).Encode(failureOf(err)) // the status tells enough
+	_ = json.NewEncoder(os.Stderr).Encode(failureOf(err)) // the exit status still reports a failure
 
 	syscall.Exit(exitFailed)
 }
 
-// bufferSize is that of a pipe.
+// bufferSize is the capacity of a pipe.
 const bufferSize = 64 << 10
 
-// A job is the part of an operation that runs in the child. Its exported fields are sent there.
+// A job is the part of an operation that runs in the child. Only its exported fields are sent to the child.
 type job interface {
 	do(ctx context.Context, in io.Reader, out io.Writer) error
 }
 
-// A request precedes the input of a job.
+// A request is the first thing that the child reads from its standard input. The input of the job follows.
 type request struct {
 	Job    job
 	Parent int
@@ -78,10 +79,10 @@ func serve(ctx context.Context, in *bufio.Reader, out io.Writer) error {
 		return err
 	}
 
-	// The next agent takes the files over.
+	// Exit when the parent dies, because the next agent will work on the same files.
 	go func() {
 		for os.Getppid() == r.Parent {
-			_ = wait.Sleep(ctx, 20*time.Millisecond) // it is never cancelled
+			_ = wait.Sleep(ctx, 20*time.Millisecond) // ctx is never cancelled
 		}
 
 		syscall.Exit(1)
@@ -90,13 +91,14 @@ func serve(ctx context.Context, in *bufio.Reader, out io.Writer) error {
 	return r.Job.do(ctx, in, out)
 }
 
-// A failure is an error that has come from a child.
+// A failure is an error that a child has sent to its parent.
 type failure struct {
 	Message string
-	Causes  []int // indexes of sentinels
+	Causes  []int // indexes into the result of sentinels
 }
 
-// sentinels returns the errors that callers look for.
+// sentinels returns the errors that callers test for with errors.Is. A failure carries them across the process
+// boundary.
 func sentinels() []error {
 	return []error{
 		volumefs.ErrBadArchive, storage.ErrNoSpace, storage.ErrBusy, volumefs.ErrOverLimit, syscall.ENOSPC, syscall.EDQUOT,
@@ -105,7 +107,7 @@ func sentinels() []error {
 }
 
 func failureOf(err error) *failure {
-	const kept = 300 // bytes at each end of a message that has a long path
+	const kept = 300 // bytes kept at each end of a message with a long path
 
 	f := &failure{Message: err.Error()}
 	if len(f.Message) > 3*kept {

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Export is [volumefs.Export].
+// Export runs [volumefs.Export] in a child process, after checking the directory with [volumefs.Examine].
 func Export(ctx context.Context, dir string, to io.Writer) error {
 	c := child{out: to}
 
@@ -38,7 +38,7 @@ func (j exportJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	return buffered.Flush()
 }
 
-// Import is [volumefs.Import].
+// Import runs [volumefs.Import] in a child process.
 func Import(ctx context.Context, from io.Reader, dir string, budget int64) error {
 	c := child{in: from}
 
@@ -54,7 +54,7 @@ func (j importJob) do(ctx context.Context, in io.Reader, _ io.Writer) error {
 	return volumefs.Import(ctx, in, j.Dir, j.Budget)
 }
 
-// Send is [volumefs.Send].
+// Send runs [volumefs.Send] in a child process.
 func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -80,7 +80,7 @@ func (j sendJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
 	return volumefs.Send(ctx, j.Dir, out, quiet)
 }
 
-// Receive is [volumefs.Receive] with a [volumefs.Budget].
+// Receive runs [volumefs.Receive] in a child process. A [volumefs.Budget] limits the received data to budget bytes.
 func Receive(ctx context.Context, from io.Reader, dir string, budget int64, caughtUp func()) error {
 	c := child{in: from, out: onSignal(caughtUp)}
 
@@ -96,12 +96,12 @@ func (j receiveJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
 	return volumefs.Receive(ctx, in, volumefs.ReceiveOptions{
 		Dir:      j.Dir,
 		Free:     volumefs.Budget(j.Dir, j.Budget),
-		CaughtUp: func() { _ = signal(out) }, // without a parent, this process ends
+		CaughtUp: func() { _ = signal(out) }, // fails only if the parent is gone, which ends this process
 	})
 }
 
-// Seed fills a new volume with a directory of a root, in which no process may be running. If the root has no such
-// directory, the volume is given to owner instead.
+// Seed fills the new volume to with a copy of the directory dir inside root. If root has no such directory, Seed only
+// makes owner the owner of the volume. No process may be running in the root.
 func Seed(ctx context.Context, root, dir, to, owner string) error {
 	return rootfs.CopyDirectory(root, dir, to, owner, func(from string) error {
 		var c child
@@ -119,13 +119,13 @@ func (j seedJob) do(ctx context.Context, _ io.Reader, _ io.Writer) error {
 	return volumefs.Copy(ctx, j.From, j.To)
 }
 
-// FindChanged is [rootfs.FindChanged].
+// FindChanged runs [rootfs.FindChanged] in a child process.
 func FindChanged(ctx context.Context, root, image, dir string, skip []string) (string, error) {
 	var c child
 
 	work := findJob{Root: c.Read(root), Image: image, Dir: dir, Skip: skip}
 
-	// A root that was restored may have outlived its image.
+	// The image of a restored root may no longer exist.
 	if _, err := os.Stat(image); !host.IsMissing(err) {
 		work.Image = c.Read(image)
 	}
@@ -146,12 +146,12 @@ func (j findJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	return reply(out, changed, err)
 }
 
-// BeginIndex is [volumefs.BeginIndex].
+// BeginIndex runs [volumefs.BeginIndex] in a child process. It returns nil after any error.
 func BeginIndex(ctx context.Context, dir string, previous *volumefs.Index) *volumefs.Index {
 	return index(ctx, dir, indexJob{Previous: previous})
 }
 
-// EndIndex is [volumefs.Index.End].
+// EndIndex runs [volumefs.Index.End] in a child process. It returns nil if begun is nil, and after any error.
 func EndIndex(ctx context.Context, begun *volumefs.Index) *volumefs.Index {
 	if begun == nil {
 		return nil
@@ -197,7 +197,7 @@ func (j indexJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	return reply(out, result, nil)
 }
 
-// Examine is [volumefs.Examine].
+// Examine runs [volumefs.Examine] in a child process.
 func Examine(ctx context.Context, dir string) (volumefs.Survey, error) {
 	var c child
 
@@ -214,7 +214,7 @@ func (j surveyJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	return reply(out, survey, err)
 }
 
-// Clear is [volumefs.Clear].
+// Clear runs [volumefs.Clear] in a child process.
 func Clear(ctx context.Context, dir string) error {
 	var c child
 
@@ -229,7 +229,7 @@ func (j clearJob) do(_ context.Context, _ io.Reader, _ io.Writer) error {
 	return volumefs.Clear(j.Dir)
 }
 
-// Tidy is [volumefs.Tidy].
+// Tidy runs [volumefs.Tidy] in a child process.
 func Tidy(ctx context.Context, dir string, digHoles bool) error {
 	var c child
 
@@ -245,14 +245,14 @@ func (j tidyJob) do(_ context.Context, _ io.Reader, _ io.Writer) error {
 	return volumefs.Tidy(j.Dir, j.DigHoles)
 }
 
-// Rewind is [volumefs.Rewind].
+// Rewind runs [volumefs.Rewind] in a child process.
 func Rewind(ctx context.Context, dir, from string) error {
 	var c child
 
 	return c.run(ctx, rewindJob{Dir: c.Write(dir), From: c.Read(from)})
 }
 
-// RewindCost is [volumefs.RewindCost].
+// RewindCost runs [volumefs.RewindCost] in a child process.
 func RewindCost(ctx context.Context, dir, from string) (int64, error) {
 	var c child
 
@@ -275,8 +275,9 @@ func (j rewindJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	return reply(out, cost, err)
 }
 
-// RemoveAll removes a private directory, which may be missing, even if ctx is done. Unlike os.RemoveAll, rm needs no
-// descriptor for each level of a tree.
+// RemoveAll removes a directory that no jail can access, even if ctx is done. A missing directory is not an error.
+//
+// It runs rm, because os.RemoveAll needs a file descriptor for each level of a deep tree.
 func RemoveAll(ctx context.Context, dir string) error {
 	if _, err := os.Lstat(dir); host.IsMissing(err) {
 		return nil

@@ -19,8 +19,9 @@ func systemJobs() []job { return []job{mirrorJob{}, refillJob{}} }
 // the jails.
 type Pause func(finish func(context.Context) error) error
 
-// Mirror copies directories with a [volumefs.Mirror], and leaves [storage.MinFreeSpace] free. pause is nil if the
-// originals do not change anyway.
+// Mirror copies directories with a [volumefs.Mirror] in a child process, and keeps [storage.MinFreeSpace] free. It
+// copies as much as it can while the jails run, and then calls pause for the rest. Pass a nil pause if nothing writes
+// to the originals.
 func Mirror(ctx context.Context, trees []volumefs.Pair, pause Pause) error {
 	var c child
 
@@ -42,7 +43,8 @@ func Mirror(ctx context.Context, trees []volumefs.Pair, pause Pause) error {
 	return c.runWithPause(ctx, work, pause)
 }
 
-// runWithPause is for a job that signals when it is ready for the pause, and when it no longer needs it.
+// runWithPause runs a job that needs the jails paused for its last step. The job sends one signal when it is ready for
+// the pause, and waits for a signal that the jails are paused. It sends a second signal when the jails may resume.
 func (c *child) runWithPause(ctx context.Context, work job, pause Pause) error {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -51,7 +53,7 @@ func (c *child) runWithPause(ctx context.Context, work job, pause Pause) error {
 	defer cancel()
 
 	paused := make(chan struct{})
-	events := make(chan error, 3) // nil for each signal, and then the end
+	events := make(chan error, 3) // nil for each signal, then an error when the child exits
 
 	c.in = signalWhen(ctx, paused)
 	c.out = onSignal(func() { events <- nil })
@@ -102,14 +104,14 @@ func (j mirrorJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
 	return signal(out)
 }
 
-// CheckRefill is [volumefs.CheckRefill].
+// CheckRefill runs [volumefs.CheckRefill] in a child process.
 func CheckRefill(ctx context.Context, dir, from string) error {
 	var c child
 
 	return c.run(ctx, refillJob{Dir: c.Read(dir), From: c.Read(from), OnlyCheck: true})
 }
 
-// Refill is [volumefs.Refill].
+// Refill runs [volumefs.Refill] in a child process.
 func Refill(ctx context.Context, dir, from string) error {
 	var c child
 

@@ -1,6 +1,9 @@
-// Package filework walks the volumes and roots of jails, and unpacks images, on behalf of the agent. Each call runs the
-// code of volumefs, rootfs or imagefs in a child process in a [confined.Sandbox], so that a tree which is too large or
-// too deep fails only that call. The child ends with its context, and with the agent.
+// Package filework walks the volumes and roots of jails, and unpacks images, on behalf of the agent. Each call, such as
+// [Export] or [Unpack], runs the code of volumefs, rootfs or imagefs in a child process in a [confined.Sandbox]. A tree
+// that is too large or too deep then fails only that call, instead of crashing the agent. The child is stopped when the
+// context is done, and exits when the agent dies.
+//
+// The drivers and the packages volume, image and restic call this package.
 package filework
 
 import (
@@ -21,16 +24,17 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A child is one process that has yet to run.
+// A child describes a child process before it is started: its sandbox, its streams and its memory limit.
 type child struct {
 	confined.Sandbox
 
 	in     io.Reader // may be nil
 	out    io.Writer // may be nil
-	memory uint64    // in bytes; 0: confined.MaxMemory
+	memory uint64    // in bytes; 0 means confined.MaxMemory
 }
 
-// run returns once the process has ended. It no longer writes to c.out then, but a read of c.in may still be blocked.
+// run executes a job in a new process, and waits for the process to exit. After run returns, nothing writes to c.out
+// any more, but a read of c.in may still be blocked.
 func (c *child) run(ctx context.Context, work job) error {
 	program, err := confined.Self()
 	if err != nil {
@@ -72,7 +76,7 @@ func (c *child) explain(status int, messages []byte) error {
 		return f
 	}
 
-	// The Go runtime has several messages for it, and no status.
+	// The Go runtime has several messages for running out of memory, and no special exit status.
 	if bytes.Contains(messages, []byte("memory")) {
 		return volumefs.ErrOverLimit.Withf("its files need more than %d MiB of memory: spread them over more volumes",
 			c.memory>>20)
@@ -82,7 +86,7 @@ func (c *child) explain(status int, messages []byte) error {
 		status, messages)
 }
 
-// ask is run for a job that ends with reply.
+// ask runs a job that returns a value with reply, and decodes that value.
 func ask[T any](ctx context.Context, c *child, work job) (result T, err error) {
 	var out bytes.Buffer
 	c.out = &out
@@ -104,7 +108,7 @@ func reply(out io.Writer, result any, err error) error {
 	return gob.NewEncoder(out).Encode(result)
 }
 
-// An input keeps the error of a reader, which the child only sees as an end.
+// An input wraps the reader for a child's standard input and records its error, because the child only sees an EOF.
 type input struct {
 	from io.Reader
 	err  atomic.Pointer[error]
@@ -123,7 +127,8 @@ func (i *input) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// An output keeps the error of a writer. The child sees none if the rest fits into the pipe.
+// An output wraps the writer for a child's output and records its first error. The child does not notice the error if
+// its remaining output fits into the pipe.
 type output struct {
 	mu  sync.Mutex
 	to  io.Writer
@@ -150,7 +155,8 @@ func (o *output) close() error {
 	return o.err
 }
 
-// A signal is one byte between a parent and a child, so that it differs from the end of either.
+// signal sends one byte between a parent and a child. Closing the pipe would not do, because the other side could not
+// tell that from the death of the sender.
 func signal(to io.Writer) error {
 	_, err := to.Write([]byte{1})
 
@@ -163,7 +169,8 @@ func awaitSignal(from io.Reader) error {
 	return err
 }
 
-// signalWhen returns an input that has a signal once a channel is closed. It ends with ctx.
+// signalWhen returns a reader that delivers one signal when the channel is closed. The reader returns EOF once ctx is
+// done.
 func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = to.Close() })
@@ -179,7 +186,7 @@ func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
 	return from
 }
 
-// onSignal is an output that calls a function for each signal.
+// onSignal is a writer that calls the function once for each signal that is written.
 type onSignal func()
 
 func (s onSignal) Write(p []byte) (int, error) {

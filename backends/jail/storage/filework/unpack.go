@@ -23,10 +23,11 @@ const (
 
 var errChildEnded = errors.New("the process has ended")
 
-// Unpack is [imagefs.Unpack], with limits on memory and time. It has finished reading when it returns.
+// Unpack runs [imagefs.Unpack] in a child process, with limits on memory and time. No read of from is in progress when
+// Unpack returns.
 //
-// Unpack passes the bytes of disk space that the archive takes to spend, in small portions, and stops with the first
-// error of spend. That lets archives which are unpacked at the same time share one limit.
+// As the archive uses disk space, Unpack reports the bytes to spend in small portions, and stops at the first error
+// from spend. This lets archives that are unpacked at the same time share one limit.
 func Unpack(ctx context.Context, from io.Reader, a imagefs.Archive, spend func(size int64) error) error {
 	return unpack(ctx, &child{memory: unpackMemory}, from, unpackJob{Archive: a}, spend)
 }
@@ -35,7 +36,7 @@ func unpack(ctx context.Context, c *child, from io.Reader, work unpackJob, spend
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	// With this pipe, only the calling goroutine reads the archive, and no read outlasts the call.
+	// With this pipe, only the calling goroutine reads the archive, so no read is still blocked after the return.
 	in, feed := io.Pipe()
 
 	work.Archive.Dir = c.Write(work.Archive.Dir)
@@ -86,7 +87,7 @@ func (j unpackJob) do(_ context.Context, in io.Reader, out io.Writer) error {
 		unreported += size
 
 		if signals := unreported / spendingUnit; signals > 0 {
-			_, _ = out.Write(make([]byte, signals)) // without a parent, this process ends
+			_, _ = out.Write(make([]byte, signals)) // fails only if the parent is gone, which ends this process
 			unreported %= spendingUnit
 		}
 	}}
@@ -94,7 +95,7 @@ func (j unpackJob) do(_ context.Context, in io.Reader, out io.Writer) error {
 	ended := make(chan error, 1)
 	go func() { ended <- imagefs.Unpack(in, j.Archive, meter) }()
 
-	// Ticks are counted, so that the time during which the host is suspended is no stall.
+	// Count ticks instead of reading the clock, so that a suspended host does not look like a stalled extraction.
 	const interval = 100 * time.Millisecond
 
 	ticker := time.NewTicker(interval)

@@ -22,18 +22,18 @@ const (
 	// maxPath is PATH_MAX of Linux.
 	maxPath = 4096
 
-	// maxDepth limits the directories above an entry, because the time to create them grows with its square.
-	// The deepest node_modules have about 50.
+	// maxDepth limits the number of directories above an entry, because the time to create them grows with the square
+	// of the depth. The deepest node_modules trees have about 50 levels.
 	maxDepth = 128
 
 	// maxAttributes limits the bytes in the extended attributes of one entry. Linux allows 64 KiB for one value.
 	maxAttributes = 128 << 10
 )
 
-// A filter is a tar archive that has only the acceptable entries of another.
+// A filter reads a tar archive, and produces a new tar stream that contains only the acceptable entries.
 //
 // The filter reads an entry only when the extraction asks for it. All earlier entries are on the disk by then, so the
-// filter can see where the path of the next one really leads.
+// filter can resolve the entry's path through any symlinks that they have created.
 type filter struct {
 	Archive
 
@@ -66,7 +66,8 @@ func (f *filter) Read(p []byte) (int, error) {
 	return f.pending.Read(p)
 }
 
-// advance passes on some content of the current entry, or its padding, or the header of the next entry.
+// advance writes the next piece of output to pending: some content of the current entry, the entry's padding, or the
+// header of the next entry.
 func (f *filter) advance() error {
 	n, err := f.in.Read(f.chunk)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -166,7 +167,7 @@ func harmlessAttributes(records map[string]string) (kept map[string]string, size
 	return kept, size
 }
 
-// resolve returns the name of an entry without the symlinks in its parent directories.
+// resolve returns the name of an entry with the symlinks in its parent directories resolved.
 func (f *filter) resolve(name string) (string, error) {
 	name = path.Clean(strings.TrimLeft(name, "/"))
 	if !filepath.IsLocal(name) {
@@ -186,7 +187,8 @@ func (f *filter) resolve(name string) (string, error) {
 	return path.Join(f.resolvedParent, path.Base(name)), nil
 }
 
-// resolveDirectory also charges for the directories that the extraction will create on the way.
+// resolveDirectory resolves the symlinks in dir, and returns the result relative to the destination. It also charges
+// for the missing directories that the extraction will create.
 func (f *filter) resolveDirectory(dir string) (string, error) {
 	resolved, err := securejoin.SecureJoin(f.Dir, dir)
 	if err != nil {
@@ -208,7 +210,7 @@ func (f *filter) resolveDirectory(dir string) (string, error) {
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && existing != ".":
 			err = f.spend(0, 1)
-		case err == nil && !info.IsDir(): // go-archive would open it, and wait forever if it is a FIFO
+		case err == nil && !info.IsDir(): // go-archive would open the file, and hang on a FIFO
 			err = fmt.Errorf("%.100q is not a directory", existing)
 		case err == nil:
 			return relative, nil
@@ -220,7 +222,8 @@ func (f *filter) resolveDirectory(dir string) (string, error) {
 	}
 }
 
-// spend charges for bytes of content and for a number of inodes.
+// spend charges size bytes of content and a number of inodes against MaxSize. It returns ErrTooLarge if they do not
+// fit.
 func (f *filter) spend(size, inodes int64) error {
 	left := f.MaxSize - f.spent - inodes*entryCost
 	if size < 0 || size > left {

@@ -1,7 +1,7 @@
 // Package imagefs extracts the tar archives that images consist of: layers, root file systems and saved images.
 //
-// An archive may be hostile, so [Unpack] never runs in the agent. Package filework calls it in a confined child
-// process, which limits its memory. An [Archive] describes the work, and a [Meter] limits its time.
+// An archive may be hostile, so [Unpack] never runs in the agent. Package filework calls it in a confined child process
+// with limited memory. An [Archive] describes the work, and a [Meter] limits how long the work may take.
 package imagefs
 
 import (
@@ -18,14 +18,14 @@ import (
 )
 
 var (
-	// ErrWrongDigest means that content does not have the digest under which it arrived.
+	// ErrWrongDigest means that content does not match the digest that was announced for it.
 	ErrWrongDigest = errors.New("the content does not match its digest")
 
 	// ErrTooLarge means that an archive needs more than its MaxSize.
 	ErrTooLarge = errors.New("the archive unpacks to more than its limit")
 )
 
-// bufferSize lets the download, the decompression and the extraction each do much at a time.
+// bufferSize is large enough for the download, the decompression and the extraction to each work in big chunks.
 const bufferSize = 256 << 10
 
 // An Archive says where and how to extract a tar archive.
@@ -36,7 +36,7 @@ type Archive struct {
 	DiffID string
 	// ForOverlay converts whiteouts to the format of overlayfs. Otherwise they delete files in Dir.
 	ForOverlay bool
-	// MaxSize is the disk space in bytes that the files may take. Each file and directory counts 4 KiB extra.
+	// MaxSize is the disk space in bytes that the files may occupy. Each file and directory is charged an extra 4 KiB.
 	MaxSize int64
 }
 
@@ -45,7 +45,7 @@ type Archive struct {
 // After an error, the caller must discard the content of the directory.
 func Unpack(from io.Reader, a Archive, meter *Meter) error {
 	plain, decompressed := io.Pipe()
-	defer plain.Close() //nolint:errcheck // it ends the goroutine
+	defer plain.Close() //nolint:errcheck // closing ends the goroutine
 
 	go func() { _ = decompressed.CloseWithError(a.decompress(decompressed, meter.input(from))) }()
 
@@ -60,8 +60,8 @@ func Unpack(from io.Reader, a Archive, meter *Meter) error {
 	return err
 }
 
-// decompress checks the diff ID, because layers are stored under it: one image could otherwise replace the files of
-// another.
+// decompress writes the uncompressed archive to to, and verifies the diff ID. Layers are stored under their diff IDs,
+// so without this check one image could replace the files of another.
 func (a Archive) decompress(to io.Writer, from io.Reader) error {
 	plain, err := newDecompressor(from)
 	if err != nil {
@@ -91,7 +91,8 @@ func (a Archive) decompress(to io.Writer, from io.Reader) error {
 	}
 }
 
-// newDecompressor has a faster gzip than the one in go-archive.
+// newDecompressor detects the compression of r, and returns a reader for the uncompressed data. For gzip, it uses a
+// faster implementation than go-archive does.
 func newDecompressor(r io.Reader) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(r, bufferSize)
 

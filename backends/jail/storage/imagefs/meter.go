@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// These limit the CPU time for one archive. An ordinary entry takes 0.1 to 0.5 ms, and real files bring far more time
-// with their compressed size. An archive that is small but expensive, such as one with many deep paths, soon runs out.
+// These constants add up to the CPU time that one archive may use. An ordinary entry takes 0.1 to 0.5 ms, and real
+// files earn far more time than they need through their compressed size. An archive that is small but expensive, such
+// as one with many deep paths, soon exceeds the limit.
 const (
 	baseTime          = 10 * time.Second
 	timePerEntry      = 2 * time.Millisecond
@@ -16,10 +17,10 @@ const (
 	timePerMiBWritten = time.Second / 8
 )
 
-// maxStall is how long one step of the extraction may take, apart from waiting for input.
+// maxStall is how long the extraction may run without progress. Time spent waiting for input is not included.
 const maxStall = 2 * time.Minute
 
-// A Meter follows the progress of one [Unpack], so that another goroutine can tell whether that takes too long.
+// A Meter tracks the progress of one [Unpack], so that another goroutine can detect an extraction that takes too long.
 // The zero value is ready for use.
 type Meter struct {
 	// OnSpend, if set, receives the bytes of disk space that an entry needs, before the entry is written.
@@ -28,15 +29,15 @@ type Meter struct {
 	read    atomic.Int64 // compressed bytes
 	written atomic.Int64 // bytes in files
 	entries atomic.Int64
-	waiting atomic.Bool // for input
+	waiting atomic.Bool // the extraction is waiting for input
 
-	// Only Check uses these.
+	// Only Check uses these fields.
 	seenSteps    int64
 	lastProgress time.Duration
 }
 
 // Check returns an error if the extraction has used too much CPU time for what it has read and written, or if it is
-// stuck. Both arguments count from the start of Unpack. Call Check regularly, from one goroutine.
+// stuck. Both cpu and elapsed are measured from the start of Unpack. Call Check regularly, from one goroutine.
 //
 // Waiting for input has no limit here, because a slow download is not the fault of the archive.
 func (m *Meter) Check(cpu, elapsed time.Duration) error {
@@ -64,7 +65,7 @@ func scale(perMiB time.Duration, size int64) time.Duration {
 	return perMiB / 1024 * time.Duration(size/1024)
 }
 
-// input counts the bytes that are read from r.
+// input wraps r to count the compressed bytes that are read.
 func (m *Meter) input(r io.Reader) io.Reader {
 	return readerFunc(func(p []byte) (int, error) {
 		n, err := r.Read(p)
@@ -74,7 +75,7 @@ func (m *Meter) input(r io.Reader) io.Reader {
 	})
 }
 
-// awaited records when the extraction waits for r.
+// awaited wraps r to set m.waiting while a read is blocked.
 func (m *Meter) awaited(r io.Reader) io.Reader {
 	return readerFunc(func(p []byte) (int, error) {
 		m.waiting.Store(true)

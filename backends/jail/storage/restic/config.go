@@ -1,5 +1,9 @@
-// Package restic runs the restic program for the backups of volumes. A repository and its credentials come
-// from a document, so neither is trusted, and none of its errors shows them.
+// Package restic runs the restic program to back up and restore volumes. A [Config] holds the location and credentials
+// of a repository, a [Repository] runs the commands, and a [Backup] describes one restic snapshot. Package volume is
+// the main caller, and the control plane stores its own backups with this package too.
+//
+// The location and the credentials come from a user's document, so neither they nor the repository are trusted. Errors
+// never reveal the location or the credentials.
 package restic
 
 import (
@@ -17,11 +21,13 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A backend is a kind of storage that needs neither a program nor a file of the host.
+// A backend is a kind of restic storage that Keel allows. These kinds need no helper program and no credentials file on
+// the host.
 type backend struct {
 	prefix string
 
-	// required keeps restic from falling back to the host's own credentials, such as an instance role.
+	// required lists the variables that the Secret must set. Without them, restic would fall back to the host's own
+	// credentials, such as an instance role.
 	required []string
 	optional []string
 }
@@ -43,10 +49,11 @@ func backends() []backend {
 	}
 }
 
-// A Config is a checked set of environment variables for restic.
+// A Config is a validated set of environment variables for restic.
 type Config struct{ variables apijail.SecretData }
 
-// ParseConfig checks the values of a Secret. Its error continues "secret NAME …".
+// ParseConfig validates the values of a Secret, and returns them as a Config. Its error messages are worded to follow
+// "secret NAME", as in "must have a value for RESTIC_PASSWORD".
 func ParseConfig(data apijail.SecretData) (Config, error) {
 	repository := string(data[apijail.RepositoryKey])
 
@@ -74,7 +81,8 @@ func ParseConfig(data apijail.SecretData) (Config, error) {
 			return Config{}, fmt.Errorf("has the key %s, but may only have %s", key, strings.Join(allowed, ", "))
 		}
 
-		// restic -p ignores the newline at the end of a file, so a password with one could not be typed.
+		// restic -p ignores the newline at the end of a password file, so a user could not enter a password that ends
+		// with a newline.
 		if !utf8.Valid(data[key]) || bytes.ContainsAny(data[key], "\x00\r\n") {
 			return Config{}, fmt.Errorf("must have one line of text in %s, without a newline", key)
 		}
@@ -84,7 +92,7 @@ func ParseConfig(data apijail.SecretData) (Config, error) {
 		return Config{}, errors.New("must have a clean absolute path in " + apijail.RepositoryKey)
 	}
 
-	// The error of restic would quote the part that is wrong, which is usually the password.
+	// Check the URL here, because restic's own error would quote the invalid part, which is usually the password.
 	_, address, _ := strings.Cut(repository, ":")
 	isURL := storage.prefix != "/" && strings.Contains(address, "://")
 
@@ -96,7 +104,7 @@ func ParseConfig(data apijail.SecretData) (Config, error) {
 	return Config{variables: data}, nil
 }
 
-// LocalPath returns the directory of a repository on the host, or "".
+// LocalPath returns the directory of a local repository, or "" if the repository is remote.
 func (c Config) LocalPath() string {
 	if repository := string(c.variables[apijail.RepositoryKey]); strings.HasPrefix(repository, "/") {
 		return repository
@@ -105,7 +113,7 @@ func (c Config) LocalPath() string {
 	return ""
 }
 
-// Fingerprint identifies the location of the repository. It leaves out the credentials in a URL.
+// Fingerprint returns a short hash of the repository's location. Credentials in a URL do not affect the hash.
 func (c Config) Fingerprint() string {
 	location := c.variables[apijail.RepositoryKey]
 	sum := sha256.Sum256(location[bytes.LastIndexByte(location, '@')+1:])
@@ -121,14 +129,14 @@ func (c Config) environment() (env []string) {
 	return env
 }
 
-// redact replaces the values in a message with their names.
+// redact replaces the Secret's values in text with the names of their variables, such as $RESTIC_PASSWORD.
 func (c Config) redact(text string) string {
 	values := map[string]string{}
 	for key, value := range c.variables {
 		values[string(value)] = "$" + key
 	}
 
-	// restic also prints parts of a URL.
+	// restic also prints parts of a URL, so hide the URL's password separately.
 	_, afterScheme, _ := strings.Cut(string(c.variables[apijail.RepositoryKey]), "://")
 	if at := strings.LastIndexByte(afterScheme, '@'); at >= 0 {
 		_, password, _ := strings.Cut(afterScheme[:at], ":")
@@ -147,7 +155,8 @@ func (c Config) redact(text string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// FromEnvironment returns the variables that a Secret would have for the repository, with the error of ParseConfig.
+// FromEnvironment reads the restic variables from an environment, and returns them as the data of a Secret. The error
+// is the result of validating them with [ParseConfig].
 func FromEnvironment(getenv func(string) string) (apijail.SecretData, error) {
 	keys := []string{apijail.RepositoryKey, apijail.PasswordKey}
 

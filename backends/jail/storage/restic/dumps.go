@@ -11,8 +11,12 @@ import (
 // dumpFile is the name of the only file in the backup of a dump.
 const dumpFile = "/dump"
 
-// dumpLauncher is the launcher for a restic that reads a pipe, whose ends are the descriptors 3 and 4. restic stores
-// what it has read when its input ends, so the watcher keeps the pipe open until a line says that all is well.
+// dumpLauncher is the variant of launcher for a backup of a dump. restic reads the dump from a pipe, whose read end is
+// descriptor 3 and whose write end is descriptor 4.
+//
+// restic stores whatever it has read as soon as the pipe is closed, even half a dump. A background subshell therefore
+// holds the write end open until a line on standard input confirms that the dump is complete. If standard input ends
+// without that line, the subshell stops restic.
 const dumpLauncher = `cd "$0" || exit
 exec 5<&0
 (exec 3<&- <&5; read -r complete || { kill -INT $$; sleep 10; kill -KILL 0; }; exec 4>&-; cat; kill -INT 0) >/dev/null 2>&1 &
@@ -21,13 +25,14 @@ exec restic "$@" <&3 3<&- 4>&- 5<&-`
 // A Dump writes the data to back up, such as the output of pg_dump. It returns nil only if the data is complete.
 type Dump func(ctx context.Context, out io.Writer) error
 
-// openTimeout is how long a dump waits for the storage to answer.
+// openTimeout is how long StoreDump waits for the storage to answer before the dump starts.
 const openTimeout = time.Minute
 
-// StoreDump is Store for the output of a command. It needs no local space. If the dump fails or is empty, or this
-// process dies, the repository gets no backup.
+// StoreDump is like Store, but backs up the output of a command. It needs no local disk space. If the dump fails or is
+// empty, or if this process dies, no backup is stored.
 func (r Repository) StoreDump(ctx context.Context, dump Dump, b Backup) (id string, size int64, err error) {
-	// A dump holds locks in its database for as long as nothing reads it.
+	// Check that the repository is reachable first. A dump would hold locks in its database for as long as restic does
+	// not read the output.
 	opening, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 
@@ -40,14 +45,15 @@ func (r Repository) StoreDump(ctx context.Context, dump Dump, b Backup) (id stri
 	return r.backUp(ctx, workDir{dump: dump}, append(b.arguments(), "--stdin", "--stdin-filename", dumpFile[1:]))
 }
 
-// A dumpProcess runs a dump for one restic.
+// A dumpProcess is a running dump, with the pipe that connects it to restic.
 type dumpProcess struct {
 	pipe   []*os.File
 	cancel context.CancelFunc
 	ended  chan error
 }
 
-// feed starts a dump. At its end, it tells the launcher the result.
+// feed starts a dump in the background. When the dump ends, feed reports the result to dumpLauncher through lifeline:
+// it writes a line after a success, and closes lifeline after a failure.
 func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess, error) {
 	reading, writing, err := os.Pipe()
 	if err != nil {
@@ -66,7 +72,7 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess
 		}
 
 		if ctx.Err() != nil {
-			p.ended <- nil // restic has ended first, and says why
+			p.ended <- nil // restic has ended first, and its error is the cause
 			return
 		}
 
@@ -77,19 +83,19 @@ func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess
 			return
 		}
 
-		_, _ = io.WriteString(lifeline, "\n") // it returns once the launcher has its descriptors, or has ended
+		_, _ = io.WriteString(lifeline, "\n") // blocks until the launcher has its descriptors, or has exited
 		_ = writing.Close()
 	}()
 
 	return p, nil
 }
 
-// end is called after restic, and returns the failure of the dump.
+// end stops the dump, and returns the dump's error. Call it after restic has exited.
 func (p *dumpProcess) end() error {
 	p.cancel()
 
 	for _, file := range p.pipe {
-		_ = file.Close() // it may be closed already
+		_ = file.Close() // the file may be closed already
 	}
 
 	return <-p.ended
@@ -118,7 +124,8 @@ func (w *countingWriter) check() error {
 	return w.err
 }
 
-// ReadDump calls load with what StoreDump has stored. That was only complete if ReadDump succeeds.
+// ReadDump calls load with a reader for the data that StoreDump has stored. It fails if load does not read all the
+// data. An EOF from the reader does not prove that the data was complete; only a nil result from ReadDump does.
 func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Context, io.Reader) error) error {
 	return r.dump(ctx, b.ID, func(dump io.Reader) error {
 		if err := load(ctx, dump); err != nil {
@@ -133,7 +140,7 @@ func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Co
 	})
 }
 
-// dump calls load with the dump in a backup. That is only complete if dump succeeds.
+// dump runs restic dump, and calls load with the output. The output was complete only if dump returns nil.
 func (r Repository) dump(ctx context.Context, id string, load func(io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -154,7 +161,7 @@ func (r Repository) dump(ctx context.Context, id string, load func(io.Reader) er
 
 	_, _ = io.Copy(io.Discard, input)
 
-	// If restic has failed by itself, that explains the bad input.
+	// If restic has failed by itself, report restic's error, because that is why load got bad input.
 	err := <-dumped
 	if loadErr != nil && !errors.Is(err, ErrFailed) {
 		return loadErr

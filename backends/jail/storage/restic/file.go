@@ -16,7 +16,7 @@ type FileBackup struct {
 	Tags    []string  `json:"tags"`
 }
 
-// StoreFile backs up a file of a directory, and returns the ID. restic can read the whole directory.
+// StoreFile backs up the file name in dir, and returns the ID of the backup. restic gets read access to all of dir.
 func (r Repository) StoreFile(ctx context.Context, dir, name string, tags []string) (string, error) {
 	id, _, err := r.backUp(ctx, workDir{path: dir}, []string{"backup", "--json", "--quiet", "--force", "--tag", strings.Join(tags, ","), name})
 
@@ -37,12 +37,13 @@ func (r Repository) ListFiles(ctx context.Context, tag string) (all []FileBackup
 	return slices.DeleteFunc(all, func(b FileBackup) bool { return !isID(b.ID) }), nil
 }
 
-// ReadFile returns what StoreFile has stored. It fails from 32 MiB.
+// ReadFile returns the content of a file that StoreFile has stored. It fails for a file of 32 MiB or more.
 func (r Repository) ReadFile(ctx context.Context, id, name string) ([]byte, error) {
 	return r.run(ctx, workDir{}, "dump", "--no-lock", id, "/"+name)
 }
 
-// ForgetFiles removes the backups with a tag that no rule keeps, and their data. A rule is a flag such as --keep-last=3.
+// ForgetFiles applies retention rules to the backups with a tag, and prunes the data of the backups that it removes. A
+// rule is a flag of restic forget, such as --keep-last=3.
 func (r Repository) ForgetFiles(ctx context.Context, tag string, rules ...string) error {
 	_, err := r.run(ctx, workDir{}, append([]string{"forget", "--quiet", "--prune", "--group-by", "", "--tag", tag}, rules...)...)
 

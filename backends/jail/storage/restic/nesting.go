@@ -61,7 +61,7 @@ func isInsideRepository(dir string) bool {
 
 // containsRepository reports whether dir or a directory below it is a repository.
 func containsRepository(dir string) (found bool) {
-	// A directory that root cannot read also makes restic fail, with a better message.
+	// Ignore errors: a directory that root cannot read also makes restic fail, with a better message.
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Name() == configFile && isRepository(filepath.Dir(path)) {
 			found = true

@@ -13,11 +13,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A note is an extra file in a backup, with the extended attributes of the volume's own directory. A tag would show
-// them to all users of the host. An empty volume gets one too, because restic refuses to store nothing.
+// notePrefix begins the name of a note. A note is an extra file in a backup that stores the extended attributes of the
+// volume's top directory. A tag would not do, because tags are command-line arguments, which all users of the host can
+// see. An empty volume also gets a note, because restic refuses to make an empty backup.
 const notePrefix = ".keel-note-"
 
-// addNote calls store with what restic has to read for a directory. note is the name of the file, or empty.
+// addNote creates a temporary note for dir if one is needed, and calls store with the workDir that restic should back
+// up. The argument note is the note's file name, or "" if there is no note.
 func addNote(ctx context.Context, dir string, store func(work workDir, note string) error) error {
 	empty, emptyErr := isEmpty(dir)
 	xattrs, xattrErr := volumefs.Xattrs(dir)
@@ -26,7 +28,7 @@ func addNote(ctx context.Context, dir string, store func(work workDir, note stri
 		return err
 	}
 
-	// Only a sandbox can put it beside the files.
+	// Without a sandbox, the note cannot be mounted next to the files, so the backup omits the attributes.
 	if !empty && (xattrs == "" || !confined.Isolates()) {
 		return store(workDir{path: dir}, "")
 	}
@@ -46,7 +48,7 @@ func addNote(ctx context.Context, dir string, store func(work workDir, note stri
 	if _, err := temporary.Mkdir(note, 0o700); err != nil {
 		return err
 	}
-	defer temporary.RemoveFlat(note) //nolint:errcheck // it takes no space
+	defer temporary.RemoveFlat(note) //nolint:errcheck // a leftover takes almost no space
 
 	if _, err := temporary.Put(ctx, note+"/"+note, strings.NewReader(xattrs), host.Attr{Private: true}); err != nil {
 		return err
@@ -59,7 +61,8 @@ func addNote(ctx context.Context, dir string, store func(work workDir, note stri
 	return store(workDir{path: dir, extra: filepath.Join(parent, note, note)}, note)
 }
 
-// applyNote takes the note out of a restored directory. It may be forged.
+// applyNote sets the extended attributes of a restored directory from its note, and deletes the note. The note comes
+// from the repository, so it may be forged.
 func applyNote(dir, note string) error {
 	const maxSize = 64 << 10
 

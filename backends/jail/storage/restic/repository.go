@@ -29,26 +29,27 @@ const queryTimeout = 3 * time.Minute
 type Repository struct {
 	Config Config
 
-	// Cache is a private directory for this repository alone, or empty. It is only used in a sandbox: restic puts
-	// the ID of the repository into its path, and a forged one could lead anywhere.
+	// Cache is a private cache directory for this repository alone, or "" for no cache. The cache is only used in a
+	// sandbox, because restic builds the cache path from the repository's ID, and a forged ID could point anywhere.
 	Cache string
 
-	// LostHosts no longer work on the repository, whatever their locks say.
+	// LostHosts names the hosts that were declared lost. Their exclusive locks on the repository are stale, and may be
+	// removed.
 	LostHosts []string
 
-	base confined.Sandbox // only tests add to it
+	base confined.Sandbox // only tests add shares to this sandbox
 }
 
-// Create makes the repository, unless it exists.
+// Create initializes the repository, unless it already exists.
 //
-// restic does not lock a location that has no repository yet. Hosts that create one at the same time all succeed,
-// and leave keys that do not fit its configuration.
+// The caller must prevent concurrent calls, because restic cannot lock a repository that does not exist yet. If several
+// hosts create it at the same time, they all succeed, but leave keys that do not match the repository's configuration.
 func (r Repository) Create(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
 	if dir := r.Config.LocalPath(); dir != "" {
-		fstab, _ := os.ReadFile("/etc/fstab") // a host need not have one
+		fstab, _ := os.ReadFile("/etc/fstab") // the host may have no fstab
 		if awaitsMount(dir, string(fstab)) {
 			return &failure{message: "the file system that /etc/fstab has for the repository is not mounted"}
 		}
@@ -72,7 +73,7 @@ func (r Repository) Create(ctx context.Context) error {
 	return err
 }
 
-// awaitsMount reports whether a directory is on a file system in an fstab(5) that is not mounted.
+// awaitsMount reports whether dir is on a file system that is listed in fstab(5), but is not mounted.
 func awaitsMount(dir, fstab string) bool {
 	for line := range strings.Lines(fstab) {
 		fields := strings.Fields(line)
@@ -85,7 +86,7 @@ func awaitsMount(dir, fstab string) bool {
 			continue
 		}
 
-		if isMounted, _ := mountinfo.Mounted(point); !isMounted { // it may not even exist
+		if isMounted, _ := mountinfo.Mounted(point); !isMounted { // the mount point may not exist
 			return true
 		}
 	}
@@ -93,8 +94,8 @@ func awaitsMount(dir, fstab string) bool {
 	return false
 }
 
-// Store backs up a directory that does not change, and describes it as b. It returns the ID, and the size of
-// the files. It refuses files that Restore could not bring back.
+// Store backs up a directory, which must not change meanwhile, and tags the backup with the fields of b. It returns the
+// ID of the backup and the total size of the files. It refuses a directory that Restore could not restore.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
 	survey, err := filework.Examine(ctx, dir)
 	if err != nil {
@@ -137,12 +138,12 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	}
 
 	for line := range bytes.Lines(out) {
-		_ = json.Unmarshal(line, &summary) // only the last has these keys
+		_ = json.Unmarshal(line, &summary) // only the last line has these keys
 	}
 
 	hasID := isID(summary.ID)
 
-	// restic keeps a backup that lacks the files that it could not read.
+	// If restic cannot read some files, it stores a backup without them. Remove that incomplete backup.
 	f, ok := errors.AsType[*failure](err)
 	if ok && f.status == exitIncomplete && hasID {
 		_, forgetErr := r.run(ctx, workDir{}, "forget", summary.ID)
@@ -156,7 +157,7 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	return summary.ID, summary.Size, err
 }
 
-// isEmpty reports whether a directory has nothing but sockets, which restic skips.
+// isEmpty reports whether a directory is empty. It ignores sockets, because restic skips them.
 func isEmpty(dir string) (bool, error) {
 	file, err := os.Open(dir)
 	if err != nil {
@@ -180,9 +181,10 @@ func isID(text string) bool {
 	return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text)
 }
 
-// Forget removes backups by their IDs. With prune, it also removes all data that no backup needs, which takes long.
+// Forget removes the backups with the given IDs, up to 5000 in one call. With prune, it also deletes all data that no
+// backup needs any more, which is slow.
 func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error {
-	const maxIDs = 5000 // for one command line; the next retention takes the rest
+	const maxIDs = 5000 // must fit on a command line; the next retention removes the rest
 
 	if len(ids) == 0 {
 		return nil
@@ -198,8 +200,8 @@ func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error 
 	return err
 }
 
-// List returns the backups of all volumes with the given name, or of [jailapi.AllVolumes], the oldest first. If some are
-// unreadable, it returns the others with an error.
+// List returns the backups of all volumes with the given name, oldest first. For [jailapi.AllVolumes], it returns the
+// backups of every volume. If some backups are unreadable, List returns the others together with an error.
 func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -211,7 +213,7 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 
 	out, err := r.run(ctx, workDir{}, args...)
 	if isWarning(err) {
-		out, err = r.run(ctx, workDir{}, args...) // another host may have been removing one
+		out, err = r.run(ctx, workDir{}, args...) // another host may have been removing a backup
 	}
 
 	switch {

@@ -15,23 +15,24 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// The versions of restic, 0.N, that have gained something.
+// The minor versions of restic (the N in 0.N) that introduced features which Keel checks for.
 const (
 	restoresHolesSince    = 15
 	keepsBinaryLinksSince = 17
 )
 
 const (
-	// fewHoles is a size, in bytes, that may come back as zeros.
+	// fewHoles is the total size of holes, in bytes, that a restore may simply write as zeros.
 	fewHoles = 1 << 20
 
-	// spaceInterval is the time between two looks at the space during a restore.
+	// spaceInterval is the time between two checks of the free space during a restore.
 	spaceInterval = 20 * time.Millisecond
 )
 
 var errNoSandbox = errors.New("restic restores files only in a sandbox: run the agent as root")
 
-// isAtLeast reports whether restic is known to have the version 0.minor or a later one.
+// isAtLeast reports whether the installed restic has version 0.minor or later. It returns false if the version is
+// unknown.
 func (r Repository) isAtLeast(ctx context.Context, minor int) bool {
 	var version [2]int
 
@@ -49,7 +50,7 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 
 	refuse := volumefs.ErrOverLimit.Withf
 
-	// Data must be able to leave a full disk, and will be restored on another.
+	// A full disk must not prevent a backup, because the data will be restored on another disk.
 	holesFit := survey.Holes <= max(free, survey.Data, fewHoles) || free < storage.MinFreeSpace
 
 	switch {
@@ -68,8 +69,8 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 	}
 }
 
-// Restore fills an empty private directory with a backup that List has returned. It writes nothing outside that. It
-// returns storage.ErrNoSpace if the content needs more than budget bytes.
+// Restore extracts a backup that List has returned into an empty private directory. It writes nothing outside the
+// directory. It returns storage.ErrNoSpace if the content needs more than budget bytes.
 func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget int64) error {
 	if err := r.restoreFiles(ctx, b, dir, budget); err != nil {
 		return err
@@ -79,7 +80,8 @@ func (r Repository) Restore(ctx context.Context, b Backup, dir string, budget in
 }
 
 func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budget int64) error {
-	// Without a sandbox, as for an ordinary user, restic restore would write wherever a forged repository tells it to.
+	// A forged repository can make restic restore write anywhere, so a sandbox is required. An ordinary user cannot
+	// create one.
 	if !confined.Isolates() {
 		return errNoSandbox
 	}
@@ -100,7 +102,7 @@ func (r Repository) restoreFiles(ctx context.Context, b Backup, dir string, budg
 		return r.stream(ctx, workDir{path: dir, writable: true}, io.Discard, args...)
 	}
 
-	// The size in a tag may be forged.
+	// The size in the tag may be forged, so also watch the space that is really used.
 	if err := WithinBudget(ctx, dir, budget, restore); err != nil {
 		return err
 	}
@@ -112,7 +114,8 @@ func errNoSpace(budget int64) error {
 	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", storage.ErrNoSpace, max(0, budget)>>20)
 }
 
-// WithinBudget cancels fill, and returns storage.ErrNoSpace, once the disk of a directory has lost budget bytes.
+// WithinBudget calls fill, and watches the free space on the file system of dir. If the free space shrinks by more than
+// budget bytes, WithinBudget cancels fill and returns storage.ErrNoSpace.
 func WithinBudget(ctx context.Context, dir string, budget int64, fill func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

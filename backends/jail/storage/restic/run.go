@@ -22,23 +22,23 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// ErrFailed is wrapped by the error of a restic that has run, or is not installed.
+// ErrFailed is wrapped by the errors that mean that restic has failed or is not installed.
 var ErrFailed = errors.New("restic has failed")
 
-// ErrMissing matches the failure of a restic that has reached the storage, and found no repository there.
+// ErrMissing matches the error if restic has reached the storage, but found no repository there.
 var ErrMissing = errors.New("there is no repository")
 
-// ErrLocked matches the failure of a restic that another one keeps out of the repository.
+// ErrLocked matches the error if another restic process has locked the repository.
 var ErrLocked = errors.New("the repository is locked")
 
-// InstallHint is the remedy if the host has no restic.
+// InstallHint tells the user what to do if restic is not installed.
 const InstallHint = "install the package restic, version 0.14 or later"
 
 const (
 	// interruptGrace is the time that an interrupted restic gets to remove its lock.
 	interruptGrace = 10 * time.Second
 
-	// maxOutput limits what is kept of a command's output.
+	// maxOutput is the number of bytes of a command's output that are kept in memory.
 	maxOutput = 32 << 20
 
 	// Exit statuses of restic, and of the shell.
@@ -46,14 +46,15 @@ const (
 	exitNotFound   = 127
 )
 
-// launcher runs restic in the directory $0, and interrupts it when its input ends. That happens when the
-// agent dies too: restic would otherwise store what is left of a snapshot that the next agent removes.
+// launcher is a shell script that runs restic in the directory $0, and interrupts restic when the script's standard
+// input ends. The input also ends when the agent dies. Otherwise restic would keep running while the next agent deletes
+// the snapshot, and would store the remaining files as a backup.
 const launcher = `cd "$0" || exit
 exec 3<&0
 (cat <&3; kill -INT 0) >/dev/null 2>&1 &
 exec restic "$@" 3<&- </dev/null`
 
-// A failure is an exit status of restic.
+// A failure is an error from restic, with the exit status and error output if there are any.
 type failure struct {
 	status  int
 	message string // redacted
@@ -64,10 +65,10 @@ func (f *failure) Error() string { return fmt.Sprintf("%v: %s", ErrFailed, f.mes
 
 func (f *failure) Unwrap() error { return ErrFailed }
 
-// openQuestion follows any failure to open a repository, also a wrong key or a refused connection.
+// openQuestion is what restic prints after any failure to open a repository, even a wrong key or a refused connection.
 const openQuestion = "Is there a repository at the following location?"
 
-// absence matches how the backends say that the configuration or its bucket is not there.
+// absence matches the messages with which the backends report that the config file or its bucket does not exist.
 var absence = regexp.MustCompile(
 	`(?i)(key|bucket|blob|container|repository|<config/>) does not exist|no such file|not ?found|[ (]404[:) ]`)
 
@@ -77,7 +78,8 @@ func (f *failure) Is(target error) bool {
 	return (target == ErrMissing && isMissing) || (target == ErrLocked && says(f, "repository is already locked"))
 }
 
-// says reports whether restic has failed with one of the texts. Before 0.17, its exit status is always 1.
+// says reports whether err is a failure whose error output contains one of the texts. Failures have to be recognized by
+// their text, because restic before 0.17 exits with 1 whatever the cause.
 func says(err error, texts ...string) bool {
 	f, ok := errors.AsType[*failure](err)
 	if !ok {
@@ -93,7 +95,7 @@ func says(err error, texts ...string) bool {
 	return false
 }
 
-// A limitedBuffer drops what exceeds maxOutput.
+// A limitedBuffer keeps the first maxOutput bytes, and discards the rest.
 type limitedBuffer struct{ data []byte }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
@@ -102,20 +104,21 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// openRetry begins the line with which restic 0.18 tries again to open a repository. It goes on for 15 minutes, even
-// if the key is wrong or the bucket is missing.
+// openRetry begins the line that restic 0.18 prints when it retries opening a repository. restic keeps retrying for 15
+// minutes, even if the key is wrong or the bucket is missing.
 const openRetry = "Stat(<config/>) returned error, retrying after "
 
-// An errorOutput keeps the messages of restic, and interrupts it if it keeps failing to open the repository.
+// An errorOutput collects the standard error of restic, and interrupts restic after repeated failures to open the
+// repository.
 type errorOutput struct {
 	limitedBuffer
 
 	interrupt func()
-	openErr   []byte // why it was interrupted
+	openErr   []byte // why restic was interrupted
 }
 
 func (e *errorOutput) Write(p []byte) (int, error) {
-	const maxAttempts = 3 // which take about four seconds
+	const maxAttempts = 3 // three attempts take about four seconds
 
 	n, err := e.limitedBuffer.Write(p)
 
@@ -130,21 +133,22 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// A workDir is the directory in which restic runs, and all that it gets besides its repository. The zero value is none.
+// A workDir is the directory in which restic runs, together with any other input besides the repository. The zero value
+// gives restic no access to such files.
 type workDir struct {
 	path     string
-	writable bool // the repository is then read-only
+	writable bool // restic may write to path; a local repository is then read-only
 
-	extra string // a file that it gets in its root directory
-	dump  Dump   // writes its standard input
+	extra string // a file to share in the root directory of the sandbox
+	dump  Dump   // writes restic's standard input
 }
 
-// sandbox also returns the path of the directory in it.
+// sandbox returns the sandbox for one run of restic, and the path of dir inside the sandbox.
 func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
 	box = r.base
 	box.Network = r.Config.LocalPath() == ""
 
-	// restic reports one that is missing.
+	// If a local repository is missing, let restic report that.
 	if _, err := os.Stat(r.Config.LocalPath()); err == nil {
 		box.Keep(r.Config.LocalPath(), !dir.writable)
 	}
@@ -165,7 +169,8 @@ func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
 	return box, inside
 }
 
-// cacheOption shares the cache, if there is room for it.
+// cacheOption returns restic's command-line option for the cache. If the cache can be used and its disk has enough free
+// space, cacheOption also shares the cache directory with the sandbox.
 func (r Repository) cacheOption(box *confined.Sandbox) string {
 	if r.Cache == "" || !confined.Isolates() {
 		return "--no-cache"
@@ -180,23 +185,23 @@ func (r Repository) cacheOption(box *confined.Sandbox) string {
 	return "--cache-dir=" + box.Write(r.Cache)
 }
 
-// unreadBackup matches the warnings of restic 0.14 to 0.18.
+// unreadBackup matches the warnings that restic 0.14 to 0.18 print for a backup that they cannot read.
 var unreadBackup = regexp.MustCompile(`(?m)could not load snapshot|^Ignoring `)
 
-// stream runs restic once.
+// stream runs restic once, and writes its standard output to out.
 func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) (err error) {
 	wanted, interrupt := context.WithCancel(ctx)
 	defer interrupt()
 
 	input, lifeline := io.Pipe()
-	defer lifeline.Close() //nolint:errcheck // it cannot fail
+	defer lifeline.Close() //nolint:errcheck // closing an io.Pipe cannot fail
 
 	running, kill := context.WithCancel(context.WithoutCancel(ctx))
 	defer kill()
 
 	stop := context.AfterFunc(wanted, func() {
 		_ = lifeline.Close()
-		_ = wait.Sleep(running, interruptGrace) // it ends with the program
+		_ = wait.Sleep(running, interruptGrace) // returns early if restic exits
 
 		kill()
 	})
@@ -227,7 +232,7 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 
 	status, err := box.Attach(running, cmd, streams)
 
-	// restic leaves out the backups that it cannot read, and succeeds.
+	// restic omits the backups that it cannot read from the list, and still exits with 0.
 	isPartial := slices.Contains(args, "snapshots") && unreadBackup.Match(stderr.data)
 
 	switch {
@@ -251,7 +256,7 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 	return &failure{status: status, message: r.summary(stderr.data), stderr: string(stderr.data)}
 }
 
-// summary returns the end of restic's messages in one line.
+// summary reduces restic's error output to one redacted line, starting at the last fatal error.
 func (r Repository) summary(stderr []byte) string {
 	const maxLength = 500
 
@@ -269,8 +274,8 @@ func (r Repository) summary(stderr []byte) string {
 	return document.Printable(document.Cut(text, maxLength))
 }
 
-// decodeMessages replaces the lines of JSON that restic 0.18 prints with their text. Their escapes would hide the
-// values of a Secret from the redaction.
+// decodeMessages replaces each JSON line that restic 0.18 prints with its message text. JSON escapes would otherwise
+// keep redact from recognizing the values of the Secret.
 func decodeMessages(stderr []byte) (decoded []byte) {
 	for line := range bytes.Lines(stderr) {
 		var entry struct {
@@ -292,7 +297,8 @@ func decodeMessages(stderr []byte) (decoded []byte) {
 	return decoded
 }
 
-// run returns the output of restic. It removes the locks of dead processes if those are in the way.
+// run runs restic, and returns its standard output. If the repository is locked, run removes the locks of dead
+// processes and tries once more.
 func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byte, error) {
 	var out limitedBuffer
 
@@ -309,8 +315,8 @@ func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byt
 	return out.data, err
 }
 
-// unlocking returns the command that removes a lock, if its holder is known to be gone. Beside an exclusive lock there
-// are no others, so all can then be removed.
+// unlocking returns the restic command that removes stale locks. If the error shows an exclusive lock of a lost host,
+// the command removes all locks. That is safe, because no other lock can exist beside an exclusive lock.
 func (r Repository) unlocking(locked error) []string {
 	for _, lost := range r.LostHosts {
 		if says(locked, "locked exclusively by") && says(locked, " on "+lost+" by ") {

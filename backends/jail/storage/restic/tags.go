@@ -10,14 +10,15 @@ import (
 
 const volumeTag = "keel-volume="
 
-// A RootDir has the attributes of a volume's own directory. restic only stores what is in it.
+// A RootDir holds the owner and mode of a volume's top directory. restic itself only stores the directory's content.
 type RootDir struct {
 	UID  int
 	GID  int
 	Mode fs.FileMode
 }
 
-// A Backup is one restic snapshot of a volume. Its fields are stored as restic tags, so no text may contain a comma.
+// A Backup is one restic snapshot of a volume. Most fields are stored as restic tags. Tags cannot contain commas, so a
+// comma in a text field is stored as a space.
 type Backup struct {
 	ID      string
 	Volume  string
@@ -37,19 +38,21 @@ type Backup struct {
 	Schedule    string // JAIL/EVERY
 	Keep        string
 
-	Manual    bool // an operator has asked for it
-	Ready     bool // its jail was ready
-	Dump      bool // it has the output of a command
+	Manual    bool // an operator requested the backup
+	Ready     bool // the jail was ready at the time
+	Dump      bool // the backup contains the output of a command instead of files
 	Directory bool // the volume is a directory of the host
-	Encrypted bool // its dataset is encrypted
+	Encrypted bool // the volume's dataset is encrypted
 
-	// Store sets these itself. Data and Holes are those of a volumefs.Survey; for Note, see addNote.
+	// Store sets these fields itself. Data and Holes come from a volumefs.Survey. Note is the file name of the note;
+	// see notePrefix.
 	Data  int64
 	Holes int64
 	Note  string
 
-	// Parent is only for Store. It is the ID of an earlier backup, if all files that have changed since then have
-	// another size or modification time. Without it, all files are read.
+	// Parent is an input for Store: the ID of an earlier backup, which lets restic skip the files whose size and
+	// modification time are the same as in that backup. Set it only if no file has changed while keeping both. If
+	// Parent is empty, restic reads all files.
 	Parent string
 }
 
@@ -87,7 +90,7 @@ const (
 	rootTag  = "keel-top=%d:%d:%o"
 )
 
-// arguments returns those of restic backup that describe b.
+// arguments returns the arguments for restic backup that record b's host, time and tags.
 func (b *Backup) arguments() []string {
 	tags := []string{
 		fmt.Sprintf(epochTag, b.Epoch),
@@ -130,7 +133,7 @@ func (b *Backup) readTags(tags []string) {
 			continue
 		}
 
-		// It may be another tag.
+		// Errors are ignored, because each tag matches at most one of these formats.
 		_, _ = fmt.Sscanf(tag, epochTag, &b.Epoch)
 		_, _ = fmt.Sscanf(tag, sizeTag, &b.Data, &b.Holes)
 

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// slotSize is the unit of a line's length, so that most entries fit the place of a removed one.
+	// slotSize is the number of bytes to whose multiples a line is padded, so that most new entries fit in the place of
+	// a removed entry.
 	slotSize = 32
 
 	maxHostsFile = 1 << 20
@@ -22,14 +23,14 @@ const (
 // A slot is one line of a hosts file.
 type slot struct {
 	offset int
-	size   int // with the newline
+	size   int // in bytes, including the newline
 }
 
-// UpdateHosts makes the file at path have exactly the given lines of hosts(5), in any order. It
-// creates a missing file, and repairs a damaged one.
+// UpdateHosts edits the hosts(5) file at path so that it contains exactly the given lines, in any order. It creates the
+// file if it is missing, and repairs it if it is damaged.
 //
-// Running jails have the file mounted, so it cannot be replaced. A line that stays never moves, so
-// that a lookup during the update finds it.
+// The file is edited in place, because running jails have it mounted and would not see a replacement. Unchanged lines
+// keep their offsets, so a lookup during the update still finds them.
 func UpdateHosts(path string, lines []string) (err error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
@@ -37,7 +38,7 @@ func UpdateHosts(path string, lines []string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 
-	if err := file.Chmod(0o644); err != nil { // whatever the umask
+	if err := file.Chmod(0o644); err != nil { // regardless of the umask
 		return err
 	}
 
@@ -88,8 +89,8 @@ func UpdateHosts(path string, lines []string) (err error) {
 	return nil
 }
 
-// removeOthers empties the lines that are not wanted, and returns all empty ones. It removes the lines
-// that it finds from wanted.
+// removeOthers overwrites the lines that are not in wanted with spaces, and returns the slots of all blank lines. It
+// deletes every line that it finds in the file from wanted, which then contains only the missing lines.
 func removeOthers(file *os.File, content string, wanted map[string]bool) (free []slot, err error) {
 	offset := 0
 	for line := range strings.Lines(content) {
@@ -123,8 +124,8 @@ func (s slot) write(file *os.File, text string) error {
 	return err
 }
 
-// HasOwnHosts reports whether /etc/hosts below root names an address other than loopback, or cannot
-// be read.
+// HasOwnHosts reports whether /etc/hosts below root has an entry for a global unicast address, rather than only the
+// usual loopback entries. It also returns true if the file exists but cannot be read.
 func HasOwnHosts(root string) bool {
 	tree, err := host.OpenTree(root)
 	if err != nil {
@@ -151,7 +152,7 @@ func HasOwnHosts(root string) bool {
 	return false
 }
 
-// PruneHosts removes the files in dir that keep rejects.
+// PruneHosts removes the files in dir for which keep returns false.
 func PruneHosts(dir string, keep func(name string) bool) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {

@@ -16,14 +16,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// resolve returns where a path leads for a process in root.
+// resolve follows the symlinks in name as a process inside root would. The result is an absolute path inside root.
 func resolve(root, name string) (string, error) {
 	full, err := securejoin.SecureJoin(root, name)
 
 	return path.Join("/", strings.TrimPrefix(full, root)), err
 }
 
-// resolveAll leaves out the paths that lead nowhere.
+// resolveAll calls resolve for each name, and omits the names that cannot be resolved.
 func resolveAll(root string, names []string) (paths []string) {
 	for _, name := range names {
 		if resolved, err := resolve(root, name); err == nil {
@@ -38,7 +38,7 @@ func isBelowAny(name string, dirs []string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(name+"/", dir+"/") })
 }
 
-// IsDirectory reports whether a path is known to lead to a directory of an image.
+// IsDirectory reports whether name resolves to a directory inside the image. It returns false after any error.
 func IsDirectory(image, name string) bool {
 	resolved, err := resolve(image, name)
 	if err != nil {
@@ -50,8 +50,9 @@ func IsDirectory(image, name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// FindProgram returns an error if an image has no executable file for a program that starts in workDir, with the PATH
-// of env. It accepts a program that may be at or below one of the paths in mounted.
+// FindProgram returns an error unless the image contains an executable file for program. A bare name is looked up in
+// the PATH of env, and a relative path starts at workDir. If the program could be at or below one of the paths in
+// mounted, FindProgram accepts it, because a mount may provide the file.
 func FindProgram(image, program, workDir string, env, mounted []string) error {
 	mounted = resolveAll(image, mounted)
 
@@ -94,9 +95,9 @@ func searchPath(env []string) []string {
 	return nil
 }
 
-// FindChanged returns a regular file below dir that a root has and its image has not, or with another size
-// or time. It returns "" if there is none. Empty files, and the paths in skip with everything below them,
-// do not count. Processes may be running in the root.
+// FindChanged returns the path of a regular file below dir that was added or changed since root was created from image,
+// or "" if there is no such file. A file is changed if its size or modification time differs. FindChanged ignores empty
+// files, and the paths in skip with everything below them. Processes may be running in the root.
 func FindChanged(ctx context.Context, root, image, dir string, skip []string) (changed string, err error) {
 	files, err := os.OpenRoot(root)
 	if err != nil {

@@ -23,7 +23,8 @@ func CoveredBy(file string, dirs []string) bool {
 // Overlap reports whether one of two paths is Within the other.
 func Overlap(a, b string) bool { return Within(a, b) || Within(b, a) }
 
-// ExistingPart returns an absolute path of the host without the components that are known to be missing.
+// ExistingPart returns the longest leading part of an absolute host path that exists. A path that cannot be checked,
+// for example for lack of permission, is treated as existing.
 func ExistingPart(file string) string {
 	for {
 		if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
@@ -34,21 +35,22 @@ func ExistingPart(file string) string {
 	}
 }
 
-// maxSymlinks is how many filepath.EvalSymlinks follows.
+// maxSymlinks is the number of symlinks that Follow resolves. filepath.EvalSymlinks has the same limit.
 const maxSymlinks = 255
 
-// A Lookup is the way from an absolute path of the host to its file.
+// A Lookup records how [Follow] has resolved an absolute path on the host.
 type Lookup struct {
-	// Entries has the directory entries on the way, including those in the targets of symlinks. Only the last
-	// element of each can be a symlink.
+	// Entries lists every directory entry that was visited, including the entries in the targets of symlinks. Only the
+	// last element of each path can be a symlink.
 	Entries []string
-	// Symlinks has those entries that were symlinks.
+	// Symlinks lists the Entries that were symlinks.
 	Symlinks []string
-	// Target is where the path leads. It may be missing, and is a symlink if there is a loop.
+	// Target is the resolved path. The file may not exist. If the symlinks form a loop, Target is itself a symlink.
 	Target string
 }
 
-// Follow reads each symlink in a path once, so that the result is consistent even while they change.
+// Follow resolves the symlinks in an absolute host path, and records each step. It reads each symlink only once, so the
+// result is consistent even if the symlinks change meanwhile.
 func Follow(file string) Lookup {
 	lookup := Lookup{Target: "/"}
 

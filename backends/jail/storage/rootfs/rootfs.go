@@ -1,5 +1,7 @@
-// Package rootfs looks into the root file system of a jail or an image, for example to resolve a user name or find a
-// program. It trusts none of the files, and follows no symlink out of the root.
+// Package rootfs inspects the root file system of a jail or an image, for example to resolve a user name ([LookupUser])
+// or find a program ([FindProgram]). It trusts none of the files, and follows no symlink out of the root. It also
+// maintains the hosts files of jails ([UpdateHosts]), and compares and resolves host paths ([Lookup]). The main callers
+// are the drivers and package manager.
 package rootfs
 
 import (
@@ -21,16 +23,19 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// These limit an account file, which a jail can rewrite and the agent parses for each exec.
+// These constants limit the size of /etc/passwd and /etc/group. A jail can rewrite both files, and the agent parses
+// them for each exec.
 const (
 	maxAccountFile   = 4 << 20
 	maxAccounts      = 20_000
 	maxAccountFields = 10 * maxAccounts
 )
 
-// LookupUser resolves USER[:GROUP] with the account files of a root, as container runtimes
-// do. Numeric IDs need no entry, and an empty name means root.
-// volumes may cover those files. Their targets include root.
+// LookupUser resolves USER[:GROUP] with /etc/passwd and /etc/group below root, as container runtimes do. Numeric IDs
+// need no entry, and an empty name means the user root.
+//
+// If one of the volumes is mounted over an account file, LookupUser reads the file from that volume. The targets of the
+// volumes must be host paths that begin with root.
 func LookupUser(root, name string, volumes ...storage.Mount) (*user.ExecUser, error) {
 	var files [2]io.Reader
 	for i, path := range []string{"/etc/passwd", "/etc/group"} {
@@ -52,7 +57,7 @@ func LookupUser(root, name string, volumes ...storage.Mount) (*user.ExecUser, er
 		return nil, fmt.Errorf("%w: use an account of the image, or a numeric ID", err)
 	}
 
-	// The kernel would get 4294967296 as 0. This limit is Docker's.
+	// The kernel would truncate an ID such as 4294967296 to 0, which is root. Docker has the same limit.
 	for _, id := range append([]int{u.Uid, u.Gid}, u.Sgids...) {
 		if id < 0 || id > math.MaxInt32 {
 			return nil, fmt.Errorf("user %s has a user or group ID that is not a number from 0 to %d: "+
@@ -63,9 +68,10 @@ func LookupUser(root, name string, volumes ...storage.Mount) (*user.ExecUser, er
 	return u, nil
 }
 
-// markMalformedIDs puts -1 in the place of each ID that is missing or no number. The library would read it as 0.
+// markMalformedIDs replaces each missing or non-numeric ID in an account file with -1, which LookupUser rejects. The
+// user library would read such an ID as 0, which is root.
 func markMalformedIDs(content, path string) string {
-	// Both files begin with a name and a password.
+	// In both files, the IDs follow the name and the password.
 	columns := []int{2}
 	if path == "/etc/passwd" {
 		columns = []int{2, 3}
@@ -115,8 +121,9 @@ func readAccountFile(root, path string, volumes []storage.Mount) ([]byte, error)
 	return view.Read(path, maxAccountFile)
 }
 
-// CopyDirectory finds a directory of a root, which copyFrom then copies to the directory to. If the root has no such
-// directory, to is given to owner instead. No process may be running in the root.
+// CopyDirectory fills the directory to from the directory path inside root. It resolves path safely, and passes the
+// resulting host path to copyFrom, which does the copying. If root has no such directory, CopyDirectory only changes
+// the owner of to, to the USER[:GROUP] in owner. No process may be running in the root.
 func CopyDirectory(root, path, to, owner string, copyFrom func(dir string) error) error {
 	view, err := host.OpenView(root)
 	if err != nil {

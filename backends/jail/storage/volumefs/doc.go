@@ -1,13 +1,18 @@
-// Package volumefs copies, exports, imports and transfers the files of volumes. It trusts neither the files,
-// which a running jail may change at any moment, nor an archive, nor a sender.
+// Package volumefs copies, exports, imports and transfers the files of volumes. [Export] and [Import] convert between a
+// directory and a tar archive. [Send] and [Receive] copy a directory to another node while it is in use. Mirror copies
+// directories for snapshots on Linux, and [Rewind] returns a directory to a ZFS snapshot.
 //
-// The agent runs whatever walks a tree through package filework.
+// The package does not trust the files, which a running jail may change at any moment. Nor does it trust an archive or
+// a sender.
+//
+// The drivers and package volume call the functions that walk a whole tree through package filework, which runs them in
+// a child process.
 package volumefs
 
 // entryCost is the space that is charged for each file, so that a limit in bytes also bounds inodes.
 const entryCost = 4096
 
-// A fileID identifies a file with several hard links.
+// A fileID identifies a file independently of its names, so that hard links can be recognized.
 type fileID struct {
 	device uint64
 	inode  uint64

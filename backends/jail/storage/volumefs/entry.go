@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A dirEntry is a name in an open directory, so the length of its path does not matter. It may be missing.
+// A dirEntry refers to a file by its name and the descriptor of its parent directory, so the length of the full path
+// does not matter. The file may not exist.
 type dirEntry struct {
 	parent int
 	name   string
@@ -42,19 +43,19 @@ func (e dirEntry) isTop() bool { return e.parent == unix.AT_FDCWD }
 
 func (e dirEntry) mode() uint32 { return uint32(e.st.Mode) } //nolint:unconvert // FreeBSD has 16 bits
 
-// kind is one of the S_IF constants, or 0 if the entry is missing.
+// kind returns one of the S_IF constants, or 0 if the file does not exist.
 func (e dirEntry) kind() uint32 { return e.mode() & unix.S_IFMT }
 
 func (e dirEntry) open() (*os.File, error) { return open(e.parent, e.name, &e.st) }
 
-// An openDir has the sorted names in a directory.
+// An openDir is an open directory with the sorted names of its entries.
 type openDir struct {
 	file   *os.File
 	device uint64
 	names  []string
 }
 
-// list treats anything but a directory as an empty one.
+// list opens the directory and reads its names. If e is not a directory, the result is empty.
 func (e dirEntry) list() (openDir, error) {
 	if e.kind() != unix.S_IFDIR {
 		return openDir{}, nil
@@ -70,7 +71,7 @@ func (e dirEntry) list() (openDir, error) {
 		return openDir{}, errors.Join(err, file.Close())
 	}
 
-	// ZFS lists its own directory if the property snapdir is visible.
+	// Skip .zfs, which ZFS lists if the property snapdir is set to visible.
 	names = slices.DeleteFunc(names, func(name string) bool { return e.isTop() && name == ".zfs" })
 	slices.Sort(names)
 
@@ -79,7 +80,8 @@ func (e dirEntry) list() (openDir, error) {
 
 func (d openDir) close() { _ = d.file.Close() } // read-only, or nil
 
-// child goes by the listing, because a file system may ignore the case of names.
+// child returns the entry with the given name. It treats a name that is not in the listing as missing, because a stat
+// on a case-insensitive file system could find a file with a different name.
 func (d openDir) child(name string) (dirEntry, error) {
 	if _, exists := slices.BinarySearch(d.names, name); !exists {
 		return dirEntry{parent: int(d.file.Fd()), name: name}, nil
@@ -93,7 +95,7 @@ func (d openDir) child(name string) (dirEntry, error) {
 	return child, err
 }
 
-// eachPair visits the names that are in either of two directories.
+// eachPair calls visit, in sorted order, for each name that exists in at least one of the two directories.
 func eachPair(ctx context.Context, have, want dirEntry, visit func(ctx context.Context, have, want dirEntry) error) error {
 	haveDir, haveErr := have.list()
 	defer haveDir.close()
@@ -124,10 +126,11 @@ func eachPair(ctx context.Context, have, want dirEntry, visit func(ctx context.C
 	return nil
 }
 
-// maxOpenLevels limits the descriptors that a removal needs.
+// maxOpenLevels is the number of directory levels that a removal keeps open, which limits its file descriptors.
 const maxOpenLevels = 64
 
-// A removal deletes a tree of any depth. It moves what lies too deep up to the tree's parent.
+// A removal deletes a tree of any depth. It moves each directory at depth maxOpenLevels up to the tree's parent, and
+// deletes that directory afterwards.
 type removal struct {
 	parent  int
 	pending []dirEntry
@@ -171,9 +174,10 @@ func (r *removal) remove(ctx context.Context, e dirEntry, level int) error {
 	return e.wrap("remove", unix.Unlinkat(e.parent, e.name, unix.AT_REMOVEDIR))
 }
 
-// takeAttributes gives an unlocked entry the owner, the permissions, the times and the flags of another.
+// takeAttributes copies the owner, extended attributes, permissions, times and flags of from to e. The caller must
+// unlock e first.
 func (e dirEntry) takeAttributes(from dirEntry) error {
-	// A new owner clears the setuid bit, so it comes first.
+	// Change the owner first, because chown clears the setuid bit.
 	err := unix.Fchownat(e.parent, e.name, int(from.st.Uid), int(from.st.Gid), unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil {
 		return e.wrap("chown", err)
@@ -208,7 +212,7 @@ func (e dirEntry) takePermissions(from dirEntry) error {
 	}
 }
 
-// takeXattrs writes only those that differ.
+// takeXattrs makes the extended attributes of e equal to those of from. It writes only the attributes that differ.
 func (e dirEntry) takeXattrs(from dirEntry) error {
 	if e.kind() != unix.S_IFREG && e.kind() != unix.S_IFDIR {
 		return nil

@@ -12,7 +12,7 @@ import (
 // archiveFlag is UF_ARCHIVE of chflags(2), which ZFS sets on every file that changes.
 const archiveFlag = 0x800
 
-// unlock removes the flags that could prevent a change.
+// unlock clears the file flags, such as the immutable flag, which could prevent changes to the file.
 func (e dirEntry) unlock() error {
 	if e.st.Flags&^archiveFlag == 0 {
 		return nil
@@ -44,7 +44,8 @@ func (e dirEntry) makeNode(like dirEntry) error {
 	return unix.Mknodat(e.parent, e.name, like.mode(), like.st.Rdev)
 }
 
-// listAllXattrs includes the system namespace, which only root can read.
+// listAllXattrs returns the names of a file's extended attributes. For root, it includes the system namespace, which
+// other users cannot read.
 func listAllXattrs(file *os.File) ([]string, error) {
 	names, err := listFileXattrs(file)
 	if err != nil || os.Geteuid() != 0 {
@@ -72,7 +73,7 @@ const (
 	aclAllow      = 0x100
 )
 
-// An acl is a struct acl.
+// An acl has the memory layout of struct acl in C.
 type acl struct {
 	capacity uint32
 	count    uint32
@@ -101,7 +102,8 @@ func (a *acl) call(trap uintptr, file *os.File) error {
 func setModeAndACL(target, source *os.File, mode uint32) error {
 	var wanted acl
 
-	// With aclmode=restricted, ZFS changes a mode only while the ACL says no more than a mode can.
+	// With aclmode=restricted, ZFS refuses chmod unless the ACL is trivial, meaning that a mode can express it. So set
+	// a trivial ACL first, then the mode, and then the wanted ACL.
 	trivial := acl{count: 1}
 	trivial.entries[0] = aclEntry{tag: aclOwner, id: aclNoID, permissions: aclReadData, kind: aclAllow}
 

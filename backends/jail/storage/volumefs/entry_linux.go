@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unlock has nothing to do, because no jail can make a file immutable.
+// unlock does nothing on Linux, because no jail can make a file immutable.
 func (dirEntry) unlock() error { return nil }
 
 func (dirEntry) takeFlags(dirEntry) error { return nil }
@@ -17,5 +17,5 @@ func (e dirEntry) makeNode(like dirEntry) error {
 
 func listAllXattrs(file *os.File) ([]string, error) { return listFileXattrs(file) }
 
-// setModeAndACL only sets the mode, because an ACL is an extended attribute.
+// setModeAndACL only sets the mode on Linux, because ACLs are copied with the other extended attributes.
 func setModeAndACL(target, _ *os.File, mode uint32) error { return unix.Fchmod(int(target.Fd()), mode) }

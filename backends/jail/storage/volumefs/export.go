@@ -16,15 +16,15 @@ const (
 	userXattrs = "user."
 )
 
-// isPortable reports whether an extended attribute belongs in an archive. The others control overlayfs or a
-// security module of one host.
+// isPortable reports whether an extended attribute belongs in an archive. ACLs, file capabilities and user attributes
+// do. The other attributes control overlayfs or a security module, and only make sense on one host.
 func isPortable(xattr string) bool {
 	isACL := xattr == "system.posix_acl_access" || xattr == "system.posix_acl_default"
 
 	return isACL || xattr == "security.capability" || strings.HasPrefix(xattr, userXattrs)
 }
 
-// escapeXattr makes the name of an attribute fit for the key of a record, as GNU tar does.
+// escapeXattr escapes the name of an attribute for use in the key of a PAX record, as GNU tar does.
 func escapeXattr(name string) string {
 	return strings.NewReplacer("%", "%25", "=", "%3D").Replace(name)
 }
@@ -65,7 +65,7 @@ type exporter struct {
 	dir     string
 	archive *tar.Writer
 	links   map[fileID]string // the first name of each file with hard links
-	memory  int               // at least what an import needs for the directories
+	memory  int               // upper bound of the memory that Import needs for the directories
 }
 
 // numericOwners keeps archive/tar from looking up the host's names for the accounts of a jail.
@@ -105,7 +105,7 @@ func (e *exporter) add(path string) error {
 }
 
 func (e *exporter) checkImportable(header *tar.Header) error {
-	const addedRecords = 64 // tar may add the time, the owner, and the name once more
+	const addedRecords = 64 // bytes for records that tar may add, such as the time and the owner
 
 	if header.Typeflag == tar.TypeDir {
 		e.memory += directoryMemory + 2*len(header.Name) + addedRecords + recordsSize(header)

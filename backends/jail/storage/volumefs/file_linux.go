@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// chunkSize is the number of bytes between two checks of the deadline and of the space.
+// chunkSize is the number of bytes that are copied between two checks of the deadline and the free space.
 const chunkSize = 16 << 20
 
 func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
@@ -33,8 +33,9 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 		return err
 	}
 
-	// btrfs refuses a reflink of a file that has copy-on-write disabled. Before Linux 5.18, so do two mounts,
-	// and copy_file_range(2) in copyData then makes it.
+	// Fall back to copyData if the reflink fails. btrfs refuses to reflink a file that has copy-on-write disabled.
+	// Before Linux 5.18, the ioctl also fails across two mounts, but copy_file_range(2) in copyData then still makes a
+	// reflink.
 	if !r.reflinks || unix.IoctlFileClone(int(file.Fd()), int(from.Fd())) != nil {
 		err = r.copyData(ctx, from, file, st.Size)
 	}
@@ -48,8 +49,8 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 	return copyAttributes(from, to, st)
 }
 
-// copyData copies the first size bytes of a file, and skips its holes. Looking for them also waits for a
-// write that began before the file's stamp was taken.
+// copyData copies the first size bytes of a file, and skips its holes. Seeking for the holes has a useful side effect:
+// it waits for any write that began before the file's stamp was taken.
 func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) error {
 	for offset := int64(0); offset < size; {
 		start, end, err := nextData(from, offset)
@@ -61,7 +62,7 @@ func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) err
 			return err
 		}
 
-		// The file may have shrunk between the two questions. The loop must advance anyway.
+		// The file may have shrunk between the two seeks in nextData. The loop must advance anyway.
 		end = max(min(end, size), start+1)
 
 		for offset = start; offset < end; offset += min(end-offset, chunkSize) {
@@ -109,10 +110,10 @@ func (r *round) copyChunk(ctx context.Context, from, to *os.File, offset, length
 	return err
 }
 
-// copyAttributes gives a copy the attributes of its original. from is nil if that cannot be opened, and then
-// its extended attributes are left out.
+// copyAttributes sets the owner, extended attributes, mode and times of the copy to from its original. from is nil if
+// the original cannot be opened, as with a symlink. The extended attributes are then not copied.
 func copyAttributes(from *os.File, to string, st *unix.Stat_t) error {
-	// A new owner clears the setuid bit and the capabilities, so it comes first.
+	// Change the owner first, because chown clears the setuid bit and the capabilities.
 	if err := os.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
 		return err
 	}
@@ -130,7 +131,8 @@ func copyAttributes(from *os.File, to string, st *unix.Stat_t) error {
 	return unix.UtimesNanoAt(unix.AT_FDCWD, to, []unix.Timespec{st.Atim, st.Mtim}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// copyXattrs also removes those that the original lacks. A copy inherits the default ACL of its directory.
+// copyXattrs replaces the extended attributes of to with those of from. It removes the existing attributes first,
+// because a new copy inherits the default ACL of its directory.
 func copyXattrs(from *os.File, to string) error {
 	inherited, err := listXattrs(to)
 	if err != nil {
@@ -139,7 +141,7 @@ func copyXattrs(from *os.File, to string) error {
 
 	for _, name := range inherited {
 		if name == "security.selinux" {
-			continue // it can only be replaced
+			continue // the label can be replaced, but not removed
 		}
 
 		if err := unix.Lremovexattr(to, name); err != nil {
@@ -170,7 +172,8 @@ func copyXattrs(from *os.File, to string) error {
 	return nil
 }
 
-// splitNames leaves out the second name under which XFS shows each ACL to root.
+// splitNames splits the result of listxattr(2) into names. It omits the trusted.SGI_ACL_ names, under which XFS shows
+// each ACL to root a second time.
 func splitNames(list []byte) []string {
 	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
 

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Identity returns the inode and the birth time of a directory, which outlast a rename and a reboot. It returns "" if
-// they are unknown.
+// Identity returns a string that identifies a directory even after a rename or a reboot. The string consists of the
+// inode number and the birth time. It is "" if these are unknown.
 func Identity(dir string) string {
 	var stat unix.Statx_t
 

@@ -27,27 +27,28 @@ import (
 var ErrBadArchive = errors.New("invalid archive")
 
 const (
-	// endMarkerSize is that of the two empty blocks at the end of a tar archive.
+	// endMarkerSize is the size of the two empty blocks at the end of a tar archive.
 	endMarkerSize = 1024
 
-	// maxPadding is how much may follow the end marker.
+	// maxPadding limits the number of zero bytes that may follow the end marker.
 	maxPadding = 16 << 20
 
 	// holeSize is the size of the blocks of zeros that become holes.
 	holeSize = 4096
 
-	// maxSparseness limits the holes of an archive to a multiple of its budget. They take time, but no space.
+	// maxSparseness limits the holes in an archive to this multiple of the budget. Holes need no disk space, but
+	// reading them takes time.
 	maxSparseness = 64
 
-	// maxDirectoryMemory limits the bytes that describe the directories, which are kept until the end.
+	// maxDirectoryMemory limits the memory, in bytes, for the directory headers, which are kept until the import ends.
 	maxDirectoryMemory = 256 << 20
-	// directoryMemory is what one counts, besides its name and its records.
+	// directoryMemory is the memory that is charged for each directory, in addition to its name and its PAX records.
 	directoryMemory = 256
 )
 
-// Import extracts a tar archive, which may be compressed, to an empty private directory. It writes nothing
-// outside that, and nothing through a symlink. Blocks of zeros become holes. After an error, the caller
-// removes the directory.
+// Import extracts a tar archive, which may be compressed, to an empty private directory. It writes nothing outside the
+// directory, and nothing through a symlink. Blocks of zeros become holes. After an error, the caller must remove the
+// directory.
 //
 // It returns storage.ErrNoSpace if the content needs more than budget bytes.
 func Import(ctx context.Context, from io.Reader, dir string, budget int64) error {
@@ -84,7 +85,7 @@ type meter struct {
 	io.Reader
 
 	total int64
-	zeros int64 // at their end
+	zeros int64 // consecutive zero bytes at the end of what was read
 }
 
 func (m *meter) Read(p []byte) (int, error) {
@@ -108,11 +109,12 @@ type importer struct {
 
 	budget int64
 	used   int64
-	length int64 // of all files, including holes
-	memory int   // of directories
+	length int64 // total size of all files, including holes
+	memory int   // bytes of memory charged for directories
 
-	// directories has every directory that was created, with its header if it has one. Only these can be
-	// parents, and nothing is ever replaced, so no path leads through a symlink.
+	// directories contains every directory that this import has created, with its header, or nil if the archive has no
+	// entry for it. Only these directories can be parents, and nothing is ever replaced, so no path leads through a
+	// symlink.
 	directories map[string]*tar.Header
 }
 
@@ -143,8 +145,9 @@ func (i *importer) extract(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkEnd gets the number of bytes after the last entry. archive/tar accepts an archive that was truncated there,
-// or after the extended header of the next one.
+// checkEnd verifies that the archive ends with an end marker, followed only by zeros. length is the number of bytes
+// read after the last entry. The check is needed because archive/tar accepts an archive that was truncated after an
+// entry, or after the extended header of the next entry.
 func (i *importer) checkEnd(length int64) error {
 	if min(length, i.input.zeros) < endMarkerSize {
 		return badArchive(errors.New("it is incomplete"))
@@ -153,7 +156,7 @@ func (i *importer) checkEnd(length int64) error {
 	// Reading to the end makes the decompressor verify its checksum.
 	padding, err := io.CopyN(io.Discard, i.input, maxPadding)
 
-	// Damage may have left zeros in the place of a header.
+	// If data follows, the supposed end marker may be a header that damage has overwritten with zeros.
 	if err == nil || i.input.zeros < padding {
 		err = errors.New("other data follows its end")
 	}
@@ -179,7 +182,7 @@ func (i *importer) tooLarge() error {
 		storage.ErrNoSpace, max(0, i.budget)>>20)
 }
 
-// localName cleans the name of an entry.
+// localName cleans the name of an entry, and rejects a name that points outside the volume.
 func localName(name string) (string, error) {
 	if !filepath.IsLocal(name) {
 		return "", badArchive(errors.New("a name leads out of the volume"))
@@ -234,7 +237,7 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 	return setAttributes(file, header)
 }
 
-// keepPortableXattrs removes all other records from a header.
+// keepPortableXattrs removes all PAX records from a header, except for portable extended attributes.
 func keepPortableXattrs(header *tar.Header) {
 	maps.DeleteFunc(header.PAXRecords, func(key, _ string) bool {
 		xattr, isXattr := strings.CutPrefix(key, paxXattr)
@@ -250,13 +253,14 @@ func recordsSize(header *tar.Header) (size int) {
 	return size
 }
 
-// addDirectory leaves the attributes for the end. New files would change its time, and inherit its ACL.
+// addDirectory creates a directory, and saves its header for finishDirectories. The attributes cannot be set yet,
+// because new files would change the directory's modification time and inherit its ACL.
 func (i *importer) addDirectory(name string, header *tar.Header) error {
 	if err := i.makeDirectory(name); err != nil {
 		return err
 	}
 
-	// The strings of a header share the memory of all its records.
+	// Clone the strings. They point into one buffer with all records of the header, and would keep it in memory.
 	records := map[string]string{}
 	for key, value := range header.PAXRecords {
 		records[strings.Clone(key)] = strings.Clone(value)
@@ -283,7 +287,7 @@ func (i *importer) remember(bytes int) error {
 	return nil
 }
 
-// makeDirectory creates a directory and its parents, unless this import has.
+// makeDirectory creates a directory and its parents, unless this import has already created them.
 func (i *importer) makeDirectory(name string) error {
 	const maxPath = 4096
 
@@ -369,7 +373,7 @@ func (i *importer) writeFile(ctx context.Context, name string, size int64, conte
 	return errors.Join(err, file.Close())
 }
 
-// writeSparse writes data at an offset, but for its blocks of zeros.
+// writeSparse writes data at an offset, but skips the blocks that contain only zeros.
 func writeSparse(file *os.File, data []byte, offset int64, charge func(bytes int64) error) error {
 	var zeros [holeSize]byte
 
@@ -414,13 +418,13 @@ func (i *importer) finishDirectories() error {
 }
 
 func setAttributes(file string, header *tar.Header) error {
-	// A new owner clears the setuid bit and the capabilities, so it comes first.
+	// Change the owner first, because chown clears the setuid bit and the capabilities.
 	if err := os.Lchown(file, header.Uid, header.Gid); err != nil {
 		return err
 	}
 
 	if header.Typeflag == tar.TypeSymlink {
-		return setTime(file, header.ModTime) // the calls below would follow it
+		return setTime(file, header.ModTime) // the calls below would follow the symlink
 	}
 
 	for key, value := range header.PAXRecords {
@@ -437,7 +441,8 @@ func setAttributes(file string, header *tar.Header) error {
 	return setTime(file, header.ModTime)
 }
 
-// setTime follows no symlink. Unlike os.Chtimes, it also takes years after 2262.
+// setTime sets the access and modification times of a file, without following a symlink. Unlike os.Chtimes, it also
+// accepts years after 2262.
 func setTime(file string, modified time.Time) error {
 	at, err := unix.TimeToTimespec(modified)
 	if err != nil {

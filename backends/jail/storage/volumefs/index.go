@@ -15,48 +15,49 @@ import (
 )
 
 const (
-	// settleTime is the age from which a change time proves that a file is unchanged. A younger file could
-	// change again within the same tick of the file system's clock, which is a second at most.
+	// settleTime is how old a file's timestamp must be before an equal timestamp proves that the file is unchanged. A
+	// younger file could change again within the same tick of the file system's clock. A tick is at most a second.
 	settleTime = 1100 * time.Millisecond
 
 	// maxIndexedFiles limits the memory of an Index to about 10 MB.
 	maxIndexedFiles = 250_000
 )
 
-// errUncertain ends a walk.
+// errUncertain aborts the walk of a volume that has too many files for an Index.
 var errUncertain = errors.New("a change may not show")
 
 // An Index records the metadata of a volume's files at the time of a snapshot. restic skips a file whose size and
 // modification time are unchanged, but a jail can change a file and keep both. Comparing the indexes of two snapshots
 // shows whether that has happened; see [Index.RevealsChanges].
 //
-// The fields are exported only so that it can be sent to another process.
+// The fields are exported only so that an Index can be sent to another process.
 type Index struct {
 	Dir   string
 	Seed  string
-	Files map[uint64]uint64 // the hashes of what is hidden, or unsettled, by the hash of what is visible
+	Files map[uint64]uint64 // hash of a file's visible metadata to the hash of its hidden metadata, or unsettled
 	Began time.Time
 }
 
-// unsettled stands for a file whose content in the snapshot is not known.
+// unsettled is the value in Index.Files for a file that may have changed around the time of the snapshot, so that its
+// content in the snapshot is unknown.
 const unsettled = 0
 
-// visible is what a copy has in common with its original.
+// visible is the metadata that a snapshot preserves, and that restic compares to detect changes.
 type visible struct {
 	path     string
 	size     int64
 	modified int64
 }
 
-// hidden is what changes with every file, whatever a jail does.
+// hidden is the metadata that restic does not compare. It changes whenever the file does, and a jail cannot reset it.
 type hidden struct {
 	inode   uint64
 	changed int64
 }
 
-// BeginIndex is called before a snapshot, and End after it. previous is the index to compare with later, or nil.
-// It returns nil if the directory has too many files, cannot be read, or is on a file system that does not record
-// every change.
+// BeginIndex starts an index of dir. Call it before taking a snapshot, and call [Index.End] afterwards. previous is the
+// index that the new index will be compared with, or nil. BeginIndex returns nil if the directory has too many files,
+// cannot be read, or is on a file system that does not record every change.
 func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	if !tracksChanges(dir) {
 		return nil
@@ -70,7 +71,8 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	return i.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes an index once the snapshot has been taken. Like i, the result may be nil.
+// End completes an index after the snapshot has been taken, by marking the files that have changed since BeginIndex as
+// unsettled. It returns nil if i is nil, or if the second walk fails.
 func (i *Index) End(ctx context.Context) *Index {
 	if i == nil {
 		return nil
@@ -85,7 +87,8 @@ func (i *Index) End(ctx context.Context) *Index {
 	})
 }
 
-// count sets the entry of each file to what merge returns. It returns i, or nil after an error.
+// count walks the directory, and sets the entry of each file to the result of merge. It returns i, or nil after an
+// error.
 func (i *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
 	earliest := i.Began.Add(-settleTime).UnixNano()
 
@@ -98,7 +101,7 @@ func (i *Index) count(ctx context.Context, merge func(before, current uint64) ui
 		i.Files[key] = merge(i.Files[key], i.hash(unseen))
 
 		if seen.modified >= earliest && seen.modified <= fileClock().Add(settleTime).UnixNano() {
-			i.Files[key] = unsettled // it may be written again within the same tick
+			i.Files[key] = unsettled // the file may be written again within the same tick
 		}
 
 		return nil
@@ -110,15 +113,15 @@ func (i *Index) count(ctx context.Context, merge func(before, current uint64) ui
 	return i
 }
 
-// hash has a seed, so that a jail cannot make two files collide.
+// hash returns a hash of value. The random seed keeps a jail from constructing two files with the same hash.
 func (i *Index) hash(value any) uint64 {
 	sum := sha256.Sum256(fmt.Append([]byte(i.Seed), value))
 
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// RevealsChanges reports whether each file that differs between the snapshots of two indexes has another size or
-// modification time. Both may be nil.
+// RevealsChanges reports whether restic would notice every change between the snapshots of i and next. That is the case
+// if each changed file also has a different size or modification time. It returns false if either index is nil.
 func (i *Index) RevealsChanges(next *Index) bool {
 	if i == nil || next == nil || i.Seed != next.Seed {
 		return false
@@ -134,7 +137,7 @@ func (i *Index) RevealsChanges(next *Index) bool {
 	return true
 }
 
-// fileClock returns the time that a file would get.
+// fileClock returns the timestamp that a file would get if it were written now.
 func fileClock() time.Time {
 	return time.Now() //nolint:forbidigo // the kernel sets the times of files from the real clock
 }

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// maxRounds limits the rounds of copying before the originals have to stop changing.
+	// maxRounds limits the rounds of copying while the jails still run.
 	maxRounds = 4
 
-	// smallRemainder is the number of bytes that is not worth another round.
+	// smallRemainder is the amount of changed data, in bytes, below which another round is not worthwhile.
 	smallRemainder = 8 << 20
 )
 
-// A stamp changes whenever its file does.
+// A stamp is the metadata that is compared to detect that a file has changed.
 type stamp struct {
 	inode   uint64
 	size    int64
@@ -32,17 +32,19 @@ func stampOf(st *unix.Stat_t) stamp {
 	return stamp{inode: st.Ino, size: st.Size, changed: st.Ctim}
 }
 
-// isSettled reports whether a stamp that was taken after now can be relied on.
+// isSettled reports whether the file's last change was more than settleTime before now, so that any further change will
+// produce a different stamp. The caller must read the clock before it takes the stamp.
 func (s stamp) isSettled(now unix.Timespec) bool {
 	return time.Duration(now.Nano()-s.changed.Nano()) > settleTime
 }
 
-// errChanged means that a file was replaced while it was being copied.
+// errChanged means that a file was replaced or changed while it was being copied or compared.
 var errChanged = errors.New("it has changed during the copy")
 
 // isTransient reports whether an error may be due to a jail that is changing its files.
 func isTransient(err error) bool {
-	// EWOULDBLOCK is the result of a lease, and EMLINK is FreeBSD's ELOOP for O_NOFOLLOW.
+	// open returns EWOULDBLOCK if a process holds a lease on the file. For a symlink with O_NOFOLLOW, FreeBSD returns
+	// EMLINK instead of ELOOP.
 	transient := []error{errChanged, unix.ENOENT, unix.ELOOP, unix.EMLINK, unix.ENOTDIR, unix.ENXIO, unix.EWOULDBLOCK}
 
 	return slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
@@ -52,7 +54,8 @@ func errMountPoint(name string) error {
 	return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, storage.ErrBusy)
 }
 
-// open opens the entry that st describes.
+// open opens a directory entry for reading, without following a symlink. It returns errChanged if the entry is no
+// longer the file that st describes.
 func open(parent int, name string, st *unix.Stat_t) (*os.File, error) {
 	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// maxStamps limits the memory of a Mirror to about 300 MB. Further files are copied in each round.
+	// maxStamps limits the memory of a Mirror to about 300 MB. Files beyond this limit are copied again in each round.
 	maxStamps = 2_000_000
 )
 
 // A Pair names a source directory, and the destination to which a [Mirror] copies it.
 type Pair struct {
 	From string
-	To   string // private; all of a Mirror are on one file system
+	To   string // must be private; all destinations of a Mirror must be on one file system
 }
 
 // A Mirror copies directories in rounds. Each round copies only the files that have changed since the
@@ -35,14 +35,15 @@ type Mirror struct {
 
 	reflinks      bool
 	tracksChanges bool             // see tracksChanges
-	stamps        map[string]stamp // of the originals, by the path of the copy
+	stamps        map[string]stamp // the stamp of each original, by the path of its copy
 
 	progress        // of the last round
 	allowance int64 // the bytes of large files that a live round may copy a second time
 }
 
-// NewMirror creates the parents of the copies. minFree is the number of bytes that must stay free. It
-// returns storage.ErrNoSpace if the copies would not fit, and the other methods do once they no longer fit.
+// NewMirror returns a Mirror, and creates the parent directories of the destinations. minFree is the number of bytes
+// that must remain free. NewMirror returns storage.ErrNoSpace if the copies would not fit. The methods return the same
+// error if space runs out later.
 func NewMirror(ctx context.Context, trees []Pair, minFree int64) (*Mirror, error) {
 	m := &Mirror{trees: trees, minFree: minFree, stamps: map[string]stamp{}}
 
@@ -88,7 +89,7 @@ func HasReflinks(dir string) bool {
 		if err != nil {
 			return false
 		}
-		defer unix.Close(fd) //nolint:errcheck // it is empty
+		defer unix.Close(fd) //nolint:errcheck // the file is empty
 
 		files[i] = fd
 	}
@@ -96,8 +97,8 @@ func HasReflinks(dir string) bool {
 	return unix.IoctlFileClone(files[0], files[1]) == nil
 }
 
-// tracksChanges reports whether a file system is known to update the change time at the first write to a
-// clean page of a memory mapping. tmpfs does not.
+// tracksChanges reports whether change times on the file system of dir are known to be reliable. The file system must
+// update the change time at the first write to a clean page of a memory mapping, which tmpfs, for example, does not.
 func tracksChanges(dir string) bool {
 	var st unix.Statfs_t
 	known := []int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
@@ -107,12 +108,12 @@ func tracksChanges(dir string) bool {
 
 // measure estimates the space for a copy of a directory.
 func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error) {
-	// It only reads metadata, so a symlink that replaces a directory meanwhile does no harm.
+	// This walk only reads metadata, so it does no harm if a symlink replaces a directory meanwhile.
 	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		size += entryCost
 
 		if err != nil || m.reflinks || !entry.Type().IsRegular() {
-			return ctx.Err() // the copy reports an error that lasts
+			return ctx.Err() // if the error persists, the copy reports it
 		}
 
 		if info, err := entry.Info(); err == nil {
@@ -125,7 +126,7 @@ func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error
 	return size, err
 }
 
-// checkSpace returns ErrNoSpace unless minFree is left after writing a number of bytes.
+// checkSpace returns ErrNoSpace unless minFree bytes would remain free after writing needed bytes.
 func (m *Mirror) checkSpace(needed int64) error {
 	free, err := Available(filepath.Dir(m.trees[0].To))
 	if err != nil {
@@ -140,7 +141,8 @@ func (m *Mirror) checkSpace(needed int64) error {
 	return nil
 }
 
-// Approach copies while the originals change, until another round would not leave less to do.
+// Approach copies the directories while the jails are still writing to them, so that little is left for Finish. It
+// repeats until the remaining changes are small or stop shrinking, for at most maxRounds rounds.
 func (m *Mirror) Approach(ctx context.Context) error {
 	if !m.tracksChanges {
 		return nil // Finish has to copy everything anyway
@@ -149,7 +151,7 @@ func (m *Mirror) Approach(ctx context.Context) error {
 	var previous progress
 
 	for number := range maxRounds {
-		// Without reflinks, a file that keeps changing would be copied in vain.
+		// Limit repeated copies. Without reflinks, a file that keeps changing would be copied in vain in every round.
 		m.allowance = previous.copied / 4
 
 		_, err := m.round(ctx, true)
@@ -159,7 +161,7 @@ func (m *Mirror) Approach(ctx context.Context) error {
 
 		current := m.progress
 
-		// The first round may have found everything too young to rely on.
+		// Do not compare with the first round, in which all files may have been too recently changed to be settled.
 		stagnates := number > 1 && current.total() > previous.total()/2
 		if current.total() < smallRemainder || stagnates {
 			break
@@ -177,7 +179,8 @@ func (m *Mirror) Approach(ctx context.Context) error {
 	return nil
 }
 
-// Finish makes the copies exact. Nothing may change the originals meanwhile. It does not sync.
+// Finish runs the last round, which makes the copies exact. Nothing may change the originals meanwhile. Finish does not
+// sync the copies to the disk.
 func (m *Mirror) Finish(ctx context.Context) error {
 	_, err := m.round(ctx, false)
 
@@ -187,7 +190,7 @@ func (m *Mirror) Finish(ctx context.Context) error {
 // progress counts the bytes of the files that a round has found changed.
 type progress struct {
 	copied int64
-	young  int64 // left for later, because they may still be changing
+	young  int64 // postponed, because the files may still be changing
 	again  int64 // copied a second time
 }
 
@@ -208,7 +211,8 @@ func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error)
 	return m.copied, nil
 }
 
-// postpones reports whether copying a changed file now would hardly shorten the pause.
+// postpones reports whether a live round should skip a large changed file, because copying the file now would hardly
+// shorten the pause. That applies to a file that is still being written, and to repeated copies beyond the allowance.
 func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
 	size := st.Blocks * blockUnit
 	_, wasCopied := r.stamps[to]
@@ -233,14 +237,14 @@ func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
 type round struct {
 	*Mirror
 
-	top       string            // of the copy
+	top       string            // the top directory of the copy
 	live      bool              // the originals may change
-	device    uint64            // of the top directory
+	device    uint64            // the device of the original top directory
 	links     map[fileID]string // the first copy of each file with hard links
 	unchecked int64             // bytes written since the last check of the space
 }
 
-// update makes to a copy of the entry name in the directory parent.
+// update brings the copy at the path to up to date with the entry name in the directory parent.
 func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -304,9 +308,10 @@ func (r *round) updateEntry(ctx context.Context, parent int, name, to string) er
 	return nil
 }
 
-// remove removes a copy, which may be missing or a directory, and forgets what was in it.
+// remove deletes a copied file or directory tree, and drops the stamps of its files. The copy need not exist.
 func (r *round) remove(to string) error {
-	// A file would otherwise count as copied if its directory is renamed and then renamed back.
+	// With a stale stamp, a file would look as if it were already copied after its directory is renamed and then
+	// renamed back.
 	_ = filepath.WalkDir(to, func(path string, _ fs.DirEntry, _ error) error {
 		delete(r.stamps, path)
 		return nil
@@ -350,7 +355,7 @@ func (r *round) updateDirectory(ctx context.Context, parent int, name, to string
 	return copyAttributes(dir, to, st)
 }
 
-// prepareDirectory makes to a directory that has no other entries than the sorted names.
+// prepareDirectory ensures that to is a directory, and removes its entries that are not in names. names must be sorted.
 func (r *round) prepareDirectory(to string, names []string) error {
 	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
 		if err := r.remove(to); err != nil {
@@ -382,7 +387,7 @@ func (r *round) prepareDirectory(to string, names []string) error {
 	return nil
 }
 
-// replace makes a new copy of anything but a directory.
+// replace deletes the old copy of an entry, and copies the entry again. The entry must not be a directory.
 func (r *round) replace(ctx context.Context, parent int, name, to string, st *unix.Stat_t) error {
 	if err := r.remove(to); err != nil {
 		return err
@@ -419,8 +424,8 @@ func copySymlink(parent int, name, to string) error {
 	return unix.Symlink(target, to)
 }
 
-// charge checks the space from time to time, before bytes are written. The originals may be growing, and
-// other jails use the disk too.
+// charge records bytes that are about to be written, and checks the free space after every chunkSize bytes. The check
+// in NewMirror is not enough, because the originals may grow, and other jails use the disk too.
 func (r *round) charge(bytes int64) error {
 	r.unchecked += bytes
 	if r.unchecked < chunkSize {

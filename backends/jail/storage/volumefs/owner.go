@@ -12,7 +12,7 @@ import (
 // modeBits are the parts of a mode that chmod sets.
 const modeBits = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 
-// Owner returns the owner and the mode of a volume's own directory.
+// Owner returns the owner and the mode of a volume's top directory.
 func Owner(dir string) (uid, gid int, mode fs.FileMode, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -24,7 +24,7 @@ func Owner(dir string) (uid, gid int, mode fs.FileMode, err error) {
 	return uid, gid, info.Mode() & modeBits, nil
 }
 
-// SetOwner sets what Owner returns.
+// SetOwner sets the owner and the mode of a volume's top directory.
 func SetOwner(dir string, uid, gid int, mode fs.FileMode) error {
 	if err := os.Chown(dir, uid, gid); err != nil {
 		return err
@@ -33,7 +33,8 @@ func SetOwner(dir string, uid, gid int, mode fs.FileMode) error {
 	return os.Chmod(dir, mode&modeBits)
 }
 
-// Xattrs returns the ACLs and the other portable attributes of a volume's own directory, encoded as a URL's query.
+// Xattrs returns the ACLs and the other portable extended attributes of a volume's top directory, encoded as a URL
+// query string.
 func Xattrs(dir string) (string, error) {
 	const maxSize = 8 << 10
 
@@ -52,7 +53,8 @@ func Xattrs(dir string) (string, error) {
 	return encoded, err
 }
 
-// SetXattrs sets what Xattrs returns.
+// SetXattrs sets the extended attributes that [Xattrs] has encoded on a directory. It ignores attributes that are not
+// portable.
 func SetXattrs(dir, encoded string) error {
 	values, err := url.ParseQuery(encoded)
 

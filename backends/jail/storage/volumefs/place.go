@@ -11,14 +11,15 @@ import (
 // example, that the disk of a volume is not mounted. The zero value is unknown.
 type Place struct {
 	Inode  uint64 `json:"inode"`
-	Parent uint64 `json:"parent"` // its inode
-	Depth  int    `json:"depth"`  // below the top of its file system
+	Parent uint64 `json:"parent"` // the inode of the parent directory
+	Depth  int    `json:"depth"`  // levels below the root of the file system
 
-	// Serial replaces the others for a directory that is a dataset. See driver.Driver.Serial.
+	// Serial is used instead of the other fields if the directory is a dataset. See driver.Driver.Serial.
 	Serial string `json:"serial,omitempty"`
 }
 
-// PlaceOf returns the place of a directory, and whether that is as empty as a new file system.
+// PlaceOf returns the Place of a directory. isBlank reports whether the directory is empty apart from lost+found, like
+// a new file system.
 func PlaceOf(dir string) (place Place, isBlank bool, err error) {
 	file, err := os.Open(dir)
 	if err != nil {
@@ -41,7 +42,7 @@ func PlaceOf(dir string) (place Place, isBlank bool, err error) {
 	return place, len(names) == 0 || slices.Equal(names, []string{"lost+found"}), nil
 }
 
-// ancestry returns a directory and its parents, up to the parent of the top of its file system.
+// ancestry returns the IDs of a directory and its ancestors. The last element is the parent of the file system's root.
 func ancestry(dir string) (chain []fileID, err error) {
 	for ; ; dir += "/.." {
 		info, err := os.Stat(dir)

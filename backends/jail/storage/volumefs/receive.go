@@ -31,12 +31,14 @@ type ReceiveOptions struct {
 	// Free returns the number of bytes that may still be written.
 	Free func() (int64, error)
 
-	// CaughtUp is called once what has been received is on the disk, and further rounds would not leave less to do.
+	// CaughtUp is called when the data received so far is on the disk, and further rounds would not reduce the
+	// remaining work. It may be called more than once.
 	CaughtUp func()
 }
 
-// Receive reads what Send writes, until the copy is exact. It does not sync that. Like Import, it writes nothing
-// outside the directory and nothing through a symlink. It may return ErrBadArchive and storage.ErrNoSpace.
+// Receive applies the stream that [Send] writes to a directory, until the copy is exact. It does not sync the last
+// round to the disk. Like Import, it writes nothing outside the directory and nothing through a symlink. It may return
+// ErrBadArchive and storage.ErrNoSpace.
 func Receive(ctx context.Context, from io.Reader, reception ReceiveOptions) error {
 	r := &receiver{
 		ReceiveOptions: reception,
@@ -60,9 +62,10 @@ type receiver struct {
 	buffer    []byte
 	allowance int64 // bytes until the next check of the space
 	entries   int
-	memory    int // of directories
+	memory    int // bytes of memory charged for directories
 
-	// directories has those that exist. Only these can be parents, so no path leads through a symlink.
+	// directories contains every directory that exists in the copy. Only these can be parents, so no path leads through
+	// a symlink.
 	directories map[string]bool
 
 	file     *os.File // see opOpen
@@ -106,7 +109,7 @@ func errBroken(cause error) error {
 	return fmt.Errorf("the transfer has broken off: %w", cause)
 }
 
-// endRound syncs, so that little is left for the time in which the jails are down.
+// endRound syncs the received data now, so that little remains to be synced while the jails are down.
 func (r *receiver) endRound(caughtUp bool) error {
 	if err := syncFileSystem(r.Dir); err != nil {
 		return err
@@ -258,7 +261,7 @@ func describe(action, name string, err error) error {
 // directoryOverhead is the memory that a directory needs apart from its name.
 const directoryOverhead = 64
 
-// admit is called before an entry is created.
+// admit checks the limits on files, memory and disk space before an entry is created.
 func (r *receiver) admit() error {
 	r.entries++
 	if r.entries > 2*maxItems || r.memory > maxDirectoryMemory {
@@ -300,7 +303,7 @@ func (r *receiver) makeDirectory(name string) error {
 		return describe("create", name, err)
 	}
 
-	r.directories[strings.Clone(name)] = true // it shares the memory of all records of its header
+	r.directories[strings.Clone(name)] = true // name would keep the whole header in memory
 	r.memory += len(name) + directoryOverhead
 
 	return nil

@@ -13,7 +13,7 @@ import (
 // PathOf returns a path that leads to an open directory, even if the directory is renamed or replaced by a symlink.
 func PathOf(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()) }
 
-// CheckRefill returns storage.ErrNoSpace if Refill would not fit.
+// CheckRefill returns storage.ErrNoSpace if the disk has too little space for [Refill].
 func CheckRefill(ctx context.Context, dir, from string) error {
 	m := &Mirror{trees: []Pair{{From: from, To: dir + "/any"}}}
 
@@ -30,8 +30,9 @@ func CheckRefill(ctx context.Context, dir, from string) error {
 	return m.checkSpace(needed - freed)
 }
 
-// Refill makes a directory a copy of another without replacing it, because it may be a mount point. If it is
-// interrupted, it must be repeated. Users other than the caller's may have access to dir. It does not sync.
+// Refill replaces the content of dir with a copy of from. It keeps dir itself, because dir may be a mount point. Refill
+// is safe even if other users have access to dir. If Refill is interrupted, the caller must repeat it. It does not sync
+// the files to the disk.
 func Refill(ctx context.Context, dir, from string) error {
 	if err := Clear(dir); err != nil {
 		return err
@@ -71,7 +72,7 @@ func Refill(ctx context.Context, dir, from string) error {
 	return copyAttributes(original, dir, &st)
 }
 
-// openPrivate opens a directory, unless another user has access to it.
+// openPrivate opens a directory, and fails if any other user has access to it.
 func openPrivate(path string) (*os.File, error) {
 	dir, err := os.OpenFile(path, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -88,7 +89,7 @@ func openPrivate(path string) (*os.File, error) {
 	return dir, nil
 }
 
-// copyThrough copies a directory to a private place, and moves its entries on from there.
+// copyThrough copies the directory from to the private path, and then moves the copied entries into the directory to.
 func copyThrough(ctx context.Context, from, private, to string) error {
 	mirror, err := NewMirror(ctx, []Pair{{From: from, To: private}}, 0)
 	if err != nil {

@@ -11,17 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Rewind makes a directory equal to another, such as a ZFS snapshot of it, and writes only the blocks that differ. It
-// keeps owners, modes, times, hard links, extended attributes, ACLs and flags, but creates no sockets.
+// Rewind makes dir equal to from, which is typically a ZFS snapshot of dir. It writes only the blocks that differ. It
+// restores owners, modes, times, hard links, extended attributes, ACLs and flags, but creates no sockets.
 //
-// Nothing else may change either directory meanwhile. If it is interrupted, it must be repeated. It does not sync.
+// Nothing else may change either directory meanwhile. If Rewind is interrupted, the caller must repeat it. It does not
+// sync the files to the disk.
 func Rewind(ctx context.Context, dir, from string) error {
 	have, want, err := lookUpBoth(dir, from)
 	if err != nil {
 		return err
 	}
 
-	// This comes first, because the rest may need the space.
+	// Delete first, because the update may need the freed space.
 	if err := newRewinder(have).prune(ctx, have, want); err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func RewindCost(ctx context.Context, dir, from string) (int64, error) {
 	return r.cost, err
 }
 
-// ChangedSince reports whether anything but access times has changed in a directory since a ZFS snapshot of it.
+// ChangedSince reports whether the content of dir differs from a ZFS snapshot of dir. It ignores access times.
 func ChangedSince(ctx context.Context, dir, snapshot string) (bool, error) {
 	have, want, err := lookUpBoth(dir, snapshot)
 	if err != nil {
@@ -71,26 +72,28 @@ func checkUnchanged(ctx context.Context, have, want dirEntry) error {
 }
 
 func lookUpBoth(dir, from string) (have, want dirEntry, err error) {
-	// With the dot, anything but a directory is an error.
+	// The trailing "/." makes the lookup fail for anything but a directory.
 	have, haveErr := lookUp(unix.AT_FDCWD, dir+"/.")
 	want, wantErr := lookUp(unix.AT_FDCWD, from+"/.")
 
 	return have, want, errors.Join(haveErr, wantErr)
 }
 
-// isUntouched reports whether a file is known to be as its snapshot has it. Whole seconds are too coarse for that.
+// isUntouched reports whether the metadata proves that a file has not changed since the snapshot. A change time without
+// nanoseconds is too coarse to prove that.
 func isUntouched(have, want dirEntry) bool {
 	return stampOf(&have.st) == stampOf(&want.st) && have.st.Mtim == want.st.Mtim && want.st.Ctim.Nsec != 0
 }
 
-// A rewinder makes one pass over the directory that is changed (have) and its model (want).
+// A rewinder makes one pass over two trees: the directory that is changed (have), and the model that it should equal
+// (want).
 type rewinder struct {
 	top  dirEntry
 	path []string // of the directory that is being updated
 
-	models  map[uint64]uint64   // by the inode of a file with hard links: the inode that it will be a copy of
-	copies  map[uint64]uint64   // the reverse, for a model with hard links
-	first   map[uint64][]string // by the inode of such a model: the path of its copy
+	models  map[uint64]uint64   // for files with hard links: the inode in have to its inode in want
+	copies  map[uint64]uint64   // the reverse of models
+	first   map[uint64][]string // the inode in want to the first path of its copy
 	buffers [2][]byte
 	cost    int64
 }
@@ -107,7 +110,8 @@ func newRewinder(top dirEntry) *rewinder {
 	}
 }
 
-// reuses decides whether a file stays, to become the copy of its model. Each inode is paired with at most one other.
+// reuses reports whether the existing file have can be kept and updated in place to match want. It pairs each inode
+// with at most one inode of the other tree, so that the hard links end up as in the model.
 func (r *rewinder) reuses(have, want dirEntry) bool {
 	canChange := have.kind() == unix.S_IFREG && want.kind() == unix.S_IFREG
 	if !canChange && !isUntouched(have, want) {
@@ -130,7 +134,8 @@ func (r *rewinder) reuses(have, want dirEntry) bool {
 	return true
 }
 
-// prune removes what is of no use, and unlocks the directories.
+// prune is the first pass. It removes the files that cannot be reused, truncates the files that are too long, and
+// unlocks the directories.
 func (r *rewinder) prune(ctx context.Context, have, want dirEntry) error {
 	switch {
 	case have.kind() == unix.S_IFDIR && want.kind() == unix.S_IFDIR:
@@ -156,7 +161,7 @@ func (r *rewinder) prune(ctx context.Context, have, want dirEntry) error {
 	}
 }
 
-// update completes an entry after prune.
+// update is the second pass, after prune. It creates or rewrites an entry to match the model, and sets its attributes.
 func (r *rewinder) update(ctx context.Context, have, want dirEntry) (err error) {
 	first, isLink := r.first[want.st.Ino]
 	if want.kind() != unix.S_IFDIR && want.st.Nlink > 1 && !isLink {
@@ -188,7 +193,8 @@ func (r *rewinder) update(ctx context.Context, have, want dirEntry) (err error) 
 		return err
 	}
 
-	// With the property xattr=dir, a change of these leaves no trace in the file's times.
+	// With the ZFS property xattr=dir, changing an extended attribute does not update the file's times. So compare the
+	// attributes even for an untouched file.
 	if isUntouched(have, want) {
 		return have.takeXattrs(want)
 	}
@@ -220,7 +226,7 @@ func (r *rewinder) updateDirectory(ctx context.Context, have, want dirEntry) (er
 	return eachPair(ctx, have, want, r.update)
 }
 
-// link makes to a hard link of what a path leads to from an entry.
+// link makes to a hard link to the file at path. The path is relative to the directory from.
 func link(ctx context.Context, from dirEntry, path []string, to dirEntry) error {
 	if len(path) > 0 {
 		dir, err := from.open()
@@ -261,7 +267,7 @@ func createSpecial(missing, want dirEntry) error {
 	return unix.Symlinkat(target, missing.parent, missing.name)
 }
 
-// openResized opens or creates a regular file for writing.
+// openResized opens or creates a regular file for writing, and sets its size.
 func openResized(e dirEntry, size int64) (*os.File, error) {
 	if err := e.unlock(); err != nil {
 		return nil, err
@@ -289,7 +295,7 @@ func (r *rewinder) updateFile(ctx context.Context, have, want dirEntry) error {
 	return errors.Join(r.eachDifference(ctx, file, want, file.WriteAt), file.Close())
 }
 
-// eachDifference calls write with the blocks of a model that a file does not have.
+// eachDifference compares file with the model want, and calls write with each block of the model that differs.
 func (r *rewinder) eachDifference(
 	ctx context.Context, file *os.File, want dirEntry, write func(block []byte, offset int64) (int, error),
 ) error {
@@ -322,7 +328,8 @@ func (r *rewinder) eachDifference(
 			offset += int64(len(block))
 		}
 
-		// ZFS has to commit a changed file to find its holes, so that is only asked within a hole of the model.
+		// Skip the holes that both files share. ZFS has to commit a changed file to find its holes, so seek in file
+		// only if the model has a hole here.
 		if next := seekData(model, offset, size); next > offset {
 			offset = min(next, seekData(file, offset, size))
 		}
@@ -331,7 +338,7 @@ func (r *rewinder) eachDifference(
 	return nil
 }
 
-// readPadded reads zeros beyond the end of a file.
+// readPadded fills buffer from a file, and pads it with zeros beyond the end of the file.
 func readPadded(file *os.File, buffer []byte, offset int64) error {
 	n, err := file.ReadAt(buffer, offset)
 	if errors.Is(err, io.EOF) {
@@ -342,7 +349,7 @@ func readPadded(file *os.File, buffer []byte, offset int64) error {
 	return err
 }
 
-// seekData returns the next offset at which a file may have data, or else end.
+// seekData returns the next offset at which a file may have data, or end if only a hole follows.
 func seekData(file *os.File, offset, end int64) int64 {
 	next, err := file.Seek(offset, unix.SEEK_DATA)
 
@@ -390,7 +397,7 @@ func (r *rewinder) measure(ctx context.Context, have, want dirEntry) error {
 		return len(block), nil
 	})
 
-	r.cost += entryCost + min(differing, allocated) // it may be compressed
+	r.cost += entryCost + min(differing, allocated) // compressed data needs less space
 
 	return err
 }

@@ -21,19 +21,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A transfer is a series of operations, each of which is framed as an entry of a tar archive. TypeDir,
-// TypeSymlink, TypeFifo and TypeLink create what they describe. These are the others.
+// A transfer is a series of operations, each framed as an entry of a tar archive. The standard types TypeDir,
+// TypeSymlink, TypeFifo and TypeLink create the entry that they describe. These constants are the additional types.
 const (
-	opRemove     = 'R' // a file, or an empty directory
-	opOpen       = 'O' // a file, which is created if necessary, and gets the length paxPosition
-	opFill       = 'H' // has data for a hole of the open file, at paxPosition
-	opOverwrite  = 'W' // is like opFill, but for data
-	opAttributes = 'A' // of the open file, or else of a directory
-	opAlive      = 'P' // shows that the sender is at work
+	opRemove     = 'R' // removes a file or an empty directory
+	opOpen       = 'O' // opens or creates a file, and sets its length to paxPosition
+	opFill       = 'H' // writes data into a hole of the open file, at paxPosition
+	opOverwrite  = 'W' // like opFill, but replaces existing data
+	opAttributes = 'A' // sets the attributes of the open file or of a directory
+	opAlive      = 'P' // shows that the sender is still working
 	opRound      = 'Q' // ends a round
-	opCaughtUp   = 'U' // ends a round, after which further ones would not leave less to do
-	opEnd        = 'E' // ends the round that has made the copy exact
-	opError      = 'F' // has the error of the sender as its Linkname
+	opCaughtUp   = 'U' // ends a round, and says that more rounds would not reduce the remaining work
+	opEnd        = 'E' // ends the last round; the copy is now exact
+	opError      = 'F' // reports the sender's error, in Linkname
 
 	paxPosition = "KEEL.position"
 )
@@ -45,24 +45,25 @@ const (
 	// maxItems limits the files and blocks of a transfer, and thereby the sender's memory to about 2 GB.
 	maxItems = 8_000_000
 
-	// itemsPerSignOfLife is the number of files and blocks between two opAlive.
+	// itemsPerSignOfLife is the number of files and blocks between two opAlive operations.
 	itemsPerSignOfLife = 256
 
 	// roundPause is the time between two rounds once the receiver has caught up.
 	roundPause = 2 * time.Second
 )
 
-// Send keeps a receiver's copy of a directory up to date while that is changing. The caller closes quiet once
-// nothing changes it any more. Send then makes the copy exact, and returns.
+// Send streams a directory to [Receive], and keeps the receiver's copy up to date in rounds while the directory is
+// changing. The caller closes quiet once nothing writes to the directory any more. Send then runs a last round that
+// makes the copy exact, and returns.
 //
-// It only reads the files whose change time has moved, and only sends the blocks that differ. It keeps what
-// Export and Import do, and follows no symlink. The receiver learns of an error too.
+// Each round reads only the files whose change time is new, and sends only the blocks that differ. Send preserves the
+// same attributes as Export and Import, and follows no symlink. If Send fails, it also sends the error to the receiver.
 func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) error {
 	s := newSender(dir, to, quiet)
 
 	err := s.run(ctx)
 	if err != nil {
-		// The connection may be the cause.
+		// These writes may fail too, because the connection may be the cause of the error.
 		_ = s.archive.WriteHeader(&tar.Header{Typeflag: opError, Name: ".", Linkname: err.Error()})
 		_ = s.output.Flush()
 	}
@@ -70,13 +71,14 @@ func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) 
 	return err
 }
 
-// Copy fills an empty private directory from one that does not change, and keeps what a move does.
+// Copy fills the empty private directory to with a copy of from, which must not change meanwhile. It preserves the same
+// attributes as [Send].
 func Copy(ctx context.Context, from, to string) error {
 	quiet := make(chan struct{})
 	close(quiet)
 
 	stream, writer := io.Pipe()
-	defer stream.Close() //nolint:errcheck // it never fails
+	defer stream.Close() //nolint:errcheck // closing an io.Pipe never fails
 
 	go func() { _ = writer.CloseWithError(Send(ctx, from, writer, quiet)) }()
 
@@ -110,15 +112,15 @@ func newSender(dir string, to io.Writer, quiet <-chan struct{}) *sender {
 	return s
 }
 
-// A sentEntry describes what the receiver has under one name.
+// A sentEntry is the sender's record of one entry in the receiver's copy.
 type sentEntry struct {
 	kind     uint32 // such as unix.S_IFDIR; 0 for a further hard link
-	name     string // only if it has further hard links
+	name     string // the path; only set if the file has further hard links
 	original *sentEntry
 
-	stamp    stamp              // of the file that it equals, if that can be relied on
-	xattrs   []string           // their names
-	blocks   map[int64]checksum // by offset; all others are zeros
+	stamp    stamp              // the stamp of the source file when it was sent; zero if unreliable
+	xattrs   []string           // the names of the extended attributes
+	blocks   map[int64]checksum // by offset; blocks that are not listed contain only zeros
 	children map[string]*sentEntry
 }
 
@@ -144,7 +146,7 @@ func (s *sender) run(ctx context.Context) error {
 			return err
 		}
 
-		// The first round may have found everything too young to rely on.
+		// Do not compare with the first round, in which all files may have been too recently changed to be settled.
 		stagnates := number > 1 && read >= previous
 		caughtUp = caughtUp || read < smallRemainder || stagnates || number+1 >= maxRounds || !s.tracksChanges
 		previous = read
@@ -181,7 +183,7 @@ func (s *sender) endRound(ctx context.Context, caughtUp bool) error {
 	return ctx.Err()
 }
 
-// signal sends an operation without arguments at once.
+// signal sends an operation that has no arguments, and flushes the output.
 func (s *sender) signal(op byte) error {
 	if err := s.archive.WriteHeader(&tar.Header{Typeflag: op, Name: "."}); err != nil {
 		return err
@@ -209,8 +211,9 @@ func (s *sender) round(ctx context.Context, live bool) (read int64, err error) {
 	return r.read, err
 }
 
-// A sendRound reaches the files only through the descriptors of their parents, because a jail could replace
-// any part of a path with a symlink. Whenever it skips one, the sentEntry still describes the copy.
+// A sendRound is one pass over the directory. It reaches the files only through the descriptors of their parents,
+// because a jail could replace any part of a path with a symlink. If the round skips a file, the file's sentEntry must
+// still describe the receiver's copy.
 type sendRound struct {
 	*sender
 
@@ -221,17 +224,17 @@ type sendRound struct {
 	read      int64
 }
 
-// A place is one name in a directory.
+// A place is the location of one entry, both in the source directory and in the tree of sentEntry values.
 type place struct {
-	parent   int // a descriptor
+	parent   int // the descriptor of the parent directory
 	base     string
-	name     string // in the volume
+	name     string // the path in the volume
 	siblings map[string]*sentEntry
 }
 
 func (p place) sent() *sentEntry { return p.siblings[p.base] }
 
-// count is called for each file, and each block that is read.
+// count is called for each file, and for each block that is read. It enforces maxItems, and regularly sends opAlive.
 func (r *sendRound) count(ctx context.Context) error {
 	r.items++
 
@@ -279,7 +282,7 @@ func (r *sendRound) sendChildren(ctx context.Context, dir *os.File, name string,
 	}
 
 	if r.live {
-		return nil // new files would change the time of the directory, and inherit its ACL
+		return nil // send the attributes last: new files would change the time, and inherit the ACL
 	}
 
 	xattrs, err := fileXattrRecords(dir)
@@ -290,7 +293,7 @@ func (r *sendRound) sendChildren(ctx context.Context, dir *os.File, name string,
 	return r.archive.WriteHeader(headerOf(opAttributes, name, st, xattrs))
 }
 
-// remove removes what the receiver has in a place, if anything.
+// remove tells the receiver to delete the entry at p, with everything below it. It does nothing if no entry was sent.
 func (r *sendRound) remove(p place) error {
 	sent := p.sent()
 	if sent == nil {
@@ -309,7 +312,7 @@ func (r *sendRound) remove(p place) error {
 	return r.archive.WriteHeader(&tar.Header{Typeflag: opRemove, Name: p.name})
 }
 
-// replace puts something new into a place.
+// replace removes the receiver's entry at p, and sends header to create a new entry there.
 func (r *sendRound) replace(p place, entry *sentEntry, header *tar.Header) error {
 	if err := r.remove(p); err != nil {
 		return err
@@ -433,7 +436,8 @@ func (r *sendRound) sendSpecial(p place, st *unix.Stat_t) (err error) {
 	return r.replace(p, &sentEntry{kind: kindOf(st)}, header)
 }
 
-// sendFile may update st.
+// sendFile sends a regular file if it has changed. If stampsNeedFlush is set, sendFile refreshes st after flushing the
+// file.
 func (r *sendRound) sendFile(ctx context.Context, p place, st *unix.Stat_t) error {
 	if !stampsNeedFlush && p.sent().isCurrent(st) {
 		r.items += len(p.sent().blocks)
@@ -472,7 +476,7 @@ func (r *sendRound) sendChangedFile(ctx context.Context, p place, file *os.File,
 		return err
 	}
 
-	// The receiver never removes an extended attribute.
+	// The receiver never removes an extended attribute, so recreate the file if the set of names has changed.
 	names := slices.Sorted(maps.Keys(xattrs))
 	sent := p.sent()
 	if sent == nil || sent.kind != unix.S_IFREG || !slices.Equal(sent.xattrs, names) {
@@ -487,7 +491,8 @@ func (r *sendRound) sendChangedFile(ctx context.Context, p place, file *os.File,
 		return err
 	}
 
-	// This is never transient, because the sentEntry no longer describes the copy.
+	// Do not wrap the error, so that isTransient cannot match it. The file must not be skipped now, because its
+	// sentEntry no longer describes the copy.
 	if err := r.sendBlocks(ctx, file, st.Size, p.sent()); err != nil {
 		return fmt.Errorf("file %q: %s", p.name, err.Error())
 	}
@@ -556,7 +561,7 @@ func (r *sendRound) sendBlock(block []byte, offset int64, previous map[int64]che
 	}
 }
 
-// skipHole returns the offset of the first block from offset on that may have data.
+// skipHole returns the offset of the first block at or after offset that may contain data.
 func skipHole(file *os.File, offset, size int64) int64 {
 	data, err := file.Seek(offset, unix.SEEK_DATA)
 

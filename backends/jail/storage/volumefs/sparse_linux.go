@@ -9,7 +9,7 @@ import (
 )
 
 func makeSparse(name string, buffer []byte) error {
-	// Any change of the content would remove a file's capabilities.
+	// Skip a file with capabilities, because any change of its content would remove them.
 	xattrs, err := listXattrs(name)
 	if err != nil || slices.Contains(xattrs, "security.capability") {
 		return err
@@ -38,7 +38,7 @@ func makeSparse(name string, buffer []byte) error {
 	return unix.UtimesNano(name, []unix.Timespec{st.Atim, st.Mtim})
 }
 
-// punchZeros takes the data that a file has at an offset.
+// punchZeros turns the blocks of zeros in data into holes. data is the content of the file at offset.
 func punchZeros(file *os.File, data []byte, offset int64) {
 	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
 
@@ -51,7 +51,7 @@ func punchZeros(file *os.File, data []byte, offset int64) {
 		}
 
 		if end > start {
-			_ = unix.Fallocate(int(file.Fd()), mode, offset+int64(start), int64(end-start)) // zeros are right too
+			_ = unix.Fallocate(int(file.Fd()), mode, offset+int64(start), int64(end-start)) // zeros are fine too
 		}
 
 		start = end + holeSize

@@ -18,17 +18,18 @@ import (
 var ErrOverLimit = jailapi.NewError(jailapi.Conflict, "the files exceed a limit")
 
 const (
-	// maxName limits a path in a volume. It leaves room for the directory of a copy.
+	// maxName limits the length of a path in a volume, in bytes. It leaves room to prefix the directory of a copy.
 	maxName = unix.PathMax - 256
 
-	// freeHoles is the size of the holes that any volume may have in an archive or a backup, which read them as zeros.
+	// freeHoles is the total size of holes that is always allowed, however little data a volume has. Holes are limited
+	// because an export or a backup has to read them as zeros.
 	freeHoles = 16 << 30
 
 	// blockUnit is the unit of st_blocks.
 	blockUnit = 512
 )
 
-// checkName takes a path in a volume.
+// checkName returns ErrOverLimit if a path in a volume is too long.
 func checkName(name string) error {
 	if len(name) > maxName {
 		return ErrOverLimit.Withf("the path %.100q... is longer than %d bytes: remove or shorten it", name, maxName)
@@ -40,18 +41,19 @@ func checkName(name string) error {
 // A Survey is the result of [Examine]: the size of a directory, and any files in it that a backup or an archive could
 // not restore.
 type Survey struct {
-	// Data and Holes are in bytes, and count each file once.
+	// Data and Holes are in bytes. A file with several hard links is counted once.
 	Data  int64
 	Holes int64
 
-	// Each of these is the path of one such file, or empty.
+	// Each of these fields is the path of one file with that problem, or "" if there is none.
 	BinaryLink string // a symlink whose target is not UTF-8
-	OddXattr   string // the name of an attribute is not UTF-8, or belongs to a security module other than SELinux
-	ManyLinks  string // reading each name of such files would take far longer than reading the data
+	OddXattr   string // has an attribute whose name is not UTF-8, or is of a security module other than SELinux
+	ManyLinks  string // has hard links; reading all links would take far longer than reading the data once
 }
 
-// Examine surveys a directory that does not change. It returns ErrOverLimit for a long path, and for holes that would
-// take far longer to read than the data.
+// Examine measures a directory, and looks for files that a backup could not restore. The directory must not change
+// meanwhile. Examine returns ErrOverLimit if a path is too long, or if the holes would take far longer to read than the
+// data.
 func Examine(ctx context.Context, dir string) (Survey, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -85,13 +87,13 @@ type surveyor struct {
 	Survey
 
 	dir  string
-	seen map[fileID]bool // of the files with hard links
+	seen map[fileID]bool // the files with hard links that were already counted
 
-	zeros     float64 // the holes under all names; a sum of int64 could overflow
+	zeros     float64 // bytes in holes, counted for every hard link; an int64 could overflow
 	sparsest  string
 	mostHoles int64
 
-	repeated float64 // the data under further names
+	repeated float64 // bytes of data that are read again through further hard links
 	lastLink string
 }
 
@@ -159,8 +161,8 @@ func Available(dir string) (int64, error) {
 	return int64(st.Bavail) * int64(st.Bsize), err //nolint:unconvert // the types differ between systems
 }
 
-// Budget returns a function that tells what is left of size bytes. Everything counts that is written to the file system
-// of dir from now on.
+// Budget returns a function that reports how many of size bytes are left. It measures the drop in free space on the
+// file system of dir since Budget was called, so writes by other processes use up the budget too.
 func Budget(dir string, size int64) func() (int64, error) {
 	before, firstErr := Available(dir)
 

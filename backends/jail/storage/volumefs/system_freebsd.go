@@ -22,7 +22,8 @@ func listFileXattrs(file *os.File) ([]string, error) {
 	})
 }
 
-// userXattrNames returns the attributes of the user namespace. See extattr(2) for the format.
+// userXattrNames calls a function that lists extended attributes, and returns the names with the prefix "user.". See
+// extattr(2) for the format of the list.
 func userXattrNames(call func(buffer []byte) (int, error)) ([]string, error) {
 	list, err := readSized(call)
 
@@ -36,7 +37,8 @@ func userXattrNames(call func(buffer []byte) (int, error)) ([]string, error) {
 	return names, err
 }
 
-// setXattr leaves out the capabilities and ACLs of Linux.
+// setXattr sets an attribute of the user namespace. It silently skips other attributes, such as Linux capabilities and
+// ACLs.
 func setXattr(path, name string, value []byte) error {
 	if !strings.HasPrefix(name, userXattrs) {
 		return nil
@@ -45,16 +47,18 @@ func setXattr(path, name string, value []byte) error {
 	return unix.Lsetxattr(path, name, value, 0)
 }
 
-// tracksChanges is true because volumes are on ZFS, where data only reaches a snapshot together with its times.
+// tracksChanges always returns true on FreeBSD. Volumes are on ZFS, where changed data only reaches a snapshot together
+// with the file's new times.
 func tracksChanges(string) bool { return true }
 
-// stampsNeedFlush is true because ZFS updates the change time when it writes out a page of a memory mapping.
+// stampsNeedFlush is true because ZFS only updates the change time for a write to a memory mapping when it writes out
+// the page.
 const stampsNeedFlush = true
 
 func flush(file *os.File) error { return file.Sync() }
 
-// syncFileSystem has nothing to do: ZFS writes out its cache within seconds.
+// syncFileSystem does nothing on FreeBSD, because ZFS writes out its cache within seconds.
 func syncFileSystem(string) error { return nil }
 
-// makeSparse has nothing to do: with compression, which is its default, ZFS stores zeros as holes.
+// makeSparse does nothing on FreeBSD. With compression, which is on by default, ZFS stores zeros as holes anyway.
 func makeSparse(string, []byte) error { return nil }

@@ -29,17 +29,18 @@ func setXattr(path, name string, value []byte) error {
 	return unix.Lsetxattr(path, name, value, 0)
 }
 
-// stampsNeedFlush is true if the change time of a file may lack writes that have not been flushed.
+// stampsNeedFlush says whether a file must be flushed before its change time reflects all writes. Linux does not need
+// that.
 const stampsNeedFlush = false
 
-// flush makes sure that every later write changes the stamp of a file, and that earlier ones have ended.
+// flush ensures that earlier writes to a file have completed, and that every later write changes the file's stamp.
 func flush(file *os.File) error {
 	// A write through a memory mapping only updates the change time if its page is clean.
 	if err := unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
 		return err
 	}
 
-	_, _ = file.Seek(0, unix.SEEK_DATA) // only for the lock that it takes
+	_, _ = file.Seek(0, unix.SEEK_DATA) // takes the inode lock, which waits for writes in progress
 
 	return nil
 }

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 )
 
-// Tidy removes the device nodes from a private directory that another program has restored, because no archive or move
-// has any either. With digHoles, it turns blocks of zeros into holes.
+// Tidy removes the device nodes from a private directory that another program, such as restic, has restored. Archives
+// and moves omit device nodes too. With digHoles, Tidy also turns blocks of zeros into holes.
 func Tidy(dir string, digHoles bool) error {
 	buffer := make([]byte, 256*holeSize)
 

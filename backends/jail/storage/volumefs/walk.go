@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WalkLive is fs.WalkDir for files that a jail may be changing. It never leaves the root. It returns
+// WalkLive is like fs.WalkDir, but is safe for files that a jail may be changing. It never leaves the root. It returns
 // ErrOverLimit for a path that is too long.
 func WalkLive(root *os.Root, start string, visit fs.WalkDirFunc) error {
 	return fs.WalkDir(liveFS{FS: root.FS(), root: root}, start, func(name string, entry fs.DirEntry, err error) error {
@@ -21,8 +21,8 @@ func WalkLive(root *os.Root, start string, visit fs.WalkDirFunc) error {
 	})
 }
 
-// A liveFS differs from that of os.Root in two ways. It accepts names that are not UTF-8, and it does not wait
-// for ever if a FIFO has just replaced a directory.
+// A liveFS is like the fs.FS of an os.Root, with two differences. It accepts names that are not UTF-8, and it does not
+// block forever if a FIFO has just replaced a directory.
 type liveFS struct {
 	fs.FS
 

@@ -1,5 +1,6 @@
 // Package backup decides which backups of a volume the retention removes ([History.Expired]), and which backups a
-// recovery restores ([Select]). It does no I/O: package volume takes the backups, with package restic.
+// recovery restores ([Select]). It does no I/O. Package volume, the control plane and the CLI call it with the backups
+// that they have listed.
 package backup
 
 import (
@@ -16,13 +17,17 @@ import (
 )
 
 // A History records which backups in a repository were made from this copy of a volume. The retention removes only
-// those. It stays with the data, so a cloned disk knows nothing of the backups that its original makes later. Its
-// methods never change a map or a slice that it shares.
+// those backups. The history is stored with the data, so a cloned disk knows nothing of the backups that the original
+// makes later.
+//
+// The methods never modify a map or a slice in place, so a shallow copy of a History is safe to use.
 type History struct {
-	// Writers has the date of the last backup from each run of an agent that has had this copy, or an ancestor.
+	// Writers maps each writer of this copy or its ancestors to the time of the writer's last backup. A writer is one
+	// run of an agent, at one epoch of the volume.
 	Writers map[string]time.Time `json:"writers,omitempty"`
 
-	// Trusted has the ID of the last verified backup, and of those that a lost host may have verified since.
+	// Trusted lists the short IDs of backups that the retention always keeps: the last verified backup or, after a
+	// recovery, the restored backup and the backups that the lost host trusted.
 	Trusted  []string  `json:"trusted,omitempty"`
 	Verified time.Time `json:"verified,omitzero"`
 
@@ -37,11 +42,13 @@ type History struct {
 	Settings   string    `json:"settings,omitempty"` // a digest of the credentials and the dump command
 }
 
-// Inherit returns the history of a copy that is made from a backup. listed has all backups with its name.
+// Inherit returns the history for a copy that is restored from the backup from. listed must contain all backups with
+// the volume's name.
 func Inherit(from restic.Backup, listed []restic.Backup) History {
 	h := History{Last: from.Created, Bytes: from.Data, Trusted: []string{from.ShortID()}}
 
-	// What was written after it is not in this copy, so this copy's backups must not displace it.
+	// Inherit only the backups up to from. Later backups contain data that this copy lacks, so this copy's retention
+	// must not remove them.
 	for _, backup := range listed {
 		if backup.Series == from.Series && compare(backup, from) <= 0 {
 			h.Add(backup.Writer, backup.Created)
@@ -57,8 +64,9 @@ func compare(a, b restic.Backup) int {
 	return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), a.Created.Compare(b.Created))
 }
 
-// DateAfter returns the date for a new backup. It is later than those of the earlier ones, even if the clock has gone
-// back: the retention would otherwise remove the newest, and a recovery would pass it over.
+// DateAfter returns the time to record for a new backup. The result is later than all earlier backups, even if the
+// clock has gone back. Otherwise the retention could remove the newest backup, and a recovery would choose an older
+// one.
 func (h *History) DateAfter(now time.Time) time.Time {
 	for _, earlier := range h.Writers {
 		if !now.After(earlier) {
@@ -69,8 +77,8 @@ func (h *History) DateAfter(now time.Time) time.Time {
 	return now
 }
 
-// Add records that this copy makes a backup. Store the history before the backup, which would otherwise look like
-// another copy's.
+// Add records that writer makes a backup of this copy at the given time. Save the history before storing the backup.
+// After a crash, the backup would otherwise seem to come from another copy.
 func (h *History) Add(writer string, dated time.Time) {
 	if writer == "" || !dated.After(h.Writers[writer]) {
 		return
@@ -80,7 +88,7 @@ func (h *History) Add(writer string, dated time.Time) {
 	h.Writers[writer] = dated
 }
 
-// Own returns the backups of a volume that this copy or an ancestor has made, the oldest first.
+// Own returns the backups of the volume with this ID that were made from this copy or an ancestor, oldest first.
 func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 	own := slices.DeleteFunc(slices.Clone(listed), func(b restic.Backup) bool { return b.Series != id || !h.has(b) })
 	slices.SortStableFunc(own, compare)
@@ -90,7 +98,8 @@ func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 
 func (h *History) has(b restic.Backup) bool { return !b.Created.After(h.Writers[b.Writer]) }
 
-// OtherWriter returns a backup which shows that another copy with at least the same epoch has been in use.
+// OtherWriter returns the latest backup that was made from another copy of the volume with the same or a higher epoch.
+// Such a backup shows that the other copy has been in use.
 func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isClone := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
@@ -104,8 +113,9 @@ func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup
 	return other, other.ID != ""
 }
 
-// Expired returns the backups of a volume that a retention removes. It neither counts nor removes manual ones, and
-// keeps the trusted ones and the last one of a ready jail.
+// Expired returns the backups of this copy that the retention rules in keep do not select. Manual backups are neither
+// counted nor returned. The trusted backups and the last backup of a ready jail never expire. Without any rules,
+// nothing expires.
 func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retention) []restic.Backup {
 	if keep == (apijail.Retention{}) {
 		return nil
@@ -136,7 +146,8 @@ func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retent
 	})
 }
 
-// periodOf follows the --keep options of restic forget, in UTC.
+// periodOf returns the hour, day, week or month of a backup, depending on the rule. The periods are those of restic
+// forget's --keep options, in UTC. For any other rule, each backup is a period of its own.
 func periodOf(rule string, b restic.Backup) string {
 	created := b.Created.UTC()
 
@@ -154,8 +165,8 @@ func periodOf(rule string, b restic.Backup) string {
 	}
 }
 
-// Trim bounds the history, by forgetting the writers of which the repository has no backup. Up to a limit they stay,
-// because the volume may return to an earlier repository.
+// Trim limits the size of the history. Once there are more than 500 writers, it forgets the writers that have no backup
+// in listed. Until then it keeps them, because the volume may return to an earlier repository.
 func (h *History) Trim(listed []restic.Backup) {
 	const limit = 500
 

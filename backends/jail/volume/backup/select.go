@@ -17,13 +17,15 @@ type Volume struct {
 	// Identity identifies the copy that was in use last. It is only set if that copy is known for certain.
 	Identity jailapi.VolumeIdentity
 
-	// Schedule is the same for volumes that are backed up at one instant, and empty if it is unknown.
+	// Schedule has the same value for all volumes that are backed up at the same instant. It is empty if unknown.
 	Schedule string
 }
 
-// Lineage filters the backups with a volume's name down to those of the volume itself. The last one is the backup to
-// recover. It fails if that is ambiguous, as when two copies were in use at once, or the name was reused for an empty
-// volume. The backups of a drill never win over those of its original.
+// Lineage takes the backups with a volume's name, and returns the backups of that very volume, sorted by epoch and
+// time. The last element is the backup to recover.
+//
+// Lineage fails if the choice is ambiguous, for example if two copies were in use at once, or if the name was reused
+// for an empty volume. The backups of a copy that was restored for a drill are never preferred to the original's.
 func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	outlived := outlivedCopies(backups)
 
@@ -66,8 +68,9 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	return line, nil
 }
 
-// outlivedCopies returns the series that were restored from another, if a ready jail has backed that up since their
-// last backup. Any other copy may have become production without a takeover.
+// outlivedCopies finds the series that were only drills. Such a series was restored from an original, and a ready jail
+// has backed up the original after the series' last backup. Any other restored copy may have become the production
+// volume without a takeover.
 func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	inUseUntil := map[string]time.Time{}
 
@@ -85,7 +88,8 @@ func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	return outlived
 }
 
-// describeLatest names the last backup from each of the most recent writers, with the originals first.
+// describeLatest describes the last backup from each of the five most recent writers, for an error message. Originals
+// come before restored copies.
 func describeLatest(backups []jailapi.Backup) string {
 	const maxWriters = 5
 
@@ -112,17 +116,18 @@ func describeLatest(backups []jailapi.Backup) string {
 	return strings.Join(append(originals, copies...), ", ")
 }
 
-// NameInUse refuses to put the backup of one volume in place of another volume.
+// NameInUse returns the error for an attempt to restore a backup over an existing volume that has unrelated data.
 func NameInUse(volume string, other jailapi.Backup) error {
 	return jailapi.Conflict.Errorf("volume %s has other data than backup %s, which is of %.64q on %.64q: "+
 		"choose another name, or replace that data with --replace", volume, other.ID, other.Volume, other.Host)
 }
 
-// Select returns one backup for each of the volumes. available has the backups by volume, the oldest first, and
-// ids are the backups that the operator has named.
+// Select returns one backup for each of the volumes. available maps each volume's name to its backups, oldest first.
+// ids lists the backups that the operator has named.
 //
-// A volume gets the backup that is named, or else its latest. Volumes that are backed up together get backups
-// of one instant, even if the node was lost before it had stored the last one of all.
+// Each volume gets the named backup, or else its latest backup. Volumes that are backed up together get backups from
+// the same instant. For example, if the node was lost after it had stored only one of two volumes, both volumes get
+// their backups from the run before.
 func Select(volumes []Volume, available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	choice := backupChoice{volumes: volumes, available: available, chosen: map[string]jailapi.Backup{}}
 
@@ -173,7 +178,7 @@ func (c backupChoice) takeNamed(id string) error {
 	return jailapi.NotFound.Errorf("the repository has no backup %q of these volumes: keel volume backups lists them", id)
 }
 
-// complete chooses the backup of a volume, unless it has one.
+// complete chooses the backup for a volume, unless a backup has already been chosen.
 func (c backupChoice) complete(source Volume) error {
 	volume := source.Name
 	if _, done := c.chosen[volume]; done {
@@ -213,7 +218,8 @@ func (c backupChoice) complete(source Volume) error {
 	return c.checkRecent(append(companions, volume), latest)
 }
 
-// checkRecent refuses an instant that would discard more than the last backup of a volume.
+// checkRecent fails if one of the volumes has more than one backup after the chosen instant. One later backup is
+// expected from an interrupted run, but skipping more would silently discard data.
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {
@@ -231,7 +237,7 @@ func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) erro
 	return nil
 }
 
-// companionsOf returns the other volumes that are backed up together with one.
+// companionsOf returns the other volumes that are backed up together with source.
 func (c backupChoice) companionsOf(source Volume) (volumes []string) {
 	for _, other := range c.volumes {
 		if other.Name != source.Name && other.Schedule == source.Schedule && source.Schedule != "" {

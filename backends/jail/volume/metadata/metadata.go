@@ -1,7 +1,9 @@
-// Package metadata stores the ID, the epoch and the backup settings of each volume on a host.
+// Package metadata stores the ID, the epoch and the backup settings of each volume on a host. A [Volume] is the
+// metadata of one copy, a [Plan] holds its backup settings, and a [Store] reads and writes the files. Package volume is
+// the main caller.
 //
-// The metadata is stored beside the data, and the host keeps a duplicate in its state directory. A disk that is missing,
-// or is not the one that the host had, shows as a difference between the two.
+// The metadata is stored beside the data, and the host keeps a duplicate in its state directory. A difference between
+// the two reveals that a disk is missing or has been swapped.
 package metadata
 
 import (
@@ -19,7 +21,7 @@ import (
 )
 
 // A Volume is the metadata of one copy of a volume: its ID and epoch, its backup settings and its backup history. The
-// metadata goes wherever the data goes.
+// metadata travels with the data, for example in a move.
 type Volume struct {
 	jailapi.VolumeIdentity
 
@@ -32,22 +34,25 @@ type Volume struct {
 	// Owner is set when the copy is created on this host, and only root can change it. See [Volume.OwnerOrHost].
 	Owner jailapi.Owner `json:"owner,omitempty"`
 
-	// Cluster is set once a control plane has assigned it. Its name then means the same on all nodes.
+	// Cluster is set once a control plane has assigned the volume. From then on, its name means the same volume on all
+	// nodes.
 	Cluster bool `json:"cluster,omitempty"`
 
-	// Unloaded is the ID of the backup that has to be restored before the first start.
+	// Unloaded is the ID of a backup that still has to be restored into the volume before a jail may start on it.
 	Unloaded string `json:"unloaded,omitempty"`
 
-	// Unasked is set if a jail without a backup has created it, so that no repository was asked for earlier data.
+	// Unasked is set if the volume was created for a jail that declares no backup, so that no repository was checked
+	// for earlier backups.
 	Unasked bool `json:"unasked,omitempty"`
 
-	// ReplacedBy is the copy that a control plane has made the primary since. No jail starts on this one then.
+	// ReplacedBy is set if a control plane has made another copy the primary. No jail starts on this copy then.
 	ReplacedBy OtherCopy `json:"replacedBy,omitzero"`
 
-	// OtherWriter is a copy whose backups are in the repository. That is only reported, and suspends the retention.
+	// OtherWriter is set if the repository shows that another copy makes backups too. Jails still start, but Keel
+	// reports the conflict and suspends the retention.
 	OtherWriter OtherCopy `json:"otherWriter,omitzero"`
 
-	Place   volumefs.Place `json:"place,omitzero"` // of the content, when it was last used
+	Place   volumefs.Place `json:"place,omitzero"` // where the content was at its last use
 	Plan    Plan           `json:"plan,omitzero"`
 	History backup.History `json:"history,omitzero"`
 }
@@ -56,7 +61,7 @@ type Volume struct {
 type OtherCopy struct {
 	Epoch    uint64    `json:"epoch"`
 	Host     string    `json:"host"`
-	BackedUp time.Time `json:"backedUp,omitzero"` // the date of its last backup, if that is known
+	BackedUp time.Time `json:"backedUp,omitzero"` // the time of its last backup, if known
 }
 
 // A Plan holds the backup settings that a jail has last declared for a volume. It is stored with the volume, so backups
@@ -66,7 +71,7 @@ type Plan struct {
 
 	Jail        string `json:"jail"`
 	Application string `json:"application"`
-	Local       bool   `json:"local,omitempty"` // its Secret is the host's, and not a cluster's
+	Local       bool   `json:"local,omitempty"` // the Secret belongs to the host, not to a cluster
 }
 
 // New returns the metadata of a new volume.
@@ -83,7 +88,8 @@ func (v Volume) OwnerOrHost() jailapi.Owner {
 	return jailapi.HostOwner
 }
 
-// Successor returns the metadata of a copy that takes over from this one. Its epoch is at least lowest.
+// Successor returns the metadata for a copy that takes over from v. The new epoch is higher than v's and than the epoch
+// of any copy that has replaced v, and is at least lowest.
 func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.ReplacedBy.Epoch)+1)
 	v.Since = now.UTC()
@@ -95,16 +101,18 @@ func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	return v
 }
 
-// Following returns the metadata of a copy on a node that has got an assignment. That may be out of date.
+// Following returns v updated for a control plane's assignment. node is the name of this host. If the assignment names
+// this copy, the copy is no longer pending. If it names a higher epoch, the copy is marked as replaced. Otherwise v is
+// unchanged, because the assignment may be out of date.
 //
-// A fenced copy is not marked as outdated, because its move can still return to it.
+// A fenced copy is not marked as replaced, because a failed move can still return to it.
 func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fenced bool) Volume {
 	current := assigned.Identity
 	isMeant := current.ID == v.ID || v.Cluster
 
 	switch {
 	case v.OwnerOrHost() != jailapi.ClusterOwner:
-		// A control plane must not be able to keep root's jails off their data.
+		// Ignore the assignment: a control plane must not be able to keep root's jails from using their data.
 	case assigned.Node == node && current == v.VolumeIdentity:
 		v.Pending = false
 		v.Cluster = true
@@ -127,7 +135,7 @@ func (v Volume) CheckCurrent(volume string) error {
 		volume, v.Epoch, v.ReplacedBy.Host, v.ReplacedBy.Epoch)
 }
 
-// Describe returns what a heartbeat says about the copy, apart from its fence.
+// Describe returns the description of the copy for a heartbeat. The caller has to set the Fenced field.
 func (v Volume) Describe(volume string) jailapi.VolumeCopy {
 	return jailapi.VolumeCopy{
 		VolumeIdentity: v.VolumeIdentity,
@@ -142,10 +150,10 @@ func (v Volume) Describe(volume string) jailapi.VolumeCopy {
 	}
 }
 
-// validID also keeps a comma out of the tags of a backup.
+// validID matches the IDs that Keel generates. It also excludes commas, which cannot be stored in the tags of a backup.
 var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
-// IsValid reports whether Keel could have made the identity and the plan.
+// IsValid reports whether the ID, the epoch and the plan are well-formed.
 func (v Volume) IsValid() bool {
 	const maxEpoch = 1 << 53 // exact as a JSON number
 

@@ -23,15 +23,16 @@ const (
 
 func format() statefile.Format { return statefile.Format{Version: 1} }
 
-// A record is what the host itself knows of a volume.
+// A record is the host's duplicate of a volume's metadata, in the state directory.
 type record struct {
 	Metadata Volume `json:"metadata,omitzero"`
 
-	// Arriving is for a dataset that is about to appear, because its metadata cannot be written before that.
+	// Arriving is the announced metadata of a dataset that is about to be created, or to get a new identity. It is
+	// recorded here first, because the file beside the data cannot be written before the dataset exists.
 	Arriving Volume `json:"arriving,omitzero"`
 }
 
-// ErrDamaged is wrapped if the metadata of a volume is missing, is malformed, or is not the one that the host knows.
+// ErrDamaged is wrapped by the error for metadata that is missing, is malformed, or differs from the host's duplicate.
 var ErrDamaged = jailapi.NewError(jailapi.Conflict, "its identity is damaged")
 
 // A Store reads and writes the metadata of all volumes of a host. It is safe for concurrent use.
@@ -39,13 +40,13 @@ type Store struct {
 	files  *host.Tree
 	beside func(volume string) string
 
-	mu    sync.Mutex // for the files
+	mu    sync.Mutex // guards the files
 	load  sync.Once
-	known sync.Map // the last metadata of each volume
+	known sync.Map // the last known Volume, by name
 }
 
-// NewStore keeps the duplicates in the top directory of files. beside returns the directory for the metadata of a
-// volume. If it is nil, there are only the duplicates.
+// NewStore returns a Store that keeps the duplicates in the top directory of files. beside returns the directory next
+// to a volume's data, where the metadata itself is stored. If beside is nil, only the duplicates are stored.
 func NewStore(files *host.Tree, beside func(volume string) string) *Store {
 	return &Store{files: files, beside: beside}
 }
@@ -57,7 +58,7 @@ func (s *Store) Known() map[string]Volume {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 
-		entries, _ := s.files.List("/") // Get adds what is missed
+		entries, _ := s.files.List("/") // after an error, Get adds the volumes one by one
 
 		for _, entry := range entries {
 			if volume, isRecord := strings.CutSuffix(entry, recordSuffix); isRecord {
@@ -74,7 +75,8 @@ func (s *Store) Known() map[string]Volume {
 	return all
 }
 
-// Had reports whether the host has had a volume that nobody has deleted. It does if that cannot be ruled out.
+// Had reports whether the host has a record of the volume, which means that the volume once existed here and was never
+// deleted. It also returns true if the record cannot be read.
 func (s *Store) Had(volume string) bool {
 	stored, err := s.loadRecord(volume)
 
@@ -99,8 +101,8 @@ func damaged(volume, cause string) error {
 		"to use it anyway, without what another copy may have, run keel volume promote %[2]s", cause, volume)
 }
 
-// Get returns the metadata of an existing volume, or the zero value if it has never had any. With ErrDamaged, it
-// returns what the host knew before.
+// Get returns the metadata of an existing volume, or the zero value if the volume has never had metadata. If the error
+// is ErrDamaged, Get also returns the host's duplicate.
 func (s *Store) Get(volume string) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +112,8 @@ func (s *Store) Get(volume string) (Volume, error) {
 	return meta, err
 }
 
-// read also reports whether both files have the metadata.
+// read implements Get. isSaved reports whether the stored files already match meta, so that nothing needs to be
+// written.
 func (s *Store) read(volume string) (meta Volume, isSaved bool, err error) {
 	defer func() {
 		if meta.ID != "" {
@@ -159,8 +162,8 @@ func isSame[T Volume | record](a, b T) bool {
 	return bytes.Equal(first, second)
 }
 
-// Update changes the metadata of an existing volume, and returns it. It writes nothing if that stays the same or has no
-// ID. change must leave an identity as it is.
+// Update applies change to the metadata of an existing volume, and returns the result. It writes nothing if the files
+// are already up to date, or if the result has no ID. change must not alter an existing ID or epoch; use Put for that.
 func (s *Store) Update(ctx context.Context, volume string, change func(*Volume)) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,8 +202,8 @@ func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) er
 	return s.saveRecord(ctx, volume, stored)
 }
 
-// Put replaces the metadata of an existing volume, even if it is damaged. Announce another identity first, so that an
-// interruption does not look like a foreign disk.
+// Put replaces the metadata of an existing volume, even if the old metadata is damaged. To change the ID or the epoch,
+// call Announce first, so that a crash during Put does not look like a foreign disk.
 func (s *Store) Put(ctx context.Context, volume string, meta Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
