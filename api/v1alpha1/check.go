@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// CheckName returns an error unless name is valid for a NodeConfig: a DNS-1123
-// subdomain, which also fits file names and labels.
+// CheckName returns an error unless name is valid for a NodeConfig. A valid name is a DNS-1123 subdomain, which also
+// makes it safe to use in file names.
 func CheckName(name string) error {
 	if len(validation.IsDNS1123Subdomain(name)) == 0 {
 		return nil
@@ -23,7 +23,7 @@ func CheckName(name string) error {
 		document.Quote(name))
 }
 
-// CheckInterval returns an error unless d is a valid interval.
+// CheckInterval returns an error unless d is from MinInterval to MaxInterval.
 func CheckInterval(d time.Duration) error {
 	switch {
 	case d < MinInterval:
@@ -35,8 +35,8 @@ func CheckInterval(d time.Duration) error {
 	return nil
 }
 
-// CheckUnit returns an error unless name is a valid name of a systemd unit. A valid
-// name is safe as argument of systemctl after "--".
+// CheckUnit returns an error unless name is a valid name of a systemd unit. A valid name is safe to pass to systemctl
+// as an argument after "--".
 func CheckUnit(name string) error {
 	switch {
 	case name == "":
@@ -73,7 +73,7 @@ func checkRef(ps *document.Problems, at document.Path, r DataRef) {
 	}
 }
 
-// CheckSelector returns an error for an invalid node selector. nil is valid.
+// CheckSelector returns an error if a node selector is invalid. A nil selector is valid.
 func CheckSelector(s *metav1.LabelSelector) error {
 	_, err := metav1.LabelSelectorAsSelector(s)
 	return err

@@ -1,12 +1,13 @@
 package v1alpha1
 
-// CheckPodName is the label app.kubernetes.io/name of a check Pod: the unprivileged Pod that the controller starts on
-// a node before and after an update.
+// CheckPodName is the value of the label app.kubernetes.io/name on a check Pod. A check Pod is an unprivileged Pod that
+// the controller starts on a node before and after an update, to test whether the node can run pods.
 const CheckPodName = "keel-check"
 
 // CheckPodRequest is an agent's request for a check Pod on its node.
 type CheckPodRequest struct {
-	// ID differs from that of all earlier requests. 0 asks for no Pod, and removes the last one.
+	// ID identifies the request, and differs from the IDs of all earlier requests. The ID 0 requests no Pod, and lets
+	// the controller delete the previous Pod.
 	ID int64 `json:"id"`
 	// Ports are the TCP ports on which the Pod listens.
 	// +optional
@@ -15,20 +16,21 @@ type CheckPodRequest struct {
 	// +kubebuilder:validation:items:Minimum=1
 	// +kubebuilder:validation:items:Maximum=65535
 	Ports []int `json:"ports"`
-	// Exec asks the controller to run a command in the Pod.
+	// Exec asks the controller to test whether it can run a command in the Pod, as kubectl exec does.
 	// +optional
 	Exec bool `json:"exec"`
-	// Sensitive keeps the errors of the kubelet out of the result, because they may quote a Secret.
+	// Sensitive omits the kubelet's error messages from the result, because they may quote a Secret.
 	// +optional
 	Sensitive bool `json:"sensitive"`
 }
 
-// CheckPodResult says what became of a check Pod.
+// CheckPodResult is the controller's answer to a CheckPodRequest. It says whether the Pod ran, and which connections
+// from and to the Pod worked.
 type CheckPodResult struct {
-	// RequestID is the request that it answers.
+	// RequestID is the ID of the request that this result answers.
 	RequestID int64 `json:"requestID"`
-	// Start says whether the node ran the Pod. It is empty if the node was not tested, for example because a quota
-	// has refused the Pod.
+	// Start is Passed if the node ran the Pod, and Failed if the node could not. It is empty if the node was not
+	// tested, for example because a quota has refused the Pod.
 	// +optional
 	Start Outcome `json:"start,omitempty"`
 	// Message says why Start is not Passed.
@@ -37,36 +39,38 @@ type CheckPodResult struct {
 	// IP is the Pod's address.
 	// +optional
 	IP string `json:"ip,omitempty"`
-	// Policies identifies what the cluster has imposed on the Pod: its NetworkPolicies, and injected containers.
+	// Policies identifies the NetworkPolicies that select the Pod, and the containers that were injected into it. If
+	// the value changes during an update, the update is not blamed for a failure of the Pod.
 	// +optional
 	Policies string `json:"policies,omitempty"`
-	// Report is what the Pod has found.
+	// Report holds the results of the tests that ran inside the Pod.
 	// +optional
 	Report CheckPodReport `json:"report,omitzero"`
-	// Exec says whether the controller could run a command in the Pod. It is empty if the cluster does not allow that.
+	// Exec says whether the controller could run a command in the Pod: Passed or Failed. It is empty if the cluster
+	// does not allow the controller to try.
 	// +optional
 	Exec Outcome `json:"exec,omitempty"`
-	// Connections says for each port of the request whether another node could connect to it. It is empty
-	// if none could be asked.
+	// Connections says, for each port of the request and in the same order, whether another node could connect to that
+	// port of the Pod. The list is empty if no other node was available to try.
 	// +optional
 	// +listType=atomic
 	Connections []Outcome `json:"connections,omitempty"`
 }
 
-// CheckPodReport is the termination message of a check Pod.
+// CheckPodReport holds the results of the tests that a check Pod runs. The Pod returns them as its termination message.
 type CheckPodReport struct {
-	// ServiceError is why the Pod could not reach the kubernetes Service.
+	// ServiceError is why the Pod could not connect to the Service named kubernetes. It is empty on success.
 	// +optional
 	ServiceError string `json:"serviceError,omitempty"`
-	// DNSError is why it could not resolve the name of that Service.
+	// DNSError is why the Pod could not resolve the name of the kubernetes Service. It is empty on success.
 	// +optional
 	DNSError string `json:"dnsError,omitempty"`
-	// DNS is what the kubelet has written into its resolv.conf.
+	// DNS holds the settings that the kubelet has written into the Pod's resolv.conf.
 	// +optional
 	DNS ClusterDNS `json:"dns,omitzero"`
 }
 
-// ClusterDNS is how the pods of a node find cluster DNS.
+// ClusterDNS holds the settings with which the pods of a node use cluster DNS.
 type ClusterDNS struct {
 	// Server is the IP address of the first name server.
 	// +optional

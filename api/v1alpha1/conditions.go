@@ -8,5 +8,5 @@ const (
 	StalledCondition = "Stalled"
 )
 
-// OrphanedCondition is present while nodes have something that a NodeConfig no longer declares.
+// OrphanedCondition is present while nodes still have objects that a NodeConfig put there and no longer declares.
 const OrphanedCondition = "Orphaned"

@@ -29,8 +29,8 @@ func (r DataRef) Key(kind string) string {
 	return (&Data{Kind: kind, Namespace: r.Namespace, Name: r.Name}).Key()
 }
 
-// A dataFile is a ConfigMap or Secret in a file. It accepts what the API server
-// accepts, except for unknown keys, which the server ignores.
+// A dataFile holds the fields that ConfigMaps and Secrets in files have in common. The parser accepts what the API
+// server accepts, except that it rejects unknown keys, which the server ignores.
 type dataFile struct {
 	APIVersion string       `json:"apiVersion"`
 	Kind       string       `json:"kind"`
@@ -38,7 +38,7 @@ type dataFile struct {
 	Immutable  bool         `json:"immutable,omitempty"`
 }
 
-// dataMetadata also accepts the fields that `kubectl get -o yaml` prints.
+// dataMetadata is the metadata of a dataFile. It also accepts the fields that `kubectl get -o yaml` prints.
 type dataMetadata struct {
 	Name              string           `json:"name"`
 	Namespace         string           `json:"namespace,omitempty"`
@@ -129,7 +129,8 @@ func (d *dataReader) metadata(f dataFile) {
 	}
 }
 
-// values reads a data mapping and decodes base64 if encoded is set.
+// values copies the entries of the field name, such as "data", to d.Values. If encoded is set, it decodes them from
+// base64.
 func (d *dataReader) values(name string, values map[string]string, encoded bool) {
 	for key, value := range values {
 		at := document.Path{name, key}

@@ -45,7 +45,7 @@ func SkippableChecks() []string {
 	}
 }
 
-// CheckVariant names one of several forms of a check, as in "image pull (docker.io)".
+// CheckVariant returns the name of one variant of a check, such as "image pull (docker.io)" for one registry.
 func CheckVariant(check, variant string) string { return check + " (" + variant + ")" }
 
 // Skips reports whether SkipChecks disables a check. For example, "image pull" also disables "image pull
@@ -56,8 +56,8 @@ func (r *Rollout) Skips(check string) bool {
 }
 
 // CheckSettings returns, as one string, the settings that an operator edits to get past a failed health check:
-// SkipChecks, and whether a reboot is allowed. Like Retry they are part of the revision, so that editing them tries
-// failed content again. It is empty for the defaults.
+// SkipChecks, and whether a reboot is allowed. Like Retry, these settings are part of the revision, so editing them
+// makes the nodes try failed content again. The result is empty for the default settings.
 func (r *Rollout) CheckSettings() string {
 	terms := slices.Sorted(slices.Values(r.SkipChecks))
 	if r.Disruption == DisruptionReboot {

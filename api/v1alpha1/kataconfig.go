@@ -14,7 +14,7 @@ const KataConfigKind = "KataConfig"
 
 // Condition types of a KataConfig, in addition to Ready, Reconciling and Stalled.
 const (
-	// KataConfigReady mirrors Ready.
+	// KataConfigReady always has the same status as the Ready condition.
 	KataConfigReady = "KataConfigReady"
 	// SourceReadyCondition is true if the source exists and holds valid TOML.
 	SourceReadyCondition = "SourceReady"
@@ -48,9 +48,8 @@ type KataConfig struct {
 
 // KataConfigSpec defines the content to deliver and the nodes to deliver it to.
 type KataConfigSpec struct {
-	// NodeSelector selects nodes by their labels. An empty selector
-	// is rejected, because it would restart the service on every node. For every node write
-	// matchLabels: {kubernetes.io/os: linux}.
+	// NodeSelector selects nodes by their labels. An empty selector is rejected, because it would restart the service
+	// on every node. To select every node on purpose, write matchLabels: {kubernetes.io/os: linux}.
 	// +required
 	// +kubebuilder:validation:XValidation:rule="has(self.matchLabels) && size(self.matchLabels) > 0 || has(self.matchExpressions) && size(self.matchExpressions) > 0",message="names no label; for every node write matchLabels: {kubernetes.io/os: linux}"
 	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator in ['In', 'NotIn'] ? has(e.values) && size(e.values) > 0 : e.operator in ['Exists', 'DoesNotExist'] && !has(e.values))",message="operator must be In or NotIn with values, or Exists or DoesNotExist without"
@@ -67,8 +66,8 @@ type KataConfigSpec struct {
 	// +kubebuilder:validation:Pattern=`^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`
 	RestartService string `json:"restartService,omitempty"`
 
-	// Rollout makes new content reach the nodes in waves, and makes a node roll back content
-	// that leaves it unhealthy. Without it, all nodes restart their service at once.
+	// Rollout delivers new content to the nodes in waves. A node that becomes unhealthy with the new content rolls it
+	// back. Without this field, all nodes restart their service at the same time.
 	// +optional
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
@@ -107,7 +106,7 @@ type KataConfigStatus struct {
 	// +optional
 	ContentHash string `json:"contentHash,omitempty"`
 
-	// Counts are the selected nodes by their state.
+	// Counts says how many of the selected nodes are ready, failed and pending.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
 	// Conditions are Ready, Reconciling, Stalled, SourceReady and KataConfigReady.
@@ -137,12 +136,12 @@ func (c *KataConfig) Ref() kata.Ref {
 	}
 }
 
-// KataRolloutPrefix begins the name of a KataConfig in RolloutPolicies and NodeStates. The name of a
-// NodeConfig cannot contain it.
+// KataRolloutPrefix is put before the name of a KataConfig in RolloutPolicies and NodeStates. The result cannot collide
+// with the name of a NodeConfig, which cannot contain a colon.
 const KataRolloutPrefix = "kataconfig:"
 
-// RolloutSubject returns the NodeConfig that stands for c in rollouts. It has no resources, and
-// shares its selector and its rollout with c.
+// RolloutSubject returns a NodeConfig that represents c in rollouts. The result has no resources, and points to the
+// node selector and the rollout settings of c instead of copying them.
 func (c *KataConfig) RolloutSubject() *NodeConfig {
 	return &NodeConfig{
 		ObjectMeta: metav1.ObjectMeta{Name: KataRolloutPrefix + c.Name, UID: c.UID, Generation: c.Generation},
@@ -150,8 +149,8 @@ func (c *KataConfig) RolloutSubject() *NodeConfig {
 	}
 }
 
-// Validate returns all problems of a KataConfig from any source. The API server or
-// ReadKataConfig must have set its defaults.
+// Validate returns all problems of a KataConfig, whether it comes from a file or from an API server. The defaults must
+// already be set, by the API server or by ReadKataConfig.
 func (c *KataConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(c.Name))
@@ -191,8 +190,8 @@ func (c *KataConfig) Validate() document.Problems {
 	return ps
 }
 
-// ReadKataConfig reads and validates a document as strictly as Read, and sets the defaults
-// of the API server. If there is an error, use only the name.
+// ReadKataConfig decodes and validates a KataConfig as strictly as Read does a NodeConfig, and sets the same defaults
+// as the API server. If it returns an error, use only the name of the result.
 func ReadKataConfig(v *document.Value) (*KataConfig, error) {
 	f := &file[KataConfigSpec]{Spec: KataConfigSpec{
 		Source:         KataSource{Namespace: kata.DefaultNamespace, Key: kata.DefaultKey},

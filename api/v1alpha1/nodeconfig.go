@@ -1,5 +1,9 @@
-// Package v1alpha1 contains the keel.tlspu.io/v1alpha1 API types and a strict parser for
-// the same documents in files.
+// Package v1alpha1 contains the API types of keel.tlspu.io/v1alpha1, and a strict parser for the same documents in
+// files.
+//
+// Users declare the settings of hosts in a NodeConfig, and limit rollouts with the RolloutPolicy. The controller and
+// each node's agent coordinate updates through a NodeState. The agents, the controller and commands such as keel apply
+// all use these types.
 // +kubebuilder:object:generate=true
 // +groupName=keel.tlspu.io
 package v1alpha1
@@ -25,11 +29,11 @@ const (
 	MaxResources = 128
 	// MaxItems limits the number of items of a resource.
 	MaxItems = 64
-	// MaxItem limits one of them, in bytes.
+	// MaxItem is the maximum length of one item, in bytes.
 	MaxItem = 256
 	// MaxParams is the maximum number of parameters of a resource.
 	MaxParams = 256
-	// DefaultInterval applies if neither the NodeConfig nor the agent sets one.
+	// DefaultInterval is how often a NodeConfig runs if neither the NodeConfig nor the agent sets an interval.
 	DefaultInterval = 10 * time.Minute
 	// MaxUnitName limits a systemd unit name, in bytes.
 	MaxUnitName = 255
@@ -37,9 +41,11 @@ const (
 	MaxUnitTemplate = 1024
 	// MaxMessage limits NodeStatus.Message, in bytes.
 	MaxMessage = 256
-	// SensitiveAnnotation marks a NodeConfig as sensitive. Its only valid value is "true".
+	// SensitiveAnnotation marks a NodeConfig as sensitive, so that Keel treats its content like the data of a Secret.
+	// Its only valid value is "true".
 	SensitiveAnnotation = "keel.tlspu.io/sensitive"
-	// KeepAnnotation makes the agents that see it stop reporting what the NodeConfig has orphaned so far.
+	// KeepAnnotation accepts the objects that a NodeConfig has orphaned so far. An agent that sees the annotation keeps
+	// those objects on the host, and stops reporting them.
 	KeepAnnotation = "keel.tlspu.io/keep-orphaned"
 	// MaxRefs is the maximum number of ConfigMaps, and of Secrets, that a NodeConfig
 	// may reference.
@@ -81,15 +87,15 @@ type NodeConfig struct {
 // +kubebuilder:validation:XValidation:rule="has(self.type) != has(self.resources)",message="set either type or resources",fieldPath=".type"
 // +kubebuilder:validation:XValidation:rule="!has(self.params) || !has(self.resources)",message="belongs in a resource",fieldPath=".params"
 type NodeConfigSpec struct {
-	// Resources are applied in order, up to the first failure. Services are restarted once,
-	// after all resources have succeeded.
+	// Resources are the files, packages, services and other things to manage. The agent applies them in order, and
+	// stops at the first failure. Services are restarted once, after all resources have succeeded.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=128
 	Resources []Resource `json:"resources,omitempty"`
-	// Type and Params are the short form for a single resource. Type names its handler;
-	// `keel handlers` lists them.
+	// Type names the handler of a single resource, such as file. Type and Params are a short form for a list of
+	// resources with one entry. `keel handlers` lists the handlers.
 	// +optional
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=63
@@ -145,13 +151,13 @@ type NodeConfigSpec struct {
 	// +listMapKey=as
 	// +kubebuilder:validation:MaxItems=64
 	Secrets []DataRef `json:"secrets,omitempty"`
-	// Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
-	// leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
-	// only reported as orphaned.
+	// Prune removes what the NodeConfig has created, and restores what it has replaced, when a resource is removed from
+	// the list, a node no longer matches the selector, or the NodeConfig is deleted. Without this field, those objects
+	// remain on the nodes and are reported as orphaned.
 	// +optional
 	Prune bool `json:"prune,omitempty"`
-	// AllowLockout lets a change go ahead although no administrator could log in over SSH afterwards.
-	// Without it, such a change is refused or rolled back.
+	// AllowLockout allows a change after which no administrator could log in over SSH. Without this field, such a
+	// change is refused or rolled back.
 	// +optional
 	AllowLockout bool `json:"allowLockout,omitempty"`
 	// Suspend pauses reconciliation on all nodes.
@@ -162,13 +168,13 @@ type NodeConfigSpec struct {
 	// +optional
 	Mode Mode `json:"mode,omitempty"`
 
-	// Rollout makes changes reach the nodes in waves, and makes a node roll back a change
-	// that leaves it unhealthy. Without it, all nodes apply a change within a minute.
+	// Rollout applies changes to the nodes in waves. A node that becomes unhealthy after a change rolls it back.
+	// Without this field, all nodes apply a change within a minute.
 	// +optional
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
-// Units returns the lists of systemd units by field name.
+// Units yields each list of systemd units in the spec, with the name of its field: "services", then "reload".
 func (s *NodeConfigSpec) Units() iter.Seq2[string, *[]string] {
 	return func(yield func(string, *[]string) bool) {
 		if yield("services", &s.Services) {
@@ -189,7 +195,7 @@ type DataRef struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`
 	Name string `json:"name"`
-	// As is the name in templates: letters, digits and "_".
+	// As is the name under which templates refer to the object. It consists of letters, digits and "_".
 	// +required
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[A-Za-z_][A-Za-z0-9_]*$`
@@ -210,15 +216,16 @@ type NodeConfigStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=5000
 	Nodes map[string]NodeStatus `json:"nodes,omitempty"`
-	// Types lists the first few handlers of the spec for display, as in "package,file". It is
-	// written by the controller.
+	// Types lists the first few resource types of the spec for display, as in "package,file". It is written by the
+	// controller.
 	// +optional
 	// +kubebuilder:validation:MaxLength=1024
 	Types string `json:"types,omitempty"`
 	// Counts summarizes the selected nodes. It is written by the controller.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
-	// Conditions are Ready, Reconciling and Stalled, following the kstatus conventions.
+	// Conditions are Ready, Reconciling and Stalled, following the kstatus conventions. Orphaned is also present while
+	// nodes have objects that the NodeConfig no longer declares.
 	// +optional
 	// +listType=map
 	// +listMapKey=type
@@ -227,8 +234,7 @@ type NodeConfigStatus struct {
 }
 
 const (
-	// ReadyCondition is true if every selected node has applied the generation that the
-	// condition has observed.
+	// ReadyCondition is true if every selected node has applied the generation in the condition's observedGeneration.
 	ReadyCondition = "Ready"
 )
 
@@ -237,13 +243,13 @@ type NodeCounts struct {
 	// Matched is the number of selected nodes.
 	// +kubebuilder:validation:Minimum=0
 	Matched int32 `json:"matched"`
-	// Ready nodes have applied the current spec and data since they booted, and their Node is Ready.
+	// Ready is the number of Ready nodes that have applied the current spec and data since they last booted.
 	// +kubebuilder:validation:Minimum=0
 	Ready int32 `json:"ready"`
-	// Failed nodes report an error.
+	// Failed is the number of nodes that report an error.
 	// +kubebuilder:validation:Minimum=0
 	Failed int32 `json:"failed"`
-	// Pending nodes are neither ready nor failed.
+	// Pending is the number of nodes that are neither ready nor failed.
 	// +kubebuilder:validation:Minimum=0
 	Pending int32 `json:"pending"`
 	// RebootRequired is the number of pending nodes that need a reboot to complete a change.
@@ -279,7 +285,8 @@ const (
 	ReasonInvalid Reason = "Invalid"
 	// ReasonConflict means that an older NodeConfig or another program manages the same resource.
 	ReasonConflict Reason = "Conflict"
-	// ReasonOutdated means that referenced data has changed since this result, and is being applied.
+	// ReasonOutdated means that a referenced ConfigMap or Secret has changed since this result, and that the agent is
+	// applying the new data.
 	ReasonOutdated Reason = "Outdated"
 	// ReasonRebootRequired means that a change is written but takes effect only after a reboot.
 	ReasonRebootRequired Reason = "RebootRequired"
@@ -287,7 +294,7 @@ const (
 	ReasonUnitFailed Reason = "UnitFailed"
 	// ReasonDrifted means that the node differs from a NodeConfig in Audit mode.
 	ReasonDrifted Reason = "Drifted"
-	// ReasonWaiting means that the node has not had a slot in a rollout yet.
+	// ReasonWaiting means that the node is waiting for an update slot in a rollout.
 	ReasonWaiting Reason = "Waiting"
 	// ReasonRolledBack means that an update failed and the node restored its previous state.
 	ReasonRolledBack Reason = "RolledBack"
@@ -298,7 +305,8 @@ const (
 // NodeStatus is the result of reconciling a NodeConfig on one node. The agent updates it only when a run changes the
 // node or has a different outcome.
 type NodeStatus struct {
-	// LastRunTime is the time of the run with this result.
+	// LastRunTime is the time of the run that produced this result. Later runs that change nothing and have the same
+	// result do not update it.
 	LastRunTime metav1.Time `json:"lastRunTime"`
 	// LastResult is the outcome of that run.
 	LastResult Result `json:"lastResult"`

@@ -7,9 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// NodeState is the object through which one node's agent and the controller communicate during rollouts. In large
-// clusters it also holds the node's results, instead of status.nodes of each NodeConfig. It is named after its Node
-// and garbage-collected with it.
+// NodeState is the object through which one node's agent and the controller communicate during rollouts. If the agents
+// run with --status=node, as in large clusters, it also holds the node's results, which are otherwise in status.nodes
+// of each NodeConfig. A NodeState has the name of its Node, and is garbage-collected with the Node.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nst,categories=keel
@@ -27,27 +27,32 @@ type NodeState struct {
 	Status NodeStateStatus `json:"status,omitempty"`
 }
 
-// NodeStateSpec holds what the controller allows a node to do.
+// NodeStateSpec holds what the controller sends to a node's agent: the permission to update, and the answers to the
+// agent's requests.
 type NodeStateSpec struct {
-	// Slot is the latest update slot that the controller has assigned to the node. It stays after it was used or
-	// revoked, so that an outdated controller cannot deliver it again.
+	// Slot is the latest update slot that the controller has assigned to the node. A slot is the permission to apply or
+	// roll back a revision. The field remains set after the slot was used or revoked, so that a controller with
+	// outdated data cannot deliver the same slot again.
 	// +optional
 	Slot *SlotSpec `json:"slot,omitempty"`
-	// Accepted keeps, for each NodeConfig, the last slot that the agent accepted before Slot
-	// replaced it. A report affects other nodes only if it belongs to one of these slots.
+	// Accepted maps the name of each NodeConfig to the last slot that the agent accepted for it, before a newer slot
+	// replaced that slot in spec.slot. The controller lets a node's report affect other nodes only if the report
+	// belongs to an accepted slot.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Accepted map[string]SlotSpec `json:"accepted,omitempty"`
-	// ConfirmedReboot is the last rebootRequest for which the controller found the node empty.
+	// ConfirmedReboot allows the agent to reboot the node. The controller copies the agent's rebootRequest to this
+	// field once it has found the node drained.
 	// +optional
 	ConfirmedReboot int64 `json:"confirmedReboot,omitempty"`
-	// Observation answers status.observationRequest.
+	// Observation is the controller's answer to status.observationRequest.
 	// +optional
 	Observation *Observation `json:"observation,omitempty"`
-	// CheckPod answers status.checkPodRequest.
+	// CheckPod is the controller's answer to status.checkPodRequest.
 	// +optional
 	CheckPod *CheckPodResult `json:"checkPod,omitempty"`
-	// ConnectionRequest asks the agent to connect to a control-plane node during the update of one.
+	// ConnectionRequest asks the agent to test TCP connections to another node, for example to a control-plane node
+	// that is being updated. The agent answers in status.connectionResult.
 	// +optional
 	ConnectionRequest *ConnectionRequest `json:"connectionRequest,omitempty"`
 }
@@ -59,25 +64,27 @@ type NodeStateStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Configs map[string]NodeStatus `json:"configs,omitempty"`
-	// Rollouts has an entry for each NodeConfig with spec.rollout, by name, and one for a
-	// KataConfig, as kataconfig:NAME.
+	// Rollouts maps the name of each NodeConfig with spec.rollout to the node's progress in that rollout. The key of a
+	// KataConfig is kataconfig:NAME.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Rollouts map[string]NodeRollout `json:"rollouts,omitempty"`
-	// AcceptedSlotID is the latest slot that the agent has acted on.
+	// AcceptedSlotID is the ID of the latest slot that the agent has accepted.
 	// +optional
 	AcceptedSlotID int64 `json:"acceptedSlotID,omitempty"`
-	// ObservationRequest asks the controller to look at the node during an update.
+	// ObservationRequest asks the controller to probe the node and its pods, for the health checks of an update. The
+	// controller answers in spec.observation.
 	// +optional
 	ObservationRequest ObservationRequest `json:"observationRequest,omitzero"`
-	// CheckPodRequest asks the controller to start a Pod on the node during an update.
+	// CheckPodRequest asks the controller to start a test Pod on the node, for the health checks of an update. The
+	// controller answers in spec.checkPod.
 	// +optional
 	CheckPodRequest CheckPodRequest `json:"checkPodRequest,omitzero"`
-	// ConnectionResult answers spec.connectionRequest.
+	// ConnectionResult is the agent's answer to spec.connectionRequest.
 	// +optional
 	ConnectionResult ConnectionResult `json:"connectionResult,omitzero"`
-	// Orphaned says, by the name of a NodeConfig, what is still on the node although that no longer
-	// declares it, or no longer exists.
+	// Orphaned maps the name of a NodeConfig to its orphaned objects. These are files, users and other objects that are
+	// still on the node, although the NodeConfig no longer declares them or was deleted.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Orphaned map[string]ObjectList `json:"orphaned,omitempty"`
@@ -92,7 +99,7 @@ type ObjectList string
 type Phase string
 
 const (
-	// PhaseWaiting means that the node needs a slot.
+	// PhaseWaiting means that the node is waiting for an update slot.
 	PhaseWaiting Phase = "Waiting"
 	// PhaseUpdating means that the node is applying, verifying or undoing a revision.
 	PhaseUpdating Phase = "Updating"
@@ -107,9 +114,9 @@ const (
 )
 
 const (
-	// MaxPlanSteps limits NodeRollout.Plan.
+	// MaxPlanSteps is the maximum length of NodeRollout.Plan.
 	MaxPlanSteps = 32
-	// MaxHistory limits NodeRollout.History.
+	// MaxHistory is the maximum length of NodeRollout.History.
 	MaxHistory = 5
 )
 
@@ -119,7 +126,7 @@ type NodeRollout struct {
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=64
 	UID types.UID `json:"uid"`
-	// ObservedGeneration is the generation that UpdateRevision was computed from.
+	// ObservedGeneration is the generation of the NodeConfig from which the agent computed UpdateRevision.
 	ObservedGeneration int64 `json:"observedGeneration"`
 	// Phase is Waiting, Updating, Updated, RolledBack, Failed or Idle.
 	Phase Phase `json:"phase"`
@@ -129,53 +136,57 @@ type NodeRollout struct {
 	// UpdateRevision is the revision that Phase refers to.
 	// +kubebuilder:validation:MaxLength=64
 	UpdateRevision string `json:"updateRevision"`
-	// SlotID is the slot under which CurrentRevision changed the host. It is 0 if the
-	// host already matched.
+	// SlotID is the ID of the slot in which the node applied CurrentRevision. It is 0 if the host already matched that
+	// revision, and so needed no slot.
 	SlotID int64 `json:"slotID"`
 	// FailedBefore is true if the node's latest update failed.
 	FailedBefore bool `json:"failedBefore"`
 	// Message is the cause of a failure, or a warning.
 	// +kubebuilder:validation:MaxLength=512
 	Message string `json:"message"`
-	// Plan lists what a waiting node would change.
+	// Plan lists the changes that a waiting node would make if it got a slot.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
 	// +kubebuilder:validation:items:MaxLength=256
 	Plan []string `json:"plan"`
 
-	// FirstRevision is set if the node saw the same rendered content under this earlier
-	// revision, as it does when a Secret gets a new annotation.
+	// FirstRevision is the earlier revision under which the node first saw the rendered content of UpdateRevision, if
+	// there is one. For example, a new annotation on a Secret produces a new revision with the same content.
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	FirstRevision string `json:"firstRevision"`
-	// PreviousRevision is what an undo of CurrentRevision returns to. It is empty if the node had
-	// committed none, or cannot undo.
+	// PreviousRevision is the revision that the node returns to if CurrentRevision is undone. It is empty if the node
+	// had committed no earlier revision, or cannot undo the update.
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	PreviousRevision string `json:"previousRevision"`
-	// Unverified is true if the node was unhealthy before it committed CurrentRevision, or could run no check Pod. Its
-	// update then says nothing about the revision.
+	// Unverified is true if the update to CurrentRevision is no evidence that the revision works, for example because
+	// the node was already unhealthy, or could not run a check Pod.
 	// +optional
 	Unverified bool `json:"unverified"`
-	// Error is what has gone wrong with CurrentRevision since the node committed it.
+	// Error describes a failure that has occurred since the node committed CurrentRevision, such as a unit that crashed
+	// later.
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	Error string `json:"error"`
-	// JoinError is why the node's last attempt to join with UpdateRevision failed. It waits for another.
+	// JoinError is why a new node failed in its last attempt to apply UpdateRevision. The node waits for another slot,
+	// and then tries again.
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	JoinError string `json:"joinError"`
 	// Unhealthy is true while health checks still fail after a rollback.
 	// +optional
 	Unhealthy bool `json:"unhealthy"`
-	// Leaving is true if UpdateRevision prunes the NodeConfig, which is deleted or no longer selects the node.
+	// Leaving is true if UpdateRevision prunes the NodeConfig from the node, because the NodeConfig was deleted or no
+	// longer selects the node.
 	// +optional
 	Leaving bool `json:"leaving"`
-	// RebootRequest is not 0 while the agent waits for the same value in spec.confirmedReboot.
+	// RebootRequest, if it is not 0, asks the controller to drain the node once more before a reboot. The agent reboots
+	// when spec.confirmedReboot has the same value.
 	// +optional
 	RebootRequest int64 `json:"rebootRequest"`
-	// Irreversible names the changes of CurrentRevision that an undo leaves in place.
+	// Irreversible lists the changes of CurrentRevision that an undo cannot revert.
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	Irreversible string `json:"irreversible"`
@@ -186,8 +197,8 @@ type NodeRollout struct {
 	History []RevisionRecord `json:"history"`
 }
 
-// Concerns reports whether the node's update has the content of the given revision, even if that content has since
-// got another revision ID.
+// Concerns reports whether the report is about the given revision. That includes the case that the same content has
+// since got a new revision ID; see FirstRevision.
 func (r NodeRollout) Concerns(revision string) bool {
 	return r.UpdateRevision == revision || r.FirstRevision == revision
 }
@@ -197,18 +208,19 @@ func (r NodeRollout) OriginalRevision() string { return cmp.Or(r.FirstRevision, 
 
 // RevisionRecord is an entry in a node's rollout history: a revision and its outcome, such as RolledBack.
 type RevisionRecord struct {
-	// Revision is its ID.
+	// Revision is the ID of the revision.
 	// +kubebuilder:validation:MaxLength=64
 	Revision string `json:"revision"`
-	// Generation is the object's metadata.generation at the time.
+	// Generation is the metadata.generation that the NodeConfig had when the node tried the revision.
 	Generation int64 `json:"generation"`
 	// Phase is Updated, RolledBack or Failed.
 	Phase Phase `json:"phase"`
-	// Time is when the node first reached an outcome for it.
+	// Time is when the node first reached an outcome for this revision.
 	Time metav1.Time `json:"time"`
 }
 
-// OpenSlot returns the slot if the agent can still accept it.
+// OpenSlot returns spec.slot and true if the agent can still accept that slot: it is neither revoked nor already
+// accepted.
 func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	g := s.Spec.Slot
 	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedSlotID {
@@ -218,8 +230,8 @@ func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	return SlotSpec{}, false
 }
 
-// AcceptedSlot returns the last slot for a NodeConfig that the agent has accepted. The agent
-// cannot forge it. Its ID is 0 if there is none.
+// AcceptedSlot returns the last slot that the agent has accepted for the named NodeConfig, or a slot with the ID 0 if
+// there is none. The slot comes from the spec, which only the controller writes, so an agent cannot forge it.
 func (s *NodeState) AcceptedSlot(name string) SlotSpec {
 	g := s.Spec.Slot
 	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedSlotID

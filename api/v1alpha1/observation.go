@@ -2,23 +2,24 @@ package v1alpha1
 
 import "k8s.io/apimachinery/pkg/types"
 
-// MaxObservedPods limits Observation.Pods.
+// MaxObservedPods is the maximum length of Observation.Pods.
 const MaxObservedPods = 256
 
 // ObservationRequest is an agent's request for an Observation.
 type ObservationRequest struct {
-	// ID differs from that of all earlier requests.
+	// ID identifies the request, and differs from the IDs of all earlier requests.
 	ID int64 `json:"id"`
-	// DNS is the node's cluster DNS, if it has one.
+	// DNS holds the cluster DNS settings of the node's pods, if they are known. The controller uses them to test
+	// cluster DNS independently of the node.
 	// +optional
 	DNS ClusterDNS `json:"dns"`
 }
 
-// ConnectionRequest is the controller's request that an agent connects to another node.
+// ConnectionRequest is the controller's request to an agent to test TCP connections to another node.
 type ConnectionRequest struct {
-	// ID differs from that of all earlier requests.
+	// ID identifies the request, and differs from the IDs of all earlier requests.
 	ID int64 `json:"id"`
-	// Addresses are IP addresses with TCP ports.
+	// Addresses are the addresses to connect to, each as IP:PORT.
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
 	Addresses []string `json:"addresses"`
@@ -26,9 +27,9 @@ type ConnectionRequest struct {
 
 // ConnectionResult answers a ConnectionRequest.
 type ConnectionResult struct {
-	// RequestID is the request that it answers.
+	// RequestID is the ID of the request that this result answers.
 	RequestID int64 `json:"requestID"`
-	// Connections says for each address whether the agent could connect to it.
+	// Connections says, for each address of the request and in the same order, whether the agent could connect.
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
 	Connections []Outcome `json:"connections"`
@@ -49,54 +50,60 @@ const (
 // reachable. An agent can neither read Pods nor probe its node from outside, so it requests Observations before and
 // after an update and compares them.
 type Observation struct {
-	// RequestID is the request that it answers.
+	// RequestID is the ID of the request that this observation answers.
 	RequestID int64 `json:"requestID"`
 	// Pods are the pods on the node that are meant to keep running.
 	// +optional
 	// +listType=atomic
 	Pods []ObservedPod `json:"pods,omitempty"`
-	// Logs says whether the API server got the log of a pod from the kubelet.
+	// Logs says whether the API server could fetch the log of a pod from the node's kubelet.
 	// +optional
 	Logs Outcome `json:"logs,omitempty"`
-	// Kubelet says whether the controller could connect to the kubelet's default port. The API server gets logs
-	// over a connection that it keeps open, so they still arrive when new connections are blocked.
+	// Kubelet says whether the controller could open a new connection to the kubelet's default port. Logs does not test
+	// this, because the API server keeps its connection to the kubelet open, and so still gets logs when new
+	// connections are blocked.
 	// +optional
 	Kubelet Outcome `json:"kubelet,omitempty"`
 	// DNSPods says whether any pod of cluster DNS is Ready.
 	// +optional
 	DNSPods Outcome `json:"dnsPods,omitempty"`
-	// DNSQuery says whether cluster DNS answered the controller. It is empty if that depends on this node.
+	// DNSQuery says whether cluster DNS answered a query from the controller. It is empty if the query could not be
+	// made independently of this node, for example because all DNS pods run there.
 	// +optional
 	DNSQuery Outcome `json:"dnsQuery,omitempty"`
-	// NetworkPolicies has, by the UID of a pod, a hash of the versions of those that select it.
+	// NetworkPolicies maps the UID of a pod to a hash of the versions of the NetworkPolicies that select the pod. The
+	// agent compares the hashes to notice policies that change during an update.
 	// +optional
 	NetworkPolicies map[string]string `json:"networkPolicies,omitempty"`
-	// ControlPlane has, for a control-plane node, an outcome for each thing that others need from it. A key describes
-	// that thing, as in "a new connection to port 6443 from a worker".
+	// ControlPlane is set for a control-plane node, and has the outcome of each test of what the cluster needs from
+	// that node. The key describes the test, as in "a new connection to port 6443 from a worker".
 	// +optional
 	ControlPlane map[string]Outcome `json:"controlPlane,omitempty"`
 }
 
-// ObservedPod is the state of one pod in an Observation. It omits the pod's name, because all agents can read it.
+// ObservedPod is the state of one pod in an Observation. It omits the pod's name, because every agent can read the
+// NodeStates of all nodes.
 type ObservedPod struct {
-	// UID of the Pod. A static pod has NAMESPACE/NAME instead, because each edit of its manifest changes its UID.
+	// UID is the UID of the Pod. For a static pod it is NAMESPACE/NAME instead, because each edit of the manifest gives
+	// that pod a new UID.
 	UID types.UID `json:"uid"`
-	// Ready is its condition of that name.
+	// Ready is true if the pod's Ready condition is true.
 	// +optional
 	Ready bool `json:"ready,omitempty"`
-	// Unsteady is true if it has lately restarted, or lost and regained its readiness.
+	// Unsteady is true if the pod has recently restarted, or has recently lost and regained its readiness.
 	// +optional
 	Unsteady bool `json:"unsteady,omitempty"`
-	// Settled is true if it has been Ready for five minutes.
+	// Settled is true if the pod has been Ready for at least five minutes.
 	// +optional
 	Settled bool `json:"settled,omitempty"`
-	// FailsElsewhere is true if it is not Ready, and its replicas on other nodes have failed with it.
+	// FailsElsewhere is true if the pod is not Ready, and its replicas on other nodes have failed at about the same
+	// time or later.
 	// +optional
 	FailsElsewhere bool `json:"failsElsewhere,omitempty"`
 	// ProbeAddress is the IP address and port that the kubelet probes, if any.
 	// +optional
 	ProbeAddress string `json:"probeAddress,omitempty"`
-	// ProbeSeconds is how long its readiness probes take to report a failure.
+	// ProbeSeconds is how long the pod's readiness probes take to report a failure.
 	// +optional
 	ProbeSeconds int32 `json:"probeSeconds,omitempty"`
 	// Connection says whether the controller could connect to ProbeAddress.

@@ -10,20 +10,23 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Params are the parameters of a resource, such as path and mode for a file. The handler gets each as a string: a
-// YAML boolean becomes "true" or "false", and a list of strings becomes one line for each entry.
+// Params are the parameters of a resource, such as path and mode for a file. The handler receives every value as a
+// string: a YAML boolean becomes "true" or "false", and a list of strings becomes one line for each entry.
 //
 // A number is an error, because YAML changes it before Keel sees it: 0644 becomes 420, and 1.10 becomes 1.1.
 type Params map[string]string
 
-// AcceptsListsAndBools tells a document.Decoder about the other forms.
+// AcceptsListsAndBools is a marker method. It makes a document.Decoder accept booleans and lists of strings as values,
+// in addition to strings.
 func (Params) AcceptsListsAndBools() {}
 
-// notAString takes the place of a value of another type.
+// notAString is stored in place of a value of an unsupported type, such as a number, so that check can report the value
+// later.
 const notAString = "\x00not a string"
 
-// UnmarshalJSON leaves a value of the wrong type to NodeConfig.Validate. An error would keep a client from
-// listing any NodeConfig. As for the other fields of an object on an API server, null means "not set".
+// UnmarshalJSON converts each value to a string. A value of an unsupported type is not an error here, because one bad
+// object would then keep a client from listing any NodeConfig. NodeConfig.Validate reports the value instead. A null
+// value means "not set", as it does for the other fields of an object on an API server.
 func (p *Params) UnmarshalJSON(data []byte) error {
 	var values map[string]any
 	if err := json.Unmarshal(data, &values); err != nil || values == nil {

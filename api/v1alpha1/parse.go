@@ -10,23 +10,23 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A Document is one document of a file: a NodeConfig, or data for templates.
+// A Document is one parsed document of a file: a NodeConfig, or a ConfigMap or Secret with data for templates.
 // +kubebuilder:object:generate=false
 type Document struct {
-	// NodeConfig has the valid parts of the document. If Err is set, use only its name.
-	// It is nil if Data is set.
+	// NodeConfig holds the valid parts of a NodeConfig document. If Err is set, use only its name. NodeConfig is nil if
+	// Data is set.
 	NodeConfig *NodeConfig
-	// Data is a ConfigMap or Secret with the valid parts of the document.
+	// Data holds the valid parts of a ConfigMap or Secret document.
 	Data *Data
 	// Err joins all errors in the document, one line each.
 	Err error
-	// Value is the parsed source, used to add positions to later errors. It is nil for API
-	// objects.
+	// Value is the parsed source, with which callers add line numbers to errors that they find later. It is nil for
+	// objects from an API server.
 	Value *document.Value
 }
 
-// Parse reads a file of NodeConfigs, ConfigMaps and Secrets: one or more YAML
-// documents, or JSON. Like document.Read it returns either all documents or an error.
+// Parse reads a file of NodeConfigs, ConfigMaps and Secrets: one or more YAML documents, or JSON. Like document.Read,
+// it returns either all documents or an error. Problems within one document are in that Document's Err.
 func Parse(file []byte) ([]Document, error) {
 	values, err := document.Read(file)
 	if err != nil {
@@ -41,8 +41,8 @@ func Parse(file []byte) ([]Document, error) {
 	return docs, nil
 }
 
-// Read reads and validates a document. Unknown and repeated keys, values of a wrong
-// type and values that break a rule are errors with their line and field.
+// Read decodes and validates one document. Unknown keys, repeated keys, values of the wrong type and invalid values are
+// all reported in the result's Err, each with its line and field.
 func Read(v *document.Value) Document {
 	kind := v.Get("kind")
 	switch {
@@ -69,8 +69,8 @@ func Read(v *document.Value) Document {
 	return Document{NodeConfig: nc, Err: problems.Err(), Value: v}
 }
 
-// A file is an object with a Spec in a file. It accepts what `kubectl get -o yaml` prints;
-// the status has no effect.
+// A file is the form that an object with the given Spec has in a file. It accepts the output of `kubectl get -o yaml`,
+// and ignores the status.
 type file[Spec any] struct {
 	APIVersion string           `json:"apiVersion"`
 	Kind       string           `json:"kind"`
@@ -83,7 +83,7 @@ func (f *file[_]) typeMeta() metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: f.APIVersion, Kind: f.Kind}
 }
 
-// validate adds the problems of apiVersion and kind to those of the object.
+// validate checks apiVersion and kind, and returns problems with any new problems added.
 func (f *file[_]) validate(kind string, problems document.Problems) document.Problems {
 	if f.APIVersion != GroupVersion.String() {
 		problems.Add(document.Path{"apiVersion"}, "must be %s", GroupVersion)
@@ -107,7 +107,7 @@ type metadataFile struct {
 	serverMetadata    `json:",inline"`
 }
 
-// serverMetadata are the fields that an API server adds. They have no effect.
+// serverMetadata holds the metadata fields that an API server adds. They are accepted and ignored.
 type serverMetadata struct {
 	OwnerReferences            document.Ignored `json:"ownerReferences,omitempty"`
 	Finalizers                 document.Ignored `json:"finalizers,omitempty"`

@@ -11,7 +11,7 @@ const (
 	Kind = "NodeConfig"
 	// ConfigMapKind is the kind of a document with data for templates.
 	ConfigMapKind = "ConfigMap"
-	// SecretKind is the kind of a document whose data appears in no output.
+	// SecretKind is the kind of a document with secret data for templates. Keel never prints that data.
 	SecretKind = "Secret"
 )
 

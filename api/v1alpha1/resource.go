@@ -19,7 +19,7 @@ type Resource struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
 	Name string `json:"name,omitempty"`
-	// Type names the handler; `keel handlers` lists them.
+	// Type names the handler that manages the resource, such as file. `keel handlers` lists the handlers.
 	// +required
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
@@ -37,7 +37,8 @@ type Resource struct {
 	// +optional
 	// +kubebuilder:validation:Pattern=`^(true|false|[\s\S]*\{\{[\s\S]*)$`
 	When string `json:"when,omitempty"`
-	// Items repeat the resource once for each entry, which its templates get as .Item.
+	// Items repeats the resource once for each entry of this list. The templates of the resource can use the current
+	// entry as .Item.
 	// +optional
 	// +listType=set
 	// +kubebuilder:validation:MinItems=1
@@ -47,8 +48,8 @@ type Resource struct {
 	Items []string `json:"items,omitempty"`
 }
 
-// AllResources yields each resource with its position in the document, and with its default
-// name if it has none. The short form is one resource without a name.
+// AllResources yields each resource with its path in the document. A resource without a name gets its default name,
+// such as file[2]. A spec in the short form (Type and Params) yields one resource, whose name is empty.
 func (s *NodeConfigSpec) AllResources() iter.Seq2[document.Path, Resource] {
 	return func(yield func(document.Path, Resource) bool) {
 		if len(s.Resources) == 0 && s.Type != "" {

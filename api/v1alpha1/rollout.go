@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Mode selects whether a NodeConfig changes hosts.
+// Mode selects whether the agents correct drift from a NodeConfig, or only report it.
 // +kubebuilder:validation:Enum=Enforce;Audit
 type Mode string
 
@@ -19,7 +19,8 @@ const (
 	ModeAudit Mode = "Audit"
 )
 
-// Disruption says how far an update may disturb the workloads of a node, for example by a drain or a reboot.
+// Disruption says how much an update may disturb the workloads of a node: not at all, by a drain, or by a drain and a
+// reboot.
 // +kubebuilder:validation:Enum=None;Drain;Reboot
 type Disruption string
 
@@ -28,7 +29,8 @@ const (
 	DisruptionNone Disruption = "None"
 	// DisruptionDrain cordons and drains a node before its update.
 	DisruptionDrain Disruption = "Drain"
-	// DisruptionReboot drains a node, and reboots it if the update changes anything or asks for that.
+	// DisruptionReboot drains a node before its update, and reboots the node if the update changes anything or requests
+	// a reboot.
 	DisruptionReboot Disruption = "Reboot"
 )
 
@@ -49,26 +51,27 @@ func (d Disruption) Max(other Disruption) Disruption {
 type FailurePolicy string
 
 const (
-	// OnFailureHalt leaves them on the new revision. It is the default.
+	// OnFailureHalt keeps the updated nodes on the new revision. It is the default.
 	OnFailureHalt FailurePolicy = "Halt"
-	// OnFailureRollback rolls them back too.
+	// OnFailureRollback also rolls back the nodes that were updated successfully.
 	OnFailureRollback FailurePolicy = "Rollback"
 )
 
 // Rollout configures staged updates with automatic rollback.
 // +kubebuilder:validation:XValidation:rule="(has(self.minReadySeconds) ? self.minReadySeconds : 30) < (has(self.progressDeadlineSeconds) ? self.progressDeadlineSeconds : 900)",message="minReadySeconds must be less than progressDeadlineSeconds"
 type Rollout struct {
-	// Paused stops further nodes from updating. They keep enforcing their current
-	// revision, and report what the new one would change.
+	// Paused stops further nodes from starting their update. The waiting nodes keep enforcing their current revision,
+	// and report what the new revision would change.
 	// +optional
 	Paused bool `json:"paused,omitempty"`
 
-	// Disruption is None (the default), Drain or Reboot.
+	// Disruption is None (the default) to leave pods running, Drain to cordon and drain each node before its update, or
+	// Reboot to also reboot the node if the update changes anything or requests a reboot.
 	// +optional
 	Disruption Disruption `json:"disruption,omitempty"`
 
-	// HealthChecks are shell commands that must exit with 0 on the host, within 10 seconds.
-	// A check that already fails before the update is reported and skipped.
+	// HealthChecks are shell commands that run on the host during an update, in addition to the built-in checks. Each
+	// command must exit with 0 within 10 seconds. A check that already fails before the update is reported and skipped.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=16
@@ -76,42 +79,46 @@ type Rollout struct {
 	// +kubebuilder:validation:items:MaxLength=4096
 	HealthChecks []string `json:"healthChecks,omitempty"`
 
-	// SkipChecks names built-in health checks that the change is meant to fail, such as "image pull".
+	// SkipChecks disables built-in health checks, such as "image pull". List the checks that the change is expected to
+	// break.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=16
 	// +kubebuilder:validation:items:Enum="Node status";"static pods";"control plane";"configuration in effect";"kernel arguments";"IP forwarding";"new pod";"pod ports";"Service";"cluster DNS";"node DNS";"image pull";"Ready pods";"pod logs";"pod exec"
 	SkipChecks []string `json:"skipChecks,omitempty"`
 
-	// MinReadySeconds is how long all checks must pass before a node commits. Defaults to 30.
+	// MinReadySeconds is how long all health checks must pass without a break before a node commits the update.
+	// Defaults to 30.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	// +kubebuilder:validation:Maximum=86400
 	MinReadySeconds *int64 `json:"minReadySeconds,omitempty"`
 
-	// UnhealthySeconds is how long checks may fail before a node rolls back. Defaults to 45.
+	// UnhealthySeconds is how long health checks may fail before a node rolls the update back. Defaults to 45.
 	// +optional
 	// +kubebuilder:validation:Minimum=5
 	// +kubebuilder:validation:Maximum=86400
 	UnhealthySeconds *int64 `json:"unhealthySeconds,omitempty"`
 
-	// ProgressDeadlineSeconds limits the drain of one node, and then its update. Defaults to 900.
+	// ProgressDeadlineSeconds is how long the drain of one node may take. The same limit then applies again to the
+	// node's update. Defaults to 900.
 	// +optional
 	// +kubebuilder:validation:Minimum=5
 	// +kubebuilder:validation:Maximum=86400
 	ProgressDeadlineSeconds *int64 `json:"progressDeadlineSeconds,omitempty"`
 
-	// MaxFailed is how many nodes may fail without halting the rollout.
+	// MaxFailed is how many nodes may fail without halting the rollout. Defaults to 0.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	// +kubebuilder:validation:Maximum=500
 	MaxFailed int64 `json:"maxFailed,omitempty"`
 
-	// OnFailure is Halt (the default), or Rollback to also revert the updated nodes.
+	// OnFailure selects what happens to the nodes that are already updated when the rollout halts. Halt (the default)
+	// keeps them on the new revision, and Rollback reverts them.
 	// +optional
 	OnFailure FailurePolicy `json:"onFailure,omitempty"`
 
-	// Retry is part of the revision. Increase it to try failed content again.
+	// Retry is a counter that is part of the revision. Increase it to roll out unchanged content again after a failure.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	Retry int64 `json:"retry,omitempty"`
@@ -137,7 +144,7 @@ func secondsOr(value *int64, seconds int64) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// validate repeats the rules of the CRD for documents in files.
+// validate applies the validation rules of the CRD, because no API server checks documents in files.
 func (r *Rollout) validate(ps *document.Problems, at document.Path) {
 	const (
 		day       = 86400

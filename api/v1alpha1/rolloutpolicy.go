@@ -17,14 +17,16 @@ const (
 	// CordonAnnotation marks a Node that the controller has cordoned. Its value is the ID of
 	// the slot that required the drain.
 	CordonAnnotation = "keel.tlspu.io/cordoned-for"
-	// ProtectionAnnotation marks a Node that the controller keeps autoscalers from deleting. Its
-	// value lists the annotations that it has set for that, separated by commas. One that had another
-	// value is followed by "=" and that value, escaped as in the query of a URL.
+	// ProtectionAnnotation marks a Node that the controller protects from deletion by autoscalers. Its value is a
+	// comma-separated list of the autoscaler annotations that the controller has set, so that it can restore them
+	// later. If an annotation had another value before, its entry is KEY=VALUE, with the value escaped as in the query
+	// of a URL.
 	ProtectionAnnotation = "keel.tlspu.io/protected-by"
 )
 
-// RolloutPolicy limits how many nodes all rollouts together may disrupt. Its status is the
-// controller's record of the rollouts in progress. The controller creates it when needed.
+// RolloutPolicy limits how many nodes all rollouts together may disrupt, and when. Its status is the controller's
+// record of the rollouts in progress. A cluster has one RolloutPolicy, named default, which the controller creates if
+// it is missing.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,categories=keel
@@ -35,7 +37,7 @@ type RolloutPolicy struct {
 	// +optional
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
-	// Spec holds the limits.
+	// Spec holds the limits that all rollouts share.
 	// +optional
 	Spec RolloutPolicySpec `json:"spec,omitempty"`
 	// Status is written by the controller.
@@ -45,8 +47,8 @@ type RolloutPolicy struct {
 
 // RolloutPolicySpec holds the limits that all rollouts share.
 type RolloutPolicySpec struct {
-	// Budgets limit unavailable nodes. Every budget that selects a node applies to it. The
-	// default is 10% of all nodes, and one control-plane node.
+	// Budgets limit how many nodes may be unavailable before rollouts wait. Every budget that selects a node applies to
+	// that node. By default, 10% of all nodes and one control-plane node may be unavailable.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=32
@@ -58,8 +60,8 @@ type RolloutPolicySpec struct {
 	// +kubebuilder:validation:MaxItems=32
 	MaintenanceWindows []MaintenanceWindow `json:"maintenanceWindows,omitempty"`
 
-	// MaxNotReady is how many NotReady nodes a NodeConfig need not wait for before it is Ready. They
-	// get it when they return, and still count against the budgets.
+	// MaxNotReady is how many NotReady nodes a NodeConfig may leave out and still become Ready. Those nodes apply the
+	// NodeConfig when they return, and still count against the budgets. Defaults to 0.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	MaxNotReady int32 `json:"maxNotReady,omitempty"`
@@ -67,19 +69,20 @@ type RolloutPolicySpec struct {
 
 // Budget limits how many of the selected nodes may be NotReady, under pressure, cordoned or updating.
 type Budget struct {
-	// MaxUnavailable is a number or a percentage, which is rounded down to at least 1.
+	// MaxUnavailable is how many of the selected nodes may be unavailable, as a number or a percentage. A percentage is
+	// rounded down, but never to less than one node.
 	// +required
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:MaxLength=16
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 100000 : self.matches('^([1-9][0-9]?|100)%$')",message="must be a number from 1 to 100000, or a percentage from 1% to 100%"
 	MaxUnavailable intstr.IntOrString `json:"maxUnavailable"`
 
-	// NodeSelector defaults to all nodes.
+	// NodeSelector selects the nodes that the budget applies to. Defaults to all nodes.
 	// +optional
 	NodeSelector *metav1.LabelSelector `json:"nodeSelector,omitempty"`
 }
 
-// MaintenanceWindow is a recurring period of time.
+// MaintenanceWindow is a recurring period of time in which drains may start.
 type MaintenanceWindow struct {
 	// Days on which the window opens. Defaults to every day.
 	// +optional
@@ -87,37 +90,39 @@ type MaintenanceWindow struct {
 	// +kubebuilder:validation:items:Enum=Monday;Tuesday;Wednesday;Thursday;Friday;Saturday;Sunday
 	Days []string `json:"days,omitempty"`
 
-	// Start is the time of day, as HH:MM.
+	// Start is the time of day at which the window opens, as HH:MM.
 	// +required
 	// +kubebuilder:validation:Pattern=`^([01][0-9]|2[0-3]):[0-5][0-9]$`
 	Start string `json:"start"`
 
-	// End is the time of day, as HH:MM. If it is not after Start, it is on the next day.
+	// End is the time of day at which the window closes, as HH:MM. If End is not after Start, the window closes on the
+	// next day.
 	// +required
 	// +kubebuilder:validation:Pattern=`^([01][0-9]|2[0-3]):[0-5][0-9]$`
 	End string `json:"end"`
 
-	// TimeZone is an IANA name such as Europe/Berlin. Defaults to UTC.
+	// TimeZone is the time zone of the window, as an IANA name such as Europe/Berlin. Defaults to UTC.
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	TimeZone string `json:"timeZone,omitempty"`
 }
 
-// RolloutPolicyStatus records all slots and rollouts in one object, so that one optimistic
-// lock protects the budgets.
+// RolloutPolicyStatus records all update slots and rollouts of the cluster. They are in one object so that the API
+// server's optimistic locking keeps concurrent writes from exceeding a budget.
 type RolloutPolicyStatus struct {
 	// LastSlotID is the highest slot ID issued so far.
 	// +optional
 	LastSlotID int64 `json:"lastSlotID,omitempty"`
-	// Slots are the nodes that are being drained or updated.
+	// Slots are the update slots in use, one for each node that is being drained or updated.
 	// +optional
 	// +listType=atomic
 	Slots []Slot `json:"slots,omitempty"`
-	// Rollouts are the revisions that nodes are waiting for, or that have failed.
+	// Rollouts has an entry for each revision that nodes are waiting for, or that has failed.
 	// +optional
 	// +listType=atomic
 	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
-	// Prunable lists the NodeConfigs that are pruned when they are deleted. Each stays listed until it is pruned.
+	// Prunable lists the NodeConfigs that must be pruned from the nodes when they are deleted. A deleted NodeConfig
+	// remains in the list until the pruning is complete.
 	// +optional
 	// +listType=atomic
 	Prunable []Prunable `json:"prunable,omitempty"`
@@ -128,21 +133,22 @@ type RolloutPolicyStatus struct {
 }
 
 // VerifiedRevision records that a revision has passed the health checks, so that new nodes can apply it without a
-// canary. The record stays when the nodes that ran the checks are deleted.
+// canary. The record remains even if the nodes that ran the checks are deleted.
 type VerifiedRevision struct {
 	// UID of the NodeConfig.
 	UID types.UID `json:"uid"`
-	// Revision is its ID.
+	// Revision is the ID of the verified revision.
 	Revision string `json:"revision"`
-	// NodeSelector is the selector that the NodeConfig had. It says nothing about other nodes.
+	// NodeSelector is the selector that the NodeConfig had during the rollout. The revision is verified only for that
+	// selector, so a different selector needs a canary again.
 	// +optional
 	NodeSelector string `json:"nodeSelector,omitempty"`
-	// Time is when its rollout first completed.
+	// Time is when the rollout of the revision first completed.
 	Time metav1.Time `json:"time"`
 }
 
-// Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
-// NodeConfig is deleted.
+// Prunable is the controller's record of a NodeConfig with spec.prune. After the NodeConfig is deleted, the controller
+// uses this record to roll the pruning out to the nodes.
 type Prunable struct {
 	// Name of the NodeConfig.
 	Name string `json:"name"`
@@ -150,25 +156,28 @@ type Prunable struct {
 	UID types.UID `json:"uid"`
 	// CreationTime is when the NodeConfig was created.
 	CreationTime metav1.Time `json:"creationTime"`
-	// Rollout is its spec.rollout.
+	// Rollout is a copy of the NodeConfig's spec.rollout.
 	// +optional
 	// +kubebuilder:validation:Schemaless
 	// +kubebuilder:validation:Type=object
 	// +kubebuilder:pruning:PreserveUnknownFields
 	Rollout *Rollout `json:"rollout,omitempty"`
-	// DeletionTime is when the controller confirmed that the NodeConfig was deleted, and its CRD was not.
+	// DeletionTime is when the controller confirmed the deletion of the NodeConfig. A NodeConfig that disappears
+	// because its CRD was deleted does not count as deleted.
 	// +optional
 	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
 }
 
-// Tombstone returns an empty NodeConfig that replaces a deleted NodeConfig while the nodes are pruned. Agents and the
-// controller each build it from their own records. rollout may be nil.
+// Tombstone returns an empty NodeConfig that stands in for a deleted NodeConfig while the nodes are pruned. The
+// tombstone is not stored on the API server: the agents and the controller each build it from their own records.
+// rollout may be nil.
 func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 	if rollout == nil {
 		rollout = &Rollout{}
 	}
 
-	// An agent that restarts in the middle of the pruning finds the tombstone's own UID in its records.
+	// Do not append the suffix twice. An agent that restarts during the pruning finds the tombstone's UID in its
+	// records, and passes that UID here.
 	uid = types.UID(strings.TrimSuffix(string(uid), tombstoneSuffix))
 
 	return &NodeConfig{
@@ -179,7 +188,7 @@ func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 
 const tombstoneSuffix = "-deleted"
 
-// IsTombstone reports whether the NodeConfig is a result of Tombstone.
+// IsTombstone reports whether nc was built by Tombstone.
 func (nc *NodeConfig) IsTombstone() bool { return strings.HasSuffix(string(nc.UID), tombstoneSuffix) }
 
 // Slot is the controller's record of an update slot that is in use, while its node is being drained or updated.
@@ -188,15 +197,16 @@ type Slot struct {
 	Node string `json:"node"`
 	// NodeUID distinguishes the Node from a later one with the same name.
 	NodeUID types.UID `json:"nodeUID"`
-	// Spec is copied to spec.slot of the node's NodeState once the node is drained.
+	// Spec describes the slot. The controller copies it to spec.slot of the node's NodeState, after draining the node
+	// if that is required.
 	Spec SlotSpec `json:"spec"`
-	// Draining is true until the node's pods are gone.
+	// Draining is true while the controller is still evicting the node's pods.
 	// +optional
 	Draining bool `json:"draining,omitempty"`
-	// Since is when the drain, and afterwards the update, began.
+	// Since is when the current stage began: first the drain, and then the update.
 	Since metav1.Time `json:"since"`
-	// NodeDeletedTime is when the controller found the Node deleted. The slot stays for a few
-	// more seconds, until it is known whether the update had begun.
+	// NodeDeletedTime is when the controller noticed that the Node was deleted. The controller keeps the slot for a few
+	// more seconds, until it knows whether the node had begun the update.
 	// +optional
 	NodeDeletedTime *metav1.Time `json:"nodeDeletedTime,omitempty"`
 }
@@ -209,11 +219,11 @@ const (
 	RolloutProgressing RolloutState = "Progressing"
 	// RolloutBlocked means that nodes are waiting, for example for a budget or a window.
 	RolloutBlocked RolloutState = "Blocked"
-	// RolloutStalled means that only nodes remain whose drain has timed out.
+	// RolloutStalled means that the drain has timed out on every node that is still waiting.
 	RolloutStalled RolloutState = "Stalled"
 	// RolloutPaused means that the NodeConfig is paused or suspended.
 	RolloutPaused RolloutState = "Paused"
-	// RolloutHalted means that more than maxFailed nodes have failed, or that it was undone.
+	// RolloutHalted means that more than maxFailed nodes have failed, or that an operator has undone the rollout.
 	RolloutHalted RolloutState = "Halted"
 	// RolloutFinished means that no node is waiting, but some have failed.
 	RolloutFinished RolloutState = "Finished"
@@ -227,7 +237,8 @@ type RolloutProgress struct {
 	UID types.UID `json:"uid"`
 	// Revision is the revision that the agents have reported.
 	Revision string `json:"revision"`
-	// RepeatedAs is the latest other revision that agents have reported with the same content.
+	// RepeatedAs is the latest other revision ID under which agents have reported the same content, for example after a
+	// Secret got a new annotation.
 	// +optional
 	RepeatedAs string `json:"repeatedAs,omitempty"`
 	// ObservedGeneration is the latest generation for which an agent reported Revision.
@@ -244,9 +255,10 @@ type RolloutProgress struct {
 	// LastProgressTime is when a node last finished an update.
 	// +optional
 	LastProgressTime *metav1.Time `json:"lastProgressTime,omitempty"`
-	// FirstSlotID separates the updates of this rollout from earlier ones.
+	// FirstSlotID is the lowest slot ID that belongs to this rollout. Updates in slots with lower IDs belong to earlier
+	// rollouts.
 	FirstSlotID int64 `json:"firstSlotID"`
-	// Failures lists the first maxFailed+1 failed nodes, even after they are deleted.
+	// Failures lists the first maxFailed+1 nodes that have failed. An entry remains even if its Node is deleted.
 	// +optional
 	// +listType=atomic
 	Failures []NodeIssue `json:"failures,omitempty"`
@@ -255,14 +267,16 @@ type RolloutProgress struct {
 	// +optional
 	// +listType=atomic
 	Postponed []NodeIssue `json:"postponed,omitempty"`
-	// AlreadyNotReady lists the nodes that have been NotReady since before their update.
+	// AlreadyNotReady lists the nodes that have been NotReady since before their update. The revision is not blamed for
+	// their state.
 	// +optional
 	// +listType=atomic
 	AlreadyNotReady []string `json:"alreadyNotReady,omitempty"`
-	// Undo is set by keel rollout undo. It is not part of a spec, so GitOps tools leave it alone.
+	// Undo is a request to roll the revision back, which keel rollout undo sets. It is in the status rather than in a
+	// spec, so that GitOps tools do not revert it.
 	// +optional
 	Undo *Undo `json:"undo,omitempty"`
-	// Leaving is true if the revision prunes the NodeConfig from nodes that it no longer selects.
+	// Leaving is true if the revision prunes the NodeConfig from nodes that the NodeConfig no longer selects.
 	// +optional
 	Leaving bool `json:"leaving,omitempty"`
 }
@@ -272,11 +286,11 @@ func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.Sta
 
 // Undo is an operator's request to halt a rollout, and to roll back all nodes that its revision has changed.
 type Undo struct {
-	// Revision is the last good revision, if nodes have a record of one. New nodes that have it
-	// lose their startup taint.
+	// Revision is the last good revision, if the nodes have a record of one. The controller removes the startup taint
+	// from new nodes that run this revision.
 	// +optional
 	Revision string `json:"revision,omitempty"`
-	// ReleaseNewNodes also removes the startup taint from nodes that have no revision at all.
+	// ReleaseNewNodes also removes the startup taint from new nodes that have applied no revision of the NodeConfig.
 	// +optional
 	ReleaseNewNodes bool `json:"releaseNewNodes,omitempty"`
 }
@@ -285,14 +299,14 @@ type Undo struct {
 type NodeIssue struct {
 	// Node is the name of the Node.
 	Node string `json:"node"`
-	// Message is the cause.
+	// Message describes the problem.
 	Message string `json:"message"`
-	// Time is when the controller recorded it.
+	// Time is when the controller recorded the problem.
 	Time metav1.Time `json:"time"`
-	// FailedDrains counts the drains of a postponed node that have timed out.
+	// FailedDrains is how many drains of a postponed node have timed out.
 	// +optional
 	FailedDrains int32 `json:"failedDrains,omitempty"`
-	// FailedJoins counts the attempts of a new node that have failed.
+	// FailedJoins is how many times a new node has failed to apply the revision.
 	// +optional
 	FailedJoins int32 `json:"failedJoins,omitempty"`
 }

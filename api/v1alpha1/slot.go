@@ -6,41 +6,47 @@ import "reflect"
 type Purpose string
 
 const (
-	// PurposeCanary tests a revision. A failure counts against it.
+	// PurposeCanary tests a new revision on the node. If the update fails, the revision is blamed.
 	PurposeCanary Purpose = "Canary"
-	// PurposeJoin gives verified revisions to a new node. A failure is the node's own, and is retried.
+	// PurposeJoin applies verified revisions to a new node. If the update fails, the node is blamed and tries again
+	// later.
 	PurposeJoin Purpose = "Join"
-	// PurposeRepair undoes or corrects a revision. The damage does not count against the budgets.
+	// PurposeRepair undoes or corrects a bad revision. The nodes that the bad revision has made unavailable do not
+	// count against the budgets, so they cannot block the repair.
 	PurposeRepair Purpose = "Repair"
 )
 
 // SlotSpec describes an update slot: the controller's permission for one node to apply revisions, or to roll one
 // back.
 type SlotSpec struct {
-	// ID increases with every slot in the cluster.
+	// ID identifies the slot. Each new slot in the cluster has a higher ID than all earlier slots.
 	ID int64 `json:"id"`
-	// Purpose is Canary, Join or Repair.
+	// Purpose is why the node gets the slot: Canary (to test a new revision), Join (to apply verified revisions to a
+	// new node) or Repair (to undo or correct a bad revision).
 	// +optional
 	Purpose Purpose `json:"purpose,omitempty"`
 	// NodeConfig is the name of the NodeConfig.
 	NodeConfig string `json:"nodeConfig"`
 	// Revision is the revision to apply or to roll back.
 	Revision string `json:"revision"`
-	// With lists the revisions that follow it. All share one reboot, one run of the checks and one outcome.
+	// With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
+	// revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
+	// back together.
 	// +optional
 	// +listType=atomic
 	With []SlotRevision `json:"with,omitempty"`
 	// Rollback makes the node return to its previous revision.
 	// +optional
 	Rollback bool `json:"rollback,omitempty"`
-	// Disruption is what the controller has prepared the node for.
+	// Disruption is the disruption that the node may undergo in this slot: None, Drain or Reboot. For Drain and Reboot,
+	// the controller has drained the node.
 	// +optional
 	Disruption Disruption `json:"disruption,omitempty"`
-	// Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-	// success widens no wave.
+	// Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
+	// node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
 	// +optional
 	Starting bool `json:"starting,omitempty"`
-	// Revoked slots can no longer be accepted.
+	// Revoked is true if the controller has withdrawn the slot. The agent can then no longer accept it.
 	// +optional
 	Revoked bool `json:"revoked,omitempty"`
 }
@@ -73,10 +79,10 @@ func (s SlotSpec) RevisionOf(name string) string {
 	return ""
 }
 
-// Covers reports whether the slot concerns a NodeConfig.
+// Covers reports whether the slot includes a revision of the named NodeConfig.
 func (s SlotSpec) Covers(name string) bool { return s.NodeConfig == name || s.RevisionOf(name) != "" }
 
-// For returns the part of the slot that concerns one NodeConfig.
+// For returns a copy of the slot that includes only the revision of the named NodeConfig.
 func (s SlotSpec) For(name string) SlotSpec {
 	s.Revision = s.RevisionOf(name)
 	s.NodeConfig = name

@@ -4,7 +4,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Validate runs the checks that need neither a handler nor a host.
+// Validate returns the problems of a NodeConfig that can be found without a handler or a host. For example, it checks
+// names and limits, but not whether a handler accepts the parameters.
 func (nc *NodeConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(nc.Name))

@@ -25,9 +25,10 @@ import (
 const (
 	commandName = "check-pod"
 
-	// attemptTimeout bounds one connection or lookup.
+	// attemptTimeout limits one connection attempt or DNS lookup.
 	attemptTimeout = 2 * time.Second
-	// retryTime allows for a network plugin that applies its policies to a pod only after the pod has started.
+	// retryTime is how long a failing probe is repeated. Some network plugins apply their policies to a pod only after
+	// the pod has started.
 	retryTime = 4 * time.Second
 )
 
@@ -57,10 +58,11 @@ You do not need to run it yourself.`,
 	}
 }
 
-// listen keeps ports open until the Pod is deleted. The kernel completes the connections.
+// listen keeps the TCP ports open until the Pod is deleted. It never calls Accept, because the kernel completes the TCP
+// handshake by itself.
 func listen(ctx context.Context, ports []string) error {
 	for _, port := range ports {
-		// A sidecar may have taken it, which serves as well.
+		// An error is ignored. A sidecar may already listen on the port, which works just as well for the test.
 		if listener, err := new(net.ListenConfig).Listen(ctx, "tcp", ":"+port); err == nil {
 			defer listener.Close() //nolint:errcheck // nothing was accepted
 		}
@@ -71,14 +73,15 @@ func listen(ctx context.Context, ports []string) error {
 	return nil
 }
 
-// connect writes a report, once the other container listens on the ports.
+// connect tests the kubernetes Service and cluster DNS, and writes the result to the container's termination message.
+// Before it does so, it waits up to retryTime for the other container to listen on the ports.
 func connect(ctx context.Context, ports []string) error {
 	log, err := os.OpenFile(corev1.TerminationMessagePathDefault, os.O_WRONLY, 0) //nolint:forbidigo // not a host's file
 	if err != nil {
 		return fmt.Errorf("this command only works in a pod: %w", err)
 	}
 
-	// KUBERNETES_SERVICE_HOST may be set to bypass the Service.
+	// Read KUBERNETES_PORT, because a cluster may override KUBERNETES_SERVICE_HOST to bypass the Service.
 	service := strings.TrimPrefix(os.Getenv("KUBERNETES_PORT"), "tcp://")
 	result := v1alpha1.CheckPodReport{DNS: readResolvConf("/etc/resolv.conf")}
 
@@ -96,7 +99,8 @@ func connect(ctx context.Context, ports []string) error {
 	return errors.Join(json.NewEncoder(log).Encode(result), log.Close(), ctx.Err())
 }
 
-// retry returns the last error of a probe that keeps failing, or "".
+// retry repeats a probe until it succeeds or retryTime has passed. It returns "" on success, and otherwise the text of
+// the last error.
 func retry(ctx context.Context, probe func(context.Context, string) error, address string) string {
 	var last error
 
@@ -112,8 +116,8 @@ func retry(ctx context.Context, probe func(context.Context, string) error, addre
 	return report.OneLine(last)
 }
 
-// handshake does more than connect, because the proxy of a service mesh accepts any connection. It sends no data, so
-// the server's identity does not matter.
+// handshake completes a TLS handshake with address. A TCP connection alone would prove nothing, because the proxy of a
+// service mesh accepts every connection. No data is sent, so the server's certificate need not be verified.
 func handshake(ctx context.Context, address string) error {
 	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
 
@@ -128,7 +132,8 @@ func handshake(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// lookUp uses the search path, as applications do.
+// lookUp resolves the name of the kubernetes Service through the pod's DNS search path, as an application would. server
+// is only used in the error message.
 func lookUp(ctx context.Context, server string) error {
 	const name = "kubernetes.default.svc"
 
@@ -145,7 +150,8 @@ func lookUp(ctx context.Context, server string) error {
 	}
 }
 
-// readResolvConf returns the zero value for a file without a name server.
+// readResolvConf returns the first name server and the cluster domain from a resolv.conf file. It returns the zero
+// value if the file is unreadable or lists no name server.
 func readResolvConf(file string) (found v1alpha1.ClusterDNS) {
 	config, err := dns.ClientConfigFromFile(file)
 	if err != nil || len(config.Servers) == 0 {

@@ -16,14 +16,16 @@ import (
 
 const execTimeout = 10 * time.Second
 
-// An Executor takes the path of kubectl exec: through the API server and the kubelet, to the runtime's streaming server.
+// An Executor runs a command in a check Pod in the same way as kubectl exec. This tests the whole path from the API
+// server through the kubelet to the streaming server of the container runtime.
 type Executor struct {
 	Config *rest.Config
 	// Core is a client of the core API group.
 	Core rest.Interface
 }
 
-// Exec runs a command in a check Pod. The outcome is empty if the cluster does not allow that.
+// Exec runs "keel version" in a check Pod and returns whether that worked. The outcome is empty if the API server
+// refuses the request, for example because a policy forbids exec.
 func (e Executor) Exec(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
@@ -52,7 +54,8 @@ func (e Executor) Exec(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
 	}
 }
 
-// A refusalDetector notes whether the API server has refused a request. The errors of remotecommand lack the status.
+// A refusalDetector is an http.RoundTripper that records whether the API server refused the last request. It is needed
+// because the errors of package remotecommand do not include the HTTP status.
 type refusalDetector struct {
 	next      http.RoundTripper
 	isRefused bool

@@ -1,8 +1,9 @@
-// Package checkpod defines the Pod that tests a node before and after an update: its manifest, the program that it
-// runs, and how to read its status.
+// Package checkpod defines the check Pod, which tests a node before and after an update. The controller builds the Pod
+// with New, reads the outcome with Result, and tests kubectl exec with an Executor. Command is the program that runs
+// inside the Pod.
 //
-// It is an ordinary Pod, so it depends on the kubelet, the runtime and the network plugin just as workloads do. It has
-// no privileges and no credentials.
+// A check Pod is an ordinary Pod, so it depends on the kubelet, the container runtime and the network plugin just as
+// workloads do. It has no privileges and no credentials.
 package checkpod
 
 import (
@@ -27,25 +28,26 @@ import (
 const (
 	// StartTimeout is how long a node may take to run the Pod.
 	StartTimeout = 40 * time.Second
-	// lifetime ends the containers of a Pod that no controller deletes.
+	// lifetime is the Pod's activeDeadlineSeconds. It stops the containers if the controller never deletes the Pod.
 	lifetime = 5 * time.Minute
 
 	connectContainer = "connect"
 	listenContainer  = "listen"
 )
 
-// Namespace returns the namespace of the check Pods of a controller that runs in the given one.
+// Namespace returns the namespace for check Pods, given the namespace in which the controller runs.
 func Namespace(ofController string) string { return ofController + "-checks" }
 
-// Name returns the name of the Pod for a request. It lets a new leader find the Pod of the previous one.
+// Name returns the name of the Pod for a request. The name is deterministic, so that a new leader finds the Pod that
+// the previous leader created.
 func Name(node string, request v1alpha1.CheckPodRequest) string {
 	sum := sha256.Sum256(fmt.Append(nil, node, "/", request.ID))
 
 	return fmt.Sprintf("%s-%x", v1alpha1.CheckPodName, sum[:8])
 }
 
-// New returns the Pod for a request. It satisfies the Pod Security Standard "restricted". It bypasses the scheduler,
-// so it also runs on a node that is cordoned or tainted.
+// New returns the check Pod for a request. The Pod satisfies the Pod Security Standard "restricted". It bypasses the
+// scheduler, so it also runs on a node that is cordoned or tainted.
 func New(namespace, node, image string, request v1alpha1.CheckPodRequest) *corev1.Pod {
 	const nonRoot = int64(65532)
 
@@ -62,11 +64,12 @@ func New(namespace, node, image string, request v1alpha1.CheckPodRequest) *corev
 			Annotations: map[string]string{"linkerd.io/inject": "disabled"},
 		},
 		Spec: corev1.PodSpec{
-			NodeName:                      node,
-			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-			RestartPolicy:                 corev1.RestartPolicyNever,
-			ActiveDeadlineSeconds:         new(int64(lifetime / time.Second)),
-			TerminationGracePeriodSeconds: new(int64(0)), // so that a broken kubelet cannot hold up its deletion
+			NodeName:              node,
+			Tolerations:           []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			RestartPolicy:         corev1.RestartPolicyNever,
+			ActiveDeadlineSeconds: new(int64(lifetime / time.Second)),
+			// Without a grace period, a broken kubelet cannot delay the deletion of the Pod.
+			TerminationGracePeriodSeconds: new(int64(0)),
 			AutomountServiceAccountToken:  new(false),
 			SecurityContext: &corev1.PodSecurityContext{
 				RunAsNonRoot:   new(true),
@@ -81,7 +84,7 @@ func New(namespace, node, image string, request v1alpha1.CheckPodRequest) *corev
 		pod.Spec.SecurityContext.Sysctls = []corev1.Sysctl{{Name: "net.ipv4.ip_unprivileged_port_start", Value: "0"}}
 	}
 
-	// The listener also shows that the sandbox stays.
+	// The listener runs even if there are no ports. It keeps running, which shows that the sandbox stays up.
 	pod.Spec.Containers = []corev1.Container{
 		container(listenContainer, image, append([]string{"--listen"}, ports...)),
 		container(connectContainer, image, ports),
@@ -96,7 +99,7 @@ func container(name, image string, args []string) corev1.Container {
 		Image:           image,
 		ImagePullPolicy: corev1.PullIfNotPresent,
 		Args:            append([]string{commandName}, args...),
-		// It fits on a full node. Many clusters insist on limits.
+		// Requests of zero let the Pod fit on a full node. Limits are set because many clusters require them.
 		Resources: corev1.ResourceRequirements{
 			Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
 			Limits:   corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("128Mi")},
@@ -113,7 +116,7 @@ func isOwn(container string) bool {
 	return container == connectContainer || container == listenContainer
 }
 
-// Injected returns the names of the containers that admission has added to the Pod.
+// Injected returns the names of the containers that admission control has added to the Pod, such as sidecars.
 func Injected(pod *corev1.Pod) (names []string) {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if !isOwn(c.Name) {
@@ -124,7 +127,8 @@ func Injected(pod *corev1.Pod) (names []string) {
 	return names
 }
 
-// Untested returns the result for a Pod that says nothing about its node.
+// Untested returns the result for a check that could not test the node, for example because a quota refused the Pod.
+// The node neither passes nor fails.
 func Untested(cause string) *v1alpha1.CheckPodResult {
 	return &v1alpha1.CheckPodResult{Message: shorten(cause)}
 }
@@ -133,11 +137,12 @@ func failed(cause string) *v1alpha1.CheckPodResult {
 	return &v1alpha1.CheckPodResult{Start: v1alpha1.OutcomeFailed, Message: shorten(cause)}
 }
 
-// noise matches the wrapping of gRPC, IDs that differ with each attempt, and containerd's search for the log of a runtime
-// that never ran.
+// noise matches the parts of an error message that do not help the reader: the gRPC prefix, container IDs that differ
+// with each attempt, and containerd's complaint that it found no log of an OCI runtime that never ran.
 var noise = regexp.MustCompile(`rpc error: code = \w+ desc = | "[0-9a-f]{64}"|unable to retrieve OCI runtime error \([^)]*\): `)
 
-// shorten keeps the end of a message, where the kubelet and the runtime put the cause.
+// shorten removes noise from a message and limits its length. It keeps the end, because that is where the kubelet and
+// the runtime put the cause.
 func shorten(message string) string {
 	const limit = 220
 
@@ -149,11 +154,12 @@ func shorten(message string) string {
 	return message
 }
 
-// Result reads the status of a check Pod, and its Events. It returns nil while the Pod is still starting or testing.
+// Result derives the result of a check from the Pod's status and Events. It returns nil while the Pod is still starting
+// or testing.
 func Result(pod *corev1.Pod, events []corev1.Event, now time.Time) *v1alpha1.CheckPodResult {
 	switch reason := pod.Status.Reason; {
 	case pod.DeletionTimestamp != nil:
-		return nil // its replacement answers
+		return nil // the Pod that replaces this one will provide the result
 	case strings.HasPrefix(reason, "OutOf"), reason == "Preempting", reason == "DeadlineExceeded":
 		return Untested(pod.Status.Message)
 	case pod.Status.Phase == corev1.PodFailed && reason != "":
@@ -182,6 +188,8 @@ func Result(pod *corev1.Pod, events []corev1.Event, now time.Time) *v1alpha1.Che
 	return failed(cause)
 }
 
+// resultOfContainers derives the result from the states of the Pod's two containers, or returns nil if there is no
+// result yet. The check passes once the connect container has written its report and the listener is running.
 func resultOfContainers(pod *corev1.Pod) *v1alpha1.CheckPodResult {
 	passed := &v1alpha1.CheckPodResult{Start: v1alpha1.OutcomePassed, IP: pod.Status.PodIP}
 
@@ -193,7 +201,8 @@ func resultOfContainers(pod *corev1.Pod) *v1alpha1.CheckPodResult {
 
 		switch {
 		case !isOwn(c.Name):
-		case strings.Contains(waiting.Reason, "ImagePull"): // the node has the image, so a policy has forced the pull
+		case strings.Contains(waiting.Reason, "ImagePull"):
+			// The image is already on the node, so a cluster policy must have forced the pull.
 			return Untested(waiting.Message)
 		case strings.HasSuffix(waiting.Reason, "Error"):
 			return failed(waiting.Message)

@@ -22,7 +22,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/checkpod"
 )
 
-// NameLabel is the label of Keel's Pods that tells which component they run.
+// NameLabel is the label that says which of Keel's components a Pod runs.
 const NameLabel = "app.kubernetes.io/name"
 
 // The values of NameLabel for the agents, and the names of their DaemonSets.
@@ -36,9 +36,10 @@ const agentDownMessage = "its agent has no ready Pod, so nothing checks the node
 // AgentPods finds out which nodes have a running agent, from the Pods of the agent's DaemonSet. The agents' results
 // cannot show that, because an idle agent writes nothing.
 type AgentPods struct {
-	// Namespace of the Pods. If it is empty, agents do not run in Pods, and all count as alive.
+	// Namespace is the namespace of the Pods. If it is empty, the agents do not run in Pods, and every agent is assumed
+	// to be alive.
 	Namespace string
-	// Name is the value of their label app.kubernetes.io/name.
+	// Name is the value of NameLabel on the Pods.
 	Name string
 }
 
@@ -53,8 +54,8 @@ func (s settings) agentPods() (node, kataPods AgentPods) {
 
 // +kubebuilder:rbac:groups="",resources=pods,verbs=list;watch
 
-// podCache caches the check Pods of a controller in the given namespace. Of the Pods of the agents and of the control
-// plane, it keeps the few fields that are read.
+// podCache returns the Pod cache options for a controller that runs in the given namespace. Check Pods are cached in
+// full. The Pods of the agents and of the control plane are trimmed to the few fields that the controller reads.
 func podCache(namespace string) cache.ByObject {
 	trim := func(obj any) (any, error) {
 		pod, ok := obj.(*corev1.Pod)
@@ -66,7 +67,8 @@ func podCache(namespace string) cache.ByObject {
 
 		for _, c := range pod.Spec.Containers {
 			if c.Name == "keel" {
-				spec.Containers = []corev1.Container{{Name: c.Name, Image: c.Image}} // a Pod may be trimmed twice
+				// Keep the name too, because a Pod may be trimmed a second time.
+				spec.Containers = []corev1.Container{{Name: c.Name, Image: c.Image}}
 			}
 		}
 
@@ -103,7 +105,7 @@ func (a AgentPods) list(ctx context.Context, c client.Reader) ([]corev1.Pod, err
 	return pods.Items, nil
 }
 
-// down returns a function that reports whether a node lacks a living agent.
+// down returns a function that reports whether a node lacks a ready agent Pod.
 func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string) bool, error) {
 	if a.Namespace == "" {
 		return func(string) bool { return false }, nil
@@ -124,7 +126,7 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 	return func(node string) bool { return !alive[node] }, nil
 }
 
-// listNodes returns all cached Nodes by name, with the state of their agents.
+// listNodes returns all cached Nodes by name, with agentDown set from the agents' Pods.
 func (a AgentPods) listNodes(ctx context.Context, c client.Reader) (map[string]*nodeInfo, error) {
 	isDown, err := a.down(ctx, c)
 	if err != nil {
@@ -134,7 +136,8 @@ func (a AgentPods) listNodes(ctx context.Context, c client.Reader) (map[string]*
 	return listNodesWithAgents(ctx, c, isDown)
 }
 
-// listNodesWithAgents returns all cached Nodes by name. If agentDown is nil, all agents count as alive.
+// listNodesWithAgents returns all cached Nodes by name, and uses agentDown to mark those without a running agent. If
+// agentDown is nil, every agent is assumed to be alive.
 func listNodesWithAgents(
 	ctx context.Context,
 	c client.Reader,
@@ -148,7 +151,8 @@ func listNodesWithAgents(
 	return nodes, err
 }
 
-// watch makes a controller react when an agent comes or goes.
+// watch adds a watch to b that calls enqueue when an agent's Pod is created or deleted, or when the result of IsAlive
+// changes for the Pod.
 func (a AgentPods) watch(b *builder.Builder, enqueue handler.EventHandler) *builder.Builder {
 	if a.Namespace == "" {
 		return b

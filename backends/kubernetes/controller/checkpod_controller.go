@@ -17,24 +17,24 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
-// eventInterval is how often the Events of a check Pod are read while it does not start.
+// eventInterval is how often the controller reads the Events of a check Pod that has not started yet.
 const eventInterval = 3 * time.Second
 
-// CheckPodReconciler runs the check Pod that the agent of a node asks for, reports the result, and deletes all other
-// check Pods. See checks.yaml for its permissions.
+// CheckPodReconciler runs the check Pod that a node's agent requests, writes the result to the NodeState, and deletes
+// the node's other check Pods. Its permissions are in deploy/kubernetes/controller/checks.yaml.
 type CheckPodReconciler struct {
 	client.Client
 	APIReader client.Reader
 	Observer  observation.Observer
-	// Exec is that of a checkpod.Executor.
+	// Exec runs a command in a check Pod. See checkpod.Executor.Exec.
 	Exec func(context.Context, *corev1.Pod) v1alpha1.Outcome
-	// Namespace is that of the check Pods.
+	// Namespace is the namespace in which the check Pods run.
 	Namespace string
-	// Agents provide the image.
+	// Agents lists the agents whose container image a check Pod may use, in order of preference.
 	Agents []AgentPods
 }
 
-// Reconcile sets spec.checkPod of a NodeState.
+// Reconcile answers the check Pod request in a NodeState by setting spec.checkPod.
 func (r *CheckPodReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	state := new(v1alpha1.NodeState)
 	if err := r.Get(ctx, req.NamespacedName, state); client.IgnoreNotFound(err) != nil {
@@ -73,7 +73,8 @@ func (r *CheckPodReconciler) Reconcile(ctx context.Context, req ctrl.Request) (c
 	return ctrl.Result{}, setSpecField(ctx, r, state, "checkPod", result)
 }
 
-// keepOnly deletes the check Pods of a node, except for the one that it returns. That may be nil.
+// keepOnly deletes all check Pods of a node except the one with the given name. It returns that Pod, or nil if the Pod
+// does not exist.
 func (r *CheckPodReconciler) keepOnly(ctx context.Context, node, name string) (kept *corev1.Pod, _ error) {
 	var pods corev1.PodList
 	if err := r.List(ctx, &pods, client.InNamespace(r.Namespace), client.UnsafeDisableDeepCopy); err != nil {
@@ -95,7 +96,8 @@ func (r *CheckPodReconciler) keepOnly(ctx context.Context, node, name string) (k
 	return kept, nil
 }
 
-// create returns a result only if the Pod cannot be had.
+// create creates the check Pod for a request, and normally returns a nil result. It returns an "untested" result if
+// there is no image to use, or if the API server refuses the Pod.
 func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
 	image, err := r.imageOn(ctx, node)
 	if err != nil {
@@ -113,15 +115,17 @@ func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1
 	return nil, err
 }
 
-// isRefusal reports whether the API server has answered that it will not admit an object. A webhook may use any code.
+// isRefusal reports whether err means that the API server refused to admit an object. An admission webhook may use any
+// status code, so every error response is a refusal unless it says that the server is busy.
 func isRefusal(err error) bool {
-	_, hasAnswered := err.(apierrors.APIStatus) // the client does not wrap it
+	_, hasAnswered := err.(apierrors.APIStatus) // the client does not wrap API errors
 	isBusy := apierrors.IsTooManyRequests(err) || apierrors.IsServiceUnavailable(err)
 
 	return hasAnswered && !isBusy
 }
 
-// imageOn returns the image of an agent on the node, or "". The node has it, so it needs no registry.
+// imageOn returns the container image of an agent Pod on the node, or "" if there is no such Pod. That image is already
+// on the node, so the check Pod can start without a registry.
 func (r *CheckPodReconciler) imageOn(ctx context.Context, node string) (string, error) {
 	for _, agents := range r.Agents {
 		pods, err := agents.list(ctx, r)
@@ -139,14 +143,16 @@ func (r *CheckPodReconciler) imageOn(ctx context.Context, node string) (string, 
 	return "", nil
 }
 
-// evaluate returns nil until the Pod has a result.
+// evaluate returns the result of a check Pod, or nil if there is none yet. If the Pod has started successfully,
+// evaluate also tests its ports and, on request, kubectl exec.
 func (r *CheckPodReconciler) evaluate(ctx context.Context, pod *corev1.Pod, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
 	var events corev1.EventList
 
 	now := r.Observer.Now()
 	if pod.Status.Phase == corev1.PodPending && now.Sub(pod.CreationTimestamp.Time) >= eventInterval {
 		ofPod := client.MatchingFields{"involvedObject.uid": string(pod.UID)}
-		_ = r.APIReader.List(ctx, &events, client.InNamespace(r.Namespace), ofPod) // without them, it times out
+		// An error is ignored. Without the Events, a Pod that cannot start still fails by its timeout.
+		_ = r.APIReader.List(ctx, &events, client.InNamespace(r.Namespace), ofPod)
 	}
 
 	result := checkpod.Result(pod, events.Items, now)

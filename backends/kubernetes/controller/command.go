@@ -98,10 +98,11 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	return mgr.Start(ctx)
 }
 
-// awaitAPIServer keeps a pod from exiting again and again while the only API server restarts. The kubelet would then
-// leave it down for minutes. The manager reports an error that lasts.
+// awaitAPIServer waits up to 90 seconds for the API server to become ready. Without this wait, the controller would
+// exit again and again while the only API server restarts, and the kubelet's crash backoff would then keep the pod down
+// for minutes. If the API server is still not ready afterwards, the manager reports the error.
 func awaitAPIServer(ctx context.Context, config *rest.Config, log *slog.Logger) {
-	const timeout = 90 * time.Second // within the liveness probe's
+	const timeout = 90 * time.Second // shorter than the time that the liveness probe allows
 
 	api, err := discovery.NewDiscoveryClientForConfig(config)
 	if err != nil {

@@ -35,8 +35,8 @@ const (
 	reasonClusterUnreachable = "ClusterUnreachable"
 )
 
-// setReadiness sets the Ready condition and its kstatus companions. An object that is not
-// ready is either Stalled or Reconciling; each of these is present only while it is true.
+// setReadiness sets the Ready condition, and the Stalled and Reconciling conditions that kstatus defines. An object
+// that is not ready is either Stalled or Reconciling. Each of these two is present only while it is true.
 func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalled bool) {
 	ready.Type = v1alpha1.ReadyCondition
 	meta.SetStatusCondition(conditions, ready)
@@ -58,7 +58,7 @@ func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalle
 	}
 }
 
-// recordEvent emits an Event whose type follows from the reason.
+// recordEvent emits an Event for obj. The reason determines whether the Event is Normal or a Warning.
 func recordEvent(recorder events.EventRecorder, obj runtime.Object, action, reason, message string) {
 	const maxNoteBytes = 1024 // enforced by the API server
 	eventType := corev1.EventTypeWarning

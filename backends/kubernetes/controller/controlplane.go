@@ -28,7 +28,7 @@ type liveControlPlane struct {
 	config    *rest.Config
 	agents    AgentPods
 	now       func() time.Time
-	// asking has a lock for each node, because a NodeState holds one ConnectionRequest.
+	// asking serializes the calls of ConnectFrom for each node, because a NodeState holds only one ConnectionRequest.
 	asking keymutex.KeyMutex
 }
 
@@ -58,7 +58,7 @@ func (c liveControlPlane) Peers(ctx context.Context, of string) (member, worker 
 	for i := range nodes.Items {
 		switch n := rollout.NewNode(&nodes.Items[i]); {
 		case n.Name == of, !n.Ready, n.Starting, n.Protected, isDown(n.Name):
-		case states[n.Name] == nil: // its agent cannot be asked
+		case states[n.Name] == nil: // an agent can only be asked through its NodeState
 		case n.IsControlPlane():
 			member = max(member, n.Name)
 		default:
@@ -79,7 +79,7 @@ func (c liveControlPlane) ConnectFrom(ctx context.Context, node string, addresse
 	base := state.DeepCopy()
 	state.Spec.ConnectionRequest = &request
 
-	// A node that has had no slot has no spec yet, so this is a merge.
+	// Use a merge patch, because the NodeState has no spec yet if the node has never had a slot.
 	if c.cached.Patch(ctx, state, client.MergeFrom(base)) != nil {
 		return nil
 	}

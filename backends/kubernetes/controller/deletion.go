@@ -18,7 +18,9 @@ import (
 
 // +kubebuilder:rbac:groups=apiextensions.k8s.io,resources=customresourcedefinitions,resourceNames=nodeconfigs.keel.tlspu.io,verbs=get
 
-// explainDeletions returns rollout.Cluster.Deletions. It bypasses the cache, because the answer prunes nodes.
+// explainDeletions finds out why NodeConfigs have vanished, and returns the value for rollout.Cluster.Deletions. An
+// entry is true if the NodeConfig was deleted on purpose, and false if it disappeared together with its CRD. The
+// function bypasses the cache, because a wrong answer would prune the NodeConfig from the nodes.
 func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha1.Prunable) (map[types.UID]bool, error) {
 	if len(vanished) == 0 {
 		return nil, nil
@@ -31,7 +33,8 @@ func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha
 		return nil, fmt.Errorf("list NodeConfigs: %w", err)
 	}
 
-	// A CRD is marked as deleted before its objects go, so it is read after them.
+	// Read the CRD after listing the objects. The API server marks a CRD as deleted before it removes the objects, so
+	// this order cannot miss that the CRD's deletion is the cause.
 	crd := &metav1.PartialObjectMetadata{
 		TypeMeta: metav1.TypeMeta{APIVersion: "apiextensions.k8s.io/v1", Kind: "CustomResourceDefinition"},
 	}
@@ -56,17 +59,20 @@ func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha
 	return deletions, nil
 }
 
-// pruneOptOuts remembers the NodeConfigs that did not ask for pruning when they were deleted. A reconcile may
-// never see that version: kubectl patch and kubectl delete can follow each other within milliseconds.
+// pruneOptOuts remembers the NodeConfigs that did not ask for pruning at the moment of their deletion. A reconcile may
+// never see that last version: a kubectl patch that turns pruning off and a kubectl delete can follow each other within
+// milliseconds.
 type pruneOptOuts struct {
 	mu   sync.Mutex
-	uids []types.UID // the oldest first
+	uids []types.UID // oldest first
 }
 
-// maxPruneOptOuts bounds the memory. A UID is needed only until the next reconcile has been stored.
+// maxPruneOptOuts limits how many UIDs are remembered. A UID is needed only until the next reconcile has stored its
+// decision.
 const maxPruneOptOuts = 4096
 
-// record is a predicate that lets each deletion through.
+// record remembers a deleted NodeConfig that did not ask for pruning. It is used as a watch predicate, and always
+// returns true so that no deletion is filtered out.
 func (o *pruneOptOuts) record(e event.DeleteEvent) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -79,7 +85,8 @@ func (o *pruneOptOuts) record(e event.DeleteEvent) bool {
 	return true
 }
 
-// overrule returns rollout.Cluster.Deletions, in which none of these counts as a request to prune.
+// overrule sets the entry of each remembered NodeConfig in deletions to false, so that the NodeConfig is not pruned. It
+// returns the updated map, which is the value for rollout.Cluster.Deletions.
 func (o *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -7,22 +7,24 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// claim is an owner's request to deliver a source to a Node.
+// claim is the request of a KataConfig or ScheduledMachine (the owner) to deliver the content of a source to a Node.
 type claim struct {
 	owner  ownerRef
 	ref    kata.Ref
 	source sourceStatus
-	// paused claims keep their Nodes unchanged and acquire no new ones.
+	// paused means that the claim leaves the Nodes that it owns unchanged, and acquires no new Nodes.
 	paused bool
-	// exclusive claims overwrite a reference that has no owner. 5-Spot's own controller
+	// exclusive means that the claim may overwrite a reference annotation that has no owner. 5-Spot's own controller
 	// writes such references for the same ScheduledMachines.
 	exclusive bool
-	// rollout is the value of kata.RolloutAnnotation, if new content needs a slot for each Node.
+	// rollout is the value for kata.RolloutAnnotation. It is set if each Node needs an update slot to apply new
+	// content.
 	rollout string
 }
 
-// refAnnotation returns the reference annotation for a Node. An equivalent value is kept
-// verbatim, or two controllers that order keys differently would overwrite each other forever.
+// refAnnotation returns the value that the Node's reference annotation should have. If the current value is equivalent,
+// it is returned verbatim. Otherwise, two controllers that order the keys differently would overwrite each other's
+// value forever.
 func (c *claim) refAnnotation(n *nodeInfo) string {
 	value := c.ref.String()
 	if n.ref != "" && n.ref != value {
@@ -34,8 +36,8 @@ func (c *claim) refAnnotation(n *nodeInfo) string {
 	return value
 }
 
-// assignment is the label and the annotations that the controller manages on a Node.
-// Empty values are absent.
+// assignment holds the values of the label and the annotations that the controller manages on a Node. An empty value
+// means that the label or annotation is absent.
 type assignment struct {
 	label   string
 	ref     string
@@ -47,8 +49,8 @@ func (n *nodeInfo) assignment() assignment {
 	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, rollout: n.rollout}
 }
 
-// desiredAssignment returns the assignment that a Node should have. c is the oldest claim on
-// the Node, or nil. Nodes owned from outside scope are never changed.
+// desiredAssignment returns the assignment that a Node should have. c is the oldest claim on the Node, or nil. A Node
+// whose owner is outside scope keeps its current assignment.
 func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	current := n.ownership()
 	switch {
@@ -61,15 +63,15 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	case c.source.available():
 		return assign(n, c)
 	case c.exclusive && c.source.reason == reasonKeyNotFound && n.ref == c.refAnnotation(n):
-		// 5-Spot does not check keys and would restore the reference every minute. The agent
-		// removes the file either way.
+		// Keep the reference. 5-Spot does not check whether the key exists, and would restore the reference every
+		// minute. The agent removes the file in either case.
 		return n.assignment()
 	case c.source.missing():
 		return release(n)
 	}
 
-	// The source is unreadable, invalid or not resolved yet. The agent reads it by itself, and must
-	// know of a rollout before it finds new content there.
+	// The source is unreadable, invalid or not resolved yet, so keep the assignment. Only the rollout annotation is
+	// updated: the agent reads the source by itself, and must know about a rollout before it finds new content there.
 	kept := n.assignment()
 	if current.ownerRef == c.owner && n.ref != "" {
 		kept.rollout = cmp.Or(c.rollout, kept.rollout)
@@ -78,8 +80,11 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	return kept
 }
 
+// assign returns the assignment that delivers the source of c to a Node. If there is a conflict, or if a Node that c
+// does not own yet is NotReady, the Node keeps its current reference.
 func assign(n *nodeInfo, c *claim) assignment {
-	// A fix must reach the Node that the last content took down.
+	// A Node that already receives this owner's content is eligible even while it is NotReady. The last content may
+	// have broken the Node, and a fix must still reach it.
 	delivering := n.ownership().ownerRef == c.owner && n.ref != ""
 	eligible := n.ready || delivering
 
@@ -106,8 +111,9 @@ func assign(n *nodeInfo, c *claim) assignment {
 	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), rollout: c.rollout}
 }
 
-// release removes the reference but keeps the label, because the label keeps the agent's pod
-// running. The agent removes it after teardown, and then the owner annotation is dropped.
+// release returns the assignment for a Node that should no longer have the file. It removes the reference but keeps the
+// label, because the label keeps the agent's pod running. The agent removes the label after it has deleted the file,
+// and only then does release drop the owner annotation.
 func release(n *nodeInfo) assignment {
 	a := n.assignment()
 	current := n.ownership()
@@ -124,7 +130,7 @@ func release(n *nodeInfo) assignment {
 
 	switch {
 	case a.label != "":
-		// The agent is still there, and tears the file down.
+		// The agent's pod is still scheduled, and will remove the file.
 	case n.applied == "":
 		a.owner = ""
 	case n.applied != kata.Absent: // the label was removed too early; bring the agent back
@@ -158,8 +164,8 @@ func conflict(n *nodeInfo, c *claim) string {
 	return ""
 }
 
-// deliveryState reports how far a claim has progressed on a Node. oldest is the oldest claim
-// on that Node, and timedOut is set if the agent has made no progress within its timeout.
+// deliveryState returns the reason and message that describe how far the delivery of c to a Node has progressed. oldest
+// is the oldest claim on that Node. timedOut is true if the agent has made no progress within its timeout.
 func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, message string) {
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"
@@ -195,7 +201,8 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	return agentState(n, c.source.hash, timedOut)
 }
 
-// agentState reports how far the agent has got with the content that has the given hash.
+// agentState returns the reason and message that describe the agent's progress in applying the content with the given
+// hash.
 func agentState(n *nodeInfo, hash string, timedOut bool) (reason, message string) {
 	switch {
 	case n.applied != hash && timedOut:
@@ -216,7 +223,8 @@ func agentState(n *nodeInfo, hash string, timedOut bool) (reason, message string
 		return reasonPending, "the restart of " + restart.Unit + " is pending"
 	case n.boot != "" && n.boot != n.bootID:
 		return reasonPending, "the agent has not checked the file since the Node booted"
-	case n.agentDown && n.boot != "": // 5-Spot's agent records no boot, and has other Pods
+	case n.agentDown && n.boot != "":
+		// 5-Spot's agent is exempt, because it does not run in Keel's Pods. Unlike Keel's agent, it records no boot ID.
 		return reasonPending, agentDownMessage
 	}
 

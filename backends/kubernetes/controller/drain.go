@@ -26,8 +26,8 @@ import (
 // evictionTimeout bounds one attempt to evict the pods of a node.
 const evictionTimeout = 30 * time.Second
 
-// drainer evicts pods in the background, so that a slow drain cannot delay the halt of a
-// rollout. It repeats an attempt only when asked again, so evictions stop with the controller.
+// drainer evicts pods in the background, so that a slow drain cannot delay the halt of a rollout. It makes one attempt
+// for each call of sync and never retries by itself, so evictions stop when the controller stops.
 type drainer struct {
 	evictor
 
@@ -42,7 +42,8 @@ type nodeDrain struct {
 	remaining error
 }
 
-// sync starts an attempt for each wanted drain that is idle, and abandons all others.
+// sync starts an eviction attempt for each drain in the decision, unless an attempt is still running. It cancels the
+// drains that the decision no longer lists.
 func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map[string]*corev1.Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -85,7 +86,8 @@ func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map
 	}
 }
 
-// results returns the value for rollout.Cluster.Drains.
+// results returns the result of the latest finished attempt of each drain, by slot ID. This is the value for
+// rollout.Cluster.Drains.
 func (d *drainer) results() map[int64]error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -104,19 +106,19 @@ func (d *drainer) results() map[int64]error {
 // +kubebuilder:rbac:groups="",resources=pods/eviction,verbs=create
 // +kubebuilder:rbac:groups=apps,resources=daemonsets,verbs=get
 
-// evictor empties nodes.
+// evictor evicts the pods of a node.
 type evictor struct {
 	clientset kubernetes.Interface
-	// ownNamespace is where the controller runs.
+	// ownNamespace is the namespace in which the controller runs.
 	ownNamespace string
 	isRepair     bool
 }
 
-// evictPods makes one attempt at kubectl drain --ignore-daemonsets --delete-emptydir-data.
-// It returns nil if the node is empty, and otherwise names a pod that remains.
+// evictPods makes one attempt at the equivalent of kubectl drain --ignore-daemonsets --delete-emptydir-data. It returns
+// nil if the node is drained, and otherwise an error that names a remaining pod.
 //
-// It evicts nothing as long as one pod would have to stay. On a node that is not ready, it does
-// not wait for terminating pods: only the update may bring back the kubelet that ends them.
+// If any pod cannot be evicted, evictPods evicts none of the others. On a node that is not ready, it does not wait for
+// terminating pods: they need a working kubelet to finish, and the update may be what repairs the kubelet.
 func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 	helper := drain.Helper{
 		Ctx:                 ctx,
@@ -150,7 +152,8 @@ func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 	return fmt.Errorf("pod %s/%s is terminating", pods[0].Namespace, pods[0].Name)
 }
 
-// evictAllOrNone evicts pods unless a dry run finds one that would have to stay.
+// evictAllOrNone evicts the pods if a dry run shows that each of them can be evicted. Otherwise it returns the first
+// refusal.
 func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
 	evict := func(pod corev1.Pod, strategy cmdutil.DryRunStrategy) error {
 		helper.DryRunStrategy = strategy
@@ -165,7 +168,8 @@ func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
 
 	for _, pod := range pods {
 		if refusal := evict(pod, cmdutil.DryRunServer); refusal != nil {
-			// Operators such as KubeVirt refuse an eviction and then move the pod, but not after a dry run.
+			// Try a real eviction of this one pod. Operators such as KubeVirt refuse an eviction and then move the pod
+			// themselves, but they do not react to a dry run.
 			_ = evict(pod, cmdutil.DryRunNone) // the next attempt shows the outcome
 
 			return refusal
@@ -181,8 +185,9 @@ func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
 	return nil
 }
 
-// keepController skips the controller's own pods. If no other node can run them, nothing would lift
-// the cordon. Anyone can copy a label, but not the namespace and the ServiceAccount.
+// keepController is a drain filter that skips the controller's own pods. If they were evicted and no other node could
+// run them, nothing would uncordon the node. The filter checks the namespace and the ServiceAccount, because anyone can
+// copy a label.
 func (e evictor) keepController(pod corev1.Pod) drain.PodDeleteStatus {
 	if pod.Namespace == e.ownNamespace && pod.Spec.ServiceAccountName == component {
 		return drain.MakePodDeleteStatusSkip()
@@ -191,8 +196,8 @@ func (e evictor) keepController(pod corev1.Pod) drain.PodDeleteStatus {
 	return drain.MakePodDeleteStatusOkay()
 }
 
-// keepDamaged lets a repair skip the pods that are not Ready. They serve nobody, and their disruption budget would
-// wait for the repair.
+// keepDamaged is a drain filter that skips pods that are not Ready, if the drain is for a repair. Such pods serve no
+// traffic, and their PodDisruptionBudget would block the repair that they need.
 func (e evictor) keepDamaged(pod corev1.Pod) drain.PodDeleteStatus {
 	isNotReady := func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse
@@ -205,7 +210,8 @@ func (e evictor) keepDamaged(pod corev1.Pod) drain.PodDeleteStatus {
 	return drain.MakePodDeleteStatusOkay()
 }
 
-// shortError fits a message into a status, without kubectl's advice on its own flags.
+// shortError returns an error whose message fits into a status. It removes kubectl's advice to use --force, which does
+// not apply to Keel.
 func shortError(message string) error {
 	message = strings.Replace(message, " (use --force to override)", "", 1)
 	return errors.New(document.Cut(message, v1alpha1.MaxMessage))

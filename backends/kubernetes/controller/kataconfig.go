@@ -25,8 +25,9 @@ type kataClaim struct {
 	selector labels.Selector
 }
 
-// newKataClaim takes the state of the source from the KataConfig's status. The source counts
-// as unresolved while that status is outdated, or while no finalizer guarantees the teardown.
+// newKataClaim returns the claim of a KataConfig, and takes the state of the source from the KataConfig's status. The
+// source is treated as unresolved while that status is outdated, and until the KataConfig has the finalizer that
+// guarantees the teardown.
 func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	owner := ownerRef{kataScope(), kc.Name}
 	c := &kataClaim{
@@ -52,7 +53,7 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	return c
 }
 
-// kataClaims is sorted by age, oldest first.
+// kataClaims is a list of claims, sorted by the age of their KataConfigs, oldest first.
 type kataClaims []*kataClaim
 
 // listKataClaims returns the claims of all KataConfigs that are not being deleted.
@@ -99,14 +100,16 @@ type kataSummary struct {
 	message string
 }
 
-// stalled is false for a missing source, because GitOps tools may create it after the KataConfig.
+// stalled reports whether the KataConfig needs an operator's attention. A missing source is no reason for that, because
+// GitOps tools may create the source after the KataConfig.
 func (s kataSummary) stalled() bool {
 	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
 
 	return s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
 }
 
-// summarizeDelivery counts the Nodes that c selects and reports the most severe state.
+// summarizeDelivery counts the Nodes that c selects by their delivery state, and picks the most severe state as the
+// reason of the summary.
 func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool) kataSummary {
 	var counts v1alpha1.NodeCounts
 	examples := map[string]string{} // the first Node for each reason
@@ -138,7 +141,8 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 	return kataSummary{counts: counts, reason: reason, message: message}
 }
 
-// summaryReason picks the most important reason. examples describes one Node for each reason.
+// summaryReason returns the most important reason, with a message. examples maps each reason to the description of one
+// Node that is in that state.
 func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[string]string) (reason, message string) {
 	if !c.source.available() {
 		return c.source.reason, c.source.message
@@ -160,7 +164,8 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 	return reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
 }
 
-// during returns the summary for a KataConfig with an unfinished rollout. progress may be nil.
+// during returns the summary, adjusted to show the state of an unfinished rollout. It returns s unchanged if progress
+// is nil, or if s reports something that the rollout does not explain, such as a missing source.
 func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
 	concernsNodes := slices.Contains([]string{reasonReady, reasonPending, reasonRestartFailed, reasonNotManagedByK0s}, s.reason)
 	if progress == nil || progress.State == v1alpha1.RolloutFinished || !concernsNodes {

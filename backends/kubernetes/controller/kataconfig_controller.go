@@ -21,11 +21,11 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
-// kataFinalizer keeps a deleted KataConfig until its Nodes are torn down.
+// kataFinalizer delays the deletion of a KataConfig until the agents have removed its file from the Nodes.
 const kataFinalizer = "keel.tlspu.io/kata-config"
 
-// KataConfigReconciler resolves a KataConfig's source and reports the progress of its
-// delivery. NodeReconciler acts on the SourceReady condition that it publishes.
+// KataConfigReconciler resolves the source of a KataConfig and reports the progress of the delivery. It publishes the
+// SourceReady condition, on which NodeReconciler bases its decisions.
 type KataConfigReconciler struct {
 	client.Client
 	Timing
@@ -34,7 +34,7 @@ type KataConfigReconciler struct {
 	NodesGauge *prometheus.GaugeVec
 	Agents     AgentPods
 
-	timers map[string]*kataTimers // by name; the controller has a single worker
+	timers map[string]*kataTimers // by KataConfig name; needs no lock, because there is a single worker
 }
 
 // kataTimers is the in-memory state for one KataConfig.
@@ -42,8 +42,8 @@ type kataTimers struct {
 	uid      types.UID
 	throttle statusThrottle
 	progress progressTracker
-	// teardownStart is when this process first saw the deletion. The deletion timestamp
-	// would also count time during which no controller was running to release the Nodes.
+	// teardownStart is when this process first saw the deletion. The teardown timeout runs from here, because the time
+	// since the deletion timestamp may include a period in which no controller was running to release the Nodes.
 	teardownStart time.Time
 }
 
@@ -150,7 +150,8 @@ func (r *KataConfigReconciler) reconcileDelete(
 	}
 
 	remaining := awaitingTeardown(kc, nodes)
-	if len(remaining) == 0 { // the cache may not show a Node that was assigned a moment ago
+	// Confirm this without the cache, which may not yet show a Node that was assigned a moment ago.
+	if len(remaining) == 0 {
 		live, err := fetchNodes(ctx, r.APIReader)
 		if err != nil {
 			return err
@@ -187,7 +188,8 @@ func (r *KataConfigReconciler) reconcileDelete(
 	return nil
 }
 
-// patchStatus publishes a summary as status and metrics, and as an Event if its reason is new.
+// patchStatus writes a summary to the KataConfig's status and to the metrics. It also emits an Event if the reason has
+// changed.
 func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alpha1.KataConfig, s kataSummary) error {
 	kc.Status.ObservedGeneration = kc.Generation
 	kc.Status.Counts = &s.counts
@@ -220,7 +222,7 @@ func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alph
 	return nil
 }
 
-// newKataCondition returns a condition whose status follows from the reason.
+// newKataCondition returns a condition for kc. The reason determines whether its status is True, False or Unknown.
 func newKataCondition(kc *v1alpha1.KataConfig, conditionType, reason, message string) metav1.Condition {
 	c := metav1.Condition{
 		Type:               conditionType,

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Kind registers KataConfig with the CLI, which can validate but not apply it.
+// Kind describes the KataConfig kind to the CLI, which can validate a KataConfig but cannot apply one.
 func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name:      v1alpha1.KataConfigKind,
@@ -23,7 +23,7 @@ func Kind() plugin.Kind {
 	}
 }
 
-// apply rejects a KataConfig up front, so that the CLI does not demand root first.
+// apply rejects every KataConfig immediately. Without this function, the CLI would first demand root privileges.
 func apply(_ context.Context, _ plugin.Env, docs []plugin.Doc, results *report.Results) {
 	for _, doc := range docs {
 		results.Add(drift.Result{Target: doc.Source, Err: errKubectl})
@@ -32,7 +32,8 @@ func apply(_ context.Context, _ plugin.Env, docs []plugin.Doc, results *report.R
 
 var errKubectl = errors.New("a KataConfig belongs in a cluster, not on a machine: use kubectl apply -f or kubectl diff -f")
 
-// validate returns one error per document. A duplicate name is reported on the later one.
+// validate returns one error for each document, which is nil if the document is valid. If two documents have the same
+// name, the later one gets the error.
 func validate(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 	errs := make([]error, len(docs))
 	first := map[string]string{}

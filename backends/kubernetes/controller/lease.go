@@ -13,19 +13,20 @@ import (
 
 // LeaseStatus says whether a controller is running, according to its leader election Lease.
 type LeaseStatus struct {
-	Forbidden bool // the user may not read it
+	Forbidden bool // the user may not read the Lease
 	Running   bool
-	Renewed   time.Time // zero if there is no Lease
+	Renewed   time.Time // the last renewal; zero if there is no Lease
 }
 
 // LeaseWatch detects whether a controller is running, by reading its leader election Lease repeatedly.
 type LeaseWatch struct {
-	renewTime time.Time // as last read, by the controller's clock
+	renewTime time.Time // the Lease's renewTime at the last read, by the controller's clock
 	lastRead  time.Time
-	lastSign  time.Time // of life, by our clock
+	lastSign  time.Time // the controller's last sign of life, by the local clock
 }
 
-// Read looks for the Lease in the first of the namespaces that has one. Any tenant could create one in theirs.
+// Read returns the status of the controller's Lease in the first of the namespaces that contains one. List the trusted
+// namespaces first, because any tenant could create a Lease with that name in their own namespace.
 func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, namespaces ...string) (LeaseStatus, error) {
 	var state LeaseStatus
 
@@ -45,8 +46,9 @@ func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, n
 	return state, nil
 }
 
-// Evaluate returns the status that a Lease shows. It trusts the controller's timestamps only until it has seen the
-// Lease change, because the two clocks may differ.
+// Evaluate returns the status that a Lease indicates at the local time now. The controller's clock may differ from the
+// local clock, so Evaluate relies on the Lease's timestamp only until it has seen the Lease change. From then on, it
+// measures the time since the last change that it saw.
 func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) LeaseStatus {
 	if lease.RenewTime == nil {
 		return LeaseStatus{}
@@ -58,7 +60,7 @@ func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) Lea
 	if !renewed.Equal(w.renewTime) {
 		w.lastSign = now
 
-		// Nothing is read while no browser watches, so the change may be old.
+		// keel ui reads nothing while no browser is connected. After such a gap, the change may have happened long ago.
 		wasWatching := now.Sub(w.lastRead) < duration
 		if !wasWatching && renewed.Before(now) {
 			w.lastSign = renewed
@@ -66,7 +68,8 @@ func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) Lea
 	}
 
 	w.renewTime = renewed
-	w.lastRead = now.Round(0) // the monotonic clock stands still while a laptop is suspended
+	// Round(0) drops the monotonic clock reading, because that clock stops while a laptop is suspended.
+	w.lastRead = now.Round(0)
 
 	isHeld := ptr.Deref(lease.HolderIdentity, "") != ""
 

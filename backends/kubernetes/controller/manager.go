@@ -40,7 +40,8 @@ const (
 	clientBurst = 500
 )
 
-// Leader election. RBAC cannot restrict create to a resource name.
+// These permissions are for leader election. The verb create has its own rule, because RBAC cannot restrict it to a
+// resource name.
 // +kubebuilder:rbac:groups=coordination.k8s.io,namespace=keel-system,resources=leases,verbs=create
 // +kubebuilder:rbac:groups=coordination.k8s.io,namespace=keel-system,resources=leases,resourceNames=keel-controlplane,verbs=get;update
 // +kubebuilder:rbac:groups="",namespace=keel-system,resources=events,verbs=create;patch
@@ -59,7 +60,7 @@ func managerOptions(s settings) ctrl.Options {
 		HealthProbeBindAddress:        s.HealthAddr,
 		Controller:                    ctrlconfig.Controller{ReconciliationTimeout: time.Minute},
 		Cache:                         cached,
-		// A single cached Get would start a cluster-wide watch on these types.
+		// Never cache these types, because a single cached Get would start a cluster-wide watch on them.
 		Client: client.Options{Cache: &client.CacheOptions{
 			DisableFor: []client.Object{&corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}},
 		}},
@@ -84,7 +85,8 @@ func newManager(
 		return nil, fmt.Errorf("create clientset: %w", err)
 	}
 
-	// Its workers bound the load. Behind the limit of the drains, a large wave would get no answers in time.
+	// Observations use a client without a rate limit, because the number of workers already limits their load. If they
+	// shared the rate limit of the drains, the nodes of a large wave would not get their answers in time.
 	unlimited := rest.CopyConfig(config)
 	unlimited.QPS = -1
 
@@ -140,7 +142,8 @@ func newManager(
 	nodeConfigs := &NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing, Agents: nodeAgents}
 	machines := &ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}
 
-	// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.
+	// This readiness check detects an unreachable API server, missing CRDs and missing RBAC permissions. It also works
+	// on standby replicas.
 	checkAPIServer := func(req *http.Request) error {
 		return apiReader.List(req.Context(), &v1alpha1.KataConfigList{}, client.Limit(1))
 	}
@@ -188,7 +191,8 @@ func stripUnusedFields(obj any) (any, error) {
 	return cache.TransformStripManagedFields()(obj)
 }
 
-// controllerOptions caps the retry delay, which by default grows to 16 minutes.
+// controllerOptions returns the options for a controller with the given number of workers. It caps the retry delay at
+// pollInterval, because the default delay grows to 16 minutes.
 func controllerOptions(workers int) controller.Options {
 	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[ctrl.Request](100*time.Millisecond, pollInterval)
 	return controller.Options{MaxConcurrentReconciles: workers, RateLimiter: backoff}
@@ -220,8 +224,8 @@ func lockedMergeFrom(base client.Object) client.Patch {
 	return client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
 }
 
-// requeueOnConflict retries after a lost optimistic lock, which is routine and must not
-// count as a reconcile error.
+// requeueOnConflict converts err into the result of a reconcile. A conflict on an optimistic lock is routine, so it
+// causes a quick retry and is not reported as an error. NotFound is ignored.
 func requeueOnConflict(err error) (ctrl.Result, error) {
 	if apierrors.IsConflict(err) {
 		return ctrl.Result{RequeueAfter: retryInterval}, nil

@@ -28,7 +28,8 @@ func newKataNodesGauge() *prometheus.GaugeVec {
 	}, []string{"kataconfig", "state"})
 }
 
-// newRolloutCollector exports the unfinished rollouts from the leader's cache.
+// newRolloutCollector returns a collector that exports the start time and state of each unfinished rollout. It reads
+// from the manager's cache, and exports nothing unless this replica is the leader.
 func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Collector {
 	desc := prometheus.NewDesc(
 		"keel_rollout_start_time_seconds",

@@ -125,8 +125,8 @@ func listNodesInto(
 	return list.Continue, nil
 }
 
-// patchAssignment writes the assignment if it differs, and fails with a conflict if the
-// Node has changed since it was read.
+// patchAssignment writes the desired label and annotations to the Node, unless the Node already has them. It fails with
+// a conflict if the Node has changed since it was read.
 func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired assignment) error {
 	if desired == n.assignment() {
 		return nil

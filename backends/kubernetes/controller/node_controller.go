@@ -40,8 +40,8 @@ func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.
 
 	desired := desiredAssignment(n, claims.oldest(n), kataScope())
 
-	// Changing a reference restarts k0s, and the lock on the Node does not cover the
-	// KataConfigs. Confirm the decision without the cache.
+	// Changing a reference restarts k0s, so confirm the decision without the cache. The optimistic lock on the Node
+	// does not protect against outdated KataConfigs.
 	if desired.ref != n.ref || desired.rollout != n.rollout {
 		claims, err = listKataClaims(ctx, r.APIReader)
 		if err != nil {

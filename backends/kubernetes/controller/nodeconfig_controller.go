@@ -26,11 +26,11 @@ type NodeConfigReconciler struct {
 	APIReader client.Reader
 	Agents    AgentPods
 
-	throttles map[string]statusThrottle // by name; the controller has a single worker
+	throttles map[string]statusThrottle // by NodeConfig name; needs no lock, because there is a single worker
 }
 
-// The admission policy keel-nodeconfig-summary defines the verb summarize. Never grant write
-// access to nodeconfigs themselves: it is equivalent to root on every node.
+// The verb summarize is defined by the admission policy keel-nodeconfig-summary. Never grant write access to the
+// nodeconfigs resource itself, because that is equivalent to root on every node.
 // +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodeconfigs;nodestates,verbs=list;watch
 // +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodeconfigs/status,verbs=patch;summarize
 
@@ -72,7 +72,8 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 
 	r.throttles[nc.Name] = newStatusThrottle(nc, len(nodes), r.Now())
 
-	// A conflict must not delay the summary. The write that caused it triggers another reconcile.
+	// Ignore a conflict, so that it does not delay the summary. The write that caused the conflict triggers another
+	// reconcile, which prunes again.
 	if err := r.pruneResults(ctx, nc.DeepCopy(), stale); err != nil && !apierrors.IsConflict(err) {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
@@ -81,8 +82,9 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 	return requeueOnConflict(r.patchSummary(ctx, nc, s))
 }
 
-// cacheIsCurrent confirms that those of the named Nodes that the cache lacks do not exist.
-// To an outdated cache, a new Node's result looks like that of a deleted one.
+// cacheIsCurrent asks the API server about each named Node that is missing from the cache, and reports whether none of
+// those Nodes exists. With an outdated cache, the result of a new Node would be mistaken for the result of a deleted
+// Node, and be pruned.
 func (r *NodeConfigReconciler) cacheIsCurrent(
 	ctx context.Context,
 	names []string,
@@ -102,7 +104,7 @@ func (r *NodeConfigReconciler) cacheIsCurrent(
 	return true, nil
 }
 
-// cachedPolicy returns the RolloutPolicy, which is empty if there is none. It is read-only.
+// cachedPolicy returns the cached RolloutPolicy, or an empty policy if none exists. The caller must not modify it.
 func cachedPolicy(ctx context.Context, c client.Reader) (*v1alpha1.RolloutPolicy, error) {
 	policy := new(v1alpha1.RolloutPolicy)
 	err := c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, policy, client.UnsafeDisableDeepCopy)
@@ -150,8 +152,8 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 
 // patchSummary writes the counts and conditions if they have changed.
 //
-// Every agent writes to the same object, so a lock on its resourceVersion would starve the
-// controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
+// Every agent writes to the same object, so during a rollout a patch that is locked on the resourceVersion would almost
+// always fail. Instead, JSON Patch "test" operations check that the spec and the previous conditions are unchanged.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
 	stored := summary{
 		ObservedGeneration: nc.Status.ObservedGeneration,
@@ -180,7 +182,8 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 		{"add", "/status/conditions", s.Conditions},
 	}
 
-	if reflect.ValueOf(nc.Status).IsZero() { // there may be no status to add to yet
+	// The object may have no status field yet, in which case a patch cannot add fields below it.
+	if reflect.ValueOf(nc.Status).IsZero() {
 		ops = []operation{{"test", "/metadata/resourceVersion", nc.ResourceVersion}, {"add", "/status", s}}
 	}
 
@@ -191,7 +194,8 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 
 	err = r.Status().Patch(ctx, nc, client.RawPatch(types.JSONPatchType, patch))
 
-	// The API server reports a failed test as Invalid, but without the causes of a validation error.
+	// Convert a failed "test" operation into a conflict. The API server reports it as Invalid, but without the list of
+	// causes that a real validation error has.
 	status, ok := errors.AsType[*apierrors.StatusError](err)
 	hasCauses := ok && status.ErrStatus.Details != nil && len(status.ErrStatus.Details.Causes) > 0
 	if ok && apierrors.IsInvalid(status) && !hasCauses {

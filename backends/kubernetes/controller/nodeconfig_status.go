@@ -23,7 +23,7 @@ const maxClockSkew = 5 * time.Minute
 // nodeState holds the fields of a NodeState that the summary needs.
 type nodeState struct {
 	owner    types.UID                      // the Node's UID
-	results  map[string]v1alpha1.NodeStatus // by NodeConfig name, like the rest
+	results  map[string]v1alpha1.NodeStatus // by NodeConfig name, like the maps below
 	rollouts map[string]v1alpha1.NodeRollout
 	orphaned map[string]v1alpha1.ObjectList
 }
@@ -51,7 +51,8 @@ func latestResult(
 	return latest, ok
 }
 
-// predates reports whether a result is older than the Node or the NodeConfig.
+// predates reports whether a result was written before the Node or the NodeConfig was created, allowing for
+// maxClockSkew.
 func predates(s v1alpha1.NodeStatus, nc *v1alpha1.NodeConfig, n *nodeInfo) bool {
 	last := s.LastRunTime.Add(maxClockSkew)
 	return last.Before(n.created) || last.Before(nc.CreationTimestamp.Time)
@@ -76,7 +77,8 @@ type summary struct {
 	Types              string               `json:"types"`
 }
 
-// handlerTypes returns the TYPE column of kubectl. A column cannot show a list by itself.
+// handlerTypes returns the text for kubectl's TYPE column, such as "file,sysctl,service,+2". The controller computes it
+// because a printer column cannot format a list.
 func handlerTypes(spec v1alpha1.NodeConfigSpec) string {
 	const shown = 3
 	var names []string
@@ -93,7 +95,8 @@ func handlerTypes(spec v1alpha1.NodeConfigSpec) string {
 	return strings.Join(names, ",")
 }
 
-// nodeResult is a selected node with its latest result, which is zero if there is none.
+// nodeResult is a selected node with its latest result. NodeStatus is zero if the node has no result for the current
+// generation.
 type nodeResult struct {
 	v1alpha1.NodeStatus
 	name string
@@ -102,7 +105,8 @@ type nodeResult struct {
 	updating bool
 }
 
-// selectedResults returns the nodes that nc selects or has yet to prune, sorted by name.
+// selectedResults returns the results of the nodes that nc selects, sorted by name. It also includes nodes that are no
+// longer selected but have failed to prune nc.
 func selectedResults(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
@@ -131,9 +135,11 @@ func selectedResults(
 	return selected
 }
 
-// currentDigest returns the digest that most Ready nodes have applied, or in a tie the latest. The digest
-// covers the referenced ConfigMaps and Secrets and is the same on all nodes, so the controller can spot
-// a disagreement without permission to read that data. No single node, or its clock, decides.
+// currentDigest returns the digest that most Ready nodes have applied. In a tie, the most recently applied digest wins.
+// Because this is a vote, no single node or wrong clock can decide the result.
+//
+// The digest covers the referenced ConfigMaps and Secrets and is the same on all nodes. The controller can therefore
+// detect a node with outdated data, although it has no permission to read that data.
 func currentDigest(results []nodeResult, now time.Time) (current string) {
 	votes := map[string]int{}
 	latest := map[string]time.Time{}
@@ -160,8 +166,9 @@ func currentDigest(results []nodeResult, now time.Time) (current string) {
 	return current
 }
 
-// exemptNodes returns the pending nodes if Ready need not wait for any of them, because they are NotReady for
-// reasons of their own.
+// exemptNodes returns the names of the pending nodes if the Ready condition need not wait for them, because all of them
+// are NotReady for reasons unrelated to nc. It returns nil if Ready has to wait for even one node, or if the policy's
+// maxNotReady does not allow that many exemptions.
 func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
 	if isStuck(rollout.Progress(policy, nc)) || nc.Spec.Suspend {
 		return nil
@@ -179,8 +186,8 @@ func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1
 			continue
 		case r.node.ready, reason == v1alpha1.ReasonFailed, r.updating && !r.node.starting:
 			return nil
-		case rollout.Enabled(nc) && r.node.starting: // it was lost before it got workloads
-		case rollout.Enabled(nc) && r.hasApplied(digest): // it had passed the health checks
+		case rollout.Enabled(nc) && r.node.starting: // the node went down before it got any workloads
+		case rollout.Enabled(nc) && r.hasApplied(digest): // the node passed the health checks before it went down
 			passed++
 		default:
 			others++
@@ -189,7 +196,8 @@ func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1
 		names = append(names, r.name)
 	}
 
-	if passed > ready { // that may well be the NodeConfig's doing
+	// If more updated nodes are down than ready, the NodeConfig may well be the cause.
+	if passed > ready {
 		others += passed
 	}
 
@@ -200,12 +208,14 @@ func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1
 	return names
 }
 
-// hasApplied reports whether the node's last result, from whichever boot, is a complete success.
+// hasApplied reports whether the node's last result is a complete success for digest, even if that result is from an
+// earlier boot.
 func (r nodeResult) hasApplied(digest string) bool {
 	return r.Reason == v1alpha1.ReasonApplied && r.TriggerDigest == digest && !r.RestartPending
 }
 
-// classify returns the reason for which a node is counted and, unless it is ready, an explanation.
+// classify returns the reason under which a node is counted in the summary. Unless the reason is Applied, it also
+// returns an explanation. digest is the result of currentDigest.
 func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail string) {
 	switch {
 	case r.LastResult == "":
@@ -274,7 +284,7 @@ func isHalted(progress *v1alpha1.RolloutProgress) bool {
 	return progress.Is(v1alpha1.RolloutHalted)
 }
 
-// isStuck reports whether a rollout needs an operator.
+// isStuck reports whether a rollout is stalled or halted, and so needs an operator.
 func isStuck(progress *v1alpha1.RolloutProgress) bool {
 	return progress.Is(v1alpha1.RolloutStalled) || isHalted(progress)
 }
@@ -313,7 +323,8 @@ func countResults(
 	return counts, examples
 }
 
-// readyCondition reports the most important reason why a NodeConfig is not ready, if there is one.
+// readyCondition returns the Ready condition of a NodeConfig. If several things keep the NodeConfig from being ready,
+// the condition names the most important one.
 func readyCondition(
 	nc *v1alpha1.NodeConfig,
 	counts *v1alpha1.NodeCounts,

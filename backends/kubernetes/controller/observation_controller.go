@@ -18,7 +18,8 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
-// observationWorkers is high, because an observation may wait for seconds on packets that are dropped.
+// observationWorkers is the number of nodes that can be observed at once. It is high because an observation blocks its
+// worker for seconds when packets are dropped.
 const observationWorkers = 128
 
 // ObservationReconciler answers the observation requests of the nodes that are updating.
@@ -27,7 +28,7 @@ type ObservationReconciler struct {
 	Observer observation.Observer
 }
 
-// Reconcile sets spec.observation of a NodeState.
+// Reconcile answers the observation request in a NodeState by setting spec.observation.
 func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request) (_ ctrl.Result, err error) {
 	state := new(v1alpha1.NodeState)
 	if err := r.Get(ctx, req.NamespacedName, state); err != nil {
@@ -44,7 +45,8 @@ func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request)
 	switch {
 	case runsChecks && !isAnswered:
 		next, err = r.Observer.Observe(ctx, state)
-	case !runsChecks && last != nil && len(last.Pods)+len(last.NetworkPolicies) > 0: // they would take room in every cache
+	case !runsChecks && last != nil && len(last.Pods)+len(last.NetworkPolicies) > 0:
+		// The checks are over. Clear the last observation, which would otherwise use memory in every cache.
 		next = &v1alpha1.Observation{RequestID: last.RequestID}
 	}
 
@@ -55,7 +57,8 @@ func (r *ObservationReconciler) Reconcile(ctx context.Context, req ctrl.Request)
 	return ctrl.Result{}, setSpecField(ctx, r, state, "observation", next)
 }
 
-// setSpecField replaces a field of a NodeState. Unlike a merge, it leaves nothing of an answer that the cache has not seen.
+// setSpecField replaces one field in the spec of a NodeState. It uses a JSON Patch, because a merge patch could leave
+// behind parts of an earlier answer that the cache has not seen yet.
 func setSpecField(ctx context.Context, c client.Writer, state *v1alpha1.NodeState, field string, value any) error {
 	patch, err := json.Marshal([]map[string]any{{"op": "add", "path": "/spec/" + field, "value": value}})
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Orphaned describes the objects that a NodeConfig no longer declares but that are still on the nodes, as in
-// "orphaned on node-1: /etc/motd". It returns "" if there are none. The NodeConfig may be deleted.
+// Orphaned describes the objects that the named NodeConfig no longer declares but that are still on the nodes, as in
+// "orphaned on node-1: /etc/motd". It returns "" if there are none. It also works for a deleted NodeConfig.
 func Orphaned(ctx context.Context, c client.Reader, name string) (string, error) {
 	nodes, err := listNodes(ctx, c)
 	if err != nil {
@@ -45,7 +45,8 @@ func describeOrphaned(name string, nodes map[string]*nodeInfo, states map[string
 	return fmt.Sprintf("orphaned on %s: %s", handler.Listed(holders), states[holders[0]].orphaned[name])
 }
 
-// WithPruneHint adds the remedy to a result of Orphaned. wasPruned is set if pruning has kept those objects.
+// WithPruneHint appends the command that the user should run to a description from Orphaned. wasPruned is true if
+// pruning has already run and has kept the objects.
 func WithPruneHint(description, name string, wasPruned bool) string {
 	if wasPruned {
 		return description + "; pruning has kept that; to accept it, run: keel rollout prune --keep " + name

@@ -28,10 +28,10 @@ func (o ownerRef) String() string {
 // ownership is the value of kata.OwnerAnnotation.
 type ownership struct {
 	ownerRef
-	// Released is set after the controller removed the reference, until teardown is complete.
+	// Released is true from when the controller removes the reference until the teardown is complete.
 	Released bool `json:"released,omitempty"`
-	// Restored is the digest of a reference that the controller wrote over a different or
-	// missing one. If the Node deviates from it again, another program is competing.
+	// Restored is the digest of the reference, if the controller had to write it over a different or missing value. If
+	// the annotation then changes again, another program is competing for the Node.
 	Restored string `json:"restored,omitempty"`
 }
 
@@ -45,7 +45,8 @@ func (o ownership) encode() string {
 	return string(data)
 }
 
-// ownership decodes the owner annotation. A missing, malformed or newer one is in no scope.
+// ownership decodes the owner annotation. If the annotation is missing, malformed or in a newer format, it returns the
+// zero value, which belongs to no ownerScope.
 func (a kataAnnotations) ownership() ownership {
 	o, _ := a.decodeOwnership()
 

@@ -11,13 +11,14 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// autoscalerAnnotations returns the annotations that keep the Cluster Autoscaler and Karpenter from
-// deleting a Node if they are "true". To both, a drained node looks unneeded.
+// autoscalerAnnotations returns the annotations that, when set to "true", keep the Cluster Autoscaler and Karpenter
+// from deleting a Node. Both autoscalers would otherwise consider a drained node unneeded.
 func autoscalerAnnotations() []string {
 	return []string{"cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"}
 }
 
-// protect sets the annotations that are not "true" yet, and records which those are.
+// protect sets the autoscaler annotations to "true". It records in v1alpha1.ProtectionAnnotation which annotations it
+// has changed, and their previous values.
 func protect(node *corev1.Node) {
 	var changes []string
 
@@ -37,7 +38,7 @@ func protect(node *corev1.Node) {
 	metav1.SetMetaDataAnnotation(&node.ObjectMeta, v1alpha1.ProtectionAnnotation, strings.Join(changes, ","))
 }
 
-// unprotect undoes what protect has changed.
+// unprotect restores the annotations that protect has changed.
 func unprotect(node *corev1.Node) {
 	for change := range strings.SplitSeq(node.Annotations[v1alpha1.ProtectionAnnotation], ",") {
 		key, escaped, existed := strings.Cut(change, "=")

@@ -39,20 +39,20 @@ const (
 	rolloutWorkers = 16
 )
 
-// RolloutReconciler carries out the decisions of package rollout. All rollouts share the
-// budgets, so there is a single request: the RolloutPolicy.
+// RolloutReconciler carries out the decisions of package rollout. All rollouts share the same budgets, so it handles
+// them together, under a single request that names the RolloutPolicy.
 type RolloutReconciler struct {
 	client.Client
 	Timing
 	APIReader client.Reader
 	Recorder  events.EventRecorder
 	Agents    AgentPods
-	// NodeName is where the controller runs, if that is known.
+	// NodeName is the name of the node on which the controller runs, or "" if that is unknown.
 	NodeName string
 
-	notBefore time.Time // batches the reports of a large cluster
+	notBefore time.Time // delays the next reconcile, to batch the reports of a large cluster
 	drainer   drainer
-	// deletedSlots is rollout.Cluster.DeletedSlots, as the watch has reported them.
+	// deletedSlots is filled by recordDeletion, and provides rollout.Cluster.DeletedSlots.
 	deletedSlots sync.Map
 	pruneOptOuts pruneOptOuts
 }
@@ -62,7 +62,8 @@ type rolloutInput struct {
 	rollout.Cluster
 	nodes  map[string]*corev1.Node
 	states map[string]*v1alpha1.NodeState
-	// kataConfigs are those with a rollout, by the UID that their entry in Configs shares.
+	// kataConfigs holds the KataConfigs that have a rollout, by UID. Each is represented in Configs by a NodeConfig
+	// with the same UID.
 	kataConfigs map[types.UID]*v1alpha1.KataConfig
 }
 
@@ -87,7 +88,7 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 		r.notBefore = r.Now().Add(pause)
 	}()
 
-	// Without an answer nothing is pruned, and the other rollouts go on.
+	// An error is only logged. The vanished NodeConfigs are then not pruned yet, and the other rollouts continue.
 	in.Deletions, err = explainDeletions(ctx, r.APIReader, in.Vanished())
 	if err != nil {
 		ctrl.LoggerFrom(ctx).Error(err, "cannot tell why a NodeConfig is gone, so it is not pruned yet")
@@ -185,7 +186,8 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	return in, errors.Join(err, setComponents(ctx, r.Client, in.Nodes))
 }
 
-// recordDeletion remembers whether the agent had accepted the slot of a deleted NodeState.
+// recordDeletion remembers whether the agent had accepted the slot of a deleted NodeState. It is used as a watch
+// predicate, and always returns true.
 func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	state := e.Object.(*v1alpha1.NodeState)
 	if slot := state.Spec.Slot; slot != nil && !e.DeleteStateUnknown {
@@ -196,8 +198,8 @@ func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	return true
 }
 
-// store writes the status of the policy. It reports whether the decision was based on the
-// current policy, without which nothing else may be done.
+// store writes the decision's status to the RolloutPolicy, and reports whether the decision was based on the current
+// version of the policy. If it was not, the caller must not act on the decision.
 func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollout.Decision) (current bool, err error) {
 	policy := in.Policy.DeepCopy()
 	unchanged := equality.Semantic.DeepEqual(policy.Status, d.Status)
@@ -224,8 +226,8 @@ func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollou
 	return true, nil
 }
 
-// confirmDeletions checks that the Nodes of slots that the cache lacks are really gone. A
-// new leader's cache may be older than its predecessor's.
+// confirmDeletions asks the API server about each Node that has a slot but is missing from the cache, and reports
+// whether all those Nodes are really gone. The cache of a new leader may be older than that of the previous leader.
 func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInput) (bool, error) {
 	for _, slot := range in.Policy.Status.Slots {
 		if cached := in.nodes[slot.Node]; cached != nil && cached.UID == slot.NodeUID {
@@ -244,6 +246,7 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 	return true, nil
 }
 
+// recordHalts emits an Event for each rollout that has just halted or stalled.
 func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.RolloutPolicy) {
 	for _, nc := range in.Configs {
 		progress := rollout.Progress(stored, &nc)
@@ -260,7 +263,8 @@ func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.Rollou
 	}
 }
 
-// act patches the Nodes and NodeStates. A conflict is no error: the next reconcile decides again.
+// act patches the Nodes and NodeStates as the decision requires. It ignores conflicts, because the next reconcile
+// decides again.
 func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.Decision) error {
 	changes := plannedChanges(in, d)
 	errs := make([]error, len(changes))
@@ -287,10 +291,12 @@ type objectChange struct {
 	actions []string
 }
 
-// changeSet merges all changes to an object into one patch, because its lock would fail a second.
+// changeSet collects all changes to an object into one patch. A second patch to the same object would fail the
+// optimistic lock.
 type changeSet map[client.Object]*objectChange
 
-// edit returns the copy of base that an action may change.
+// edit records an action on base, and returns the copy of base that the caller should modify. Repeated calls for the
+// same object return the same copy.
 func edit[T client.Object](changes changeSet, base T, action string) T {
 	c := changes[base]
 	if c == nil {
@@ -303,7 +309,8 @@ func edit[T client.Object](changes changeSet, base T, action string) T {
 	return c.next.(T)
 }
 
-// plannedChanges returns the patches to Nodes and NodeStates that are due.
+// plannedChanges returns the changes to Nodes and NodeStates that the decision requires. It also removes the startup
+// taint from new nodes that have applied all their NodeConfigs.
 func plannedChanges(in rolloutInput, d rollout.Decision) []*objectChange {
 	changes := changeSet{}
 

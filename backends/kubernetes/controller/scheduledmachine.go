@@ -63,7 +63,7 @@ func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	m.claim = &claim{
 		owner:     ownerRef{machineScope(m.cluster()), obj.GetName()},
 		exclusive: true,
-		// In other phases 5-Spot is creating or removing the Node.
+		// In any other phase, 5-Spot is creating or removing the Node.
 		paused: m.Status.Phase != "Active" || m.Status.NodeRef.Name == "",
 	}
 	if err == nil {
@@ -96,7 +96,7 @@ func (m *scheduledMachine) cluster() client.ObjectKey {
 	return client.ObjectKey{Namespace: m.object.GetNamespace(), Name: m.Spec.ClusterName}
 }
 
-// hasNode reports whether n is the machine's Node, and not a later one with the same name.
+// hasNode reports whether n is the machine's Node, and not a later Node with the same name.
 func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 	ref := &m.Status.NodeRef
 	if n == nil || ref.Name != n.name {
@@ -106,8 +106,8 @@ func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 	return ref.UID == "" || ref.UID == n.uid
 }
 
-// oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily
-// has no nodeRef keeps the Node that it owns. All machines must have a claim.
+// oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily has no nodeRef keeps the
+// Node that it owns. machines must be sorted oldest first, and each must have a claim.
 func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *claim) {
 	owner := n.ownership().ownerRef
 	for _, m := range machines {

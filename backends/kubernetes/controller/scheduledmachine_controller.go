@@ -25,9 +25,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// ScheduledMachineReconciler delivers spec.kata of 5-Spot's ScheduledMachines to Nodes in
-// workload clusters. Machines can compete for a Node, so a request names a whole cluster: the
-// machines' namespace and their spec.clusterName.
+// ScheduledMachineReconciler delivers spec.kata of 5-Spot's ScheduledMachines to Nodes in workload clusters. Several
+// machines can compete for one Node, so each request covers a whole cluster. The request's namespace is the namespace
+// of the machines, and its name is their spec.clusterName.
 //
 // Results are reported as Events, because 5-Spot overwrites the entire status.
 type ScheduledMachineReconciler struct {
@@ -93,8 +93,8 @@ func (r *ScheduledMachineReconciler) Reconcile(ctx context.Context, req ctrl.Req
 	return r.deliver(ctx, cluster, machines, nodes)
 }
 
-// listMachines returns a cluster's machines, oldest first. It bypasses the cache, because the
-// Node of a machine that is missing from the list gets torn down.
+// listMachines returns a cluster's machines, oldest first. It bypasses the cache, because a machine that is missing
+// from the list causes the file to be removed from its Node.
 func (r *ScheduledMachineReconciler) listMachines(
 	ctx context.Context,
 	cluster client.ObjectKey,
@@ -158,7 +158,8 @@ func (r *ScheduledMachineReconciler) deliver(
 	return result, nil
 }
 
-// machineState returns the state of a machine's delivery. n is nil if its Node does not exist.
+// machineState returns the reason and message that describe a machine's delivery. n is nil if the machine's Node does
+// not exist.
 func (r *ScheduledMachineReconciler) machineState(
 	cluster *workloadCluster,
 	m *scheduledMachine,
@@ -200,7 +201,7 @@ func (r *ScheduledMachineReconciler) recordChange(
 // SetupWithManager registers the reconciler once the ScheduledMachine CRD exists. 5-Spot is
 // optional and may be installed later.
 func (r *ScheduledMachineReconciler) SetupWithManager(mgr ctrl.Manager) error {
-	// Each unreachable cluster can block one worker, so there are plenty.
+	// Each unreachable cluster can block one worker until its request times out, so use many workers.
 	const workers = 128
 	watched := &unstructured.Unstructured{}
 	watched.SetGroupVersionKind(machineGVK())

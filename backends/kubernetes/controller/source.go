@@ -22,7 +22,7 @@ type sourceStatus struct {
 
 func (s sourceStatus) available() bool { return s.reason == reasonReady }
 
-// missing reports whether the API server has confirmed that there is no content.
+// missing reports whether the API server has confirmed that the content does not exist.
 func (s sourceStatus) missing() bool {
 	return s.reason == reasonSourceNotFound || s.reason == reasonNamespaceMissing || s.reason == reasonKeyNotFound
 }

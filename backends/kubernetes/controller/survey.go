@@ -30,7 +30,7 @@ type ConfigSurvey struct {
 	BadSource bool
 	// Deleting is true while a KataConfig waits for its nodes to remove the file.
 	Deleting bool
-	// Exempt are the NotReady nodes for which Ready does not wait.
+	// Exempt lists the NotReady nodes for which the Ready condition does not wait.
 	Exempt []string
 	// Nodes has an entry for each selected node.
 	Nodes map[string]NodeSurvey
@@ -38,22 +38,23 @@ type ConfigSurvey struct {
 
 // NodeSurvey is the state of one NodeConfig or KataConfig on one node.
 type NodeSurvey struct {
-	// Reason is Applied or Failed. Any other value counts as pending.
+	// Reason is Applied or Failed if the node has finished. Any other value means that the node is pending.
 	Reason  v1alpha1.Reason
 	Message string
-	// Reported is the agent's own reason, such as Drifted, and Time that of its result. Both are zero
-	// without a result for the current generation, and for a KataConfig.
+	// Reported is the reason that the agent itself gave, such as Drifted, and Time is the time of the agent's result.
+	// Both are zero for a KataConfig, and if there is no result for the current generation.
 	Reported v1alpha1.Reason
 	Time     time.Time
 }
 
-// CacheOptions configures a cache that holds only what Survey and the reconcilers need.
+// CacheOptions returns the options for a cache that omits large fields that neither Survey nor the reconcilers read.
 func CacheOptions() cache.Options {
 	return cache.Options{Scheme: newScheme(), DefaultTransform: stripUnusedFields}
 }
 
-// Survey evaluates all NodeConfigs by the controller's rules, in no particular order. It uses
-// the agents' results, so it works without a running controller. If agentDown is nil, all agents count as alive.
+// Survey returns the state of all NodeConfigs, in no particular order. It applies the controller's rules directly to
+// the agents' results, so it works even if no controller is running. If agentDown is nil, every agent is assumed to be
+// alive.
 func Survey(
 	ctx context.Context,
 	c client.Reader,
@@ -111,8 +112,8 @@ func Survey(
 	return surveys, nil
 }
 
-// SurveyKata is Survey for KataConfigs. The state of a source and the timeouts are those that a
-// controller has last written to the status.
+// SurveyKata is like Survey, but for KataConfigs. It neither reads the sources nor measures timeouts itself. It takes
+// both from the status that a controller last wrote.
 func SurveyKata(
 	ctx context.Context,
 	c client.Reader,

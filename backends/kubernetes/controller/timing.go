@@ -17,8 +17,8 @@ const (
 // Timing holds the reconcilers' clock and deadlines.
 type Timing struct {
 	Now func() time.Time
-	// PollInterval is how often unwatched state is read: sources and workload clusters.
-	// Polling a source needs only the get permission.
+	// PollInterval is how often the reconcilers read the state that they do not watch: sources and workload clusters.
+	// Sources are polled because that needs only the get permission.
 	PollInterval time.Duration
 	// AgentTimeout is how long a kata agent may take to write, restart or tear down.
 	AgentTimeout time.Duration
@@ -32,7 +32,8 @@ type statusThrottle struct {
 	until      time.Time
 }
 
-// newStatusThrottle starts an interval that grows with the size of the cluster.
+// newStatusThrottle returns a throttle for obj whose waiting time starts now. The more nodes the cluster has, the
+// longer the wait.
 func newStatusThrottle(obj client.Object, nodes int, now time.Time) statusThrottle {
 	const (
 		perNode     = 50 * time.Millisecond
@@ -43,7 +44,8 @@ func newStatusThrottle(obj client.Object, nodes int, now time.Time) statusThrott
 	return statusThrottle{uid: obj.GetUID(), generation: obj.GetGeneration(), until: now.Add(interval)}
 }
 
-// remaining returns the time left to wait. A new object or generation never waits.
+// remaining returns how long to wait before the status of obj may be recomputed. It returns 0 for a recreated object or
+// a new generation.
 func (t statusThrottle) remaining(obj client.Object, now time.Time) time.Duration {
 	if t.uid != obj.GetUID() || t.generation != obj.GetGeneration() {
 		return 0
@@ -62,7 +64,8 @@ type progress struct {
 	since       time.Time
 }
 
-// idleTime returns how long both the Node and the content it should have are unchanged.
+// idleTime returns how long the Node's delivery has made no progress. Any change to the Node's kata annotations, to its
+// readiness or to contentHash restarts the timer.
 func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time) time.Duration {
 	p, ok := t[n.name]
 	progressed := p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash

@@ -24,7 +24,8 @@ const workloadRequestTimeout = 10 * time.Second
 // workloadCluster is the state kept between reconciles of one workload cluster.
 type workloadCluster struct {
 	key client.ObjectKey // the machines' namespace and spec.clusterName
-	// secrets outlives the machines, because the last one's Node still has to be released.
+	// secrets says where to find the kubeconfig. It is kept after the last machine is deleted, because that machine's
+	// Node still has to be released.
 	secrets     []secretKeyRef
 	lastClaimed time.Time
 	progress    progressTracker
@@ -82,7 +83,8 @@ func (w *workloadCluster) connect(ctx context.Context, management client.Reader)
 	return nil
 }
 
-// readKubeconfig never falls back to the management cluster, which may have Nodes with the
+// readKubeconfig returns the workload cluster's kubeconfig from the first of its Secrets that is available. If there is
+// none, it fails. Falling back to the management cluster would be unsafe, because that cluster may have Nodes with the
 // same names.
 func (w *workloadCluster) readKubeconfig(ctx context.Context, management client.Reader) ([]byte, error) {
 	var errs []error

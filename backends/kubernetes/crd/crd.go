@@ -1,4 +1,5 @@
-// Package crd provides the schemas of Keel's custom resources to keel explain.
+// Package crd derives schemas from Keel's CustomResourceDefinitions. Schemas provides them to keel explain, and
+// EditorSchema builds the JSON Schema with which editors validate a NodeConfig.
 package crd
 
 import (
@@ -10,7 +11,7 @@ import (
 	"github.com/tlspu/keel/deploy"
 )
 
-// Schemas returns the schema of each custom resource, with the names that kubectl knows it by.
+// Schemas returns the schema of each custom resource, together with the plural and short names that kubectl accepts.
 func Schemas() []plugin.Schema {
 	return []plugin.Schema{
 		{Kind: "KataConfig", Aliases: []string{"kataconfigs", "kc"}, Load: loader(deploy.KataConfigCRD)},
@@ -51,7 +52,8 @@ func loader(manifest string) func() (map[string]any, error) {
 	}
 }
 
-// metadata returns the schema that the API server adds to every custom resource, as far as Keel uses it.
+// metadata returns the schema of the metadata fields that Keel uses. A CRD does not describe them, because the API
+// server adds them to every custom resource.
 func metadata() map[string]any {
 	stringMap := func(description string) map[string]any {
 		return map[string]any{

@@ -12,7 +12,8 @@ import (
 
 type object = map[string]any
 
-// EditorSchema returns a JSON Schema of NodeConfig with the parameters of each handler.
+// EditorSchema returns a JSON Schema of NodeConfig for use in editors. Unlike the CRD, it also describes the parameters
+// of each handler.
 func EditorSchema(handlers *plugin.Registry[handler.Handler]) (map[string]any, error) {
 	schema, err := loader(deploy.NodeConfigCRD)()
 	if err != nil {
@@ -57,7 +58,7 @@ func EditorSchema(handlers *plugin.Registry[handler.Handler]) (map[string]any, e
 	return schema, nil
 }
 
-// property returns the properties of the object at a path.
+// property returns the "properties" map of the schema that is nested at path, or of schema itself if path is empty.
 func property(schema object, path ...string) object {
 	properties := schema["properties"].(object)
 	if len(path) == 0 {
@@ -67,7 +68,8 @@ func property(schema object, path ...string) object {
 	return property(properties[path[0]].(object), path[1:]...)
 }
 
-// closeObjects makes unknown keys an error, as Keel does, and drops what only an API server understands.
+// closeObjects modifies schema recursively so that it rejects unknown keys, as Keel does. It also removes the
+// x-kubernetes-* extensions, which only an API server understands.
 func closeObjects(schema object) {
 	maps.DeleteFunc(schema, func(key string, _ any) bool { return strings.HasPrefix(key, "x-kubernetes-") })
 
@@ -105,7 +107,8 @@ func paramsSchema(h handler.Describer) object {
 	return object{"type": "object", "properties": properties, "required": required, "additionalProperties": false}
 }
 
-// valueSchema returns the schema for a handler.Param's Kind. Any value may be a template.
+// valueSchema returns the schema for a parameter with the given handler.Param.Kind. A template is accepted in place of
+// any value.
 func valueSchema(kind string) object {
 	template := object{"type": "string", "pattern": `\{\{`}
 	values, isEnum := strings.CutPrefix(kind, "enum:")
@@ -122,7 +125,8 @@ func valueSchema(kind string) object {
 	}
 }
 
-// enumValues returns the words, and the booleans that stand for some of them.
+// enumValues returns the values of an enum. For the words "true" and "false", it includes both the string and the
+// boolean.
 func enumValues(words []string) (values []any) {
 	for _, word := range words {
 		if word == "true" || word == "false" {

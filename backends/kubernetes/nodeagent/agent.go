@@ -1,13 +1,13 @@
-// Package nodeagent reconciles one host against a set of NodeConfigs.
+// Package nodeagent implements keel node-agent, which reconciles one host against a set of NodeConfigs. Package
+// plugins/all registers its Command.
 //
 // Data flows one way, on the goroutine of a drift.Loop:
 //
 //	source.Source -> catalog -> scheduler -> runner -> reporter -> status.Store
 //
-// The catalog resolves NodeConfigs for this node, the scheduler decides when each one is
-// due, the runner applies it to the host, and the reporter publishes the outcome. For a
-// NodeConfig with a rollout, package update selects the revision that the runner gets. Only
-// backend.go knows whether the source is a directory or an API server.
+// The catalog resolves NodeConfigs for this node, the scheduler decides when each NodeConfig is due, the runner applies
+// it to the host, and the reporter publishes the outcome. For a NodeConfig with a rollout, package update selects the
+// revision that the runner applies. The type backend hides whether the source is a directory or an API server.
 package nodeagent
 
 import (
@@ -51,11 +51,12 @@ type agent struct {
 	files     fileWatch
 
 	updates *update.Manager // nil in a dry run
-	// inventoried is set while no NodeConfig has come or gone since adoptDeleted.
+	// inventoried is set while the result of the last adoptDeleted is current. Clearing it, for example after a
+	// NodeConfig was deleted, makes sync call adoptDeleted again.
 	inventoried bool
-	// hasOrphans is set while deleted NodeConfigs have something on the host.
+	// hasOrphans is set while objects of deleted NodeConfigs remain on the host.
 	hasOrphans bool
-	// orphansTime is when that was last looked at.
+	// orphansTime is when publishOrphans last looked for such objects.
 	orphansTime time.Time
 	candidates  []string // NodeConfigs that may need an update
 }
@@ -139,7 +140,7 @@ func (a *agent) run(ctx context.Context) error {
 	return server.Run(ctx, a.reconcile)
 }
 
-// reconcile runs the loop until ctx is cancelled. A step in progress is completed.
+// reconcile runs the loop until ctx is cancelled. A step that is in progress at that time still completes.
 func (a *agent) reconcile(ctx context.Context) error {
 	a.env.Log.Info("agent started", "source", a.settings.Source, "root", a.env.Root, "dry-run", a.settings.DryRun)
 
@@ -194,7 +195,8 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	return l
 }
 
-// onStep is the drift.Hook of all runs.
+// onStep is the drift.Hook of all runs, which is called before and after each step. Before a step, it marks the coming
+// change in the changeLog. After a change, it makes the file watch ignore the agent's own writes.
 func (a *agent) onStep(ctx context.Context, i int, step drift.Step, done *drift.Outcome) error {
 	if done != nil && done.Changed && !step.Deferred {
 		a.files.accept(&a.runner.host.Tree.View, a.runner.current)
@@ -202,7 +204,8 @@ func (a *agent) onStep(ctx context.Context, i int, step drift.Step, done *drift.
 	return a.runner.beforeStep(ctx, i, step, done)
 }
 
-// refresh runs before each pass and between runs.
+// refresh updates the schedule with everything that has changed: the host root, the managed files and the source. The
+// loop calls it before each pass and between runs.
 func (a *agent) refresh(ctx context.Context) error {
 	a.heartbeat()
 
@@ -225,9 +228,9 @@ func (a *agent) refresh(ctx context.Context) error {
 	return a.sync(ctx)
 }
 
-// yieldToCorrection is polled while a run waits for a service. It defers the run once a
-// running or failing NodeConfig has been edited, so that a fix never queues behind the
-// problem that it fixes. The restart journal lets the deferred run resume.
+// yieldToCorrection is polled while a run waits for a service. If a running or failing NodeConfig has been edited, it
+// returns a drift.Wait that defers the run, so that a fix never queues behind the problem that it fixes. The deferred
+// run later resumes from its restart journal.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
 	if a.sync(ctx) != nil {
 		return nil //nolint:nilerr // a shutdown lets the step finish
@@ -239,8 +242,8 @@ func (a *agent) yieldToCorrection(ctx context.Context) error {
 	return &drift.Wait{Until: a.env.Now(), Reason: "interrupted by an edited NodeConfig"}
 }
 
-// sync passes the changes of the source on to the scheduler. Its cost is proportional to
-// the number of changes.
+// sync reads the changes of the source into the catalog, and passes them on to the scheduler. Its cost is proportional
+// to the number of changes. It fails only if ctx is cancelled.
 func (a *agent) sync(ctx context.Context) error {
 	now := a.env.Now()
 	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)
@@ -389,9 +392,10 @@ func (a *agent) adoptOrphans(ctx context.Context) {
 		case owner.managed() && adopted:
 			a.forget(id)
 		case owner.managed(), adopted:
-		// The restarts are taken care of.
+		// The owner, or an orphan target that is already scheduled, will perform the restarts.
 		case ownerMayTurnUp && !a.runner.changeCommitted(ctx, file):
-			// The owner should finish its change first.
+			// The change is incomplete, and its NodeConfig may still be loading. Let the NodeConfig finish the change
+			// before anything restarts.
 		default:
 			a.env.Log.Info("resuming pending restarts of an unmanaged NodeConfig", "target", name)
 			a.scheduler.addOrphan(id, a.env.Now())

@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A leftoverStore publishes what is still on the node although no NodeConfig declares it.
+// A leftoverStore publishes orphaned objects: those that are still on the node although no NodeConfig declares them.
 type leftoverStore interface {
 	SetOrphaned(name string, objects v1alpha1.ObjectList)
 	SetOrphanedByDeletion(byName map[string]v1alpha1.ObjectList)
@@ -35,19 +35,19 @@ type backend struct {
 	store  status.Store
 	event  eventFunc
 	spread spreadFunc
-	// coordinator and checker are set in a cluster; see update.Manager.
+	// coordinator and checker are nil with --source=dir and in a dry run; see update.Manager.
 	coordinator update.Coordinator
 	checker     update.NodeChecker
-	// leftovers is set in a cluster too.
+	// leftovers is nil in the same cases.
 	leftovers leftoverStore
-	// snapshot is set if the first read of the source returns all there will ever be.
+	// snapshot is set if the first read of the source is complete and final, as with --source=dir --once.
 	snapshot bool
 	// updateMetrics exports the health of the source after each sync.
 	updateMetrics func(*catalog)
 	close         func(context.Context) error
 }
 
-// openBackend opens the backend that the settings select. In a dry run it writes nothing.
+// openBackend opens the backend that the settings select. In a dry run, the backend writes no statuses and no Events.
 func openBackend(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) (*backend, error) {
 	b := &backend{
 		store:  status.Discard{},
@@ -110,8 +110,8 @@ func (b *backend) openDir(ctx context.Context, env plugin.Env, s settings, m *me
 	return nil
 }
 
-// openKube does not wait for the API server. The log and the readiness probe show whether
-// it is reachable.
+// openKube sets up the backend for --source=kubernetes, and starts its watches and writers. It does not wait for the
+// API server: the log and the readiness probe show whether the server is reachable.
 func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) error {
 	client, err := kubesource.Connect(s.Kubeconfig, s.NodeName, "keel-node-agent", env.Log)
 	if err != nil {
@@ -153,7 +153,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 
 	b.spread = spreadByNode(s.NodeName, func(name string) time.Duration {
 		if cache.NodeUnready() {
-			return 0 // the change may be the fix
+			return 0 // do not delay a change that may repair this node
 		}
 
 		if metadata, _ := cache.Metadata(name); metadata.Counts != nil {

@@ -24,12 +24,12 @@ import (
 type entry struct {
 	// config is the document from the source. It may be invalid.
 	config *nodeconfig.Config
-	// resolved is its last valid version, resolved for this node, or nil. To save memory
-	// it does not retain rendered templates.
+	// resolved is the last valid version of the document, resolved for this node, or nil. To save memory, the rendered
+	// templates are dropped from it; catalog.render produces them again for each run.
 	resolved *nodeconfig.Config
 	// conflict is set if an older NodeConfig claims the same resource.
 	conflict error
-	// bootID is the boot that results belong to, if the source knows it.
+	// bootID identifies the current boot of the node, if the source knows it. It is reported with each result.
 	bootID string
 }
 
@@ -41,7 +41,8 @@ func (e entry) awaitingData() bool {
 // excluded reports whether the nodeSelector does not match this node.
 func (e entry) excluded() bool { return e.resolved != nil && e.resolved.Excluded }
 
-// managed reports whether runs apply the NodeConfig, or would if it were not suspended.
+// managed reports whether the NodeConfig is valid, selects this node and has no conflict. Runs apply such a NodeConfig
+// unless it is suspended.
 func (e entry) managed() bool {
 	return e.resolved != nil && e.resolved.Err == nil && !e.excluded() && e.conflict == nil
 }
@@ -82,9 +83,10 @@ type catalog struct {
 	facts   factCache
 	entries map[string]entry // by name
 	refs    refIndex
-	// retained, if set, returns an earlier revision that is still enforced, or nil.
+	// retained, if set, returns the committed revision that a rollout still enforces for a NodeConfig, or nil. The
+	// NodeConfig keeps the claims of that revision.
 	retained func(*nodeconfig.Config) *nodeconfig.Revision
-	// host answers the questions of templates.
+	// host serves the template functions that query the host.
 	host  *nodeconfig.Applier
 	stale []string // entries to resolve again
 
@@ -102,8 +104,9 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 	}
 }
 
-// sync reads the source and returns the names of the affected entries. It returns no
-// changed entries until the catalog is ready, and then all of them.
+// sync reads the source, resolves the affected entries, and returns the names of the changed and the deleted entries.
+// Until the catalog is ready, changed is empty. The call in which the catalog becomes ready returns all entries as
+// changed.
 func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable bool) (changed, deleted []string) {
 	c.host = a
 
@@ -151,13 +154,13 @@ func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable
 	return changed, deleted
 }
 
-// add inserts a NodeConfig that the source does not have. The next sync resolves it.
+// add inserts a NodeConfig that does not come from the source, such as a tombstone. The next sync resolves it.
 func (c *catalog) add(config *nodeconfig.Config) {
 	c.entries[config.Name] = entry{config: config}
 	c.stale = append(c.stale, config.Name)
 }
 
-// hasDocuments reports whether the source has any NodeConfig.
+// hasDocuments reports whether the catalog has any NodeConfig other than a tombstone.
 func (c *catalog) hasDocuments() bool {
 	for _, e := range c.entries {
 		if !e.config.Deleted {
@@ -184,7 +187,7 @@ func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []strin
 	return removed
 }
 
-// takeStale moves the invalidated entries to dirty.
+// takeStale moves the names in c.stale to dirty, and drops those whose entries no longer exist.
 func (c *catalog) takeStale(dirty map[string]bool) {
 	for _, name := range c.stale {
 		if _, ok := c.entries[name]; ok {
@@ -195,7 +198,8 @@ func (c *catalog) takeStale(dirty map[string]bool) {
 	c.stale = nil
 }
 
-// refreshFacts collects the facts if they are due, and adds the entries that a change affects to dirty.
+// refreshFacts collects the facts if the cached ones have expired. If the facts have changed, it adds the entries that
+// depend on them to dirty. After a reboot, it adds all entries.
 func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty map[string]bool) {
 	previous := c.facts.current
 	if !c.facts.refresh(ctx, c.source, &a.Tree.View, c.env.Now()) {
@@ -211,8 +215,8 @@ func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty
 	}
 }
 
-// resolve updates the dirty entries, their claims and the watched data. It adds the
-// entries whose conflict changed as a result to dirty.
+// resolve resolves the dirty entries again, and updates their claims and the set of watched ConfigMaps and Secrets. A
+// changed claim can start or end a conflict for another entry, which resolve then adds to dirty.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
 		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
@@ -296,7 +300,8 @@ func (c *catalog) err() error {
 	return c.sourceErr
 }
 
-// incomplete returns an error while NodeConfigs may exist that the catalog lacks.
+// incomplete returns an error while the source may have NodeConfigs that are missing from the catalog. In that state, a
+// missing entry does not mean that its NodeConfig was deleted.
 func (c *catalog) incomplete() error {
 	if err := c.err(); err != nil {
 		return err

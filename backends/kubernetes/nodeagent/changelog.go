@@ -19,9 +19,11 @@ import (
 // unreportedDir holds one changeMark per NodeConfig, relative to the host root.
 const unreportedDir = "/var/lib/keel/unreported"
 
-// changeLog makes sure that a change is reported even if the agent is killed right after
-// making it, when the next run would find nothing to do. A mark is written before the change
-// and removed once the status is stored. Failing to write one never blocks a change.
+// changeLog makes sure that a change is reported even if the agent is killed right after making it. Without the log,
+// the next agent would find nothing to do, and would report no change.
+//
+// The agent writes a mark to the host before the change, and removes the mark once the status is stored. A failure to
+// write a mark never blocks a change.
 type changeLog struct {
 	tree  *host.Tree
 	store status.Store
@@ -29,6 +31,7 @@ type changeLog struct {
 	marks map[string]*changeMark // by NodeConfig name
 }
 
+// A changeMark is the stored record of a change whose status may not have been stored yet.
 type changeMark struct {
 	Name   string      `json:"name"`
 	UID    types.UID   `json:"uid"`
@@ -44,7 +47,7 @@ const (
 	markInherited markState = iota // left by an earlier agent
 	markRunning                    // the change is in progress
 	markDeferred                   // an earlier run changed the host and produced no status
-	markQueued                     // the status is on its way to the store
+	markQueued                     // the status was passed to the store, which may not have written it yet
 )
 
 func markFormat() statefile.Format {
@@ -103,7 +106,8 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	l.warn(markFormat().Save(ctx, l.tree, markPath(name), m, attr))
 }
 
-// finish reports whether an outcome must also account for an earlier run's change.
+// finish updates the mark of a NodeConfig after a run. It returns true if the outcome must also report a change that an
+// earlier run made and did not report.
 func (l *changeLog) finish(o outcome) (resumed bool) {
 	m := l.marks[o.Target]
 	if m == nil || m.state == markQueued {

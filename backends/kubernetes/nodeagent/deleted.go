@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// sourceName tells the NodeConfigs of this agent from those of an earlier one with another source.
+// sourceName identifies the agent's source, such as "kubernetes" or "dir:/etc/keel/nodeconfigs". It distinguishes this
+// agent's NodeConfigs from those that an earlier agent applied from another source.
 func (s settings) sourceName() string {
 	if s.Source != sourceDir {
 		return s.Source
@@ -29,15 +30,17 @@ func (s settings) sourceName() string {
 	return s.Source + ":" + dir
 }
 
-// adoptDeleted deals with the NodeConfigs that the host's inventory has, and the source no longer does.
-// It must be called only while the catalog is complete.
+// adoptDeleted handles the NodeConfigs that are in the host's inventory, but no longer in the source. If such a
+// NodeConfig asked for pruning, adoptDeleted adds a tombstone for it to the catalog. Otherwise it reports the objects
+// as orphaned. Call it only while the catalog is complete.
 func (a *agent) adoptDeleted(ctx context.Context) {
 	lists, err := a.runner.host.Inventories()
 	if err != nil {
 		a.env.Log.Error("failed to read the inventory; deleted NodeConfigs may not be pruned", "err", err)
 	}
 
-	// In a cluster, the controller confirms a deletion. An empty directory may be a failed mount.
+	// Prune only if the deletion is credible. In a cluster, the controller confirms it. A directory without any
+	// NodeConfig may just be a mount that has failed.
 	inCluster := a.backend.coordinator != nil
 	trusted := inCluster || a.catalog.hasDocuments()
 
@@ -58,10 +61,12 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 	a.publishOrphans(ctx)
 }
 
-// orphansInterval is how often the agent looks whether someone has removed or accepted what it has published.
+// orphansInterval is how often the agent checks whether the orphaned objects that it has published are still orphaned.
+// An operator may have removed or accepted them on the host.
 const orphansInterval = 10 * time.Minute
 
-// publishOrphans reports what deleted NodeConfigs have on the host, if that is known.
+// publishOrphans publishes the objects that deleted NodeConfigs have left on the host. It does nothing if the inventory
+// is unreadable or the catalog is incomplete.
 func (a *agent) publishOrphans(ctx context.Context) {
 	if a.backend.leftovers == nil {
 		return
@@ -100,7 +105,8 @@ func objectList(labels []string) v1alpha1.ObjectList {
 	return v1alpha1.ObjectList(nodeconfig.Truncate(handler.Listed(labels), v1alpha1.MaxMessage))
 }
 
-// publishOrphaned reports what a successful run has found of earlier versions of its NodeConfig.
+// publishOrphaned publishes the orphaned objects that a successful run has found: those that an earlier version of the
+// NodeConfig declared, and the current version does not.
 func (a *agent) publishOrphaned(o outcome) {
 	if a.backend.leftovers == nil || o.config == nil || o.Err != nil || o.config.Suspend {
 		return
@@ -108,26 +114,28 @@ func (a *agent) publishOrphaned(o outcome) {
 
 	a.backend.leftovers.SetOrphaned(o.Target, objectList(nodeconfig.Orphaned(o.Last())))
 
-	// After a rename, the new NodeConfig takes over what the old one has left.
+	// A new revision may have taken over the objects of a deleted NodeConfig, as happens after a rename. Make the next
+	// sync list the orphaned objects again.
 	if isNew := a.reporter.history[o.Target].applied != o.revision(); isNew && a.hasOrphans {
 		a.inventoried = false
 	}
 }
 
-// recordPruneSettings keeps a NodeConfig that no longer asks for pruning from being pruned when it is deleted,
-// and accepts its orphaned objects if it asks for that.
+// recordPruneSettings applies two settings of c to the inventory, without waiting for a run. If c no longer sets
+// spec.prune, it records that c must not be pruned after a deletion. If c has the v1alpha1.KeepAnnotation, it accepts
+// the objects that c has orphaned.
 func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
 	}
 
-	// Also during shutdown: the NodeConfig may be deleted before the next agent sees it.
+	// Write this even during shutdown, because the NodeConfig may be deleted before the next agent sees it.
 	ctx = context.WithoutCancel(ctx)
 
 	err := a.runner.host.RecordPruneOptOut(ctx, c)
 	if err == nil && c.KeepOrphaned {
 		err = a.runner.host.KeepOrphaned(ctx, c.Name)
-		a.inventoried = false // so that the rest is published
+		a.inventoried = false // the next sync publishes the remaining orphaned objects
 	}
 
 	if err != nil {
@@ -135,7 +143,8 @@ func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	}
 }
 
-// release reports the orphaned objects of a deleted NodeConfig once.
+// release marks the objects of a deleted NodeConfig as orphaned in the inventory, and reports them in the log and in an
+// Event. It does nothing if they are all marked already, so they are reported only once.
 func (a *agent) release(ctx context.Context, list *inventory.List) {
 	declared := func(e inventory.Entry) bool { return !e.Left }
 	if len(list.Entries) > 0 && !slices.ContainsFunc(list.Entries, declared) {
@@ -159,7 +168,8 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 }
 
-// removeTombstone forgets a deleted NodeConfig once it is pruned.
+// removeTombstone removes the inventory and the catalog entry of a deleted NodeConfig, if o is the run that has
+// completed its pruning.
 func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 	current := a.catalog.entries[o.Target].config
 

@@ -41,7 +41,7 @@ func (c *factCache) refresh(ctx context.Context, src source.Source, files *host.
 	case ctx.Err() != nil:
 		return false
 	case errors.Is(cmp.Or(err, c.err), source.ErrNotSynced):
-		// The source logs why.
+		// The source logs the cause itself.
 	case err != nil && err.Error() != nodeconfig.ErrorText(c.err):
 		c.log.Error("failed to collect facts; using cached facts if available", "err", report.OneLine(err))
 	case err == nil && c.err != nil:

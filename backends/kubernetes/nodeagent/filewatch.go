@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// maxRepairs is how often in a row files are restored before the agent backs off.
+	// maxRepairs is how many times in a row the agent restores the files of a NodeConfig before it backs off.
 	maxRepairs = 5
-	// repairWindow is how long files must stay intact for that count to be reset.
+	// repairWindow is how long the files must stay unchanged for the count of repairs to be reset.
 	repairWindow = 2 * time.Minute
-	// The backoff doubles with each further repair.
+	// The backoff starts at minRepairBackoff, and doubles with each further repair up to maxRepairBackoff.
 	minRepairBackoff = 30 * time.Second
 	maxRepairBackoff = 30 * time.Minute
 )
 
-// fileWatch finds the NodeConfigs whose files another program has changed. inotify reports
-// only that something happened in a directory. Comparing file versions tells which file it
-// was, and filters out the agent's own writes.
+// fileWatch finds the NodeConfigs whose files another program has changed. The inotify watch reports only that
+// something happened in a directory. fileWatch then compares the versions of the files, to find out which file changed
+// and to ignore the agent's own writes.
 type fileWatch struct {
 	watch   host.Watch
 	fired   atomic.Bool
@@ -36,13 +36,14 @@ type watchedFiles struct {
 	versions []host.Version
 	revision revision
 
-	edited     bool // since the last run that left the files as declared
+	edited     bool // another program has changed a file, and no run has restored it yet
 	repairs    int
 	lastRepair time.Time
 	heldUntil  time.Time // no repair before then
 }
 
-// enable makes the watch call wake, on another goroutine, when changed has work to do.
+// enable turns the watch on. After an event in a watched directory, the watch calls wake on another goroutine. The
+// caller should then call changed.
 func (w *fileWatch) enable(log *slog.Logger, wake func()) {
 	w.log = log
 	w.configs = map[string]*watchedFiles{}
@@ -53,7 +54,7 @@ func (w *fileWatch) enable(log *slog.Logger, wake func()) {
 	}
 }
 
-// track sets the files of a NodeConfig before a run.
+// track starts or continues to watch the files that a NodeConfig claims. Call it before each run.
 func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) {
 	if w.configs == nil || e.config == nil {
 		return
@@ -71,8 +72,8 @@ func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) 
 	w.accept(view, name)
 }
 
-// accept takes the current versions as the agent's own. It must be followed by an observation,
-// which catches any edit that it has absorbed.
+// accept records the current versions of a NodeConfig's files as expected, so that changed does not report them. That
+// may also hide an edit that another program has just made, so the caller must observe the files afterwards.
 func (w *fileWatch) accept(view *host.View, name string) {
 	if f := w.configs[name]; f != nil {
 		w.arm(view, f.paths, map[string]bool{})
@@ -80,7 +81,8 @@ func (w *fileWatch) accept(view *host.View, name string) {
 	}
 }
 
-// arm watches the nearest existing parent of each path, unless it is in done.
+// arm watches the nearest existing parent directory of each path. It skips the directories in done, and adds those that
+// it visits.
 func (w *fileWatch) arm(view *host.View, paths []string, done map[string]bool) {
 	for _, file := range paths {
 		for dir := path.Dir(file); !done[dir]; dir = path.Dir(dir) {
@@ -121,7 +123,7 @@ func (w *fileWatch) changed(view *host.View, now time.Time) (names []string) {
 	return names
 }
 
-// refresh reads the versions and reports whether they have changed.
+// refresh reads the versions of the files, and reports whether they have changed.
 func (f *watchedFiles) refresh(view *host.View, now time.Time) bool {
 	versions := view.Versions(f.paths)
 	if slices.Equal(versions, f.versions) {
@@ -138,7 +140,7 @@ func (f *watchedFiles) refresh(view *host.View, now time.Time) bool {
 	return true
 }
 
-// backoff returns how much longer a NodeConfig must leave its files alone.
+// backoff returns how long revision r of a NodeConfig must still wait before it may repair its files again, or 0.
 func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duration {
 	if f := w.configs[name]; f != nil && f.revision == r {
 		return max(f.heldUntil.Sub(now), 0)
@@ -146,7 +148,8 @@ func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duratio
 	return 0
 }
 
-// finished counts a run that has undone another program's edit.
+// finished counts a run as a repair if it has undone another program's edit. From maxRepairs repairs in a row on, it
+// starts a backoff.
 func (w *fileWatch) finished(o outcome) {
 	f := w.configs[o.Target]
 	waitsWithoutChange := o.waiting() && !o.performed("")

@@ -63,7 +63,8 @@ func (a *agent) runOnce(ctx context.Context) error {
 	return nil
 }
 
-// verifiedPass runs one pass, and then fails the NodeConfigs that a later one has undone.
+// verifiedPass runs every NodeConfig once. If the pass changed the host, it then checks the successful NodeConfigs
+// again, and reports a failure for each whose state a later NodeConfig has undone.
 func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 	var succeeded []drift.Target
 	loop.Done = func(res drift.Result) {

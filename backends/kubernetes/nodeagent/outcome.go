@@ -57,12 +57,13 @@ func isFinal(err error) bool {
 		errors.As(err, new(*nodeconfig.DriftError))
 }
 
-// mergeSelection adds what happened outside the run: an update, or the reason for none.
+// mergeSelection adds the result of the rollout logic to the outcome: the changes of an update that was applied before
+// this run, or the reason why the node does not have the latest revision.
 func (o *outcome) mergeSelection() {
 	s := o.selection
 	if applied := s.Applied; applied != nil {
 		o.Changed = true
-		o.After = append(drift.Report{}, o.Last()...) // never nil, or the state before the update would be the last
+		o.After = append(drift.Report{}, o.Last()...) // not nil, or Last would fall back to Before
 		o.Before = applied.Before
 		o.Steps = slices.Concat(applied.Steps, o.Steps)
 		o.restarts += applied.Restarts
@@ -74,7 +75,7 @@ func (o *outcome) mergeSelection() {
 
 	if s.Enforce != nil && s.Outdated != nil {
 		if o.deferred() {
-			o.Err = nil // or the status would keep an earlier success
+			o.Err = nil // a deferred run writes no status, so an earlier success would remain
 		}
 
 		o.Err = errors.Join(s.Outdated, o.Err)
@@ -89,7 +90,8 @@ func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 
 func (o outcome) waiting() bool { return o.heldIn(v1alpha1.PhaseWaiting) }
 
-// uncorrected reports whether the run found drift that it had to leave alone.
+// uncorrected reports whether the run found drift that it was not allowed to correct, as in Audit mode or while repairs
+// are backing off.
 func (o outcome) uncorrected() bool {
 	return errors.As(o.Err, new(*nodeconfig.DriftError))
 }
@@ -117,8 +119,8 @@ func (o outcome) errorText() string {
 	return nodeconfig.Truncate(text, nodeconfig.MaxLogMessage)
 }
 
-// errorMessage formats the error for statuses and Events, which have little room. It leaves
-// out the context that the log has if that would crowd out the cause.
+// errorMessage formats the error for statuses and Events, which have little room. It omits context, such as the
+// arguments of a failed command, where that would push the cause out of the message. The log has the full error.
 func (o outcome) errorMessage() string {
 	diagnosed, ok := errors.AsType[*command.DiagnosedError](o.Err)
 	if ok && !isInvalid(o.Err) && o.selection.Outdated == nil {
@@ -205,7 +207,8 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 
 const orphanedPrefix = "orphaned: "
 
-// orphaned describes what is still on the host although the NodeConfig no longer declares it, or is "".
+// orphaned returns a message that lists the objects that are still on the host although the NodeConfig no longer
+// declares them, or "" if there are none.
 func (o outcome) orphaned() string {
 	if labels := nodeconfig.Orphaned(o.Last()); len(labels) > 0 {
 		return orphanedPrefix + handler.Listed(labels)
@@ -214,9 +217,8 @@ func (o outcome) orphaned() string {
 	return ""
 }
 
-// cause explains why the run changed the host, without values: "drifted: /etc/motd
-// (content, mode)". applied is the last revision that converged. The cause is empty if the
-// run only restarted services.
+// cause explains why the run changed the host, as in "drifted: /etc/motd (content, mode)". It names fields, but never
+// their values. applied is the last revision that converged. The cause is empty if the run only restarted services.
 func (o outcome) cause(applied revision) string {
 	if o.resolved == nil || !o.performed("") {
 		return ""

@@ -47,7 +47,7 @@ type reporter struct {
 
 // history is what the reporter remembers of earlier runs, to report only transitions.
 type history struct {
-	applied        revision // the last one that converged
+	applied        revision // the last revision that converged
 	lastErr        string
 	restartPending bool
 	orphaned       string
@@ -70,8 +70,9 @@ func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *re
 	return r
 }
 
-// starting withdraws a success before new data is applied. Unlike an edit of the spec, new
-// data does not change the generation, so the old result would still count as current.
+// starting is called before a run. If the run applies changed ConfigMap or Secret data, starting changes the reason of
+// the stored status from Applied to Outdated. Unlike an edit of the spec, new data does not change the generation, so
+// the old result would otherwise still look current.
 func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	if !e.managed() || len(e.resolved.DataKeys) == 0 {
 		return
@@ -119,8 +120,8 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 	}
 }
 
-// interrupted handles a run that a signal cut short. It gets no status, because the next
-// agent completes it; --once prints how far it got.
+// interrupted handles a run that a signal has cut short. The run gets no status, because the next agent completes it.
+// With --once, the steps that it has started are printed.
 func (r *reporter) interrupted(res drift.Result) {
 	started := slices.ContainsFunc(res.Steps, func(s drift.Outcome) bool { return !s.Skipped })
 	if r.results != nil && started {
@@ -134,7 +135,7 @@ func (r *reporter) forget(id string) {
 	r.pruned = false
 }
 
-// prune removes the statuses of deleted NodeConfigs. existing must be complete.
+// prune removes the statuses of deleted NodeConfigs. existing must yield the names of all NodeConfigs that exist.
 func (r *reporter) prune(existing iter.Seq[string]) {
 	if !r.pruned {
 		r.pruned = true

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 )
 
-// The agent is the update.Catalog of its update.Manager.
+// The exported methods in this file implement update.Catalog for the agent's update.Manager.
 
 // Sync keeps the catalog and the liveness probe current during an update.
 func (a *agent) Sync(ctx context.Context) {
@@ -61,11 +61,12 @@ func (a *agent) openUpdates() {
 	}
 }
 
-// noteRollout takes a new or changed NodeConfig that has a rollout.
+// noteRollout makes a new or changed NodeConfig with spec.rollout a candidate for the next advanceUpdates.
 func (a *agent) noteRollout(c *nodeconfig.Config) {
 	a.candidates = append(a.candidates, c.Name)
 
-	// A worker has nothing to report about a change of the control plane, but must test it.
+	// A node that is not selected has no report, and so may have no NodeState. Create one, because the controller may
+	// ask this node to probe others, for example a worker to probe an updated control plane.
 	if c.Excluded && a.backend.coordinator != nil {
 		a.backend.coordinator.Register()
 	}
@@ -86,7 +87,8 @@ func (a *agent) advanceUpdates(ctx context.Context) {
 	}
 }
 
-// recordRun lets a rollout know how a node that it has updated is doing.
+// recordRun passes the result of a run to the update manager, so that the rollout learns of errors on a node that it
+// has already updated.
 func (a *agent) recordRun(o outcome) {
 	if a.updates == nil || o.deferred() {
 		return
@@ -100,7 +102,7 @@ func (a *agent) recordRun(o outcome) {
 	a.updates.RecordRun(o.Target, o.selection, message)
 }
 
-// selectRevision returns what a run of a NodeConfig enforces.
+// selectRevision returns the revision that the next run of a NodeConfig must enforce.
 func (a *agent) selectRevision(ctx context.Context, name string) update.Selection {
 	if a.updates == nil || a.runner.rootErr != nil {
 		return update.Selection{Enforce: a.Desired(name)}

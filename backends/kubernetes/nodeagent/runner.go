@@ -21,7 +21,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// runner owns the host. It turns entries into targets, and results into outcomes.
+// runner holds the open host. It turns a catalog entry into the drift.Target of a run, and the drift.Result of that run
+// into an outcome.
 type runner struct {
 	env       plugin.Env
 	source    string
@@ -31,7 +32,7 @@ type runner struct {
 
 	host    *nodeconfig.Applier
 	changes *changeLog
-	// transaction makes one entry of the history for each pass.
+	// transaction records the changes of each pass as one entry in the host's history.
 	transaction *transaction.Transaction
 	current     string              // the target that was started last
 	rootErr     error               // set while the host root cannot be opened
@@ -96,8 +97,9 @@ func (r *runner) openHost(ctx context.Context) error {
 	return nil
 }
 
-// loadState restores the claims of a host. It fails if a later release has stored claims or
-// revisions there: without them, the agent could purge files or update the node without a slot.
+// loadState loads the claims that are stored on a host. It fails if a later release of Keel has stored claims or
+// revisions in a format that this release cannot read. Without that state, the agent could purge files that are in use,
+// or update the node without a slot.
 func (r *runner) loadState(a *nodeconfig.Applier) error {
 	err := a.Claims.Load()
 	if statefile.IsNewer(err) {
@@ -117,9 +119,9 @@ func (r *runner) closeHost(ctx context.Context) {
 	}
 }
 
-// checkRoot reopens the host if another directory has appeared at the root path, and
-// reports whether the root or its availability changed. Commands use the path, so a stale
-// handle would observe one directory while they modify another.
+// checkRoot reopens the host if another directory has appeared at the root path, and reports whether the root or its
+// availability changed. External commands find the root by its path, so with a stale handle the agent would observe one
+// directory while the commands modify another.
 func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	replaced, err := r.host.Tree.Replaced()
 	if err == nil && replaced {
@@ -196,8 +198,8 @@ func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 	return r.host.Target(id, s.Enforce)
 }
 
-// beforeStep is the drift.Hook that marks a change before it is made. Deferred steps need no
-// mark: they follow a change, and the restart journal resumes them.
+// beforeStep writes a mark to the changeLog before a step changes the host. Deferred steps, such as restarts, need no
+// mark: they follow a change that is already marked, and the restart journal resumes them.
 func (r *runner) beforeStep(ctx context.Context, _ int, step drift.Step, done *drift.Outcome) error {
 	o := r.active[r.current]
 	if done == nil && !step.Deferred && o != nil && o.config != nil {
@@ -251,8 +253,8 @@ func (r *runner) forget(id string) {
 	r.changes.remove(id)
 }
 
-// restartPending reports whether a restart is pending after a run. If the run did not
-// observe that, the journal decides; an unreadable journal counts as pending.
+// restartPending reports whether a restart is still pending after a run. It uses the run's last observation if that
+// covers restarts, and otherwise reads the restart journal. An unreadable journal counts as pending.
 func (r *runner) restartPending(ctx context.Context, res drift.Result) bool {
 	if f, ok := res.Last().At(drift.Path{restart.Field}); ok {
 		return f.Verdict != drift.Same

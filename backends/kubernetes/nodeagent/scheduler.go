@@ -18,10 +18,11 @@ import (
 // maxSpread is the longest window over which the nodes spread a cluster-wide change.
 const maxSpread = time.Minute
 
-// spreadPerNode scales the window down for NodeConfigs that select few nodes.
+// spreadPerNode is how much each selected node adds to the window, so that a NodeConfig with few nodes is applied
+// sooner.
 const spreadPerNode = 500 * time.Millisecond
 
-// Orphaned restarts run before NodeConfigs.
+// The ranks of targets in the schedule. Pending restarts that no NodeConfig manages run before all NodeConfigs.
 const (
 	orphanRank = iota
 	nodeConfigRank
@@ -119,7 +120,8 @@ func (s *scheduler) shortenDelays(now time.Time) {
 	}
 }
 
-// edited runs a NodeConfig whose files have changed, unless that would cut its spread short.
+// edited makes a NodeConfig due at once because another program has changed its files. It does nothing while a change
+// of that NodeConfig is delayed by the spread, because the run would apply the change early.
 func (s *scheduler) edited(name string, now time.Time) {
 	if _, delayed := s.delayed[name]; !delayed {
 		s.schedule.Request(name, now)
@@ -180,7 +182,7 @@ func (s *scheduler) finished(o outcome) {
 
 	state.urgent = o.Err != nil
 	if held, ok := errors.AsType[*update.OutdatedError](o.Err); ok && o.waiting() {
-		state.urgent = held.FailedBefore // it goes first; the rest of the fleet may be waiting too
+		state.urgent = held.FailedBefore // spread as usual, unless this node failed and so updates first
 	}
 
 	state.unitFailed = o.unitFailed()
@@ -201,8 +203,9 @@ func (s *scheduler) finished(o outcome) {
 	}
 }
 
-// recheckPackages runs the other NodeConfigs with packages after one has changed, because a
-// dependency may have moved their versions. Such a run causes no further ones.
+// recheckPackages makes the other NodeConfigs that manage packages due after one such NodeConfig has changed the host,
+// because installing a dependency may have changed the versions of their packages. These extra runs trigger no further
+// rechecks, which prevents a loop.
 func (s *scheduler) recheckPackages(o outcome, state *scheduleState) {
 	packages := o.resolved != nil && o.resolved.ManagesPackages()
 	if packages && o.Changed && !state.recheck {
@@ -217,8 +220,9 @@ func (s *scheduler) recheckPackages(o outcome, state *scheduleState) {
 	state.recheck = false
 }
 
-// isClusterWide reports whether all nodes see a change at the same time. A change in
-// selection alone comes from this node's labels.
+// isClusterWide reports whether all nodes see a change of revision at the same time, as with an edit of the spec or of
+// referenced data. If only the result of the node selector has changed, the cause is this node's labels, and the change
+// is local.
 func isClusterWide(from, to revision) bool {
 	edited := from.uid != to.uid || from.generation != to.generation
 	dataChanged := from.digest != to.digest && from.excluded == to.excluded
@@ -230,7 +234,8 @@ type spreadFunc func(name string, t trigger) time.Duration
 
 func noSpread(string, trigger) time.Duration { return 0 }
 
-// spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread and limit.
+// spreadByNode returns a spreadFunc that delays a change by a pseudo-random offset for this node. The window for the
+// offset is the shortest of a tenth of the NodeConfig's interval, maxSpread, and the result of limit.
 func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc {
 	return func(name string, t trigger) time.Duration {
 		window := min(t.interval/10, maxSpread, limit(name))

@@ -16,35 +16,38 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// See https://kubernetes.io/docs/reference/networking/ports-and-protocols.
+// The default ports of the control plane. See https://kubernetes.io/docs/reference/networking/ports-and-protocols.
 const (
 	defaultAPIPort = "6443"
 	etcdClientPort = "2379"
 	etcdPeerPort   = "2380"
-	// supervisorPort is where the nodes of RKE2 register.
+	// supervisorPort is the port on which RKE2 nodes register with a server.
 	supervisorPort = "9345"
 )
 
-// controlPlaneTimeout bounds all probes of a control-plane node.
+// controlPlaneTimeout limits the total time for all probes of a control-plane node.
 const controlPlaneTimeout = 8 * time.Second
 
 // ControlPlane gives an Observer access to the control plane of the cluster.
 type ControlPlane interface {
 	// Includes reports whether a node is a control-plane node.
 	Includes(ctx context.Context, node string) (bool, error)
-	// Peers names another control-plane node and a worker that are healthy. Either may be "".
+	// Peers returns the names of a healthy control-plane node and a healthy worker, other than the given node. Either
+	// name is "" if there is no such node.
 	Peers(ctx context.Context, of string) (member, worker string, err error)
-	// ConnectFrom has the agent of a node connect to each address. It returns nil without an answer.
+	// ConnectFrom asks the agent of a node to connect to each address, and returns one outcome for each. It returns nil
+	// if the agent does not answer.
 	ConnectFrom(ctx context.Context, node string, addresses []string) []v1alpha1.Outcome
 	// APIServers returns the endpoints of the kubernetes Service, as IP:PORT.
 	APIServers(ctx context.Context) ([]string, error)
-	// Through returns a client that makes a new connection to one API server for each request.
+	// Through returns a client that talks to the API server at the given IP:PORT, and opens a new connection for each
+	// request.
 	Through(apiServer string) (Pods, error)
 	// Lease returns the Lease by which the replicas of a component elect their leader.
 	Lease(ctx context.Context, component string) (*coordinationv1.Lease, error)
 }
 
-// outcomes is Observation.ControlPlane.
+// outcomes maps the description of each probe to its outcome. It is the type of Observation.ControlPlane.
 type outcomes = map[string]v1alpha1.Outcome
 
 // A member is the control-plane node under observation.
@@ -53,13 +56,14 @@ type member struct {
 	name string
 	pods []corev1.Pod
 	ip   string
-	// apiServers are those of the whole cluster.
+	// apiServers holds the addresses of all API servers in the cluster, as IP:PORT.
 	apiServers []string
 }
 
-// observeControlPlane tries what the rest of the cluster needs from a node. It returns nil for a worker.
+// observeControlPlane probes the services that the rest of the cluster needs from a control-plane node. It returns nil
+// for a worker.
 func (o Observer) observeControlPlane(ctx context.Context, node string, pods []corev1.Pod) (outcomes, error) {
-	if len(pods) == 0 { // its address is unknown
+	if len(pods) == 0 { // without a pod, the node's address is unknown
 		return nil, nil
 	}
 
@@ -82,7 +86,8 @@ func (o Observer) observeControlPlane(ctx context.Context, node string, pods []c
 	ctx, cancel := context.WithTimeout(ctx, controlPlaneTimeout)
 	defer cancel()
 
-	// Only members may reach etcd on a hardened cluster, so the controller's own node is no place to look from.
+	// Other nodes make the connections. The controller cannot do so itself, because it may run on a worker, and a
+	// hardened cluster lets only control-plane nodes reach etcd.
 	ofWorkers := []string{m.apiPort(), supervisorPort}
 	ofMembers := append([]string{etcdClientPort, etcdPeerPort, kubeletPort}, ofWorkers...)
 
@@ -105,8 +110,9 @@ func (o Observer) observeControlPlane(ctx context.Context, node string, pods []c
 	return all, nil
 }
 
-// advertisedIP returns the address at which others reach the control plane on a node. If the node has several, only the
-// probes of the API server tell.
+// advertisedIP returns the IP address at which other nodes reach the control plane on the node that runs pods. If the
+// node has several addresses, only the probes of the kube-apiserver pod show which is the right one. Without that pod,
+// advertisedIP returns the node's host IP.
 func advertisedIP(pods []corev1.Pod) string {
 	for i := range pods {
 		if address := probeAddress(&pods[i]); pods[i].Labels["component"] == "kube-apiserver" && netprobe.IsRoutable(address) {
@@ -128,7 +134,8 @@ func (m member) apiPort() string {
 	return port
 }
 
-// useAPIServer makes the requests of a pod that the kubernetes Service has sent to this node.
+// useAPIServer checks that this node's API server is an endpoint of the kubernetes Service. It then makes requests
+// directly to that server, like a pod whose connection the Service has routed there.
 func (m member) useAPIServer(ctx context.Context) outcomes {
 	const endpoint = "this node's endpoint of the kubernetes Service"
 
@@ -149,7 +156,8 @@ func (m member) useAPIServer(ctx context.Context) outcomes {
 	}
 }
 
-// findLeaders notices a scheduler or a controller manager that passes its probes, but never begins to work.
+// findLeaders checks that the scheduler and the controller manager each have a leader. This detects a component that
+// passes its probes but never starts to work.
 func (m member) findLeaders(ctx context.Context) outcomes {
 	found := outcomes{}
 
@@ -174,7 +182,8 @@ func isHeld(lease coordinationv1.LeaseSpec, now time.Time) bool {
 	return now.Sub(lease.RenewTime.Time) < time.Duration(*lease.LeaseDurationSeconds)*time.Second
 }
 
-// connectFrom has another node connect to this one. role describes that node.
+// connectFrom asks the agent on another node to connect to the given ports of this node. role describes the other node
+// in the keys of the result, as in "a worker".
 func (m member) connectFrom(ctx context.Context, node, role string, ports []string) outcomes {
 	if node == "" {
 		return nil
@@ -196,7 +205,8 @@ func (m member) connectFrom(ctx context.Context, node, role string, ports []stri
 	return found
 }
 
-// connectToPeers has this node connect to etcd on the others. One is enough, because another may be down.
+// connectToPeers asks this node's agent to connect to etcd on the other control-plane nodes. One successful connection
+// is enough, because some of those nodes may be down.
 func (m member) connectToPeers(ctx context.Context) outcomes {
 	const probe = "a new connection to port " + etcdPeerPort + " of the other control-plane nodes"
 

@@ -1,5 +1,8 @@
-// Package observation probes a node and its pods from the controller, on behalf of the health checks of the node's
-// agent. The agent evaluates the results. The package keeps no state, so any leader can answer any request.
+// Package observation probes a node and its pods from the controller. An agent can neither read Pods nor test its own
+// node from outside, so its health checks request an observation and evaluate the result.
+//
+// The controller answers those requests with an Observer, which reaches the cluster through the Pods, Network and
+// ControlPlane interfaces. The package keeps no state, so any leader can answer any request.
 package observation
 
 import (
@@ -25,14 +28,14 @@ import (
 const (
 	kubeletPort = "10250"
 	logTimeout  = 5 * time.Second
-	// maxReplicas is how many other pods of an owner are compared with one that fails.
+	// maxReplicas limits how many replicas on other nodes are compared with a failing pod.
 	maxReplicas = 8
 )
 
 // Pods reads Pods and their NetworkPolicies from the API server.
 type Pods interface {
 	List(ctx context.Context, namespace string, options metav1.ListOptions) ([]corev1.Pod, error)
-	// ReadLog reads a pod's log through the API server, and fails if it cannot.
+	// ReadLog reads a pod's log through the API server, to test whether that works. It discards the content.
 	ReadLog(ctx context.Context, pod *corev1.Pod) error
 	NetworkPolicies(ctx context.Context, namespace string) ([]networkingv1.NetworkPolicy, error)
 }
@@ -51,11 +54,11 @@ type Observer struct {
 	Now          func() time.Time
 	// Node is the node on which the controller runs. It is empty outside the cluster.
 	Node string
-	// IsOwn selects Keel's pods, which are no workloads.
+	// IsOwn reports whether a pod is one of Keel's own. Such pods are not observed as workloads.
 	IsOwn func(*corev1.Pod) bool
 }
 
-// Observe answers the request in a NodeState.
+// Observe probes the node of a NodeState, and returns the answer to its status.observationRequest.
 func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1alpha1.Observation, error) {
 	request := state.Status.ObservationRequest
 	result := &v1alpha1.Observation{RequestID: request.ID}
@@ -107,7 +110,8 @@ func outcomeOf(passed bool) v1alpha1.Outcome {
 	return v1alpha1.OutcomeFailed
 }
 
-// hostIP finds the address of a node in its pods. One that has just been scheduled has none.
+// hostIP returns the IP address of the node that runs pods. It takes the first address that is set, because a pod that
+// has just been scheduled has no host IP yet.
 func hostIP(pods []corev1.Pod) (ip string) {
 	for i := range pods {
 		ip = cmp.Or(ip, pods[i].Status.HostIP)
@@ -116,7 +120,8 @@ func hostIP(pods []corev1.Pod) (ip string) {
 	return ip
 }
 
-// readLogs takes the path of kubectl logs, to one of Keel's own pods.
+// readLogs tests whether kubectl logs works, by reading the log of one of Keel's own pods through api. The outcome is
+// empty if there is no such pod, or if the API server only answered that it is overloaded.
 func (o Observer) readLogs(ctx context.Context, api Pods, pods []corev1.Pod) (outcome v1alpha1.Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
@@ -142,7 +147,9 @@ func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Ti
 	switch {
 	case !p.Ready:
 		p.FailsElsewhere, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool { return hasFailedWith(pod, other) })
-	case p.Connection == v1alpha1.OutcomeFailed: // a network plugin may have policies of its own
+	case p.Connection == v1alpha1.OutcomeFailed:
+		// If the replicas on other nodes are unreachable too, the outcome says nothing about this node. The network
+		// plugin may isolate the pods with its own kind of policy.
 		var isIsolated bool
 
 		isIsolated, err = o.allReplicas(ctx, pod, func(other *corev1.Pod) bool {
@@ -156,8 +163,9 @@ func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Ti
 	return p, err
 }
 
-// connect tries the port that the kubelet probes, which expects such connections. From the pod's own node, that
-// would say nothing.
+// connect tests a TCP connection to the port that the kubelet probes, because the pod expects such connections there.
+// The outcome is empty if there is no routable probe address. It is also empty if the controller runs on the pod's
+// node, because a local connection would prove nothing.
 func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
 	address := probeAddress(pod)
 	if !netprobe.IsRoutable(address) || pod.Spec.NodeName == o.Node {
@@ -167,7 +175,8 @@ func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome
 	return outcomeOf(o.Network.Connect(ctx, address) == nil)
 }
 
-// ConnectTo returns CheckPodResult.Connections.
+// ConnectTo tests from another node whether each port of a check Pod accepts connections. It returns the value for
+// CheckPodResult.Connections.
 func (o Observer) ConnectTo(ctx context.Context, pod *corev1.Pod, ports []int) []v1alpha1.Outcome {
 	var addresses []string
 	for _, port := range ports {
@@ -187,8 +196,8 @@ func (o Observer) ConnectTo(ctx context.Context, pod *corev1.Pod, ports []int) [
 	return connections
 }
 
-// connectFromPeer has another node stand in for the controller's. It returns nil if there is none, and
-// empty outcomes without an answer.
+// connectFromPeer asks the agent on another node to connect to the addresses, for a Pod that runs on the controller's
+// own node. It returns nil if there is no other healthy node, and empty outcomes if the agent does not answer.
 func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1alpha1.Outcome {
 	ctx, cancel := context.WithTimeout(ctx, controlPlaneTimeout)
 	defer cancel()
@@ -206,7 +215,8 @@ func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1a
 	return connections
 }
 
-// allReplicas reports whether the owner of a pod has pods on other nodes, and they all fail.
+// allReplicas reports whether a pod has running replicas on other nodes, and fails returns true for all of them. A
+// replica is a pod with the same controlling owner. At most maxReplicas are examined.
 func (o Observer) allReplicas(ctx context.Context, pod *corev1.Pod, fails func(*corev1.Pod) bool) (bool, error) {
 	owner := metav1.GetControllerOf(pod)
 	if owner == nil {
@@ -237,7 +247,8 @@ func (o Observer) allReplicas(ctx context.Context, pod *corev1.Pod, fails func(*
 	return len(others) > 0 && !slices.Contains(failures, false), nil
 }
 
-// observeDNS returns the fields of an Observation that tell an outage from the fault of one node.
+// observeDNS returns the values for Observation.DNSPods and Observation.DNSQuery. The agent uses them to distinguish an
+// outage of cluster DNS from a fault of its own node.
 func (o Observer) observeDNS(
 	ctx context.Context,
 	node string,
@@ -259,7 +270,8 @@ func (o Observer) observeDNS(
 		resolves := func() bool { return o.Network.ResolveInCluster(ctx, server, request.DNS.Domain) == nil }
 
 		query = outcomeOf(resolves())
-		if query == v1alpha1.OutcomeFailed { // one lost packet must not excuse a node
+		// Try again. A failure here excuses the node's own DNS failure, and one lost packet must not do that.
+		if query == v1alpha1.OutcomeFailed {
 			query = outcomeOf(resolves())
 		}
 	}
@@ -267,7 +279,8 @@ func (o Observer) observeDNS(
 	return outcomeOf(len(servers) > 0), query, nil
 }
 
-// independentServer returns an address of cluster DNS whose answers do not depend on a node, or "".
+// independentServer returns an address of cluster DNS that works regardless of the state of node, or "" if there is
+// none. That is the Service address if no DNS pod runs on the node, and otherwise the IP of a DNS pod elsewhere.
 func independentServer(node, service string, servers []corev1.Pod) string {
 	elsewhere := slices.DeleteFunc(slices.Clone(servers), func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
 

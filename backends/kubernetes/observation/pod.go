@@ -15,13 +15,15 @@ import (
 )
 
 const (
-	// flapWindow is how long a pod counts as unsteady after it has recovered.
+	// flapWindow is how long a pod is considered unsteady after it has become Ready again.
 	flapWindow = 5 * time.Minute
-	// recoveryTime is how long a pod may take to become Ready, once its container runs or its node is restored.
+	// recoveryTime is how long a pod may take to become Ready after its container has started, or after its node has
+	// rolled back.
 	recoveryTime = 30 * time.Second
 )
 
-// keepsRunning reports whether a pod is neither meant to finish nor being replaced.
+// keepsRunning reports whether a pod is expected to keep running. That is not so for a pod that is meant to finish,
+// such as that of a Job, or for a pod that has ended or is being deleted.
 func keepsRunning(pod *corev1.Pod) bool {
 	return pod.Spec.RestartPolicy == corev1.RestartPolicyAlways && pod.DeletionTimestamp == nil && !hasEnded(pod)
 }
@@ -46,7 +48,7 @@ func isReady(pod *corev1.Pod) bool {
 	return ready
 }
 
-// hasFailedWith reports whether another pod has stopped being Ready at about the same time, or later.
+// hasFailedWith reports whether other is not Ready, and lost its readiness at about the same time as pod, or later.
 func hasFailedWith(pod, other *corev1.Pod) bool {
 	failed, _ := readySince(pod)
 	since, ready := readySince(other)
@@ -59,8 +61,9 @@ func hasSettled(pod *corev1.Pod, now time.Time) bool {
 	return ready && now.Sub(since) >= flapWindow
 }
 
-// flapsSince returns from when on a pod's recovery is a sign that it flaps. One that a rollback has brought back
-// is the best sample for the next attempt.
+// flapsSince returns the time after which a pod's recovery is taken as a sign that the pod flaps. That is normally
+// flapWindow ago. After a more recent rollback, it is recoveryTime after the rollback: a pod that recovered because of
+// the rollback is not flapping, and is the best test for the next attempt.
 func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	times := []time.Time{now.Add(-flapWindow)}
 
@@ -75,7 +78,8 @@ func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
-// hasRecovered reports whether a pod has become Ready after a time, and probably not for the first time.
+// hasRecovered reports whether a pod's readiness changed after the given time, and this was probably not its first
+// start. The evidence is a container that has restarted, or that had been running for longer than recoveryTime.
 func hasRecovered(pod *corev1.Pod, after time.Time) bool {
 	since, _ := readySince(pod)
 
@@ -106,8 +110,9 @@ func describe(pod *corev1.Pod, flapsSince time.Time) v1alpha1.ObservedPod {
 	return p
 }
 
-// probeAddress returns the first address of the pod itself that a readiness or liveness probe connects to, or "".
-// Only a static pod may name any address of its node, because its author is root there.
+// probeAddress returns the first IP:PORT that one of the pod's readiness or liveness probes connects to, or "". It
+// skips probes that point at another host. A pod on the host's network may also use a loopback address. If such a pod
+// is static, it may use any address, because its author already has root on the node.
 func probeAddress(pod *corev1.Pod) string {
 	for _, c := range pod.Spec.Containers {
 		for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
@@ -125,7 +130,8 @@ func probeAddress(pod *corev1.Pod) string {
 
 func isStatic(pod *corev1.Pod) bool { return pod.Annotations[corev1.MirrorPodAnnotationKey] != "" }
 
-// ProbeTarget returns the HOST:PORT to which the kubelet sends a probe of a container, or "". probe may be nil.
+// ProbeTarget returns the HOST:PORT to which the kubelet sends a container's probe. It returns "" if probe is nil or
+// does not use the network.
 func ProbeTarget(c corev1.Container, probe *corev1.Probe, podIP string) string {
 	var host string
 	var port intstr.IntOrString

@@ -13,7 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// hashPolicies returns Observation.NetworkPolicies.
+// hashPolicies returns the value for Observation.NetworkPolicies. It maps the UID of each pod to a hash of the versions
+// of the NetworkPolicies that select the pod. A pod that no policy selects has no entry.
 func hashPolicies(ctx context.Context, api Pods, pods []corev1.Pod) (map[string]string, error) {
 	byNamespace := map[string][]*corev1.Pod{}
 
@@ -57,7 +58,8 @@ func selectingVersions(policies []networkingv1.NetworkPolicy, pod *corev1.Pod) (
 
 // PoliciesOf returns a hash of the versions of the NetworkPolicies that select a pod, or "".
 func (o Observer) PoliciesOf(ctx context.Context, pod *corev1.Pod) (string, error) {
-	// Without its status, because one that has failed has had its policies too.
+	// Omit the pod's status. hashPolicies skips pods that have ended, but the policies also applied to a check Pod that
+	// has failed.
 	hashes, err := hashPolicies(ctx, o.Pods, []corev1.Pod{{ObjectMeta: pod.ObjectMeta}})
 
 	return hashes[string(pod.UID)], err

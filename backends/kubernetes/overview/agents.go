@@ -10,17 +10,19 @@ import (
 
 const defaultNamespace = "keel-system"
 
-// agents are the Pods of one DaemonSet. Agents send no heartbeats, so only their Pods show that a
-// result is still being checked.
+// agents holds the Pods of one agent's DaemonSet. Agents send no heartbeats, so only a ready Pod shows that a node's
+// result is still being kept up to date.
 type agents struct {
-	name string // of the DaemonSet
-	// namespace is that of the Pods, or where the manifests would put them.
+	name string // the name of the DaemonSet
+	// namespace is the namespace of the Pods. If no Pod was found, it is the namespace that Keel's manifests use.
 	namespace string
-	// pods has the best Pod of each node. It is nil if the Pods are unknown.
+	// pods maps each node to its agent Pod, preferring a ready Pod if there are several. It is nil if the user may not
+	// watch Pods.
 	pods map[string]*corev1.Pod
 }
 
-// agentPods caches the agents' Pods in all namespaces, with only the fields that agents reads.
+// agentPods returns the options for caching the agents' Pods in all namespaces. The Pods are trimmed to the fields that
+// this package reads.
 func agentPods() cache.ByObject {
 	trim := func(obj any) (any, error) {
 		if pod, ok := obj.(*corev1.Pod); ok {
@@ -46,7 +48,7 @@ func waitingReason(pod *corev1.Pod) string {
 	return pod.Status.Reason
 }
 
-// newAgents picks the Pods of a DaemonSet. list is nil if the user may not watch Pods.
+// newAgents picks the Pods of the named DaemonSet from list. list is nil if the user may not watch Pods.
 func newAgents(name, namespace string, list *corev1.PodList) agents {
 	a := agents{name: name, namespace: namespace}
 	if list == nil {
@@ -58,7 +60,8 @@ func newAgents(name, namespace string, list *corev1.PodList) agents {
 	for i := range list.Items {
 		pod := &list.Items[i]
 
-		// Anyone can copy the label, but Pod Security admits hostPID only in privileged namespaces.
+		// Also require hostPID. Anyone can copy the label, but Pod Security admits hostPID only in privileged
+		// namespaces.
 		if !pod.Spec.HostPID || pod.Labels[controller.NameLabel] != name {
 			continue
 		}
@@ -73,10 +76,11 @@ func newAgents(name, namespace string, list *corev1.PodList) agents {
 	return a
 }
 
-// down reports whether a node is known to have no living agent.
+// down reports whether a node is known to lack a ready agent Pod.
 func (a agents) down(node string) bool { return a.pods != nil && !controller.IsAlive(a.pods[node]) }
 
-// status describes a node's agent. Its absence is a problem only if the node needs one.
+// status returns the table cell that describes a node's agent. A missing Pod is shown as a failure only if needed is
+// true.
 func (a agents) status(node string, needed bool) ui.Cell {
 	pod := a.pods[node]
 

@@ -1,4 +1,6 @@
-// Package overview implements keel ui and keel status for Kubernetes.
+// Package overview implements keel ui and keel status for Kubernetes. The CLI registers them through Commands. A
+// connection watches the cluster and produces a clusterState, from which a fleet builds the pages that package ui
+// displays.
 package overview
 
 import (
@@ -81,7 +83,8 @@ func open(ctx context.Context, env plugin.Env, flags any, show ui.Show) error {
 // serverName removes any credentials from a server's URL.
 func serverName(server string) string { return server[strings.LastIndex(server, "@")+1:] }
 
-// shell holds the connection flags of keel ui, so that a copied command reaches the same cluster.
+// shell holds the connection flags of keel ui. They are appended to each suggested command, so that the command reaches
+// the same cluster when the user copies it.
 type shell []string
 
 func newShell(f kubeclient.Flags) (flags shell) {
@@ -100,7 +103,8 @@ func newShell(f kubeclient.Flags) (flags shell) {
 	return flags
 }
 
-// remedy takes a command of kubectl or keel rollout, which have the same flags.
+// remedy returns a suggestion to run command, with the connection flags appended. command must be kubectl or keel
+// rollout, which accept the same flags.
 func (flags shell) remedy(purpose string, command ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat(command, flags)...)}
 }

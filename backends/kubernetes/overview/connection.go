@@ -25,7 +25,7 @@ import (
 
 const requestTimeout = 10 * time.Second
 
-// access says whether the user can watch a resource that the pages can do without.
+// access says whether the user can watch an optional resource. The pages work without these resources, but show less.
 type access int
 
 const (
@@ -57,7 +57,7 @@ type clusterState struct {
 	controller controller.LeaseStatus
 }
 
-// connection watches a cluster until its first error.
+// connection watches a cluster and caches its objects. After the first error it is broken, and must be replaced.
 type connection struct {
 	live        client.Reader
 	cache       cache.Cache
@@ -118,7 +118,8 @@ func connect(ctx context.Context, config *rest.Config) (*connection, error) {
 	return c, nil
 }
 
-// clusterEvents caches the Events of objects without a namespace, which Kubernetes keeps in "default".
+// clusterEvents returns the options for caching the Events of cluster-scoped objects. Kubernetes stores those Events in
+// the namespace "default".
 func clusterEvents() cache.ByObject {
 	return cache.ByObject{
 		Namespaces: map[string]cache.Config{metav1.NamespaceDefault: {}},
@@ -126,7 +127,8 @@ func clusterEvents() cache.ByObject {
 	}
 }
 
-// checkPermissions asks first, because an informer would retry forever if a CRD or a permission is missing.
+// checkPermissions finds out which optional resources the user can watch, and fails if a required resource cannot be
+// listed. Call it before starting informers, which would retry forever if a CRD or a permission is missing.
 func checkPermissions(ctx context.Context, c client.WithWatch) (p permissions, err error) {
 	required := []client.ObjectList{
 		&corev1.NodeList{},
@@ -154,7 +156,7 @@ func checkPermissions(ctx context.Context, c client.WithWatch) (p permissions, e
 	return p, err
 }
 
-// checkAccess tries both requests that an informer makes.
+// checkAccess tests whether the user can list and watch a resource. An informer needs both.
 func checkAccess(ctx context.Context, c client.WithWatch, list client.ObjectList, namespace string) (access, error) {
 	if err := c.List(ctx, list, client.InNamespace(namespace), client.Limit(1)); err != nil {
 		return accessOf(err)
@@ -192,7 +194,7 @@ func (c *connection) close() {
 func (c *connection) read(ctx context.Context, now time.Time) (*clusterState, error) {
 	s := &clusterState{time: now, permissions: c.permissions}
 
-	// It is not cached, so that every read tests the connection.
+	// The policy is read without the cache, so that every read also tests the connection.
 	err := c.live.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &s.policy)
 	if client.IgnoreNotFound(err) != nil {
 		return nil, err
@@ -251,7 +253,8 @@ func (c *connection) readLists(ctx context.Context, s *clusterState) error {
 	return nil
 }
 
-// failureDetector sees the errors that reflectors retry without calling their error handler.
+// failureDetector is an http.RoundTripper that marks the connection as broken when a request fails. It is needed
+// because reflectors retry some errors without calling their error handler.
 type failureDetector struct {
 	next http.RoundTripper
 	conn *connection
@@ -260,7 +263,7 @@ type failureDetector struct {
 func (d failureDetector) RoundTrip(req *http.Request) (*http.Response, error) {
 	res, err := d.next.RoundTrip(req)
 
-	// If a server rejects a streaming list, the reflector falls back to a plain one.
+	// A rejected streaming list is not a failure, because the reflector then falls back to a plain list.
 	query := req.URL.Query()
 	isPlainWatch := query.Has("watch") && !query.Has("sendInitialEvents")
 

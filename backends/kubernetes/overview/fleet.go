@@ -15,18 +15,18 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// fleet turns the state of a cluster into pages.
+// fleet implements ui.Fleet. It builds the pages from one snapshot of the cluster's state.
 type fleet struct {
 	*clusterState
 	shell
 
-	members  []*member // by name
-	configs  []*config // the worst first
+	members  []*member // sorted by name
+	configs  []*config // sorted by status, worst first
 	slots    map[string]v1alpha1.Slot
 	overview ui.Page
 }
 
-// member is a Node with what rollouts know of it.
+// member is a Kubernetes Node together with its rollout state.
 type member struct {
 	*rollout.Node
 	object *corev1.Node
@@ -34,7 +34,7 @@ type member struct {
 
 func (m *member) ref() ui.Ref { return ui.Ref{Kind: nodeKind, Name: m.Name} }
 
-// troubles returns the conditions of the Node that are bad news.
+// troubles returns the Node's conditions that currently report a problem, such as DiskPressure.
 func (m *member) troubles() (conditions []corev1.NodeCondition) {
 	for _, c := range m.object.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && isTrouble(c.Type) {
@@ -50,12 +50,12 @@ type config struct {
 	controller.ConfigSurvey
 	kind     string
 	agents   agents
-	progress *v1alpha1.RolloutProgress // nil without an unfinished rollout
+	progress *v1alpha1.RolloutProgress // nil unless there is an unfinished rollout
 }
 
 func (c *config) ref() ui.Ref { return ui.Ref{Kind: c.kind, Name: c.Name} }
 
-// argument names the object for kubectl and keel rollout.
+// argument returns the object's name in the form that kubectl and keel rollout accept, such as "nodeconfig/motd".
 func (c *config) argument() string { return strings.ToLower(c.kind) + "/" + c.Name }
 
 func (c *config) selects(m *member) bool { return c.Nodes[m.Name].Reason != "" }
@@ -68,7 +68,7 @@ func (c *config) status() ui.Cell {
 		status.State = ui.Failed
 	case c.Ready.Status != metav1.ConditionTrue:
 		status.State = ui.Pending
-	case c.Counts.Matched > 0: // otherwise not green, because the selector may have a typo
+	case c.Counts.Matched > 0: // a selector that matches nothing may have a typo, so it is not shown as OK
 		status.State = ui.OK
 	}
 
@@ -91,7 +91,7 @@ func newFleet(state *clusterState, flags shell) *fleet {
 
 	slices.SortFunc(f.members, func(a, b *member) int { return cmp.Compare(a.Name, b.Name) })
 
-	// This is also the order of the grid's columns, most of which may be off screen.
+	// This is also the order of the grid's columns. Most of them may be off screen, so the worst come first.
 	slices.SortStableFunc(f.configs, func(a, b *config) int {
 		return cmp.Or(cmp.Compare(b.status().State, a.status().State), cmp.Compare(a.Name, b.Name))
 	})
@@ -205,7 +205,8 @@ func (f *fleet) nodeStatus(m *member) ui.Cell {
 	return ui.Cell{Text: "Ready", State: ui.OK}
 }
 
-// agentStatus describes the node agent, or the kata agent if that is worse off.
+// agentStatus describes the node agent. It describes the kata agent instead if the node needs that agent and it is in a
+// worse state.
 func (f *fleet) agentStatus(m *member) ui.Cell {
 	status := f.nodeAgents.status(m.Name, f.needsNodeAgent(m))
 
@@ -217,15 +218,17 @@ func (f *fleet) agentStatus(m *member) ui.Cell {
 	return status
 }
 
-// needsNodeAgent leaves out the nodes that a DaemonSet may avoid on purpose. If no node has an agent
-// and nothing else explains Keel's CRDs, the installation is incomplete.
+// needsNodeAgent reports whether a missing node agent on m is a problem. A DaemonSet may skip nodes on purpose, so
+// normally only a node that a NodeConfig selects needs an agent. But if there is no node agent at all and no KataConfig
+// either, Keel's installation is incomplete, and every node needs an agent.
 func (f *fleet) needsNodeAgent(m *member) bool {
 	selected := slices.ContainsFunc(f.configs, func(c *config) bool { return c.kind == v1alpha1.Kind && c.selects(m) })
 
 	return selected || len(f.nodeAgents.pods)+len(f.kataConfigs) == 0
 }
 
-// needsKataAgent trusts a node that has its content without one of our Pods, because 5-Spot's agent has others.
+// needsKataAgent reports whether a KataConfig selects m and is not yet applied there. A node that has its content does
+// not need one of Keel's Pods, because 5-Spot's agent may be serving it.
 func (f *fleet) needsKataAgent(m *member) bool {
 	return slices.ContainsFunc(f.configs, func(c *config) bool {
 		return c.kind == v1alpha1.KataConfigKind && c.selects(m) && c.Nodes[m.Name].Reason != v1alpha1.ReasonApplied

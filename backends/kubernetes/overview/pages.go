@@ -26,7 +26,8 @@ func (f *fleet) nodePage(m *member) ui.Page {
 
 		results.Add(f.resultCells(c.ref(), c, m)...)
 
-		// A halt elsewhere is no problem of a node that has nothing to do.
+		// Once the node has applied a config, show that config's problems only if the current rollout changed this
+		// node. A halt on other nodes does not otherwise concern it.
 		isInvolved := c.progress != nil && m.Report(c.Subject).SlotID >= c.progress.FirstSlotID
 		if c.Nodes[m.Name].Reason != v1alpha1.ReasonApplied || isInvolved {
 			unfinished = append(unfinished, c)
@@ -106,7 +107,8 @@ func resultColumns(first string) []string {
 	return []string{first, "Status", "Revision", "Reported", "What differs, or why it waits"}
 }
 
-// resultCells describes a config on a node. name is the one of the two that the row is about.
+// resultCells returns the table row that describes config c on node m. name is the object that the first cell links to,
+// which is either c or m.
 func (f *fleet) resultCells(name ui.Ref, c *config, m *member) []ui.Cell {
 	result := c.Nodes[m.Name]
 	report := m.Report(c.Subject)
@@ -220,7 +222,7 @@ func (f *fleet) nodeRevisionTable(m *member) ui.Table {
 	return t
 }
 
-// sortNewestFirst sorts rows that begin with a ui.Time.
+// sortNewestFirst sorts rows by their first cell, which must hold a result of ui.Time.
 func sortNewestFirst(rows []ui.Row) {
 	slices.SortStableFunc(rows, func(a, b ui.Row) int { return cmp.Compare(b.Cells[0].Text, a.Cells[0].Text) })
 }
@@ -245,7 +247,8 @@ func (f *fleet) eventTable(concerns func(*corev1.Event) bool) ui.Table {
 		}
 	}
 
-	// The name begins with the object and ends with the time of creation, and keeps the order stable.
+	// The Event's name breaks ties, which keeps the order stable. It consists of the object's name and the creation
+	// time.
 	slices.SortFunc(events, func(a, b *corev1.Event) int {
 		return cmp.Or(lastSeen(b).Compare(lastSeen(a)), cmp.Compare(b.Name, a.Name))
 	})
@@ -271,7 +274,7 @@ func involved(e *corev1.Event) ui.Ref {
 	return ui.Ref{Kind: e.InvolvedObject.Kind, Name: e.InvolvedObject.Name}
 }
 
-// lastSeen understands the Events of both APIs.
+// lastSeen returns when an Event last occurred. The core API and events.k8s.io record that in different fields.
 func lastSeen(e *corev1.Event) time.Time {
 	switch {
 	case e.Series != nil:
@@ -291,7 +294,7 @@ func countNodes(n int) string {
 	return fmt.Sprintf("%d nodes", n)
 }
 
-// join lists the parts that are not empty.
+// join joins the non-empty parts with commas.
 func join(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", ")
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// problems returns those of some nodes and configs. Causes come before their effects.
+// problems returns the problems of the given nodes and configs. Causes are listed before their effects: first the
+// controller, then the nodes, then the configs.
 func (f *fleet) problems(members []*member, configs []*config) []ui.Problem {
 	var ps ui.Problems
 
@@ -66,7 +67,8 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, m *member) {
 		ps.Merge(ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{describe}}, m.ref())
 	}
 
-	// Its other conditions and its agent's Pod are as old as its last report.
+	// For a node that is down, report nothing else. Its other conditions and the status of its agent's Pod are
+	// outdated.
 	if !m.Ready {
 		add(ui.Failed, "Node down", cmp.Or(readyMessage(m.object), "The Node is not Ready."))
 		return
@@ -94,8 +96,8 @@ func readyMessage(node *corev1.Node) string {
 	return ""
 }
 
-// isTrouble knows the conditions of the kubelet and of the node problem detector's default rules.
-// Others may well be good news.
+// isTrouble reports whether a Node condition indicates a problem when it is true. It recognizes the conditions of the
+// kubelet and of the node problem detector's default rules. An unknown condition may just as well indicate health.
 func isTrouble(condition corev1.NodeConditionType) bool {
 	switch condition {
 	case corev1.NodeNetworkUnavailable, "KernelDeadlock", "ReadonlyFilesystem":
@@ -135,7 +137,8 @@ func (f *fleet) agentLog(pod *corev1.Pod) ui.Remedy {
 	return f.remedy("Read the log of "+pod.Spec.NodeName, "kubectl", "logs", pod.Name, "-n", pod.Namespace)
 }
 
-// configProblem returns what keeps a config from all its nodes.
+// configProblem returns a problem that affects a config as a whole, such as a halted rollout or a missing source. It
+// returns false if there is none.
 func (f *fleet) configProblem(c *config) (ui.Problem, bool) {
 	p := ui.Problem{State: ui.Pending, Objects: []ui.Ref{c.ref()}}
 
@@ -181,7 +184,8 @@ func (f *fleet) haltProblem(c *config) ui.Problem {
 		p.Objects = append(p.Objects, ui.Ref{Kind: nodeKind, Name: failure.Node})
 	}
 
-	// Without an undo, nodes keep the revision, and new ones their taint.
+	// Suggest an undo if the rollout has changed a node, or if a new node is waiting. Without an undo, the changed
+	// nodes keep the revision, and the new nodes keep their startup taint.
 	needsUndo := slices.ContainsFunc(f.members, func(m *member) bool {
 		report := m.Report(c.Subject)
 		isChanged := report.Phase == v1alpha1.PhaseUpdated && report.SlotID != 0
@@ -231,7 +235,8 @@ func (f *fleet) showPolicy() ui.Remedy {
 	return f.remedy("See the budgets and windows", "kubectl", "get", "rolloutpolicy", v1alpha1.RolloutPolicyName, "-o", "yaml")
 }
 
-// addResultProblem adds what a node reports about a config, unless configProblem says so already.
+// addResultProblem adds a problem if a node reports that a config has failed or needs a reboot. It adds nothing if
+// configProblem already shows the same failure.
 func (f *fleet) addResultProblem(ps *ui.Problems, c *config, m *member) {
 	result := c.Nodes[m.Name]
 
@@ -262,8 +267,8 @@ func (f *fleet) addResultProblem(ps *ui.Problems, c *config, m *member) {
 	ps.Merge(p, m.ref())
 }
 
-// addPendingProblem adds a node that waits although nothing else explains it. That usually ends within
-// seconds, but lasts if its agent is stuck or may not write its results.
+// addPendingProblem adds a problem for a node on which a config is pending for no known reason. That state usually ends
+// within seconds, but it lasts if the agent is stuck or lacks the permission to write its results.
 func (f *fleet) addPendingProblem(ps *ui.Problems, c *config, m *member) {
 	result := c.Nodes[m.Name]
 
@@ -286,7 +291,8 @@ func (f *fleet) addPendingProblem(ps *ui.Problems, c *config, m *member) {
 	}, m.ref())
 }
 
-// haltedBy reports whether the message of a halted rollout is about the node: the first failure, or the undo.
+// haltedBy reports whether the config's rollout has halted and its message already covers the node. That is so if the
+// node was the first to fail, or if it was told to roll back and has done so.
 func (c *config) haltedBy(m *member) bool {
 	if !c.progress.Is(v1alpha1.RolloutHalted) {
 		return false
@@ -298,7 +304,8 @@ func (c *config) haltedBy(m *member) bool {
 	return isFirstFailure || isUndone
 }
 
-// pruningProblems shows the rollouts of deleted NodeConfigs, which have no page.
+// pruningProblems returns a problem for each deleted NodeConfig whose pruning is unfinished or has failed. A deleted
+// NodeConfig has no page of its own on which to show this.
 func (f *fleet) pruningProblems() (problems []ui.Problem) {
 	for _, deleted := range f.policy.Status.Prunable {
 		progress := rollout.Progress(&f.policy, v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout))
@@ -316,7 +323,8 @@ func (f *fleet) pruningProblems() (problems []ui.Problem) {
 		switch progress.State {
 		case v1alpha1.RolloutStalled:
 			p.State = ui.Failed
-		case v1alpha1.RolloutHalted, v1alpha1.RolloutFinished: // a finished one is only recorded if nodes have failed
+		case v1alpha1.RolloutHalted, v1alpha1.RolloutFinished:
+			// A finished rollout is only recorded if some nodes have failed.
 			p.State = ui.Failed
 			p.Cause += ". Create it again, correct it, and delete it once more."
 		}
@@ -331,7 +339,8 @@ func (f *fleet) pruningProblems() (problems []ui.Problem) {
 	return problems
 }
 
-// permissionProblems keeps what the user may not read from passing for healthy.
+// permissionProblems returns a warning for each resource that the user may not read, so that missing information is not
+// mistaken for a healthy cluster.
 func (f *fleet) permissionProblems() (problems []ui.Problem) {
 	add := func(title, cause string, request ...string) {
 		check := slices.Concat([]string{"kubectl", "auth", "can-i"}, request)

@@ -19,7 +19,7 @@ func describeRevision(timeline rollout.Timeline) string {
 	return timeline.Revision + ", which " + countNodes(timeline.Unchanged) + " matched without a change"
 }
 
-// waveTable is the timeline of the latest rollout.
+// waveTable returns the table that shows the waves of the latest rollout on a timeline.
 func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 	t := ui.Table{
 		Title:   "Waves",
@@ -69,7 +69,7 @@ func (f *fleet) waveTable(c *config, timeline rollout.Timeline) ui.Table {
 	return t
 }
 
-// period returns the stretch that a wave takes on the timeline.
+// period returns the start and end of a wave's bar on the timeline. The bar of an active wave ends now.
 func (f *fleet) period(w rollout.Wave) (start, end time.Time) {
 	end = w.End
 	if len(w.Active) > 0 {

@@ -12,16 +12,16 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A planner hands out new slots. Each is for a repair, a join or a canary update; see v1alpha1.Purpose.
+// A planner assigns new update slots. Each slot is for a repair, a join or a canary update; see v1alpha1.Purpose.
 type planner struct{ *decider }
 
-// assignSlots serves the three purposes in the order of their urgency.
+// assignSlots assigns new slots in order of urgency: first for repairs, then for joins, and last for canary updates.
 func (p planner) assignSlots() {
 	var canaries []*revision
 
 	for _, r := range p.revisions {
 		for _, n := range r.updating {
-			if !p.slotted[n.Name] { // the policy was recreated
+			if !p.slotted[n.Name] { // the node's slot was lost when the policy was recreated
 				r.addActivity("updating "+n.Name, r.hasJoined(n))
 			}
 		}
@@ -46,7 +46,8 @@ func (p planner) assignSlots() {
 	}
 }
 
-// assignWave gives waiting nodes a slot, as far as the wave and the limits allow.
+// assignWave gives slots to the nodes that wait for r, as many as the current wave and the limits allow. If a node has
+// to wait, the reason is recorded in r.blocked.
 func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
 	if n := r.awaitedRetry(); n != nil {
 		r.blocked = errors.New(n.Name + ": " + n.Report(r.config).Message)
@@ -72,7 +73,7 @@ func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
 	}
 }
 
-// assign gives a node a slot for a revision, or explains why it has to wait.
+// assign gives a node a slot for a revision, or returns an error that explains why the node has to wait.
 func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits) error {
 	if err := p.checkDue(r, n, l); err != nil {
 		return err
@@ -120,7 +121,9 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 	return nil
 }
 
-// awaitBetterCanary keeps the controller's node from going first only because its agent was the fastest.
+// awaitBetterCanary returns an error if n is the controller's node, and would update first only because its agent was
+// the fastest to report. The controller cannot observe its own node from outside, so the other agents get up to
+// reportTimeout to report the revision.
 func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 	isEarly := len(r.updated) == 0 && p.Now.Sub(r.ObservedTime.Time) < reportTimeout
 	if !isEarly || p.rank(r, n) != rankController {
@@ -138,7 +141,8 @@ func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 	return nil
 }
 
-// checkDue returns an error if it is too early to give a revision to a node.
+// checkDue returns an error if a node may not get a revision yet, for example because the maintenance window is closed
+// or the node is postponed.
 func (p planner) checkDue(r *revision, n *Node, l limits) error {
 	i := indexOf(r.Postponed, n.Name)
 	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
@@ -159,7 +163,8 @@ func (p planner) checkDue(r *revision, n *Node, l limits) error {
 	return p.checkBootable(r, n)
 }
 
-// reserve makes room in the budgets for a node.
+// reserve counts a node against the budgets. It returns an error if a budget is used up, or if the node is busy with
+// another update.
 func (p planner) reserve(n *Node, l limits) error {
 	awaitsUncordon := n.CordonedFor != 0 && !n.failsChecks()
 
@@ -167,13 +172,13 @@ func (p planner) reserve(n *Node, l limits) error {
 	case p.busy(n), n.State.Updating(), awaitsUncordon:
 		return fmt.Errorf("%s is busy with another update", n.Name)
 	case !n.healthy(), l.unavailable(n) != "":
-		return nil // it is down, or counts already
+		return nil // the node is down, or already counts against the budgets
 	}
 
 	return l.reserve(n)
 }
 
-// startSlot gives a node a slot for at least one revision.
+// startSlot creates a slot for a node, and takes the slot's first step. revisions must not be empty.
 func (p planner) startSlot(n *Node, purpose v1alpha1.Purpose, revisions ...*revision) {
 	p.Status.LastSlotID++
 
@@ -205,27 +210,31 @@ func (r *revision) assigned() v1alpha1.SlotRevision {
 	return v1alpha1.SlotRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
 }
 
-// isKata reports whether a rollout is that of the kata agent, which shares no slot with the node agent.
+// isKata reports whether name refers to the rollout of a KataConfig. The kata agent carries out those rollouts, so they
+// never share a slot with the node agent's revisions.
 func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) }
 
-// The places in a queue.
+// The ranks order the nodes that wait for a slot. A node with a lower rank goes first.
 const (
-	// rankFailed is for the best test of a fix.
+	// rankFailed is for a node on which an earlier attempt failed. That node is the best test of a fix.
 	rankFailed = iota
 	rankSharesReboot
 	rankOrdinary
-	// rankController is for the node that the controller cannot observe from outside.
+	// rankController is for the controller's own node, which the controller cannot observe from outside.
 	rankController
-	// rankControlPlane waits for the others anyway, and must not hide why those wait.
+	// rankControlPlane is for control-plane nodes, which wait for the workers anyway. Only the first reason for waiting
+	// is reported, and theirs must not hide the reason why the workers wait.
 	rankControlPlane
-	// rankPoorTest is for nodes that skip checks, or have no workloads.
+	// rankPoorTest is for nodes that would prove little, because they skip checks or have no workloads.
 	rankPoorTest
 	rankPostponed
-	// rankRepeated is for those that have had a slot, or one that keeps drifting would take them all.
+	// rankRepeated is for nodes that have already had a slot for this revision. They go last, because a node that keeps
+	// drifting would otherwise take every slot.
 	rankRepeated = rankPostponed + maxPostponed
 )
 
-// queue returns the candidates that belong in a wave, in the order of their slots.
+// queue returns the candidates of r in the order in which they should get a slot. It omits joining nodes, which belong
+// to no wave.
 func (p planner) queue(r *revision) []*Node {
 	queue := slices.DeleteFunc(slices.Clone(r.candidates()), r.isJoinedBy)
 	rank := make(map[string]int64, len(queue))
@@ -265,8 +274,8 @@ func (p planner) rank(r *revision, n *Node) int64 {
 	}
 }
 
-// haltedAs returns the halted rollout that r repeats, if any. Nodes that never saw that one take r
-// for new content, so the majority decides.
+// haltedAs returns the halted rollout that has the same content as r under another ID, or nil. Nodes that never saw the
+// halted revision report r as new content, so r is a repeat only if at least as many nodes recognize it.
 func (p planner) haltedAs(r *revision) *revision {
 	for _, other := range p.revisions {
 		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
@@ -278,8 +287,8 @@ func (p planner) haltedAs(r *revision) *revision {
 	return nil
 }
 
-// awaitFailedNodes keeps a faster agent from taking the first slot from a node that failed
-// before. Otherwise each attempt at a fix would disturb another node.
+// awaitFailedNodes returns an error while a node that failed before has not reported revision r. This keeps a faster
+// agent from taking the first slot. Otherwise each attempt at a fix would disturb another node.
 func (p planner) awaitFailedNodes(r *revision) error {
 	failedEarlier := map[string]bool{}
 	for _, other := range p.revisions {

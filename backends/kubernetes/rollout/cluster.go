@@ -1,9 +1,11 @@
 // Package rollout decides when each node may apply a new revision of a NodeConfig.
 //
-// Decide is a pure function of a Cluster. Any part of its input may be stale, and two
-// controllers may act at once. It is safe as long as the caller stores Decision.Status
-// first, and makes every write conditional on the resourceVersion that it read. See
-// docs/concepts/rollouts.md.
+// The controller passes a Cluster snapshot to Decide, and carries out the resulting Decision. The commands keel rollout
+// and keel ui use History and Timeline to describe rollouts.
+//
+// Decide is a pure function. Any part of its input may be stale, and two controllers may act at once. This is safe as
+// long as the caller stores Decision.Status first, and makes every write conditional on the resourceVersion that it
+// read. See docs/concepts/rollouts.md.
 package rollout
 
 import (
@@ -26,14 +28,14 @@ type Cluster struct {
 	Policy  *v1alpha1.RolloutPolicy
 	Configs []v1alpha1.NodeConfig
 	Nodes   []*Node
-	// Drains holds the result of the latest eviction attempt for a slot, by its ID: nil if
-	// the node is empty, and otherwise what it is waiting for.
+	// Drains holds the result of the latest eviction attempt, by slot ID. The result is nil if the node is drained, and
+	// otherwise says what the drain is waiting for.
 	Drains map[int64]error
-	// DeletedSlots holds the slots of deleted NodeStates by ID, and whether the agent had
-	// accepted them. It may be incomplete.
+	// DeletedSlots has an entry for the slot of each deleted NodeState, by slot ID. The value says whether the agent
+	// had accepted the slot. Entries may be missing.
 	DeletedSlots map[int64]bool
-	// Deletions says for those of Vanished that are known to be gone whether they were deleted on purpose,
-	// and not together with their CRD.
+	// Deletions has an entry for each NodeConfig from Vanished that is confirmed to be gone. The value is true if the
+	// NodeConfig was deleted on purpose and should be pruned. It is false if, for example, its CRD was deleted.
 	Deletions map[types.UID]bool
 	// ControllerNode is the name of the node on which the caller runs, if any.
 	ControllerNode string
@@ -49,18 +51,19 @@ type Node struct {
 
 	Ready       bool
 	Cordoned    bool
-	CordonedFor int64 // see v1alpha1.CordonAnnotation; 0 if absent
+	CordonedFor int64 // the slot ID in v1alpha1.CordonAnnotation, or 0
 	Starting    bool  // has v1alpha1.StartupTaint
 	Protected   bool  // has v1alpha1.ProtectionAnnotation
 	Leaving     bool  // is about to be deleted
 	// Pressure is the first of the kubelet's pressure conditions that is true, if any.
 	Pressure corev1.NodeConditionType
-	// AgentDown is set if the node is known to have no living agent. NewNode leaves it false.
+	// AgentDown is true if the node is known to have no running agent. NewNode leaves it false.
 	AgentDown bool
-	// Components says for each static pod of the control plane, such as "etcd", whether it is Ready. NewNode leaves it nil.
+	// Components says for each static pod of the control plane, such as "etcd", whether the pod is Ready. NewNode
+	// leaves it nil.
 	Components map[string]bool
 
-	// State is empty, with no name, until the agent has created it.
+	// State is never nil. Until the agent has created the NodeState, it is an empty object without a name.
 	State *v1alpha1.NodeState
 }
 
@@ -84,7 +87,7 @@ func Join(nodes []corev1.Node, states []v1alpha1.NodeState) []*Node {
 	return joined
 }
 
-// NewNode returns a Node with an empty State.
+// NewNode converts a Kubernetes Node into a Node with an empty State.
 func NewNode(node *corev1.Node) *Node {
 	n := &Node{
 		Name:     node.Name,
@@ -99,7 +102,7 @@ func NewNode(node *corev1.Node) *Node {
 
 	_, n.Protected = node.Annotations[v1alpha1.ProtectionAnnotation]
 
-	// Any other value is not ours.
+	// A value that is not a number was not written by Keel, and is treated as absent.
 	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64)
 
 	for _, c := range node.Status.Conditions {
@@ -139,7 +142,8 @@ func (n *Node) problem() string {
 
 func (n *Node) healthy() bool { return n.problem() == "" }
 
-// failsChecks reports whether the node says that a rollback has not restored its health.
+// failsChecks reports whether the node's agent says that health checks still fail after a rollback. The report is
+// ignored unless the node has had a slot for that NodeConfig.
 func (n *Node) failsChecks() bool {
 	for name, report := range n.State.Status.Rollouts {
 		if report.Unhealthy && n.State.AcceptedSlot(name).ID != 0 {
@@ -150,7 +154,8 @@ func (n *Node) failsChecks() bool {
 	return false
 }
 
-// IsUpdating reports whether a node says that it is updating, and was allowed to.
+// IsUpdating reports whether a node's agent says that it is updating. Unlike NodeState.Updating, it ignores the report
+// unless the node has accepted a slot for that NodeConfig.
 func IsUpdating(state *v1alpha1.NodeState) bool {
 	for name, report := range state.Status.Rollouts {
 		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedSlot(name).ID != 0 {
@@ -161,14 +166,15 @@ func IsUpdating(state *v1alpha1.NodeState) bool {
 	return false
 }
 
-// RunsChecks reports whether a node may ask the controller for help with its health checks: during an update, and
-// until it has recovered from a rollback.
+// RunsChecks reports whether a node may ask the controller for help with its health checks. It may do so during an
+// update, and after a rollback until the checks pass again.
 func RunsChecks(state *v1alpha1.NodeState) bool {
 	return IsUpdating(state) || (&Node{State: state}).failsChecks()
 }
 
-// WithSlot returns the spec of a NodeState that delivers g. It keeps the slot that g replaces if
-// that was accepted, and forgets the slots of deleted NodeConfigs.
+// WithSlot returns the spec of state with s as its new slot. The spec remembers the last accepted slot of each
+// NodeConfig, including the slot that s replaces. It drops the slots of NodeConfigs on which the agent no longer
+// reports.
 func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
 	spec := state.Spec
 	spec.Slot = &s
@@ -193,8 +199,8 @@ func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeState
 // IsStartupTaint reports whether t is v1alpha1.StartupTaint.
 func IsStartupTaint(t corev1.Taint) bool { return t.Key == v1alpha1.StartupTaint }
 
-// Report returns the agent's report on nc, which may be for an earlier generation. It is
-// zero if there is none.
+// Report returns the agent's report on nc, or the zero value if there is none. The report may be for an earlier
+// generation of nc.
 func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	if r := n.State.Status.Rollouts[nc.Name]; r.UID == nc.UID {
 		return r
@@ -202,8 +208,9 @@ func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	return v1alpha1.NodeRollout{}
 }
 
-// CanUndo reports whether the node has the undo log of its current revision of nc. The slot may have been for
-// the same content before a retry, or under an earlier name.
+// CanUndo reports whether the node has the undo log for its current revision of nc. The log exists if that revision
+// changed the host under a slot. The slot may have been for the same content before a retry, or before the NodeConfig
+// was renamed.
 func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
 	id := n.Report(nc).SlotID
 	latest := n.State.Spec.Slot
@@ -217,8 +224,8 @@ func Enabled(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Rollout != nil && nc.Spec.Mode != v1alpha1.ModeAudit
 }
 
-// Selector returns the selector for nc's nodes. An invalid one matches all nodes, because
-// all of them report the error.
+// Selector returns the selector for the nodes of nc. A missing selector matches all nodes. So does an invalid selector,
+// because every node reports the error.
 func Selector(nc *v1alpha1.NodeConfig) labels.Selector {
 	s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector)
 	if err == nil && nc.Spec.NodeSelector != nil {
@@ -239,7 +246,9 @@ func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1
 	return nil
 }
 
-// Exempt reports whether an undo lets a new node start without the latest revision of nc.
+// Exempt reports whether a new node may lose its startup taint without the latest revision of nc, because an operator
+// has undone that revision. The node must have the last good revision instead. A node with no revision at all is exempt
+// only if the undo sets ReleaseNewNodes.
 func Exempt(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
 	progress := Progress(policy, nc)
 	if progress == nil || progress.Undo == nil {

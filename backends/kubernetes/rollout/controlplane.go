@@ -7,7 +7,7 @@ import (
 
 const (
 	controlPlaneLabel = "node-role.kubernetes.io/control-plane"
-	// etcdLabel is the only role of a dedicated etcd node in k3s and RKE2.
+	// etcdLabel is the only role label that a dedicated etcd node has in k3s and RKE2.
 	etcdLabel = "node-role.kubernetes.io/etcd"
 
 	etcd = "etcd"
@@ -18,8 +18,9 @@ func (n *Node) IsControlPlane() bool {
 	return n.Labels.Has(controlPlaneLabel) || n.Labels.Has(etcdLabel)
 }
 
-// downComponent names a static pod of the control plane that does not work on a node, or returns "". One that is
-// missing counts if another node has it. That does not hold for etcd, which may have nodes of its own.
+// downComponent returns the name of a control-plane component that is not Ready on a node, or "". A component whose
+// static pod is missing is also down if it is Ready on another node. The exception is etcd, which may run on dedicated
+// nodes.
 func (d *decider) downComponent(n *Node) string {
 	for _, component := range []string{etcd, "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
 		isReady, exists := n.Components[component]
@@ -34,7 +35,8 @@ func (d *decider) downComponent(n *Node) string {
 	return ""
 }
 
-// memberProblem returns the rest of a sentence about a control-plane node that is unhealthy, or "".
+// memberProblem describes why a control-plane node is unhealthy, or returns "". The text is meant to follow the node's
+// name, as in "is NotReady" or "has no ready etcd".
 func (d *decider) memberProblem(n *Node) string {
 	if !n.healthy() {
 		return "is " + n.problem()
@@ -46,13 +48,14 @@ func (d *decider) memberProblem(n *Node) string {
 	return ""
 }
 
-// isChanging reports whether a node has an update that can be expected to end.
+// isChanging reports whether a node is busy with an update that can be expected to finish, so that it is worth waiting
+// for. An update that has missed its deadline is not.
 func (d *decider) isChanging(n *Node) bool {
 	return d.busy(n) && !d.overdue[n.Name] && (n.Ready || IsUpdating(n.State))
 }
 
-// awaitWorkers keeps a new revision off a healthy control-plane node until the workers have it. It does not wait for
-// a worker that cannot update now.
+// awaitWorkers returns an error if n is a healthy control-plane node and some workers still need the revision. It does
+// not wait for a worker that cannot update now, such as an unhealthy or postponed one.
 func (p planner) awaitWorkers(r *revision, n *Node) error {
 	if !n.IsControlPlane() || p.memberProblem(n) != "" || r.reverting() {
 		return nil
@@ -82,8 +85,9 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 	return nil
 }
 
-// awaitOnlyAPIServer keeps the update of the only control-plane node apart from all others. Its API server may
-// restart, which would fail their health checks.
+// awaitOnlyAPIServer applies to a cluster with a single control-plane node. It returns an error if updating n would
+// make that node and another node update at the same time. The only API server may restart during its update, which
+// would fail the other node's health checks.
 func (p planner) awaitOnlyAPIServer(n *Node) error {
 	if len(p.controlPlane) != 1 {
 		return nil
@@ -103,8 +107,12 @@ func (p planner) awaitOnlyAPIServer(n *Node) error {
 	return nil
 }
 
-// checkControlPlane lets control-plane nodes update one at a time, and only while the others are healthy. A repair and
-// the node's own trouble are exceptions, but neither may cost etcd its quorum through a reboot or untried content.
+// checkControlPlane returns an error if the control-plane node n may not update now. Control-plane nodes update one at
+// a time, and only while the others are healthy.
+//
+// A node may update despite an unhealthy peer if the rollout goes back to known content, or if the node is unhealthy
+// itself. But if the peer has lost its etcd vote, a reboot or untested content could cost etcd its quorum. Such an
+// update is then allowed only if etcd is already down on n.
 func (p planner) checkControlPlane(r *revision, n *Node) error {
 	if !n.IsControlPlane() || !n.Ready {
 		return nil

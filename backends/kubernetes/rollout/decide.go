@@ -11,28 +11,28 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// acceptTimeout is how long an agent has to accept a slot, and how long a postponed node
-// waits for its next one.
+// acceptTimeout is how long an agent has to accept a slot. It is also the default pause before a postponed node gets
+// another slot.
 const acceptTimeout = time.Minute
 
-// reportTimeout is how long the first wave waits for the report of a node that failed before,
-// and a slot for the last report of a deleted node.
+// reportTimeout is how long the first wave waits for the report of a node that should go first, such as one that failed
+// before. It is also how long the slot of a deleted node waits for that node's last report.
 const reportTimeout = 10 * time.Second
 
 // Decision lists the actions that Decide asks of the controller, such as assigning slots and draining nodes. Its maps
 // and lists refer to nodes by name.
 type Decision struct {
-	// Status must be stored before anything else is done.
+	// Status is the new status of the RolloutPolicy. The caller must store it before it takes any other action.
 	Status v1alpha1.RolloutPolicyStatus
 	// Slots are the new values of NodeState spec.slot.
 	Slots map[string]v1alpha1.SlotSpec
-	// Cordon and Drain map nodes to the slot that requires it.
+	// Cordon and Drain map each node that must be cordoned or drained to the ID of the slot that requires this.
 	Cordon   map[string]int64
 	Drain    map[string]int64
 	Uncordon []string
 	// Reboots are the new values of NodeState spec.confirmedReboot.
 	Reboots map[string]int64
-	// Protect says which nodes autoscalers must now leave alone (true), or may delete again (false).
+	// Protect lists the nodes whose protection from autoscalers must change: true adds it, and false removes it.
 	Protect map[string]bool
 }
 
@@ -41,7 +41,7 @@ func (d Decision) Acts() bool {
 	return len(d.Slots)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
 }
 
-// Repairs reports whether a slot is for a repair.
+// Repairs reports whether the slot with the given ID is for a repair.
 func (d Decision) Repairs(id int64) bool {
 	return slices.ContainsFunc(d.Status.Slots, func(slot v1alpha1.Slot) bool {
 		return slot.Spec.ID == id && slot.Spec.Purpose == v1alpha1.PurposeRepair
@@ -50,7 +50,7 @@ func (d Decision) Repairs(id int64) bool {
 
 // Decide returns the next step of all rollouts.
 func Decide(c Cluster) Decision {
-	c.Now = c.Now.Truncate(time.Second) // as the API stores it
+	c.Now = c.Now.Truncate(time.Second) // the API server stores times in whole seconds
 
 	c.Nodes = slices.Clone(c.Nodes)
 	slices.SortFunc(c.Nodes, func(a, b *Node) int { return cmp.Compare(a.Name, b.Name) })
@@ -94,18 +94,20 @@ func Decide(c Cluster) Decision {
 	return d.Decision
 }
 
+// decider holds the input, the output and the intermediate state of one call of Decide.
 type decider struct {
 	Cluster
 	Decision
 	revisions []*revision     // oldest first
 	slotted   map[string]bool // the nodes that hold a slot
-	overdue   map[string]bool // those of them that have missed their deadline
+	overdue   map[string]bool // the nodes whose slot has missed its deadline
 
 	controlPlane []*Node
 }
 
-// initSlotID continues after the highest ID in use, even if the policy was recreated or
-// restored. A controller with a stale policy thereby has to write it, and fails.
+// initSlotID sets LastSlotID to the highest slot ID in the policy or on any node, so that no ID is reused after the
+// policy was recreated or restored. This also stops a controller with a stale policy: the higher ID forces it to write
+// the status, and that write fails with a conflict.
 func (d *decider) initSlotID() {
 	last := d.Policy.Status.LastSlotID
 	for _, n := range d.Nodes {
@@ -140,7 +142,7 @@ func (d *decider) revision(config, id string) *revision {
 	return nil
 }
 
-// collectRevisions merges the recorded rollouts with the agents' reports.
+// collectRevisions builds d.revisions from the rollouts that the policy records and from the agents' reports.
 func (d *decider) collectRevisions() {
 	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool {
 		return !Enabled(&nc)
@@ -163,12 +165,12 @@ func (d *decider) collectRevisions() {
 	}
 }
 
-// compareAge orders NodeConfigs oldest first, because a later one may build on an earlier one.
+// compareAge orders NodeConfigs oldest first, because a newer NodeConfig may depend on an older one.
 func compareAge(a, b *v1alpha1.NodeConfig) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
-// resume continues a recorded rollout if its NodeConfig is among the enabled ones.
+// resume adds a recorded rollout to d.revisions if its NodeConfig is in enabled.
 func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.NodeConfig) {
 	i := slices.IndexFunc(enabled, func(nc v1alpha1.NodeConfig) bool { return nc.UID == recorded.UID })
 	if i >= 0 {
@@ -176,7 +178,7 @@ func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.N
 		return
 	}
 
-	// A spell in Audit mode does not lift a halt.
+	// Keep the record of a halted rollout, so that switching to Audit mode and back does not lift the halt.
 	stillHasRollout := slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
 		return nc.UID == recorded.UID && nc.Spec.Rollout != nil
 	})
@@ -197,7 +199,7 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 		}
 	}
 
-	var r *revision // of the previous node, which is usually the same
+	var r *revision // the revision of the previous node, which most nodes share
 	for _, n := range d.Nodes {
 		report := n.Report(nc)
 		leaving := report.Leaving && nc.Spec.Prune
@@ -216,8 +218,9 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	}
 }
 
-// identify returns the revision whose rollout a report belongs to. Content that only has a new ID
-// continues its rollout, with the failures and the waves so far.
+// identify returns the ID of the revision whose rollout a report belongs to. If the same content merely has a new ID,
+// the report belongs to the original rollout, which keeps its failures and waves. The exception is an original rollout
+// that has been corrected.
 func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout) string {
 	if first := d.revision(nc.Name, report.FirstRevision); first != nil && first.corrected {
 		return report.UpdateRevision
@@ -226,8 +229,8 @@ func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout)
 	return report.OriginalRevision()
 }
 
-// corrected reports whether a node on which r failed has other content now. Templates may give it
-// a fix that changes nothing for the other nodes.
+// corrected reports whether a node on which r failed now has different content to try. With templates, an edit can fix
+// the content for that node and leave it unchanged for all other nodes.
 func (d *decider) corrected(r *revision) bool {
 	return slices.ContainsFunc(r.Failures, func(failure v1alpha1.NodeIssue) bool {
 		n := d.node(failure.Node)
@@ -243,7 +246,7 @@ func (d *decider) corrected(r *revision) bool {
 	})
 }
 
-// findOrStart returns the rollout of a revision, which begins with its first report.
+// findOrStart returns the rollout of a revision. If this is the first report of the revision, it starts a new rollout.
 func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	if r := d.revision(nc.Name, id); r != nil {
 		return r
@@ -265,8 +268,9 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	return r
 }
 
-// detectLateFailures blames a revision for updated nodes that report an error, and for those that
-// turn unhealthy unless maintenance explains it or the rollout has long been idle.
+// detectLateFailures records a failure for each node that broke after it had committed r. It ignores nodes that got r
+// in a join. An error in the agent's report is always a failure. A node that is NotReady or under pressure is excused
+// if it is under maintenance, if it was unhealthy before its update, or if the rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
 	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool {
 		n := d.node(name)
@@ -297,13 +301,14 @@ func (d *decider) detectLateFailures(r *revision) {
 	}
 }
 
-// busy reports whether a node is updating or may begin to. It does not rely on the slots
-// alone, which are lost if the policy is deleted.
+// busy reports whether a node is updating, or may start to at any moment. It checks the NodeState as well as the
+// policy's slots, because those slots are lost if the policy is deleted.
 func (d *decider) busy(n *Node) bool {
 	_, assigned := n.State.OpenSlot()
 	return d.slotted[n.Name] || assigned || IsUpdating(n.State)
 }
 
+// unavailable returns why a node counts against the budgets, or "" if the node is available.
 func (d *decider) unavailable(n *Node) string {
 	switch {
 	case d.busy(n):
@@ -317,10 +322,10 @@ func (d *decider) unavailable(n *Node) string {
 	return ""
 }
 
-// awaitReports keeps a rollout open for a selected node whose agent has yet to see the revision.
-// If that node fails, the ones before it must still roll back.
+// awaitReports returns an error if a selected node has not reported revision r yet. The error keeps the rollout open,
+// so that the nodes that have already updated can still be rolled back if the late node fails.
 func (d *decider) awaitReports(r *revision) error {
-	// Nodes that stay never report the revision of those that leave.
+	// Do not wait for a revision that prunes deselected nodes. The nodes that are still selected never report it.
 	if r.idle(d.Now) || r.Leaving {
 		return nil
 	}
@@ -363,14 +368,14 @@ func (d *decider) record(r *revision) {
 		return
 	}
 	if finished && len(r.updated) > 0 {
-		r.FirstSlotID = d.Status.LastSlotID + 1 // a later failure must not roll these back
+		r.FirstSlotID = d.Status.LastSlotID + 1 // a later failure must not roll back the nodes updated so far
 	}
 
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
-// cleanUp removes the delivered slots and the cordons that the RolloutPolicy does not list, and protects the busy
-// nodes.
+// cleanUp revokes open slots that the RolloutPolicy does not list, and uncordons the nodes that no longer need Keel's
+// cordon. It also protects busy nodes from autoscalers, and ends that protection for all other nodes.
 func (d *decider) cleanUp() {
 	for _, n := range d.Nodes {
 		if g, open := n.State.OpenSlot(); open && !d.slotted[n.Name] {

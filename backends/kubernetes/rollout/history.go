@@ -14,15 +14,16 @@ import (
 type RevisionSummary struct {
 	Revision   string `json:"revision"`
 	Generation int64  `json:"generation"`
-	// Time is when the first node reached an outcome for it. It is zero if none has yet.
+	// Time is when the first node reached an outcome for the revision. It is zero if no node has done so yet.
 	Time time.Time `json:"time,omitzero"`
-	// The nodes that enforce it, that wait for it, and on which it has failed or was undone.
+	// Current, Waiting and RolledBack list the nodes that enforce the revision, that wait for it, and on which it
+	// failed or was undone.
 	Current    []string `json:"current"`
 	Waiting    []string `json:"waiting"`
 	RolledBack []string `json:"rolledBack"`
 }
 
-// History returns the revisions that any node knows, oldest first.
+// History returns a summary of each revision of nc that any of the nodes reports or remembers, oldest first.
 func History(nc *v1alpha1.NodeConfig, nodes []*Node) []*RevisionSummary {
 	byID := map[string]*RevisionSummary{}
 

@@ -13,12 +13,14 @@ import (
 )
 
 const (
-	// maxVerified is how many revisions of a NodeConfig stay verified, so that a revert is recognized.
+	// maxVerified is how many verified revisions of each NodeConfig are remembered. Remembering earlier revisions lets
+	// the controller recognize a revert to one of them.
 	maxVerified = 3
-	// maxSharedJoins is how often a revision may fail to join together with others. Then it goes alone,
-	// so that one bad revision does not keep all others from a node.
+	// maxSharedJoins is how many joins of a revision may fail before the revision gets a slot of its own. This keeps
+	// one bad revision from blocking all the others on a new node.
 	maxSharedJoins = 2
-	// joinWindow is how long a node without the startup taint counts as new. Later, a label may select it.
+	// joinWindow is how long after its creation a node without the startup taint is treated as new. An older node that
+	// lacks the NodeConfig may have been selected by a label change, and does not join.
 	joinWindow = time.Hour
 )
 
@@ -29,7 +31,8 @@ func (r *revision) isVerifiedBy(p v1alpha1.VerifiedRevision) bool {
 	return p.UID == r.UID && p.Revision == r.latestID() && p.NodeSelector == Selector(r.config).String()
 }
 
-// isJoinedBy reports whether the slot of a waiting node would be a join.
+// isJoinedBy reports whether a waiting node would get r in a join slot, outside the waves. That requires a new node and
+// a verified revision.
 func (r *revision) isJoinedBy(n *Node) bool {
 	switch {
 	case r.halted():
@@ -42,7 +45,7 @@ func (r *revision) isJoinedBy(n *Node) bool {
 	}
 }
 
-// hasJoined reports whether the latest slot of a node for this NodeConfig was a join.
+// hasJoined reports whether the node's last accepted slot for this NodeConfig was a join.
 func (r *revision) hasJoined(n *Node) bool {
 	return n.State.AcceptedSlot(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
 }
@@ -53,7 +56,8 @@ func (r *revision) joinsAlone(n *Node) bool {
 	return isKata(r.NodeConfig) || (i >= 0 && r.Postponed[i].FailedJoins >= maxSharedJoins)
 }
 
-// assignJoins gives each new node one slot for all verified revisions, oldest first.
+// assignJoins gives each new node a single slot for all the verified revisions that it needs. The revision of the
+// oldest NodeConfig comes first in the slot.
 func (p planner) assignJoins(l limits) {
 	byAge := func(a, b *revision) int { return compareAge(a.config, b.config) }
 	due := map[*Node][]*revision{}
@@ -84,7 +88,8 @@ func (p planner) assignJoins(l limits) {
 	}
 }
 
-// join assigns a slot. It returns the revisions that are not part of it, and why.
+// join gives a new node one slot for as many of the due revisions as can share it. It returns the revisions that have
+// to wait, and the reason.
 func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, reason error) {
 	hasJustStarted := p.Now.Sub(n.State.CreationTimestamp.Time) < acceptTimeout
 	if missing := p.unreported(n); hasJustStarted && len(missing) > 0 {
@@ -114,7 +119,8 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 	return left, fmt.Errorf("%s is busy with another update", n.Name)
 }
 
-// unreported returns the NodeConfigs on whose current generation a node agent has yet to report.
+// unreported returns the NodeConfigs with a rollout that select n, but whose current generation the node agent has not
+// reported on yet.
 func (p planner) unreported(n *Node) (configs []*v1alpha1.NodeConfig) {
 	for i := range p.Configs {
 		nc := &p.Configs[i]
@@ -128,7 +134,8 @@ func (p planner) unreported(n *Node) (configs []*v1alpha1.NodeConfig) {
 	return configs
 }
 
-// awaitOlderConfigs keeps a revision from being tried on a new node that lacks what it may build on.
+// awaitOlderConfigs returns an error if a new node still waits for an older NodeConfig. r may depend on that
+// NodeConfig, and should not be tried without it.
 func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 	if r.reverting() || n.Report(r.config).CurrentRevision != "" {
 		return nil
@@ -138,7 +145,7 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 		isNew := n.Starting || older.isJoinedBy(n)
 		comesFirst := isNew && older.repeats == nil && compareAge(older.config, r.config) < 0
 
-		// A join that has failed may need r.
+		// Do not wait for an older NodeConfig whose joins keep failing, because it may in turn depend on r.
 		if comesFirst && !older.joinsAlone(n) && !older.halted() && slices.Contains(older.candidates(), n) {
 			return fmt.Errorf("%s gets %s first", n.Name, older.NodeConfig)
 		}
@@ -147,8 +154,9 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 	return nil
 }
 
-// runsEverywhere reports whether all Ready nodes have a revision, and one is known to work. After a rename or
-// a retry they do so without a slot, which is why no single report is enough.
+// runsEverywhere reports whether all selected Ready nodes have revision r, and at least one of them has passed the
+// checks with it. After a rename or a retry, nodes adopt a revision without a slot. A report without a slot cannot be
+// trusted on its own, so all nodes must agree.
 func (d *decider) runsEverywhere(r *revision) (works bool) {
 	selector := Selector(r.config)
 
@@ -167,12 +175,14 @@ func (d *decider) runsEverywhere(r *revision) (works bool) {
 	return works
 }
 
-// recordVerified adds the revisions whose rollouts have completed, and drops those that have halted.
+// recordVerified updates Status.Verified. It adds the revisions whose rollouts have completed, removes those that have
+// halted, and keeps the latest maxVerified revisions of each NodeConfig.
 func (d *decider) recordVerified() {
 	verifications := slices.Clone(d.Policy.Status.Verified)
 
 	for _, r := range d.revisions {
-		// An unreachable node may report an earlier revision, for which nobody waits any more.
+		// Require the current generation. An unreachable node may still report an earlier revision, whose rollout looks
+		// finished only because no node waits for it any more.
 		isComplete := r.State == v1alpha1.RolloutFinished && r.ObservedGeneration == r.config.Generation
 
 		switch {

@@ -29,7 +29,8 @@ func defaultBudgets() []v1alpha1.Budget {
 	}
 }
 
-// resolveLimit resolves a number, or a percentage of total that is rounded down to at least 1.
+// resolveLimit converts maxUnavailable into a number of nodes. A percentage of total is rounded down, but the result is
+// at least 1.
 func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	percent, err := intstr.GetScaledValueFromIntOrPercent(&value, 100, false)
 	overHundredPercent := value.Type == intstr.String && percent > 100
@@ -41,10 +42,11 @@ func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	return max(limit, 1), err
 }
 
+// budget is a v1alpha1.Budget evaluated against the current nodes.
 type budget struct {
 	selector    labels.Selector
 	limit       int
-	unavailable []string // each node with the reason
+	unavailable []string // one entry for each unavailable node, such as "node-1 is cordoned"
 }
 
 // limits is a RolloutPolicySpec evaluated at one moment.
@@ -57,7 +59,8 @@ type limits struct {
 	invalid error // set if the policy cannot be evaluated, which blocks all updates
 }
 
-// newLimits evaluates a policy.
+// newLimits evaluates the budgets and maintenance windows of the cluster's RolloutPolicy at c.Now. unavailable returns
+// why a node counts against the budgets, or "".
 func newLimits(c Cluster, unavailable func(*Node) string) (l limits) {
 	invalid := func(field string, i int, err error) limits {
 		return limits{invalid: fmt.Errorf("RolloutPolicy is invalid: spec.%s[%d]: %w", field, i, err)}
@@ -123,12 +126,14 @@ func newBudget(spec v1alpha1.Budget, nodes []*Node, unavailable func(*Node) stri
 	return b, err
 }
 
-// covers excludes starting nodes, which have no workloads yet.
+// covers reports whether the budget applies to a node. Nodes with the startup taint are outside all budgets, because
+// they have no workloads yet.
 func (b *budget) covers(n *Node) bool {
 	return !n.Starting && b.selector.Matches(n.Labels)
 }
 
-// reserve counts an available node against all its budgets, unless one is exhausted.
+// reserve counts an available node against every budget that covers it. If one of those budgets is used up, it returns
+// an error and changes nothing.
 func (l limits) reserve(n *Node) error {
 	for _, b := range l.budgets {
 		if b.covers(n) && len(b.unavailable) >= b.limit {

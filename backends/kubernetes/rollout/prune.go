@@ -10,19 +10,20 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A deleted NodeConfig is remembered within these limits. Nodes that are down get the time between them
-// to return and prune it.
+// A deleted NodeConfig is remembered for at least minTombstoneAge. While a node may still need to prune it, for example
+// because the node is down, it is remembered for up to maxTombstoneAge.
 const (
 	minTombstoneAge = 10 * time.Minute
 	maxTombstoneAge = 30 * 24 * time.Hour
 )
 
-// PrunesOnDeletion reports whether deleting a NodeConfig as it is would prune it.
+// PrunesOnDeletion reports whether deleting nc with its current spec would prune it from the nodes.
 func PrunesOnDeletion(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
 }
 
-// Vanished returns the prunable NodeConfigs that Configs lacks, and whose deletion is not yet confirmed.
+// Vanished returns the prunable NodeConfigs that are missing from Configs, and whose deletion the controller has not
+// confirmed yet.
 func (c Cluster) Vanished() (vanished []v1alpha1.Prunable) {
 	for _, p := range c.Policy.Status.Prunable {
 		if p.DeletionTime == nil && !c.hasConfig(p.Name) {
@@ -37,8 +38,9 @@ func (c Cluster) hasConfig(name string) bool {
 	return slices.ContainsFunc(c.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.Name == name })
 }
 
-// collectTombstones records the NodeConfigs that ask for pruning, and adds the deleted ones to Configs. A
-// node prunes those only with a slot, so it never mistakes an empty API server for a request.
+// collectTombstones records the NodeConfigs that ask for pruning in Status.Prunable, and adds a tombstone to Configs
+// for each one that was deleted. A node prunes a deleted NodeConfig only when it gets a slot for the tombstone, so it
+// never mistakes an empty API server for a request to prune.
 func (d *decider) collectTombstones() {
 	var prunable []v1alpha1.Prunable
 
@@ -79,7 +81,7 @@ func (d *decider) collectTombstones() {
 	d.Configs = slices.Concat(d.Configs, tombstones)
 }
 
-// isPruned reports whether a tombstone of some age is no longer needed.
+// isPruned reports whether a tombstone can be forgotten. age is the time since the NodeConfig was deleted.
 func (d *decider) isPruned(tombstone *v1alpha1.NodeConfig, age time.Duration) bool {
 	mayNeedIt := func(n *Node) bool { return n.Report(tombstone).Phase != "" || !n.Ready || n.AgentDown }
 

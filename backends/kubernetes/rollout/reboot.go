@@ -11,8 +11,8 @@ import (
 
 func (r *revision) reboots() bool { return r.spec().Disruption == v1alpha1.DisruptionReboot }
 
-// sharableSlot returns the slot of a node if r can have its reboot too, or nil. A slot can grow until it
-// is delivered, which is after the drain.
+// sharableSlot returns the node's existing reboot slot if r can be added to it, so that the node reboots only once.
+// Otherwise it returns nil. Revisions can be added until the drain ends and the slot is delivered to the agent.
 func (p planner) sharableSlot(r *revision, n *Node) *v1alpha1.Slot {
 	if !r.reboots() || r.reverting() || isKata(r.NodeConfig) || !p.slotted[n.Name] {
 		return nil
@@ -31,7 +31,8 @@ func (p planner) sharableSlot(r *revision, n *Node) *v1alpha1.Slot {
 	return nil
 }
 
-// awaitOtherReboots gives an agent the time to report on the NodeConfigs that were edited together with r.
+// awaitOtherReboots returns an error while the node's agent has not reported on another NodeConfig that needs a reboot.
+// NodeConfigs that were edited together can then share one reboot. The wait ends after acceptTimeout.
 func (p planner) awaitOtherReboots(r *revision, n *Node) error {
 	if !r.reboots() || r.reverting() || p.Now.Sub(r.ObservedTime.Time) >= acceptTimeout {
 		return nil
@@ -46,12 +47,14 @@ func (p planner) awaitOtherReboots(r *revision, n *Node) error {
 	return nil
 }
 
-// skipsOtherChecks reports whether one run of the checks would be too lenient for one of two revisions.
+// skipsOtherChecks reports whether two revisions have different skipChecks. They then cannot share a slot, because a
+// single run of the health checks would be too lenient for one of them.
 func (r *revision) skipsOtherChecks(other *revision) bool {
 	return !sets.New(r.spec().SkipChecks...).Equal(sets.New(other.spec().SkipChecks...))
 }
 
-// checkBootable keeps a node from booting into the patches of its own updater, once those have failed on another.
+// checkBootable returns an error if r would reboot a node into patches that have already failed on another node. These
+// are patches that the host's own updater has installed, and whose rollout through the reboot handler has halted.
 func (p planner) checkBootable(r *revision, n *Node) error {
 	if !r.reboots() || n.Starting {
 		return nil
@@ -66,6 +69,7 @@ func (p planner) checkBootable(r *revision, n *Node) error {
 	return nil
 }
 
+// bootsPatches reports whether the NodeConfig uses the reboot handler.
 func (r *revision) bootsPatches() bool {
 	const handler = "reboot"
 

@@ -6,17 +6,18 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A repair is a rollout that undoes or corrects another. The nodes that are down already do not hold it
-// up, so its budgets limit the nodes that go down besides.
+// A repair is a rollout that undoes or corrects another rollout. Nodes that are already down must not block it, so its
+// budgets count only the nodes that become unavailable in addition.
 type repair struct {
 	*decider
 	rollout *revision
-	// goesBack is set for an undo, and for a return to a verified revision. A correction is untried, so it
-	// disregards only the nodes that its NodeConfig may have broken.
+	// goesBack is true for an undo, and for a return to a verified revision. Such a repair disregards all nodes that
+	// were already unavailable. A correction has untested content, so it disregards only the nodes that its NodeConfig
+	// may have broken.
 	goesBack bool
 }
 
-// repairBy returns the repair that a rollout is, if it is one.
+// repairBy returns r as a repair, and reports whether r is one.
 func (p planner) repairBy(r *revision) (repair, bool) {
 	fix := repair{decider: p.decider, rollout: r, goesBack: r.goesBack()}
 
@@ -33,8 +34,9 @@ func (r *revision) goesBack() bool {
 	return r.reverting() || (r.verification != nil && slices.ContainsFunc(r.waiting, hasOtherRevision))
 }
 
-// corrects reports whether a node is unhealthy, and another revision of this NodeConfig is the last
-// thing that a rollout has tried on it, or has put into effect by a reboot.
+// corrects reports whether r may fix a node that another revision of the same NodeConfig has broken. The node must be
+// unhealthy. The other revision is suspected if it was the last update on the node, if its rollback left checks
+// failing, or if the last update was a reboot, which may have put that revision into effect.
 func (r *revision) corrects(n *Node) bool {
 	name := r.NodeConfig
 	g := n.State.AcceptedSlot(name)
@@ -46,7 +48,7 @@ func (r *revision) corrects(n *Node) bool {
 	return g.ID == n.State.Status.AcceptedSlotID || n.State.Status.Rollouts[name].Unhealthy || n.wasLastRebooted()
 }
 
-// unavailable is decider.unavailable without the damage.
+// unavailable is like decider.unavailable, but returns "" for the nodes that the repair disregards.
 func (fix repair) unavailable(n *Node) string {
 	if fix.disregards(n) {
 		return ""
@@ -55,6 +57,7 @@ func (fix repair) unavailable(n *Node) string {
 	return fix.decider.unavailable(n)
 }
 
+// disregards reports whether a node is left out of the repair's budgets even if it is unavailable.
 func (fix repair) disregards(n *Node) bool {
 	r := fix.rollout
 	g := n.State.AcceptedSlot(r.NodeConfig)
@@ -63,9 +66,9 @@ func (fix repair) disregards(n *Node) bool {
 	switch {
 	case n.healthy():
 		return fix.goesBack && !fix.busy(n) && n.CordonedFor == 0
-	case hadItsSlot: // the repair itself may break nodes
+	case hadItsSlot: // the repair itself may have broken this node
 		return slices.Contains(r.AlreadyNotReady, n.Name)
-	case IsUpdating(n.State) && !fix.overdue[n.Name]: // it may only be rebooting
+	case IsUpdating(n.State) && !fix.overdue[n.Name]: // the node may be down only because it is rebooting
 		return g.ID == n.State.Status.AcceptedSlotID && g.Disruption != v1alpha1.DisruptionReboot
 	default:
 		return fix.goesBack || r.corrects(n)

@@ -19,39 +19,41 @@ const maxPostponed = 100
 // maxDrainBackoff is the longest pause between two drains of a node.
 const maxDrainBackoff = 4 * time.Hour
 
-// The pause between two attempts to join doubles within these limits.
+// The pause after a failed join starts at minJoinBackoff, and doubles with each failure up to maxJoinBackoff.
 const (
 	minJoinBackoff = 15 * time.Second
 	maxJoinBackoff = time.Hour
 )
 
-// revision is the rollout of one revision of a NodeConfig. Agents see a change to a
-// ConfigMap at different times, so a NodeConfig can have several.
+// revision is the rollout of one revision of a NodeConfig. A NodeConfig can have several at once, because agents see a
+// change to a ConfigMap at different times.
 type revision struct {
 	v1alpha1.RolloutProgress
 	config *v1alpha1.NodeConfig
 
-	reported bool    // some node has it as its update revision
-	verified bool    // some node has passed the checks with it, and is still healthy
-	waiting  []*Node // need a slot for it
+	reported bool    // some node reports this as its update revision
+	verified bool    // some node has passed the checks with this revision, and is still healthy
+	waiting  []*Node // the nodes that need a slot for this revision
 	updating []*Node
-	updated  []*Node // were changed by this rollout
+	updated  []*Node // the nodes that this rollout has changed
 
-	// Of the nodes that have workloads, how many report it under its own ID, and under another.
+	// asNew counts the nodes that report the content under this revision's ID, and asRepeat counts those that report it
+	// under another ID. Nodes with the startup taint are not counted.
 	asNew    int
 	asRepeat int
-	// repeatIDs are those other IDs. RepeatedAs holds only one, which any node can overwrite.
+	// repeatIDs lists all those other IDs. RepeatedAs is not enough, because it holds only one ID, which any node can
+	// overwrite.
 	repeatIDs []string
-	// corrected is set if a node on which it failed has other content to try.
+	// corrected is true if a node on which this revision failed now has different content to try.
 	corrected bool
 
-	// verification is set if a rollout of it has completed.
+	// verification is the record of an earlier, completed rollout of this revision, or nil.
 	verification *v1alpha1.VerifiedRevision
 
 	active  []string // what each node of the wave is doing
-	joining []string // the same for new nodes, which are in no wave
+	joining []string // what each joining node is doing; those nodes belong to no wave
 	blocked error    // why the first waiting node got no slot
-	// repeats is the halted rollout whose content this one has, if any.
+	// repeats is the halted rollout that has the same content as this one, or nil.
 	repeats *revision
 }
 
@@ -74,8 +76,9 @@ func (r *revision) reverting() bool {
 	return automatic || r.Undo != nil
 }
 
-// observe adds a node's report on this revision. Any node can write anything into its NodeState, so
-// a report affects other nodes only if it belongs to a slot.
+// observe records a node's report on this revision, and adds the node to the waiting, updating, updated or failed
+// nodes. A node can write anything into its own NodeState, so a report affects other nodes only if it belongs to a slot
+// that the controller assigned.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
 	r.reported = true
 
@@ -93,7 +96,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 
 	switch {
 	case report.Phase == v1alpha1.PhaseRolledBack && slot.Rollback && indexOf(r.Failures, n.Name) >= 0:
-		// Its recorded failure is why it was told to roll back.
+		// The node was told to roll back because of a failure that is already recorded. Keep that failure's message.
 	case failed(report) && answersSlot && slot.Purpose != v1alpha1.PurposeJoin:
 		r.fail(n.Name, report.Message, now)
 	case report.Phase == v1alpha1.PhaseUpdating && answersSlot:
@@ -118,10 +121,10 @@ func failed(report v1alpha1.NodeRollout) bool {
 	return report.Phase == v1alpha1.PhaseRolledBack || report.Phase == v1alpha1.PhaseFailed
 }
 
-// countIdentity notes under which ID a node reports this revision.
+// countIdentity records whether a node reports this content under the revision's own ID or under another ID.
 func (r *revision) countIdentity(n *Node, report v1alpha1.NodeRollout) {
 	switch {
-	case n.Starting: // it has seen no earlier revision to compare with
+	case n.Starting: // a new node has seen no earlier revision to compare with
 	case report.UpdateRevision == r.Revision:
 		r.asNew++
 	default:
@@ -142,8 +145,8 @@ func (r *revision) passedOn(n *Node) bool {
 	return working && !report.Unverified && indexOf(r.Failures, n.Name) < 0
 }
 
-// fail records a failed node. A later message replaces an earlier one, because the agent
-// knows more than the deadline that it missed.
+// fail records that a node has failed. Once the rollout has halted, no further nodes are added. If the node is already
+// recorded, its message is replaced, because the agent's own report says more than an earlier "deadline missed".
 func (r *revision) fail(node, message string, now time.Time) {
 	i := indexOf(r.Failures, node)
 	if i >= 0 {
@@ -153,7 +156,7 @@ func (r *revision) fail(node, message string, now time.Time) {
 	}
 }
 
-// addActivity notes what a node with a slot is doing.
+// addActivity records what a node with a slot is doing, for the rollout's status message.
 func (r *revision) addActivity(activity string, isJoining bool) {
 	if isJoining {
 		r.joining = append(r.joining, activity)
@@ -162,7 +165,7 @@ func (r *revision) addActivity(activity string, isJoining bool) {
 	}
 }
 
-// postpone moves a node to the end of the queue, and returns its entry.
+// postpone moves a node to the end of the queue, and returns its entry in r.Postponed.
 func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeIssue {
 	issue := v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)}
 
@@ -178,8 +181,8 @@ func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeI
 	return &r.Postponed[len(r.Postponed)-1]
 }
 
-// nextAttempt returns when a postponed node gets its next slot. Each drain takes it out of service
-// for a while, so the pause grows with every one that fails.
+// nextAttempt returns the earliest time at which a postponed node gets another slot. The pause doubles with each failed
+// join. It quadruples with each failed drain, because every drain takes the node out of service for a while.
 func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	pause := acceptTimeout
 	if issue.FailedJoins > 0 {
@@ -197,7 +200,8 @@ func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	return issue.Time.Add(pause)
 }
 
-// stalledOn returns the first node that cannot be drained, if only such nodes are left.
+// stalledOn checks whether all waiting nodes are postponed after a failed drain, with no other node updating. If so, it
+// returns the entry of the first waiting node, and otherwise nil.
 func (r *revision) stalledOn() *v1alpha1.NodeIssue {
 	if len(r.waiting) == 0 || len(r.updating) > 0 || r.paused() {
 		return nil
@@ -220,7 +224,8 @@ func indexOf(issues []v1alpha1.NodeIssue, node string) int {
 // candidates returns the nodes that need a slot now.
 func (r *revision) candidates() []*Node {
 	switch {
-	case r.Undo != nil && !r.config.Spec.Suspend: // an operator may well have paused it first
+	case r.Undo != nil && !r.config.Spec.Suspend:
+		// An undo proceeds even if the rollout is paused, because an operator may well have paused it first.
 		return r.updated
 	case r.paused():
 		return nil
@@ -233,18 +238,20 @@ func (r *revision) candidates() []*Node {
 	return r.waiting
 }
 
-// failedBefore reports whether the last update that a node had a slot for has failed.
+// failedBefore reports whether the node's last update of this NodeConfig failed. The report is ignored unless the node
+// has had a slot for the NodeConfig.
 func (r *revision) failedBefore(n *Node) bool {
 	return n.Report(r.config).FailedBefore && n.State.AcceptedSlot(r.NodeConfig).ID != 0
 }
 
-// isRetriedOn reports whether a node has rolled this revision back without blaming it, and wants another attempt.
+// isRetriedOn reports whether a node has rolled this revision back and wants another attempt. An agent does that if the
+// revision was probably not at fault, for example because a registry was down.
 func (r *revision) isRetriedOn(n *Node) bool {
 	return r.failedBefore(n) && n.State.AcceptedSlot(r.NodeConfig).Revision == r.Revision && !r.halted()
 }
 
-// awaitedRetry returns such a node if its checks still fail. The revision may be the cause after all, so no other node
-// gets it meanwhile.
+// awaitedRetry returns a node that wants another attempt but whose health checks still fail, or nil. The revision may
+// be the cause after all, so no other node gets the revision in the meantime.
 func (r *revision) awaitedRetry() *Node {
 	for _, n := range r.waiting {
 		if r.isRetriedOn(n) && n.Report(r.config).Unhealthy {
@@ -255,7 +262,8 @@ func (r *revision) awaitedRetry() *Node {
 	return nil
 }
 
-// describeUnverified says why the waves do not grow, or returns "".
+// describeUnverified returns a suffix for the status message if the waves do not grow because no updated node has
+// verified the revision. Otherwise it returns "".
 func (r *revision) describeUnverified() string {
 	for _, n := range r.updated {
 		if report := n.Report(r.config); report.Unverified && !r.verified {
@@ -266,8 +274,8 @@ func (r *revision) describeUnverified() string {
 	return ""
 }
 
-// wave returns the number of the current wave, and how many of its 1, 2, 4... nodes have
-// yet to pass.
+// wave returns the number of the current wave, and how many more nodes must pass to complete that wave. The waves have
+// 1, 2, 4, ... nodes. Only nodes that had workloads during their update are counted.
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {
@@ -280,7 +288,8 @@ func (r *revision) wave() (number, remaining int) {
 	return waveAfter(passed)
 }
 
-// waveAfter is wave for the moment at which so many nodes have passed.
+// waveAfter returns the current wave and its remaining nodes, given the number of nodes that have passed. For example,
+// after 4 nodes the rollout is in wave 3, and 3 nodes remain.
 func waveAfter(passed int) (number, remaining int) {
 	// Each wave is twice as large as the one before, so waves 1 to n have 2^n - 1 nodes.
 	number = bits.Len(uint(passed + 1))
@@ -327,7 +336,8 @@ func (r *revision) summarize(now time.Time) {
 	}
 }
 
-// describeHalt gives the cause of a halt, and what is still to come of it.
+// describeHalt returns the status message of a halted rollout. The message gives the cause, the number of nodes that
+// have yet to roll back, and the new nodes that are kept waiting.
 func (r *revision) describeHalt() string {
 	var parts []string
 

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// revisionsOf returns those revisions of a slot that still have a rollout.
+// revisionsOf returns the rollouts of the revisions in a slot. It skips revisions that no longer have a rollout.
 func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
 	for _, assigned := range s.Revisions() {
 		if r := d.revision(assigned.NodeConfig, assigned.Revision); r != nil {
@@ -23,7 +23,8 @@ func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
 	return revisions
 }
 
-// blamedFor returns the revisions that count a failure if the node of a slot is lost.
+// blamedFor returns the revisions for which a failure is recorded if the slot's node is deleted or misses its deadline.
+// The loss of a new node is not blamed on any revision.
 func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
 	if slot.Spec.Starting || slot.Spec.Purpose == v1alpha1.PurposeJoin {
 		return nil
@@ -32,7 +33,8 @@ func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
 	return d.revisionsOf(slot.Spec)
 }
 
-// deadlineOf returns the progress deadline of a slot.
+// deadlineOf returns the progress deadline of a slot with the given revisions. That is the longest of their deadlines,
+// or the default if there are no revisions.
 func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	for _, r := range revisions {
 		deadline = max(deadline, r.spec().ProgressDeadline())
@@ -41,7 +43,7 @@ func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	return cmp.Or(deadline, new(v1alpha1.Rollout).ProgressDeadline())
 }
 
-// disruptionOf returns what a slot with at least one revision may do to a node.
+// disruptionOf returns the most severe disruption that any of the revisions requires. revisions must not be empty.
 func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	disruption := revisions[0].spec().Disruption
 	for _, r := range revisions {
@@ -51,8 +53,8 @@ func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	return disruption
 }
 
-// releaseSlots returns the slots that are still needed. A node that is unhealthy after its
-// update needs none, because it counts against the budgets anyway.
+// releaseSlots drops the policy's slots that have ended, and returns those that are still needed. A node that is
+// unhealthy after its update does not keep its slot, because it counts against the budgets anyway.
 func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	for _, slot := range d.Policy.Status.Slots {
 		n := d.node(slot.Node)
@@ -60,7 +62,7 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 
 		switch {
 		case n == nil || n.UID != slot.NodeUID:
-			if !slot.Draining { // the agent may have accepted, even just before a revocation
+			if !slot.Draining { // the agent may have accepted the slot, even just before it was revoked
 				d.resolveDeletion(slot)
 			}
 
@@ -70,9 +72,11 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 		case n.State.Status.AcceptedSlotID >= slot.Spec.ID:
 			d.endSlot(slot.Spec, n)
 			continue
-		case revoked(n, slot.Spec), slot.Spec.Revoked && slot.Draining: // the latter was never delivered
+		case revoked(n, slot.Spec), slot.Spec.Revoked && slot.Draining:
+			// A slot that is still draining was never delivered, so the agent cannot accept it.
 			continue
-		case slot.Spec.Revoked && n.State.Name == "" && age > time.Hour: // no agent recreates the NodeState
+		case slot.Spec.Revoked && n.State.Name == "" && age > time.Hour:
+			// The NodeState is gone, and no agent has recreated it.
 			continue
 		}
 
@@ -83,7 +87,7 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	return kept
 }
 
-// checkDeadline fails a node that has been updating for too long.
+// checkDeadline marks a node as overdue and records a failure if its update has exceeded the progress deadline.
 func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	deadline := deadlineOf(d.revisionsOf(slot.Spec))
 	if age <= deadline {
@@ -97,7 +101,8 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	}
 }
 
-// endSlot notes that a node has reported the outcome of a slot.
+// endSlot handles a slot whose outcome the node has reported. It records the time of progress, or postpones the node if
+// its join has failed.
 func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(s) {
 		switch cause := n.Report(r.config).JoinError; {
@@ -109,8 +114,9 @@ func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	}
 }
 
-// resolveDeletion fails a deleted node unless its update is known not to have begun. Only the
-// last version of its NodeState shows that, and garbage collection takes a moment.
+// resolveDeletion handles the slot of a deleted Node. It records a failure, unless the update is known not to have
+// begun. Only the last version of the NodeState shows that, and garbage collection takes a moment to delete the
+// NodeState, so the slot is kept for up to reportTimeout.
 func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
 
@@ -132,13 +138,14 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	}
 }
 
-// revoked reports whether the NodeState proves that the agent can no longer accept g.
+// revoked reports whether the NodeState proves that the agent can no longer accept slot s.
 func revoked(n *Node, s v1alpha1.SlotSpec) bool {
 	delivered := n.State.Spec.Slot
 	return delivered != nil && delivered.ID == s.ID && delivered.Revoked
 }
 
-// advance takes a slot through cordon, drain and delivery, or revokes it.
+// advance takes the next step for a slot, and adds the slot to the new status. The steps are to cordon the node, to
+// drain it, and to deliver the slot to the agent. A slot that is no longer wanted is revoked instead.
 func (d *decider) advance(slot v1alpha1.Slot) {
 	n := d.node(slot.Node)
 	accepted := n.State.Status.AcceptedSlotID >= slot.Spec.ID
@@ -160,12 +167,13 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	case slot.Spec.Revoked:
 		activity = "releasing " + n.Name
 	case slot.Spec.Disruption.Drains() && lacksCordon:
-		// The cordon for another slot may be a stale view, or about to be lifted.
+		// Do not rely on a cordon that was set for another slot. It may be about to be lifted, or already be lifted
+		// without the cache showing that.
 		d.Cordon[n.Name] = slot.Spec.ID
 	case accepted && rebootRequest(n, slot.Spec) != 0:
 		activity = d.confirmReboot(n, slot.Spec)
 	case !slot.Draining:
-		// It is up to the agent now.
+		// The drain is finished or was not needed. The next step is the agent's.
 	case attempted && remaining == nil:
 		slot.Draining = false
 		slot.Since = metav1.NewTime(d.Now)
@@ -195,7 +203,7 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	d.slotted[n.Name] = true
 }
 
-// rebootRequest returns the request for a reboot under g that awaits its confirmation, or 0.
+// rebootRequest returns the ID of the agent's unconfirmed request to reboot under slot s, or 0 if there is none.
 func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
 	request := n.State.Status.Rollouts[s.NodeConfig].RebootRequest
 	if s.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
@@ -205,8 +213,9 @@ func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
 	return request
 }
 
-// confirmReboot drains a node once more, because someone may have uncordoned it since the slot was delivered. It
-// returns the activity of the node.
+// confirmReboot drains a node once more, and confirms the agent's reboot request when the node is empty. The second
+// drain is needed because someone may have uncordoned the node since the slot was delivered. The result describes what
+// the node is doing, for the status message.
 func (d *decider) confirmReboot(n *Node, s v1alpha1.SlotSpec) string {
 	remaining, attempted := d.Drains[s.ID]
 	if attempted && remaining == nil {
@@ -224,7 +233,8 @@ func (d *decider) confirmReboot(n *Node, s v1alpha1.SlotSpec) string {
 	return activity
 }
 
-// stillWanted reports whether a slot that the agent has not accepted should stand.
+// stillWanted reports whether a slot that the agent has not accepted yet should be kept. If the drain or the agent has
+// timed out, stillWanted also postpones the node.
 func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 	spec := slot.Spec
 	revisions := d.revisionsOf(spec)
@@ -249,7 +259,7 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 	case slot.Draining:
 		return true
 	case spec.Disruption.Drains() && !n.Cordoned:
-		return false // pods may have returned
+		return false // someone has uncordoned the node, so pods may have returned
 	case waited > acceptTimeout:
 		for _, r := range revisions {
 			r.postpone(n.Name, "its agent did not respond", d.Now)

@@ -11,15 +11,16 @@ import (
 type Timeline struct {
 	Revision string // empty if no node has reported one
 	Waves    []Wave
-	// Unchanged counts the nodes that have the revision without a slot, because they matched it already.
+	// Unchanged counts the nodes that adopted the revision without a slot, because they already matched it.
 	Unchanged int
 }
 
-// A Wave is a group of nodes that a rollout updates together. It lists them by outcome, such as updated or failed.
+// A Wave is a group of nodes that a rollout updates together. The nodes are listed by outcome, such as updated or
+// failed.
 type Wave struct {
-	Number int // from 1
-	// Start is the end of the wave before it, or the start of the rollout. End is when its last node reached
-	// an outcome. Each is zero if it is unknown or has not come yet.
+	Number int // starts at 1
+	// Start is the end of the previous wave, or the start of the rollout. End is when the wave's last node reached an
+	// outcome. Either time is zero if it is unknown or still in the future.
 	Start time.Time
 	End   time.Time
 
@@ -27,7 +28,8 @@ type Wave struct {
 	Failed  []string
 	Undone  []string // passed, and were then told to roll back
 	Active  []string // are being drained or updated
-	// Waiting is the number of nodes that are still to come. Which ones is decided when they get a slot.
+	// Waiting is the number of nodes that the wave has yet to start. They have no names here, because the controller
+	// chooses the nodes only when it assigns the slots.
 	Waiting int
 }
 
@@ -37,11 +39,11 @@ type slotOutcome struct {
 	time   time.Time
 	failed bool
 	undone bool
-	passed bool // so that it widened the waves, whatever happened later
+	passed bool // the node counted towards larger waves, even if it failed or was undone later
 }
 
-// NewTimeline reconstructs the waves from the records of the selected nodes, because nothing else
-// outlives a rollout. It orders the nodes by their own clocks.
+// NewTimeline reconstructs the waves of the latest rollout from the history of the selected nodes, because the
+// controller keeps no record of the waves. The order of the nodes depends on their own clocks.
 func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes []*Node) Timeline {
 	progress := Progress(policy, nc)
 	if progress == nil {
@@ -101,7 +103,8 @@ func reportedRevision(nc *v1alpha1.NodeConfig, nodes []*Node) string {
 	return MostCommon(counts)
 }
 
-// slotOutcomeOf returns the outcome of a node's slot, or false if it has had none or is in the middle of it.
+// slotOutcomeOf returns the outcome of a node's slot for the revision in progress. It returns false if the node has had
+// no such slot, or is still updating.
 func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutProgress) (slotOutcome, bool) {
 	report := n.Report(nc)
 	slot := n.State.AcceptedSlot(nc.Name)
@@ -112,7 +115,7 @@ func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutP
 	})
 
 	switch {
-	case i < 0 && failure >= 0: // it has not reported back
+	case i < 0 && failure >= 0: // the controller recorded a failure, but the node has not reported an outcome
 		return slotOutcome{node: n.Name, time: progress.Failures[failure].Time.Time, failed: true}, true
 	case i < 0, slot.Revision != progress.Revision:
 		return slotOutcome{}, false
@@ -130,7 +133,7 @@ func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutP
 	}, true
 }
 
-// wave returns the wave with a number, which is at most one more than the last.
+// wave returns the wave with the given number, and adds it if necessary. number may be at most len(t.Waves)+1.
 func (t *Timeline) wave(number int) *Wave {
 	if number > len(t.Waves) {
 		t.Waves = append(t.Waves, Wave{Number: number})
@@ -139,6 +142,7 @@ func (t *Timeline) wave(number int) *Wave {
 	return &t.Waves[number-1]
 }
 
+// addSlots distributes the outcomes over the waves in order of time, and returns how many nodes have passed.
 func (t *Timeline) addSlots(outcomes []slotOutcome) (passed int) {
 	slices.SortStableFunc(outcomes, func(a, b slotOutcome) int { return a.time.Compare(b.time) })
 
@@ -164,7 +168,7 @@ func (t *Timeline) addSlots(outcomes []slotOutcome) (passed int) {
 	return passed
 }
 
-// addRemaining adds the nodes without an outcome, as if all of them were to pass.
+// addRemaining adds the active and waiting nodes to the waves, assuming that all of them will pass.
 func (t *Timeline) addRemaining(passed int, active []string, waiting int) {
 	for waiting > 0 || len(active) > 0 {
 		number, room := waveAfter(passed)
@@ -183,7 +187,8 @@ func (t *Timeline) setStarts(start time.Time) {
 		w := &t.Waves[i]
 
 		hasBegun := !w.End.IsZero() || len(w.Active) > 0
-		if hasBegun && (w.End.IsZero() || !start.After(w.End)) { // the clocks may differ
+		// Leave Start unknown if it would be after End, which happens when the clocks differ.
+		if hasBegun && (w.End.IsZero() || !start.After(w.End)) {
 			w.Start = start
 		}
 

@@ -1,5 +1,6 @@
-// Package cri asks a node's container runtime whether it works, which pods it runs, and to pull an image. It
-// uses the Container Runtime Interface, as the kubelet does.
+// Package cri talks to a node's container runtime through the Container Runtime Interface, as the kubelet does. A
+// Runtime checks that the runtime works, lists its pods as Sandbox and StaticPod values, and pulls images. The node
+// agent's health checks and the kata agent use this package.
 package cri
 
 import (
@@ -26,18 +27,19 @@ import (
 // maxMessageSize is the kubelet's limit for a response, in bytes.
 const maxMessageSize = 16 << 20
 
-// Runtime is the container runtime of the host at Root. Each method connects anew, because an
-// update may restart the runtime or move its socket.
+// Runtime is a client for the container runtime of the host whose file system is at Root. Each method opens a new
+// connection, because an update may restart the runtime or move its socket.
 type Runtime struct {
 	Root string
 }
 
-// socket returns the socket that the kubelet uses, or else the first of the usual ones.
+// socket returns the path of the runtime's socket, as the running kubelet is configured to use it. If the kubelet's
+// settings cannot be read, socket looks in the usual places.
 func (r Runtime) socket() (string, error) {
 	if settings, err := kubelet.Read(r.Root); err == nil {
 		path := strings.TrimPrefix(settings.ContainerRuntimeEndpoint, "unix://")
 
-		// /var/run is an absolute symlink, which would lead out of Root.
+		// /var/run is an absolute symlink to /run, so following it would lead out of Root.
 		if rest, ok := strings.CutPrefix(path, "/var/run/"); ok {
 			path = "/run/" + rest
 		}
@@ -45,8 +47,8 @@ func (r Runtime) socket() (string, error) {
 		return filepath.Join(r.Root, path), nil
 	}
 
-	// Distributions come first, because Docker may have a second containerd. The runtime configuration of k0s
-	// shows that it is the one even while its containerd is down.
+	// The sockets of Kubernetes distributions come first, because Docker may run a second containerd on the same host.
+	// k0s is recognized by its runtime configuration, which exists even while its containerd is down.
 	candidates := []struct {
 		marker string
 		socket string
@@ -66,12 +68,13 @@ func (r Runtime) socket() (string, error) {
 	return "", errors.New("no CRI socket found in /run")
 }
 
-// call is connect for the runtime service.
+// call connects to the runtime, and calls f with a client of the runtime service.
 func (r Runtime) call(f func(runtimev1.RuntimeServiceClient) error) error {
 	return r.connect(func(conn *grpc.ClientConn) error { return f(runtimev1.NewRuntimeServiceClient(conn)) })
 }
 
-// connect connects to the runtime for the duration of f.
+// connect opens a connection to the runtime, calls f, and closes the connection. A gRPC error from f is reduced to a
+// short message.
 func (r Runtime) connect(f func(*grpc.ClientConn) error) error {
 	socket, err := r.socket()
 	if err != nil {
@@ -95,8 +98,8 @@ func (r Runtime) connect(f func(*grpc.ClientConn) error) error {
 	return err
 }
 
-// shorten keeps the end of a runtime's message, where the cause is, and drops the IDs that differ
-// with each attempt.
+// shorten limits the length of a runtime's error message. It keeps the end, which names the cause, and replaces the
+// container IDs, which differ with each attempt.
 func shorten(message string) string {
 	const limit = 300
 
@@ -110,7 +113,7 @@ func shorten(message string) string {
 
 var containerID = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// Serves returns nil if the runtime answers and calls itself ready.
+// Serves returns nil if the runtime responds and reports that it is ready.
 func (r Runtime) Serves(ctx context.Context) error {
 	return r.call(func(client runtimev1.RuntimeServiceClient) error {
 		response, err := client.Status(ctx, &runtimev1.StatusRequest{})
@@ -125,7 +128,7 @@ func (r Runtime) Serves(ctx context.Context) error {
 	})
 }
 
-// RunningPods counts the pods of the kubelet.
+// RunningPods returns the number of pods with a ready sandbox, not counting check Pods.
 func (r Runtime) RunningPods(ctx context.Context) (count int64, err error) {
 	err = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		pods, err := readyPods(ctx, client)
@@ -137,7 +140,7 @@ func (r Runtime) RunningPods(ctx context.Context) (count int64, err error) {
 	return count, err
 }
 
-// readyPods returns the pods other than check Pods, oldest first.
+// readyPods returns the ready sandboxes of all pods except check Pods, oldest first.
 func readyPods(ctx context.Context, client runtimev1.RuntimeServiceClient) ([]*runtimev1.PodSandbox, error) {
 	ready := &runtimev1.PodSandboxStateValue{State: runtimev1.PodSandboxState_SANDBOX_READY}
 	request := &runtimev1.ListPodSandboxRequest{Filter: &runtimev1.PodSandboxFilter{State: ready}}
@@ -152,11 +155,12 @@ func readyPods(ctx context.Context, client runtimev1.RuntimeServiceClient) ([]*r
 	return pods, err
 }
 
-// startupError matches what containerd prints when it exits, and when it goes on without its CRI
-// plugin. k0s wraps both in a line of its own, and then logs much else.
+// startupError matches the log line that containerd prints when it exits, or when it continues without its CRI plugin.
+// k0s wraps that line in its own log format, and follows it with many unrelated lines.
 var startupError = regexp.MustCompile(`(?:^|msg=")(containerd: .*?|.*failed to load plugin.*\.cri.*?)(?:" component=.*)?$`)
 
-// StartupError returns why the containerd of a unit does not serve, or "" if its log does not say.
+// StartupError searches the log of a systemd unit for the reason why its containerd failed to start. It returns "" if
+// the log gives no reason.
 func StartupError(ctx context.Context, client systemd.Client, unit string) string {
 	return client.LastMatch(ctx, unit, startupError)
 }

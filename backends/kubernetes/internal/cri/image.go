@@ -13,21 +13,22 @@ import (
 	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// The errors of a Pull that has reached its registry.
+// Pull returns these errors if it reached the registry, but the registry did not provide the image.
 var (
 	ErrDenied       = errors.New("access is denied")
 	ErrRateLimited  = errors.New("the registry limits its rate")
 	ErrUnknownImage = errors.New("the registry does not have the image")
 )
 
-// The CRI has no codes for them. These are the words of containerd and CRI-O.
+// The CRI has no status codes for these errors, so they are recognized by the messages of containerd and CRI-O.
 var (
 	denied      = regexp.MustCompile(`(?i)unauthorized|forbidden|access denied|authorization failed|authentication required`)
 	rateLimited = regexp.MustCompile(`(?i)too ?many ?requests`)
 	unknown     = regexp.MustCompile(`(?i)not found|manifest unknown`)
 )
 
-// Images returns the node's images as NAME@DIGEST by their registry, smallest first.
+// Images returns the node's images, grouped by registry. Each list holds references of the form NAME@DIGEST, smallest
+// image first.
 func (r Runtime) Images(ctx context.Context) (map[string][]string, error) {
 	byRegistry := map[string][]string{}
 
@@ -48,7 +49,8 @@ func (r Runtime) Images(ctx context.Context) (map[string][]string, error) {
 	})
 }
 
-// Pull pulls an image without the credentials of any pod. For one of Images, that transfers no layer.
+// Pull pulls an image without using any pod's credentials. For a reference that Images has returned, no layer is
+// downloaded.
 func (r Runtime) Pull(ctx context.Context, image string) error {
 	return classifyPull(r.connect(func(conn *grpc.ClientConn) error {
 		request := &runtimev1.PullImageRequest{Image: &runtimev1.ImageSpec{Image: image}}

@@ -18,17 +18,17 @@ import (
 type Sandbox struct {
 	UID  string
 	Name string // NAMESPACE/NAME
-	// IP is empty for a pod on the host's network, and for one whose process is unknown.
+	// IP is the pod's address. It is empty if the pod uses the host's network, or if its process is unknown.
 	IP string
-	// Process is its directory in /proc.
+	// Process is the /proc directory of the sandbox's process.
 	Process string
 }
 
-// Network returns the pod's network.
+// Network returns the pod's network namespace.
 func (s Sandbox) Network() netprobe.Network { return netprobe.Network(s.Process + "/ns/net") }
 
-// Ports returns the TCP ports on which the pod listens on all its addresses. See proc_net_tcp in the
-// kernel's documentation.
+// Ports returns the TCP ports on which the pod listens on a wildcard address (0.0.0.0 or ::). For the format of the
+// socket tables, see proc_net_tcp in the kernel's documentation.
 func (s Sandbox) Ports() (ports []int) {
 	const stateListen = "0A"
 
@@ -49,7 +49,8 @@ func (s Sandbox) Ports() (ports []int) {
 	return ports
 }
 
-// firstLines reads the start of a socket table, where the listeners are. The pod may be gone.
+// firstLines returns the lines in the first 4 KiB of a socket table. The kernel lists the listening sockets first. The
+// result is empty if the table cannot be read, which is normal for a pod that has just ended.
 func firstLines(path string) []string {
 	file, err := os.Open(path)
 	if err != nil {
@@ -63,7 +64,7 @@ func firstLines(path string) []string {
 	return strings.Split(string(page[:n]), "\n")
 }
 
-// Sandboxes returns the pods whose UID wanted accepts, oldest first.
+// Sandboxes returns the running pods for whose UID wanted returns true, oldest first. It omits check Pods.
 func (r Runtime) Sandboxes(ctx context.Context, wanted func(uid string) bool) (found []Sandbox, err error) {
 	err = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		pods, err := readyPods(ctx, client)
@@ -86,9 +87,9 @@ func nameOf(pod *runtimev1.PodSandbox) string {
 
 func (r Runtime) describe(ctx context.Context, client runtimev1.RuntimeServiceClient, pod *runtimev1.PodSandbox) Sandbox {
 	request := &runtimev1.PodSandboxStatusRequest{PodSandboxId: pod.Id, Verbose: true}
-	response, _ := client.PodSandboxStatus(ctx, request) // it may have just ended
+	response, _ := client.PodSandboxStatus(ctx, request) // the pod may have just ended
 
-	// The CRI does not require it, but containerd and CRI-O report it.
+	// The CRI does not require the PID in the verbose status, but both containerd and CRI-O report it.
 	var info struct {
 		PID int `json:"pid"`
 	}

@@ -9,9 +9,9 @@ import (
 
 // A StaticPod is a pod that the kubelet runs from a file.
 type StaticPod struct {
-	// Created is when its sandbox began. An edit of the file leads to a new one.
+	// Created is when the pod's sandbox was created. Editing the manifest file creates a new sandbox.
 	Created time.Time
-	// Containers has the latest container of each name.
+	// Containers maps each container name to the most recent run of that container.
 	Containers map[string]Container
 }
 
@@ -23,7 +23,8 @@ type Container struct {
 	Exited  bool
 }
 
-// StaticPods returns the static pods that have a sandbox, by NAMESPACE/NAME. The name ends with that of the node.
+// StaticPods returns the static pods that have a ready sandbox, by NAMESPACE/NAME. The kubelet appends the node's name
+// to NAME, as in kube-system/etcd-node-1.
 func (r Runtime) StaticPods(ctx context.Context) (map[string]StaticPod, error) {
 	found := map[string]StaticPod{}
 
@@ -72,7 +73,7 @@ func latestContainers(ctx context.Context, client runtimev1.RuntimeServiceClient
 	return latest, err
 }
 
-// LogPath returns the host's path of the log of a container, or "" if that is unknown.
+// LogPath returns the path of a container's log file on the host, or "" if the path is unknown.
 func (r Runtime) LogPath(ctx context.Context, id string) (path string) {
 	_ = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		response, err := client.ContainerStatus(ctx, &runtimev1.ContainerStatusRequest{ContainerId: id})

@@ -1,9 +1,9 @@
-// Package kubeclient connects the node and kata agents to the API server. It provides
-// uncached requests, watches that recover quickly from outages, and Events.
+// Package kubeclient connects the node and kata agents to the API server. A Client makes uncached requests and runs
+// each Watch so that it recovers quickly from an outage. An EventRecorder sends Events. Commands such as keel rollout
+// use only the connection Flags and the helpers for errors.
 //
-// Requests use controller-runtime's client with a static RESTMapper, so there is no
-// discovery. Watches use plain reflectors: informers keep a second copy of every object
-// and back off for up to a minute after an outage.
+// Requests use controller-runtime's client with a static RESTMapper, so there is no discovery. Watches use plain
+// reflectors, because informers keep a second copy of every object and back off for up to a minute after an outage.
 package kubeclient
 
 import (
@@ -42,10 +42,10 @@ var ErrNotPod = errors.New("not running in a pod: set --kubeconfig")
 type Options struct {
 	// Agent is the User-Agent header.
 	Agent string
-	// Name is the Node name. It staggers the readiness probes of different clients.
+	// Name is the Node name. The timing of the client's /readyz probes is derived from it, so that the agents of a
+	// cluster do not all probe at once.
 	Name string
-	// Scheme contains the types that the client uses. Each group version needs
-	// metav1.AddToGroupVersion.
+	// Scheme contains the types that the client uses. Call metav1.AddToGroupVersion for each of its group versions.
 	Scheme *runtime.Scheme
 	// Rate limits the requests per second, with a burst of five times as many. It defaults
 	// to 20; a negative value disables the limit.
@@ -69,7 +69,7 @@ type Client struct {
 	bound  string                                   // the Node that the token is bound to, if any
 
 	probe   func(context.Context) error // returns nil if the server is ready
-	phase   time.Duration               // offset of the probes
+	phase   time.Duration               // offset of the probes within probeInterval
 	now     func() time.Time
 	running sync.WaitGroup
 
@@ -132,7 +132,7 @@ func inClusterConfig() (*rest.Config, string, error) {
 	return config, strings.TrimSpace(string(namespace)), nil
 }
 
-// New returns a Client for config, which it modifies.
+// New returns a Client for config. It modifies config.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
 		Server:    config.Host,
@@ -214,7 +214,7 @@ func (c *Client) CheckNode(name string) error {
 		name, c.bound, name)
 }
 
-// boundTo returns the name of the Node in a token's claims, or "".
+// boundTo returns the name of the Node to which the token in config is bound, or "" if the token names no Node.
 func boundTo(config *rest.Config) string {
 	token := config.BearerToken
 	if config.BearerTokenFile != "" { // takes precedence over BearerToken

@@ -20,14 +20,14 @@ const (
 	requestTimeout = 30 * time.Second
 	// probeInterval is how often an unreachable server is probed.
 	probeInterval = 3 * time.Second
-	// unreadyTimeout is how long to wait for a server that responds but fails /readyz. Not
-	// all of its checks matter to an agent.
+	// unreadyTimeout is how long to wait for a server that responds but fails /readyz. After that, the client uses the
+	// server anyway, because not all readiness checks matter to an agent.
 	unreadyTimeout = 30 * time.Second
 	// maxRetryAfter caps the delay that a server can request.
 	maxRetryAfter = 10 * time.Minute
 )
 
-// An outage lasts until done is closed.
+// An outage is a period in which callers of WaitReady wait for the server. It ends when done is closed.
 type outage struct {
 	done      chan struct{}
 	down      bool // a probe has failed
@@ -79,17 +79,18 @@ func serverError(err error) bool {
 	return code >= http.StatusInternalServerError || code == http.StatusTooManyRequests
 }
 
-// RetryAfter returns the delay that the server requested, or 0.
+// RetryAfter returns the delay that the server requested in its error response, up to maxRetryAfter. It returns 0 if
+// the server requested none.
 func RetryAfter(err error) time.Duration {
 	seconds, _ := apierrors.SuggestsClientDelay(err)
 	return min(time.Duration(seconds)*time.Second, maxRetryAfter)
 }
 
-// WaitReady blocks until the server is ready and reports whether it was down. It returns
-// false if ctx is cancelled.
+// WaitReady blocks until the server is ready, and reports whether the server was down. It returns false if ctx is
+// cancelled.
 //
-// All callers share one prober. If every watch of every agent retried on its own, the
-// load could keep a starting server from becoming ready.
+// All callers share one goroutine that probes the server. If every watch of every agent retried on its own, the load
+// could keep a starting server from becoming ready.
 func (c *Client) WaitReady(ctx context.Context) (down bool) {
 	c.mu.Lock()
 	o := c.outage
@@ -111,7 +112,8 @@ func (c *Client) WaitReady(ctx context.Context) (down bool) {
 	}
 }
 
-// probeUntilReady ends the outage once the server is ready.
+// probeUntilReady probes the server until it is ready, until it has responded as unready for unreadyTimeout, or until
+// ctx is cancelled. It then ends the outage.
 func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	var unreadySince time.Time
 	var err error
@@ -143,8 +145,8 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	close(o.done)
 }
 
-// WaitRetry blocks until a failed write should be retried: when the server is back after
-// an outage, and otherwise after the backoff or Retry-After, whichever is longer.
+// WaitRetry blocks until a write that failed with err should be retried. After an outage, that is as soon as the server
+// is back. Otherwise it waits for the next step of the backoff or for Retry-After, whichever is longer.
 func (c *Client) WaitRetry(ctx context.Context, err error, backoff *k8swait.Backoff) {
 	isOutage := isUnreachable(err) || serverError(err)
 	if isOutage && RetryAfter(err) == 0 && c.WaitReady(ctx) {
@@ -154,8 +156,8 @@ func (c *Client) WaitRetry(ctx context.Context, err error, backoff *k8swait.Back
 	_ = wait.Sleep(ctx, max(RetryAfter(err), backoff.Step())) // the caller checks ctx
 }
 
-// RelistIf calls Relist if stale is still true after a grace period. Use it when the
-// server returns 404 for a cached object whose deletion the watch should deliver.
+// RelistIf calls Relist if stale still returns true after a grace period. It does not block. Use it when the server
+// returns 404 for a cached object: the watch should deliver the deletion soon, and is out of date if it does not.
 func (c *Client) RelistIf(stale func() bool) {
 	time.AfterFunc(probeInterval, func() {
 		if stale() {
@@ -164,8 +166,8 @@ func (c *Client) RelistIf(stale func() bool) {
 	})
 }
 
-// Relist restarts all watches, for example after etcd was restored from a backup. Further
-// calls are ignored until the primary Watch has its new list.
+// Relist makes all watches start again from a new list, for example after etcd was restored from a backup. Further
+// calls are ignored until the primary Watch has received its new list.
 func (c *Client) Relist() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,15 +179,15 @@ func (c *Client) Relist() {
 	}
 }
 
-// listed records that the primary Watch has a new list.
+// listed records that the primary Watch has received a new list.
 func (c *Client) listed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.listing = false
 }
 
-// Epoch returns a channel that the next Relist closes. State derived from earlier
-// responses is then invalid.
+// Epoch returns a channel that the next Relist closes. Once the channel is closed, any state derived from earlier
+// responses is invalid.
 func (c *Client) Epoch() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 )
 
-// RecordResult stores the result of the latest read of a resource and logs transitions.
+// RecordResult stores the result of the latest read of a resource. It logs when the reads start to fail, fail for a
+// different cause, or recover.
 func (c *Client) RecordResult(resource string, err error) {
 	c.mu.Lock()
 	before := c.errs[resource]
@@ -30,7 +31,8 @@ func (c *Client) RecordResult(resource string, err error) {
 	LogChange(c.log, resource, before, err)
 }
 
-// LastError returns the current error of a resource. The key of a Watch is its String.
+// LastError returns the error of the latest read of a resource, or nil. For a Watch, resource is the result of
+// Watch.String.
 func (c *Client) LastError(resource string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,7 +52,8 @@ func (c *Client) Err() error {
 	return errors.Join(errs...)
 }
 
-// LogChange logs a recovery, or an error whose class differs from the previous one.
+// LogChange logs the result of a read if it differs from the previous result, before. That is the case if the reads
+// have recovered, or if err has a different ErrorClass.
 func LogChange(log *slog.Logger, resource string, before, err error) {
 	switch {
 	case err != nil && ErrorClass(before) != ErrorClass(err):
@@ -60,7 +63,7 @@ func LogChange(log *slog.Logger, resource string, before, err error) {
 	}
 }
 
-// explain adds advice to an error.
+// explain adds the name of the watched resource to an error. For common causes, it also adds advice.
 func (w watcher) explain(err error) error {
 	err = StripURL(err)
 
@@ -135,8 +138,7 @@ type ForbiddenError struct {
 func (e *ForbiddenError) Error() string { return e.Text }
 func (e *ForbiddenError) Unwrap() error { return e.Err }
 
-// Newer reports whether a resourceVersion is later than another. It is false if they
-// cannot be compared.
+// Newer reports whether resourceVersion a is later than b. It returns false if the two cannot be compared.
 func Newer(a, b string) bool {
 	order, err := resourceversion.CompareResourceVersion(a, b)
 	return err == nil && order > 0
@@ -148,7 +150,8 @@ func IsObjectNotFound(err error) bool {
 	return apierrors.IsNotFound(err) && !apierrors.HasStatusCause(err, metav1.CauseTypeUnexpectedServerResponse)
 }
 
-// IsSystemic reports whether requests for other objects would fail in the same way.
+// IsSystemic reports whether err is not specific to one object, so that requests for other objects would fail in the
+// same way. Examples are an unreachable server and a missing permission.
 func IsSystemic(err error) bool {
 	var status apierrors.APIStatus
 	if !errors.As(err, &status) {

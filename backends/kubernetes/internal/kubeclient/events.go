@@ -31,14 +31,12 @@ const (
 	flushInterval = 20 * time.Millisecond
 )
 
-// EventRecorder sends Kubernetes Events. client-go's correlator deduplicates and
-// rate-limits them.
+// EventRecorder sends Kubernetes Events. client-go's correlator deduplicates and rate-limits them.
 //
-// An Event is dropped if the queue is full, the server rejects it, or the process exits
-// first.
+// An Event is dropped if the queue is full, the server rejects it, or the process exits first.
 //
-// It replaces client-go's broadcaster, which cannot be flushed before --once exits and
-// drops Events after two minutes of an outage.
+// EventRecorder replaces client-go's broadcaster, which has two problems: it cannot be flushed before an agent with
+// --once exits, and it drops Events after two minutes of an outage.
 type EventRecorder struct {
 	client  *Client
 	source  corev1.EventSource
@@ -131,7 +129,7 @@ func (e *EventRecorder) Flush(ctx context.Context) error {
 			return fmt.Errorf("%d Events not sent: %w", left, cmp.Or(err, ctx.Err()))
 		}
 
-		_ = wait.Sleep(ctx, flushInterval) // the next round counts what is unsent
+		_ = wait.Sleep(ctx, flushInterval) // the next iteration checks ctx, and counts the unsent Events
 	}
 }
 

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// ExitError gives an error of the API server its exit code. It returns nil for nil.
+// ExitError wraps an error from the API server in a report.ExitError with the matching exit code. It returns nil if err
+// is nil.
 func ExitError(err error) error {
 	code := report.ExitUnreachable
 	switch {

@@ -10,7 +10,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Flags are kubectl's connection flags, for the settings of an operator's command.
+// Flags are kubectl's connection flags. Commands that an operator runs, such as keel rollout, embed them in their
+// settings.
 type Flags struct {
 	Kubeconfig string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to $KUBECONFIG or ~/.kube/config"`
 	Context    string `flag:"context" usage:"name of the kubeconfig context to use"`
@@ -29,14 +30,16 @@ func (f Flags) Config() (*rest.Config, error) {
 	return config, err
 }
 
-// IsConfigured reports whether the environment points to a cluster without any flag, even if that is of no use.
+// IsConfigured reports whether the environment selects a cluster without any flags, for example through $KUBECONFIG or
+// ~/.kube/config. It returns true even if that configuration is unusable.
 func IsConfigured() bool {
 	_, err := Flags{}.loader().ClientConfig()
 	return !clientcmd.IsEmptyConfig(err) || os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != ""
 }
 
-// Pinned returns flags that select the same cluster in another shell, and after kubectl config use-context.
-// A $KUBECONFIG with several files has no flag.
+// Pinned returns f with the kubeconfig and the context set explicitly, so that the flags still select the same cluster
+// in another shell or after kubectl config use-context. If $KUBECONFIG lists several files, the kubeconfig is not
+// filled in, because the flag accepts only one file.
 func (f Flags) Pinned() Flags {
 	if files := filepath.SplitList(os.Getenv(clientcmd.RecommendedConfigPathEnvVar)); len(files) == 1 {
 		f.Kubeconfig = cmp.Or(f.Kubeconfig, files[0])

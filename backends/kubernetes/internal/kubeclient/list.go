@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// List is a Kubernetes list whose items have the type T, which decodes only some fields of an object.
+// List is a Kubernetes list with items of type T. Use it with a type that decodes only some fields of an object.
 type List[T any, P interface {
 	*T
 	runtime.Object

@@ -84,7 +84,8 @@ func (c *Client) PatchStatus(ctx context.Context, obj client.Object, patch clien
 	})
 }
 
-// call runs a request with a timeout. Its error names the object and any missing permission.
+// call runs a request with a timeout. It adds the verb and the object to an error, and names the missing permission if
+// RBAC denied the request.
 func (c *Client) call(
 	ctx context.Context,
 	verb, subresource string,
@@ -130,8 +131,8 @@ func (c *Client) ServerVersion(ctx context.Context) (*version.Info, error) {
 	return info, nil
 }
 
-// Dial succeeds if the API server responds on a new connection. An established one keeps
-// working when DNS is broken, or when a firewall blocks only new connections.
+// Dial returns nil if the API server responds on a new connection. A request over an established connection would prove
+// less, because that connection keeps working when DNS is broken or a firewall blocks only new connections.
 func (c *Client) Dial(ctx context.Context) error {
 	tlsConfig, err := rest.TLSConfigFor(c.config)
 	if err != nil {
@@ -194,7 +195,7 @@ func (r noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
 // Outcome classifies the result of a write to the API server, as a label for metrics.
 type Outcome string
 
-// Outcomes of a write. Withheld writes were not attempted.
+// The outcomes of a write. Withheld means that the write was not attempted.
 const (
 	Written  Outcome = "done"
 	Failed   Outcome = "failed"

@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// slack is how much earlier than requested a server may end a watch.
+// slack is how much earlier than its timeout a watch may end without being treated as a lost connection.
 const slack = 5 * time.Second
 
 var errNoResponse = unreachableError{errors.New("the API server timed out or closed the connection")}
@@ -40,7 +40,8 @@ type Watch struct {
 	Store cache.ReflectorStore
 	// OnResult receives the result of every request. It defaults to Client.RecordResult.
 	OnResult func(error)
-	// Primary marks the one Watch whose new list completes a Relist.
+	// Primary marks the one Watch that completes a Relist: the Relist is over when this Watch has received its new
+	// list.
 	Primary bool
 }
 
@@ -52,9 +53,9 @@ type watcher struct {
 	disconnected bool      // the connection was lost since the last checkRollback
 }
 
-// StartWatch keeps a store up to date until ctx is cancelled or stop is called. It
-// resumes as soon as an unreachable server is back, backs off for up to a minute after an
-// error response, and relists if the server's state was rolled back.
+// StartWatch keeps spec.Store up to date in the background until ctx is cancelled or stop is called. The watch resumes
+// as soon as an unreachable server is back, and backs off for up to a minute after an error response. It relists if the
+// server's state was rolled back.
 func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
 	resource := spec.String()
 	forget := spec.OnResult == nil
@@ -121,8 +122,8 @@ func (w Watch) String() string {
 	return s
 }
 
-// listWatch returns the reflector's requests. Lists use round, because the reflector
-// passes a context that is never cancelled.
+// listWatch returns the list and watch functions for a reflector. The list function uses the context round, because the
+// context that the reflector passes to it is never cancelled.
 func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	request := func(options *metav1.ListOptions) *rest.Request {
 		if w.Name != "" {
@@ -175,9 +176,8 @@ func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	}
 }
 
-// retry repeats a request as soon as an unreachable server is back, honouring
-// Retry-After. The reflector would instead relist after a backoff that grows with the
-// outage.
+// retry runs a request, and repeats it as soon as an unreachable server is back, honouring Retry-After. If the error
+// were returned to the reflector, the reflector would relist after a backoff that grows with the outage.
 func (w *watcher) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
@@ -198,9 +198,9 @@ func (w *watcher) retry(ctx context.Context, request func() error) error {
 	}
 }
 
-// checkRollback detects whether etcd was restored to an earlier version during an outage.
-// Such a server accepts a watch from the known version but sends nothing until it has
-// caught up.
+// checkRollback triggers a Relist if etcd was restored to an earlier version while the client was disconnected. A
+// restored server accepts a watch from the known resourceVersion, but sends no events until it has reached that version
+// again.
 func (w *watcher) checkRollback(ctx context.Context, known string, request func(*metav1.ListOptions) *rest.Request) error {
 	if !w.disconnected || known == "" || known == "0" {
 		return nil
@@ -225,8 +225,8 @@ func (w *watcher) checkRollback(ctx context.Context, known string, request func(
 	return nil
 }
 
-// notify reports the result of a request. Cancellations and expired versions are not
-// connection problems.
+// notify passes the result of a request to OnResult. It skips cancellations and expired resourceVersions, because they
+// are not connection problems.
 func (w watcher) notify(ctx context.Context, err error) {
 	if ctx.Err() != nil || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
 		return
@@ -243,7 +243,7 @@ type rollbackGuard struct {
 	known   string // the latest resourceVersion
 }
 
-// Replace stores a list with its version.
+// Replace records the resourceVersion of a list, and passes the list to the wrapped store.
 func (g *rollbackGuard) Replace(list []any, version string) error {
 	g.UpdateResourceVersion(version)
 	err := g.ReflectorStore.Replace(list, version)
@@ -255,7 +255,7 @@ func (g *rollbackGuard) Replace(list []any, version string) error {
 	return err
 }
 
-// UpdateResourceVersion records the version of an event.
+// UpdateResourceVersion records the latest resourceVersion, and triggers a Relist if it is older than the previous one.
 func (g *rollbackGuard) UpdateResourceVersion(version string) {
 	older := Newer(g.known, version)
 	g.known = version
@@ -273,13 +273,13 @@ func (g *rollbackGuard) Transformer() cache.TransformFunc {
 	return nil
 }
 
-// ObjectStore is the store for a Watch of one object. OnChange receives the object, or
-// nil if it does not exist. synced is true for a complete list and for a deletion.
+// ObjectStore is the store for a Watch of a single object. OnChange receives the object, or nil if the object does not
+// exist. Its argument synced is true if the call results from a complete list or from a deletion.
 type ObjectStore[T any] struct {
 	OnChange func(object *T, synced bool)
 }
 
-// Add stores the object.
+// Add passes the object to OnChange.
 func (s *ObjectStore[T]) Add(object any) error {
 	t, ok := object.(*T)
 	if !ok {
@@ -290,16 +290,16 @@ func (s *ObjectStore[T]) Add(object any) error {
 	return nil
 }
 
-// Update is Add.
+// Update does the same as Add.
 func (s *ObjectStore[T]) Update(object any) error { return s.Add(object) }
 
-// Delete records that the object does not exist.
+// Delete calls OnChange with nil.
 func (s *ObjectStore[T]) Delete(any) error {
 	s.OnChange(nil, true)
 	return nil
 }
 
-// Replace stores a list with one object or none.
+// Replace passes the only object of a list to OnChange, or nil if the list is empty.
 func (s *ObjectStore[T]) Replace(list []any, _ string) error {
 	var t *T
 	if len(list) > 0 {

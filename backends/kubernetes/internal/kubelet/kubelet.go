@@ -1,4 +1,5 @@
-// Package kubelet reads the settings of the kubelet that runs on a host.
+// Package kubelet reads the Settings of the kubelet that runs on a host. The node agent's health checks use them to
+// learn which files the kubelet depends on, and package cri uses them to find the runtime's socket.
 package kubelet
 
 import (
@@ -15,7 +16,8 @@ import (
 
 const maxConfigSize = 1 << 20
 
-// ErrNotRunning means that the host has no process named kubelet. k3s, for one, has it built in.
+// ErrNotRunning means that the host has no process named kubelet. That is normal on k3s, for example, which has the
+// kubelet built in.
 var ErrNotRunning = errors.New("no kubelet process found")
 
 // Settings are the fields of a KubeletConfiguration that Keel uses.
@@ -33,13 +35,14 @@ type Settings struct {
 	} `json:"authentication"`
 }
 
-// PEMFiles returns the certificates and keys without which the kubelet does not start. Those that are not set are "".
+// PEMFiles returns the paths of the certificates and keys that the kubelet needs in order to start. A path that is not
+// configured is "".
 func (s Settings) PEMFiles() []string {
 	return []string{s.TLSCertFile, s.TLSPrivateKeyFile, s.Authentication.X509.ClientCAFile}
 }
 
-// Read returns the settings of the kubelet on the host at root, from its defaults, its configuration
-// files and its flags. root must include the host's /proc.
+// Read returns the settings of the running kubelet on the host at root, which must include the host's /proc. It starts
+// with the kubelet's defaults, and applies the configuration files and then the flags.
 func Read(root string) (Settings, error) {
 	running, err := process.Find(root, "kubelet")
 	if err != nil {
@@ -75,7 +78,7 @@ func load(view *host.View, p process.Process) (Settings, error) {
 			return s, err
 		}
 
-		if yaml.Unmarshal(text, &s) != nil { // its error may quote a secret
+		if yaml.Unmarshal(text, &s) != nil { // omit the parser's error, which may quote a secret
 			return s, fmt.Errorf("%s is not a valid KubeletConfiguration", file)
 		}
 	}

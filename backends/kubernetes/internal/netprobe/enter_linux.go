@@ -7,7 +7,8 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// enter calls f on a thread in the network. A socket stays in the network in which it was opened.
+// enter calls f on a thread that is in the network namespace n. A socket that f opens stays in that namespace, so the
+// caller can use the socket from any thread afterwards.
 func (n Network) enter(f func() error) error {
 	if n == Own {
 		return f()
@@ -19,7 +20,9 @@ func (n Network) enter(f func() error) error {
 	return <-result
 }
 
-// visit needs a goroutine of its own. If its thread cannot return, it stays locked, and ends with that.
+// visit moves the current thread into the network namespace n, calls f, and moves the thread back. It must run in a
+// goroutine of its own: if the thread cannot be moved back, it stays locked, so that Go discards the thread when the
+// goroutine ends.
 func (n Network) visit(f func() error) error {
 	target, err := netns.GetFromPath(string(n))
 	if err != nil {

@@ -1,4 +1,6 @@
-// Package netprobe tests connections and name servers, from this process's network or from that of a pod.
+// Package netprobe tests TCP connections and name servers. Each probe runs in a Network, which is the network namespace
+// of either this process or a pod. The node agent, the controller and the check Pod use the probes for the health
+// checks of a rollout.
 package netprobe
 
 import (
@@ -12,7 +14,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Timeout bounds one probe. It allows for one lost SYN.
+// Timeout limits one probe. It is long enough for TCP to retransmit one lost SYN.
 const Timeout = 1500 * time.Millisecond
 
 // DNSPort is the port of a name server.
@@ -21,16 +23,17 @@ const DNSPort = "53"
 // A Network is the path of a network namespace, such as /proc/7/ns/net.
 type Network string
 
-// Own is the network of this process.
+// Own is the network namespace of this process.
 const Own Network = ""
 
-// ErrDropped means that nothing answered, not even with a refusal.
+// ErrDropped means that a probe timed out without any answer. A refused connection is a different error.
 var ErrDropped = errors.New("no answer")
 
 // ErrNotResolved means that a name server answered with an error.
 var ErrNotResolved = errors.New("the name server failed")
 
-// dial accepts only an IP address and a port. A name would be resolved on other threads, in another network.
+// dial opens a connection from the network namespace n. address must be an IP address with a port. A host name is
+// rejected, because Go would resolve it on other threads, which are in a different namespace.
 func (n Network) dial(ctx context.Context, protocol, address string) (conn net.Conn, err error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
 		return nil, err
@@ -44,7 +47,8 @@ func (n Network) dial(ctx context.Context, protocol, address string) (conn net.C
 	return conn, err
 }
 
-// explain replaces an error of package net, which has a port that differs with each attempt.
+// explain rewrites an error of package net so that its text is the same on every attempt. The original text includes
+// the local port, which changes. A timeout becomes ErrDropped.
 func explain(address string, err error) error {
 	failure, ok := errors.AsType[*net.OpError](err)
 
@@ -58,7 +62,7 @@ func explain(address string, err error) error {
 	}
 }
 
-// Connect opens a TCP connection, and closes it.
+// Connect tests whether address, given as IP:PORT, accepts a TCP connection. It closes the connection immediately.
 func (n Network) Connect(ctx context.Context, address string) error {
 	conn, err := n.dial(ctx, "tcp", address)
 	if err != nil {
@@ -68,7 +72,8 @@ func (n Network) Connect(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// Resolve asks a name server over UDP whether a name exists. It need not have an IPv4 address.
+// Resolve asks the name server at server (IP:PORT) for a name over UDP, and returns nil if the name exists. The name
+// need not have an IPv4 address.
 func (n Network) Resolve(ctx context.Context, server, name string) error {
 	conn, err := n.dial(ctx, "udp", server)
 	if err != nil {
@@ -90,15 +95,16 @@ func (n Network) Resolve(ctx context.Context, server, name string) error {
 	return nil
 }
 
-// ResolveInCluster asks the cluster DNS at an IP address for the one Service that every cluster has.
+// ResolveInCluster tests the cluster DNS server at ip by resolving the kubernetes Service, which every cluster has.
 func (n Network) ResolveInCluster(ctx context.Context, ip, domain string) error {
 	return n.Resolve(ctx, net.JoinHostPort(ip, DNSPort), "kubernetes.default.svc."+domain)
 }
 
-// IsRoutable reports whether an IP address and port can be those of another machine. Whoever asks for a probe must not
-// learn what listens on the prober's loopback or link.
+// IsRoutable reports whether address, given as IP:PORT, can belong to another machine. Check this before probing an
+// address that someone else has supplied. Otherwise they could find out what listens on the prober's loopback and
+// link-local addresses.
 func IsRoutable(address string) bool {
-	target, _ := netip.ParseAddrPort(address) // the zero value is not global
+	target, _ := netip.ParseAddrPort(address) // an invalid address yields the zero value, which is not global
 
 	return target.Addr().WithZone("").IsGlobalUnicast()
 }

@@ -1,4 +1,5 @@
-// Package process finds the programs that run on a host, in its /proc.
+// Package process finds the programs that run on a host by reading the host's /proc. Find returns a Process for each,
+// from which the node agent learns, for example, the kubelet's flags and when the kubelet last started.
 package process
 
 import (
@@ -14,11 +15,12 @@ import (
 type Process struct {
 	Name string
 	Args []string
-	// Dir is its directory in /proc, as the caller reaches it.
+	// Dir is the process's directory in /proc. The path begins with the root that was passed to Find.
 	Dir string
 }
 
-// Find returns the processes with one of the names on the host at root, which must include its /proc.
+// Find returns the processes on the host at root that have one of the given names. It skips processes with a different
+// root directory, such as those in containers. root must include the host's /proc.
 func Find(root string, names ...string) (found []Process, err error) {
 	hostRoot, err := os.Stat(root)
 	if err != nil {
@@ -49,7 +51,7 @@ func Find(root string, names ...string) (found []Process, err error) {
 	return found, nil
 }
 
-// Flag returns the last value of --name.
+// Flag returns the value of the command-line flag --name. If the flag is repeated, the last value wins.
 func (p Process) Flag(name string) (value string, found bool) {
 	for i, arg := range p.Args {
 		rest, ok := strings.CutPrefix(arg, "--"+name+"=")
@@ -65,9 +67,9 @@ func (p Process) Flag(name string) (value string, found bool) {
 	return value, found
 }
 
-// Started returns when the process began, in clock ticks since the boot, or "" if it is gone.
+// Started returns the start time of the process in clock ticks since boot, or "" if the process has exited.
 func (p Process) Started() string {
-	const startTimeField = 19 // after the name; see proc_pid_stat(5)
+	const startTimeField = 19 // index among the fields after the command name; see proc_pid_stat(5)
 
 	stat, _ := os.ReadFile(p.Dir + "/stat")
 	_, afterName, _ := strings.Cut(string(stat), ") ")
@@ -79,9 +81,10 @@ func (p Process) Started() string {
 	return ""
 }
 
-// StartTime returns when the process began. It may be a little late, but is never early.
+// StartTime returns the wall-clock time at which the process started. The result may be slightly later than the true
+// time, but is never earlier.
 func (p Process) StartTime(now func() time.Time) (time.Time, error) {
-	const tick = 10 * time.Millisecond // USER_HZ is 100 on every platform of Go
+	const tick = 10 * time.Millisecond // USER_HZ is 100 on every platform that Go supports
 
 	uptime, err := os.ReadFile(filepath.Join(p.Dir, "../uptime"))
 	if err != nil {
@@ -113,8 +116,9 @@ func (p Process) Unit() string {
 	return ""
 }
 
-// Boot identifies the boot of the host at root, or returns "". It includes the start time of init,
-// because a node that is a container boots without its kernel.
+// Boot returns an ID for the current boot of the host at root, or "" if it is unknown. The ID combines the kernel's
+// boot ID with the start time of init, because a node that is itself a container can reboot while the kernel keeps
+// running.
 func Boot(root string) string {
 	kernel, _ := os.ReadFile(filepath.Join(root, "proc/sys/kernel/random/boot_id"))
 	started := Process{Dir: filepath.Join(root, "proc/1")}.Started()

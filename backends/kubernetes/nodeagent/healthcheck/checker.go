@@ -1,7 +1,8 @@
-// Package healthcheck has the built-in health checks of a Kubernetes node. They ask what the users of a cluster
-// would: whether pods start, stay Ready, reach a Service, resolve names and get their images.
+// Package healthcheck implements the built-in health checks of a Kubernetes node. They test what the users of a cluster
+// depend on: whether pods start, stay Ready, reach a Service, resolve names and get their images.
 //
-// Each check compares the node with a Baseline from before the update, and requires only what worked then.
+// Before an update, a Checker records what works in a Baseline. The checks then require only what worked in that
+// Baseline. The node agent and the kata agent each pass a Checker to package update, which runs the checks.
 package healthcheck
 
 import (
@@ -21,16 +22,18 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// Controller does for the checks what an agent may not. Its methods wait for the answer until ctx is done.
+// Controller asks Keel's controller to do what an agent has no permission for, such as reading and creating Pods.
+// Observe and RunCheckPod wait for the answer until ctx is done.
 type Controller interface {
 	// Observe returns the controller's view of this node, such as which of its pods are Ready.
 	Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error)
-	// RunCheckPod starts a Pod on this node, which stays until RemoveCheckPod.
+	// RunCheckPod starts a check Pod on this node, and returns its results. The Pod exists until RemoveCheckPod is
+	// called.
 	RunCheckPod(ctx context.Context, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error)
 	RemoveCheckPod(ctx context.Context)
 }
 
-// Update describes an update to its checks.
+// Update holds the settings of an update that affect its health checks.
 type Update struct {
 	*v1alpha1.Rollout
 	// Sensitive is set if an error of the kubelet or the runtime may quote a Secret.
@@ -49,9 +52,10 @@ type Checker struct {
 // Baseline records what worked on a node before an update, so that the health checks require only that afterwards. It
 // is stored, and may hold data of Secrets.
 type Baseline struct {
-	// Problems are the types of the conditions that reported one.
+	// Problems lists the types of the Node conditions that reported a problem, such as DiskPressure.
 	Problems []string `json:"problems,omitempty"`
-	// Allocatable has pods, bytes and millicores by resource name.
+	// Allocatable holds the Node's allocatable resources by name: pods as a count, CPU in millicores, and memory and
+	// storage in bytes.
 	Allocatable map[string]int64 `json:"allocatable,omitempty"`
 	// Boot identifies the host's boot, if that is known.
 	Boot string `json:"boot,omitempty"`
@@ -69,7 +73,8 @@ type Baseline struct {
 // Connectivity records which connections worked before an update: to Services, name servers, registries and pods.
 type Connectivity struct {
 	Pods PodNetwork `json:"pods,omitzero"`
-	// NameServers has the best answer of the name servers of the host, and of those that the kubelet gives to pods.
+	// NameServers holds the best answer that any name server gave, for two resolver configurations: the host's, and the
+	// one that the kubelet gives to pods.
 	NameServers map[string]Answer `json:"nameServers,omitempty"`
 	Registries  []Registry        `json:"registries,omitempty"`
 }
@@ -77,15 +82,15 @@ type Connectivity struct {
 // An Answer is how a name server or a registry responded: Unreachable, Refused or Served. A higher value is better.
 type Answer int
 
-// The answers.
+// The values of Answer, from worst to best.
 const (
 	Unreachable Answer = iota
 	Refused
 	Served
 )
 
-// Baseline describes the node before an update. formerPorts are the PodPorts from before a drain, which those pods
-// will need when they return.
+// Baseline records what works on the node before an update. formerPorts are the results of PodPorts from before a
+// drain. They are tested too, because the evicted pods will need those ports when they return.
 func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (Baseline, error) {
 	node, err := checker.node(ctx)
 	if err != nil {
@@ -119,7 +124,9 @@ func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []
 	return b, ctx.Err()
 }
 
-// survey finds out what works. Whatever fails here is not required later. notReady is the problem of the Node, if any.
+// survey probes the name servers, the pod network and the registries, and stores the results and the controller's
+// observation in b. Whatever fails here is not required after the update. notReady is the reason why the Node is not
+// Ready, or nil.
 func (checker Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -139,7 +146,8 @@ func (checker Checker) survey(ctx context.Context, b *Baseline, spec Update, por
 	probes.Wait()
 }
 
-// Checks returns the checks for one update. A failure names the first that fails, so causes precede their effects.
+// Checks returns the health checks for one update. Only the first failing check is reported, so they are ordered with
+// causes before effects: for example, the container runtime comes before the pods.
 func (checker Checker) Checks(before Baseline, spec Update) []health.Check {
 	runtime := checker.runtime()
 	lease := &leaseCheck{client: checker.Client, node: checker.Node, now: checker.Now}
@@ -150,7 +158,7 @@ func (checker Checker) Checks(before Baseline, spec Update) []health.Check {
 	network.isDNSDown = outside.isDNSDown
 	network.haveNewPolicies = outside.haveNewPolicies
 
-	// The kubelet takes up to 40 s to report the loss of its runtime.
+	// Ask the runtime directly, because the kubelet takes up to 40 s to report the loss of its runtime.
 	ofRuntime := health.Check{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true}
 
 	ofNode := []health.Check{
@@ -180,7 +188,8 @@ func always(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, _ bool) error { return f(ctx) }
 }
 
-// optional returns a check of something that a healthy node may lack. isUsable says whether this one had it.
+// optional returns a slow check of something that even a healthy node may lack, such as a reachable registry. isUsable
+// says whether it worked in the baseline. If not, the check always returns health.ErrUnusable.
 func optional(name string, isUsable bool, run func(context.Context, bool) error) health.Check {
 	if !isUsable {
 		run = func(context.Context, bool) error { return health.ErrUnusable }
@@ -189,8 +198,9 @@ func optional(name string, isUsable bool, run func(context.Context, bool) error)
 	return health.Check{Name: name, Run: run, Slow: true, Optional: true, QuotesConfig: true}
 }
 
-// untilDisproved returns a check whose failure stands while it gets no answer. Otherwise each run without a result would
-// reset the watchdog.
+// untilDisproved wraps a check so that it repeats its last failure instead of returning health.ErrUnconfirmed. An
+// unconfirmed result does not count as unhealthy, so each run without an answer would otherwise reset the watchdog's
+// timer.
 func untilDisproved(check func(context.Context) error) func(context.Context) error {
 	var failure error
 
@@ -210,13 +220,14 @@ func untilDisproved(check func(context.Context) error) func(context.Context) err
 	}
 }
 
-// remote marks a check that depends on a server elsewhere.
+// remote marks a check as depending on a server outside the node.
 func remote(c health.Check) health.Check {
 	c.Remote = true
 	return c
 }
 
-// share lets checks that run at the same time use one call of a costly function.
+// share calls f, unless a call in the same group is already running, in which case it returns the result of that call.
+// Concurrent checks use it to share one costly request.
 func share[T any](group *singleflight.Group, f func() (T, error)) (T, error) {
 	result, err, _ := group.Do("", func() (any, error) { return f() })
 	return result.(T), err

@@ -8,16 +8,17 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// checkPods has the controller run check Pods on the node, one at a time.
+// checkPods requests check Pods on this node from the controller, one at a time.
 type checkPods struct {
 	controller Controller
 	now        func() time.Time
-	// request has an ID while it is not answered.
+	// request has a nonzero ID from the time it is sent until the controller answers.
 	request v1alpha1.CheckPodRequest
 }
 
-// with calls use with the result of a new Pod, while that still listens. Without an answer it returns
-// health.ErrUnconfirmed, and the next call waits for the same Pod.
+// with requests a new check Pod, calls use with the result while the Pod is still listening, and then has the Pod
+// deleted. If the controller does not answer in time, with returns health.ErrUnconfirmed, and the next call waits for
+// the same Pod.
 func (p *checkPods) with(ctx context.Context, use func(v1alpha1.CheckPodResult)) error {
 	if p.request.ID == 0 {
 		p.request.ID = p.now().UnixMicro()

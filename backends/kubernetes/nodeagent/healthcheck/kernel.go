@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// plainCommandLine is read by kernel-install(8).
+// plainCommandLine is the file from which kernel-install(8) reads the kernel arguments.
 const plainCommandLine = "/etc/kernel/cmdline"
 
 var (
@@ -24,8 +24,9 @@ var (
 	computed = regexp.MustCompile(`\S*(?:\$\(.*\)|` + "`.*`" + `|\\".*\\"|".*"|[$\\'])\S*`)
 )
 
-// declaredArguments returns the literal kernel arguments in the files of the boot loader. That includes those
-// that a later file overrides, as cloud images do: their author expects them too.
+// declaredArguments returns the literal kernel arguments in the files of the boot loader. It includes arguments that a
+// later file overrides, as happens on cloud images, because whoever added such an argument still expects it to take
+// effect.
 func declaredArguments(view *host.View) (arguments []string, _ error) {
 	files, err := expand(view, []string{"/etc/default/grub", "/etc/default/grub.d/*.cfg", plainCommandLine})
 	if err != nil {
@@ -50,8 +51,8 @@ func declaredArguments(view *host.View) (arguments []string, _ error) {
 	return arguments, nil
 }
 
-// MissingArguments returns the kernel arguments that need a reboot: the spec declares them and the boot loader has
-// them, but the running kernel does not. If that is unknown, an update's check reports it.
+// MissingArguments returns the kernel arguments that need a reboot: the spec declares them and the boot loader's files
+// have them, but the running kernel does not. It ignores read errors, which the health check of an update reports.
 func MissingArguments(root string, spec *v1alpha1.NodeConfigSpec) (missing []string) {
 	view, err := host.OpenView(root)
 	if err != nil {

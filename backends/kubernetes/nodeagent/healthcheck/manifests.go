@@ -26,7 +26,7 @@ const probeTimeout = 3 * time.Second
 
 // A manifest is a file from which the kubelet runs a static pod.
 type manifest struct {
-	// Pod has no name if the file is not a Pod.
+	// Pod is empty if the file does not hold a valid Pod.
 	corev1.Pod
 	file string
 }
@@ -41,14 +41,16 @@ func manifestDir(root string) string {
 	return settings.StaticPodPath
 }
 
-// components returns the static pods of a control plane. Each needs those before it.
+// components returns the names of the static pods of a control plane, in the order of their dependencies: a component
+// may need those before it.
 func components() []string {
 	return []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 }
 
 func isComponent(pod string) bool { return slices.Contains(components(), pod) }
 
-// readManifests returns the components first, in their order.
+// readManifests reads the static pod manifests in dir. The control-plane components come first in the result, in the
+// order of components.
 func readManifests(view *host.View, dir string) (manifests []manifest, _ error) {
 	files, err := expand(view, []string{dir + "/[^.]*"})
 	if err != nil {
@@ -84,8 +86,9 @@ func (m manifest) nameOn(node string) string {
 	return cmp.Or(m.Namespace, corev1.NamespaceDefault) + "/" + m.Name + "-" + node
 }
 
-// inputs returns the files that the flags of a component name, such as its certificates. Distributions mount them
-// under the paths that they have on the host.
+// inputs returns the files that the flags of a control-plane component refer to, such as its certificates. It returns
+// nil for other pods. The paths are also valid on the host, because distributions mount these files at the same paths
+// in the container.
 func (m manifest) inputs() (files []string) {
 	if !isComponent(m.Name) {
 		return nil
@@ -113,8 +116,9 @@ func (m manifest) replacementTime() time.Duration {
 	return fileCheckFrequency + time.Duration(*seconds)*time.Second
 }
 
-// runProbes sends those HTTP probes of a container that name a host, as kubeadm's do. The kubelet takes up to four
-// minutes to act on a failure, and could report it only to an API server.
+// runProbes runs the HTTP probes of a container that set an explicit host, as the probes of kubeadm do. The agent runs
+// them itself, because the kubelet takes up to four minutes to act on a failure, and could report it only through an
+// API server, which may be down.
 func runProbes(ctx context.Context, c corev1.Container) error {
 	for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
 		if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Host == "" {
@@ -132,7 +136,8 @@ func runProbes(ctx context.Context, c corev1.Container) error {
 	return nil
 }
 
-// get verifies no certificate, like the kubelet.
+// get sends the request of an HTTP probe, and fails on a status of 400 or above. Like the kubelet, it does not verify
+// the server's certificate.
 func get(ctx context.Context, url string, headers []corev1.HTTPHeader) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// maxSamplePods is how many running pods are sampled for a path, out of the oldest maxCandidates. A NetworkPolicy
-	// may isolate any of them.
+	// maxSamplePods is how many running pods are kept as samples for each kind of path. They are chosen from the oldest
+	// maxCandidates pods. Several are needed, because a NetworkPolicy may isolate any one of them.
 	maxSamplePods = 3
 	maxCandidates = 16
 	maxPorts      = 32
@@ -32,7 +32,7 @@ const (
 	maxProbes = 32
 )
 
-// The origins of a Path.
+// The values of Path.From, which say where a connection starts.
 const (
 	fromNode       = "node"
 	fromRunningPod = "running pod"
@@ -46,9 +46,10 @@ type Path struct {
 	// Check is CheckNewPod, CheckService, CheckClusterDNS, CheckPodPorts or CheckPodExec.
 	Check string `json:"check"`
 	From  string `json:"from"`
-	// Pod is the UID of the running pod.
+	// Pod is the UID of the running pod in which the connection starts, if any.
 	Pod string `json:"pod,omitempty"`
-	// Port is one on which a pod of the node listens. The probe goes to a new pod, and disturbs no application.
+	// Port is a TCP port on which some pod of the node listens. The probe connects to that port of a check Pod instead,
+	// so that it disturbs no application.
 	Port int `json:"port,omitempty"`
 }
 
@@ -56,7 +57,7 @@ func (p Path) needsNewPod() bool {
 	return p.From == fromNewPod || p.From == fromAPIServer || p.Port != 0
 }
 
-// kind is the same for the paths of all sample pods.
+// kind returns p without its pod, so that paths that differ only in their sample pod compare equal.
 func (p Path) kind() Path {
 	p.Pod = ""
 	return p
@@ -79,18 +80,19 @@ type PodNetwork struct {
 	// Problem tells the user why a check Pod could not test the node.
 	Problem string `json:"problem,omitempty"`
 
-	// The rest describes the check Pod.
+	// Ports, DNS and Policies describe the check Pod that ran before the update.
 	Ports    []int               `json:"ports,omitempty"`
 	DNS      v1alpha1.ClusterDNS `json:"dns,omitzero"`
 	Policies string              `json:"policies,omitempty"`
 }
 
-// podRuntime is a cri.Runtime.
+// podRuntime is the part of cri.Runtime that lists pod sandboxes.
 type podRuntime interface {
 	Sandboxes(ctx context.Context, wanted func(uid string) bool) ([]cri.Sandbox, error)
 }
 
-// network probes the paths of a node's pods.
+// network implements the checks of the pod network. It finds the paths that work before an update, and probes them
+// again afterwards.
 type network struct {
 	before    PodNetwork
 	spec      Update
@@ -113,15 +115,17 @@ func (checker Checker) network(before PodNetwork, spec Update) *network {
 		spec:      spec,
 		runtime:   checker.runtime(),
 		checkPods: checkPods{controller: checker.Controller, now: checker.Now, request: request},
-		// KUBERNETES_SERVICE_HOST may be set to bypass the Service.
+		// Use KUBERNETES_PORT, because KUBERNETES_SERVICE_HOST may have been overridden to bypass the Service.
 		service: strings.TrimPrefix(os.Getenv("KUBERNETES_PORT"), "tcp://"),
 	}
 }
 
-// results has the outcome of each path whose pod still runs.
+// results maps each probed path to its error, which is nil if the path works. A path whose sample pod no longer runs
+// has no entry.
 type results map[Path]error
 
-// firstBroken returns the error of a kind of path on which all remaining sample pods fail.
+// firstBroken returns the error of the first path whose kind fails from every sample pod that still runs, or nil. One
+// working sample pod is enough for a kind to pass.
 func (r results) firstBroken(paths []Path) error {
 	works := map[Path]bool{}
 	for p, err := range r {
@@ -148,7 +152,8 @@ func (r results) failingSamplePods(paths []Path) (uids []string) {
 	return uids
 }
 
-// record adds the paths that work, with a few sample pods for each kind.
+// record adds the working paths to n.Paths, with at most maxSamplePods for each kind. It adds the checks for which
+// every path failed to n.Broken.
 func (n *PodNetwork) record(paths []Path, r results) {
 	samplePods := map[Path]int{}
 	works := map[string]bool{}
@@ -170,7 +175,8 @@ func (n *PodNetwork) record(paths []Path, r results) {
 	}
 }
 
-// survey returns what works now. notReady is why the node can start no pod, if that is known.
+// survey probes the possible paths, and returns the baseline of the pod network. notReady is the reason why the Node is
+// not Ready, or nil. If it is set, no check Pod is requested.
 func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
@@ -197,7 +203,8 @@ func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	return n.before
 }
 
-// newPodPaths returns the paths from a new pod, and then those to it.
+// newPodPaths returns the paths that need a check Pod, without those of skipped checks. The first path tests whether
+// the Pod starts at all.
 func (n *network) newPodPaths() []Path {
 	paths := []Path{
 		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
@@ -250,14 +257,16 @@ func (n *network) surveyNewPod(ctx context.Context, running []cri.Sandbox, notRe
 	}
 }
 
-// untested explains why a check with a check Pod says nothing about a revision.
+// untested returns a health.UnusableError which tells the user that no check Pod could test the change, and what to do
+// about that.
 func untested(check string, cause error) error {
 	const format = "no check Pod could test the change (%v): correct that, or add %q to spec.rollout.skipChecks"
 
 	return health.UnusableError(fmt.Sprintf(format, cause, check))
 }
 
-// PodPorts returns the TCP ports on which the node's pods listen, as far as that can be told.
+// PodPorts returns the sorted TCP ports on which the node's pods listen. It ignores errors, so the result may be
+// incomplete.
 func (checker Checker) PodPorts(ctx context.Context) []int {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -277,7 +286,8 @@ func (checker Checker) PodPorts(ctx context.Context) []int {
 	return ports
 }
 
-// MergePorts returns as many distinct ports as the checker probes, the recent ones first.
+// MergePorts returns the distinct ports of both lists, with those of recent first. It returns at most maxPorts, which
+// is as many as the checks probe.
 func MergePorts(recent, older []int) (ports []int) {
 	for _, port := range slices.Concat(recent, older) {
 		if len(ports) < maxPorts && !slices.Contains(ports, port) {
@@ -288,14 +298,15 @@ func MergePorts(recent, older []int) (ports []int) {
 	return ports
 }
 
-// samplePods returns those pods of the paths that still run.
+// samplePods returns the sample pods of the paths, without the pods that no longer run.
 func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, error) {
 	return n.runtime.Sandboxes(ctx, func(uid string) bool {
 		return slices.ContainsFunc(paths, func(p Path) bool { return p.Pod == uid })
 	})
 }
 
-// probe tries each path once.
+// probe tries each path once, in parallel, and skips the paths whose sample pod is not in running. fresh is the result
+// of the check Pod, if the paths need one.
 func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox, fresh v1alpha1.CheckPodResult) results {
 	byUID := map[string]cri.Sandbox{}
 	for _, pod := range running {
@@ -315,7 +326,8 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-// errNoOtherNode is the outcome of a path from another node, if the controller runs on the only healthy one.
+// errNoOtherNode is the result of a path from another node if no other node could try it. That happens if the
+// controller runs on this node, and no other node is healthy.
 const errNoOtherNode = health.UnusableError("no other node could be asked to connect")
 
 func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh v1alpha1.CheckPodResult) error {
@@ -328,7 +340,7 @@ func (n *network) try(ctx context.Context, p Path, samplePod cri.Sandbox, fresh 
 		return n.tryPort(ctx, p, samplePod, fresh)
 	case p.From == fromRunningPod && p.Check == v1alpha1.CheckService:
 		return samplePod.Network().Connect(ctx, n.service)
-	case p.From == fromRunningPod: // it keeps its name server
+	case p.From == fromRunningPod: // a running pod keeps the name server that it started with
 		return samplePod.Network().ResolveInCluster(ctx, n.before.DNS.Server, n.before.DNS.Domain)
 	case p.Check == v1alpha1.CheckService && fresh.Report.ServiceError != "":
 		return errors.New(fresh.Report.ServiceError)
@@ -378,7 +390,8 @@ func (n *network) tryPort(ctx context.Context, p Path, samplePod cri.Sandbox, fr
 	return nil
 }
 
-// checks leaves out those that had nothing to try, such as the ports of a node without pods.
+// checks returns the health checks of the pod network. It omits a check if the baseline had no path to try for it, such
+// as the ports of a node without pods.
 func (n *network) checks() (checks []health.Check) {
 	for _, kind := range []Path{
 		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
@@ -398,7 +411,7 @@ func (n *network) checks() (checks []health.Check) {
 
 		c := optional(kind.name(), len(paths) > 0, always(untilDisproved(func(ctx context.Context) error { return n.check(ctx, paths) })))
 		c.PassedBefore = len(paths) > 0
-		c.Optional = kind.From != fromNewPod // without these, a node proves nothing
+		c.Optional = kind.From != fromNewPod // skipping a check from a new pod makes the update unverified
 
 		checks = append(checks, c)
 	}
@@ -406,7 +419,9 @@ func (n *network) checks() (checks []health.Check) {
 	return checks
 }
 
-// check tries the paths of one check.
+// check probes the paths of one health check. If they fail, but a cause other than the update is likely, it returns
+// health.ErrUnusable instead of the failure. Such causes are a check Pod that the cluster refused or modified, changed
+// NetworkPolicies, and an outage of cluster DNS.
 func (n *network) check(ctx context.Context, paths []Path) error {
 	kind := paths[0]
 
@@ -434,13 +449,14 @@ func (n *network) check(ctx context.Context, paths []Path) error {
 	}
 }
 
-// A round is one attempt at some paths, with its check Pod if they need one.
+// A round holds the results of probing a set of paths once, and the result of the check Pod if the paths needed one.
 type round struct {
 	results
 	pod v1alpha1.CheckPodResult
 }
 
-// run tries at least the given paths. The checks that run at the same time share one check Pod.
+// run probes the given paths. If they need a check Pod, it probes all paths that need one, so that checks that run at
+// the same time can share one Pod and its results.
 func (n *network) run(ctx context.Context, paths []Path) (round, error) {
 	running, err := n.samplePods(ctx, n.before.Paths)
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// UnderPressure reports whether the node could not have started an ordinary pod.
+// UnderPressure reports whether the node had disk, memory or PID pressure, or no network, and so could not have started
+// an ordinary pod.
 func (b Baseline) UnderPressure() bool {
 	return slices.ContainsFunc(b.Problems, func(condition string) bool {
 		return isPressure(condition) || condition == string(corev1.NodeNetworkUnavailable)
@@ -54,7 +55,8 @@ func readiness(node *corev1.Node) error {
 	return errors.New("has no Ready condition")
 }
 
-// forwardingCheck catches a popular hardening rule that disconnects all pods.
+// forwardingCheck returns the check that IP forwarding is on. A popular hardening rule sets net.ipv4.ip_forward to 0,
+// which disconnects all pods.
 func (checker Checker) forwardingCheck(before Baseline) health.Check {
 	check := health.Check{Name: v1alpha1.CheckIPForwarding, Optional: true}
 
@@ -62,7 +64,8 @@ func (checker Checker) forwardingCheck(before Baseline) health.Check {
 		check.Run = func(context.Context, bool) error {
 			err := checkForwarding()
 			if errors.Is(err, errNoForwarding) {
-				// Waiting would hide it: network plugins turn it on again for each new pod, until the agent's next run.
+				// Roll back at once, because waiting would hide the problem. Network plugins turn forwarding on again
+				// for each new pod, and it then stays on until the agent's next run turns it off.
 				return &health.DecisiveError{Err: err}
 			}
 
@@ -81,7 +84,8 @@ func (checker Checker) forwardingCheck(before Baseline) health.Check {
 
 var errNoForwarding = errors.New("net.ipv4.ip_forward is 0, so no traffic reaches or leaves pods")
 
-// checkForwarding reads the host's setting, because agents use its network.
+// checkForwarding fails if IPv4 forwarding is off. The agent runs in the host's network namespace, so its own /proc
+// shows the host's setting.
 func checkForwarding() error {
 	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err == nil && strings.TrimSpace(string(value)) == "0" {
@@ -91,7 +95,7 @@ func checkForwarding() error {
 	return err
 }
 
-// checkStatus fails if the Node has a new problem, or has lost its room for pods.
+// checkStatus fails if a condition of the Node reports a new problem, or if the Node no longer has room for pods.
 func (checker Checker) checkStatus(ctx context.Context, before Baseline) error {
 	node, err := checker.node(ctx)
 	if err != nil {
@@ -113,7 +117,7 @@ func (b Baseline) checkConditions(node *corev1.Node) error {
 
 		err := fmt.Errorf("%s is %s: %s", c.Type, c.Status, c.Message)
 		if isPressure(string(c.Type)) {
-			return &health.DecisiveError{Err: err} // it lasts for minutes, and pods are being evicted
+			return &health.DecisiveError{Err: err} // pressure lasts for minutes, and pods are being evicted
 		}
 
 		return err
@@ -122,7 +126,9 @@ func (b Baseline) checkConditions(node *corev1.Node) error {
 	return nil
 }
 
-// checkRoom fails if the update has taken the node's room. A check Pod needs little, and may find a node full by chance.
+// checkRoom fails if the node no longer has room for pods: its allocatable CPU, memory or storage has fallen below a
+// tenth of the baseline, or its pod limit has fallen to the number of running pods or less. A check Pod cannot test
+// this, because it needs few resources, and may also find a healthy node full by chance.
 func (b Baseline) checkRoom(node *corev1.Node, runningPods func() (int64, error)) error {
 	for _, name := range essentialResources() {
 		before := b.Allocatable[string(name)]
@@ -173,8 +179,9 @@ func isPressure(condition string) bool {
 	}
 }
 
-// isProblem interprets any condition but Ready. The kubelet's and those of node-problem-detector
-// are true if there is a problem; some, such as the KernelReady of EKS, are named for the opposite.
+// isProblem reports whether a Node condition other than Ready indicates a problem. The conditions of the kubelet and of
+// node-problem-detector are true if there is a problem. Others, such as KernelReady on EKS, are false if there is a
+// problem.
 func isProblem(c corev1.NodeCondition) bool {
 	name := string(c.Type)
 
@@ -199,7 +206,8 @@ func isNotice(condition string) bool {
 	}
 }
 
-// isNamedForHealth reports whether a condition is true while all is well.
+// isNamedForHealth reports whether the name of a condition suggests that true means healthy, as in KernelReady but not
+// KernelNotReady.
 func isNamedForHealth(condition string) bool {
 	for _, good := range []string{"Ready", "Healthy", "Available", "IsUp", "IsVoter"} {
 		if subject, ok := strings.CutSuffix(condition, good); ok {
@@ -210,7 +218,8 @@ func isNamedForHealth(condition string) bool {
 	return false
 }
 
-// leaseCheck notices an unresponsive kubelet long before its Node turns NotReady.
+// leaseCheck verifies that the kubelet keeps renewing its Lease, and has renewed it at least once after the change.
+// That reveals an unresponsive kubelet long before the Node turns NotReady.
 type leaseCheck struct {
 	client *kubeclient.Client
 	node   string
@@ -229,7 +238,8 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 		return errors.New("was never renewed")
 	}
 
-	// The kubelet shares this clock, and renews after a quarter of the duration.
+	// The kubelet runs on this host, so its timestamps are comparable with our clock. It renews the Lease after a
+	// quarter of the duration, so after half the duration it has missed a renewal.
 	renewed := lease.Spec.RenewTime.Time
 	limit := time.Duration(*lease.Spec.LeaseDurationSeconds) * time.Second / 2
 

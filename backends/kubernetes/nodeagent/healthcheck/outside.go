@@ -19,21 +19,22 @@ import (
 )
 
 const (
-	// answerTimeout allows for the election of another controller.
+	// answerTimeout is how long to wait for the controller's answer. It is long enough for the election of a new
+	// leader.
 	answerTimeout = 20 * time.Second
-	// observationInterval is the least time between two requests.
+	// observationInterval is the minimum time between two requests for an observation.
 	observationInterval = 5 * time.Second
 	// statusDelay is how long a failed probe may take to show in the status of its Pod.
 	statusDelay = 5 * time.Second
 )
 
-// outside has the checks that need the controller's view of the node.
+// outside implements the checks that need the controller's view of the node.
 type outside struct {
 	controller Controller
 	runtime    podRuntime
 	now        func() time.Time
 	connect    func(ctx context.Context, address string) error
-	// before is nil if the controller did not answer.
+	// before is the observation from the baseline. It is nil if the controller did not answer then.
 	before *v1alpha1.Observation
 	dns    v1alpha1.ClusterDNS
 
@@ -52,7 +53,8 @@ func (checker Checker) outside(before *v1alpha1.Observation, dns v1alpha1.Cluste
 	}
 }
 
-// observe returns health.ErrUnconfirmed without an answer: silence is neither failure nor success.
+// observe requests a new observation from the controller. Concurrent callers share one request. If no answer arrives,
+// observe returns health.ErrUnconfirmed, which is neither a failure nor a success.
 func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
 	return share(&o.request, func() (*v1alpha1.Observation, error) {
 		if pause := o.lastRequest.Add(observationInterval).Sub(o.now()); pause > 0 {
@@ -94,7 +96,8 @@ func hasNewPolicies(before, after *v1alpha1.Observation, uid string) bool {
 	return before.NetworkPolicies[uid] != after.NetworkPolicies[uid]
 }
 
-// haveNewPolicies implements the field of a network.
+// haveNewPolicies reports whether the NetworkPolicies of all the given pods have changed since the baseline. It returns
+// false if the controller does not answer.
 func (o *outside) haveNewPolicies(ctx context.Context, uids []string) bool {
 	before := o.before
 	if before == nil {
@@ -119,7 +122,8 @@ func (o *outside) checks(minReady time.Duration) []health.Check {
 	return []health.Check{pods, optional(v1alpha1.CheckPodLogs, hadLogs, afterChange(o.checkLogs))}
 }
 
-// controlPlaneChecks returns none for a worker.
+// controlPlaneChecks returns the check that the cluster can still use this node's part of the control plane. It returns
+// nil for a worker.
 func (o *outside) controlPlaneChecks() []health.Check {
 	if o.before == nil || len(o.before.ControlPlane) == 0 {
 		return nil
@@ -151,7 +155,7 @@ func (o *outside) checkControlPlane(ctx context.Context) error {
 	return err
 }
 
-// afterChange returns a check that passes until the change is complete.
+// afterChange returns a check that runs f only once the change is complete, and passes until then.
 func afterChange(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, applied bool) error {
 		if !applied {
@@ -177,8 +181,8 @@ func (o *outside) checkLogs(ctx context.Context) error {
 	}
 }
 
-// podsCheck returns a check that passes no sooner than a readiness probe could have failed, unless that
-// takes much longer than minReady.
+// podsCheck returns the check that the pods that worked before the update still work. The check remains unconfirmed
+// until the slowest readiness probe has had time to fail, but for at most one and a half times minReady.
 func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error {
 	var watch *podWatch
 	var start time.Time
@@ -199,7 +203,7 @@ func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error 
 
 		switch {
 		case errors.Is(problem, errNotReady) && elapsed < time.Duration(watch.pods[uid].before.ProbeSeconds)*time.Second:
-			return health.ErrUnconfirmed // a kubelet that has restarted calls no pod Ready before its next probe
+			return health.ErrUnconfirmed // a restarted kubelet reports a pod as Ready only after its next probe
 		case problem != nil:
 			return fmt.Errorf("pod %s %w", o.nameOf(ctx, string(uid)), problem)
 		case elapsed < min(watch.probeTime, minReady+minReady/2):

@@ -14,16 +14,17 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A podWatch follows the pods that worked before an update. It blames the update for one that fails, unless
-// that pod is known to flap, has new NetworkPolicies, or its replicas fail on other nodes too. Pods that finish or
-// are replaced drop out.
+// A podWatch tracks the pods that worked before an update. If such a pod fails, the update is blamed, unless the pod is
+// known to flap, its NetworkPolicies have changed, or its replicas on other nodes fail too. Pods that finish or are
+// replaced are no longer tracked.
 type podWatch struct {
 	before  *v1alpha1.Observation
 	pods    map[types.UID]*watchedPod
 	connect func(ctx context.Context, address string) error
-	// probeTime is how long it may take until a broken pod is reported as such.
+	// probeTime is the longest time that any of the pods may take to be reported as not Ready after it breaks.
 	probeTime time.Duration
-	// hasLostSamplePod is set once a pod has failed for which either the update or a NetworkPolicy is to blame.
+	// hasLostSamplePod is set once a pod has failed whose NetworkPolicies have also changed. Either the update or the
+	// policy may be the cause, so the check can no longer verify the update.
 	hasLostSamplePod bool
 }
 
@@ -55,9 +56,11 @@ var errNotReady = errors.New("is no longer Ready")
 // errUnreachable is the problem of a pod that accepts connections, but only from its own node.
 var errUnreachable = errors.New("cannot be reached from another node")
 
-// problem returns the rest of a sentence about a pod, or nil if it works as it did.
+// problem returns nil if a pod works as it did before the update. Otherwise the error completes a sentence that begins
+// with the pod's name, as in "is no longer Ready".
 func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error {
-	// This shows at once what the kubelet reports only after several probes.
+	// Connect to the probe's port directly. That shows a failure at once, while the kubelet reports it only after
+	// several probes.
 	if pod.ProbeAddress != "" {
 		if err := w.connect(ctx, pod.ProbeAddress); err != nil {
 			return fmt.Errorf("cannot be probed: %w", err)
@@ -74,7 +77,8 @@ func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error 
 	}
 }
 
-// firstBroken returns a pod that the update has broken, and its problem.
+// firstBroken returns the first pod whose failure is blamed on the update, and its problem. The problem is nil if there
+// is no such pod. Each call also updates which pods are known to flap.
 func (w *podWatch) firstBroken(ctx context.Context, after *v1alpha1.Observation) (uid types.UID, problem error) {
 	isNew := func(pod v1alpha1.ObservedPod) bool { return w.pods[pod.UID] == nil }
 	now := slices.DeleteFunc(slices.Clone(after.Pods), isNew)
@@ -89,14 +93,16 @@ func (w *podWatch) firstBroken(ctx context.Context, after *v1alpha1.Observation)
 		watched.flaps = watched.flaps || (hasRecovered && !watched.before.Settled)
 		watched.wasBroken = problems[i] != nil
 
-		// A NetworkPolicy never applies to the pod's own node.
+		// A changed NetworkPolicy may explain a failure, but not dropped packets from this node: a NetworkPolicy never
+		// blocks traffic from the pod's own node.
 		isDropped := errors.Is(problems[i], netprobe.ErrDropped)
 		if watched.wasBroken && !isDropped && hasNewPolicies(w.before, after, string(pod.UID)) {
 			w.hasLostSamplePod = true
 			continue
 		}
 
-		// A program cannot cause these by flapping.
+		// An application that flaps cannot cause dropped packets, or be reachable only from its own node. These network
+		// failures are never excused.
 		isUnreachable := isDropped || errors.Is(problems[i], errUnreachable)
 		isExcused := watched.flaps || pod.FailsElsewhere
 

@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxFileSize limits a configuration file, in bytes.
+// maxFileSize is the maximum size of a configuration file that the checks read, in bytes.
 const maxFileSize = 1 << 20
 
 // A Program is the kubelet or a container runtime, with the files that it reads only when it starts.
@@ -30,16 +30,16 @@ type Program struct {
 	Unit string `json:"unit"`
 	// Enabled is set if multi-user.target wants the unit.
 	Enabled bool `json:"enabled,omitempty"`
-	// Started tells the process from a later one.
+	// Started identifies the start of the process, so that a restart can be detected.
 	Started string `json:"started"`
-	// Patterns are paths, whose last element may have wildcards.
+	// Patterns are the paths of the files that the program reads. The last element of a path may have wildcards.
 	Patterns []string `json:"patterns"`
-	// Files has a fingerprint of each file that they matched.
+	// Files maps each file that matched a pattern to its fingerprint before the update.
 	Files map[string]string `json:"files"`
 }
 
-// usualFiles returns, by the name of a process, what it reads without being told to. containerd reads its
-// certs.d and the CNI's files while it runs.
+// usualFiles maps the process name of each known program to the files that the program reads at startup by default.
+// containerd's certs.d and the CNI configuration are not listed, because containerd reads them while it runs.
 func usualFiles() map[string][]string {
 	rancher := func(name string) []string {
 		return []string{
@@ -61,7 +61,7 @@ func usualFiles() map[string][]string {
 	}
 }
 
-// readFiles adds what the checks of effectChecks compare.
+// readFiles records the programs and the kernel arguments in b, for effectChecks to compare with later.
 func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
 	view, err := host.OpenView(root)
 	if err != nil {
@@ -80,7 +80,8 @@ func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
 	return err
 }
 
-// effectChecks returns the checks that a change is in effect. Until it is, all others prove nothing.
+// effectChecks returns the checks that a change has taken effect: programs have restarted after their files changed,
+// and the kernel runs with the declared arguments. Until then, all other checks would only test the old configuration.
 func (b Baseline) effectChecks(root string, now func() time.Time) []health.Check {
 	onHost := func(check func(root string, view *host.View) error) func(context.Context, bool) error {
 		return afterChange(func(context.Context) error {
@@ -137,7 +138,8 @@ func isEnabled(view *host.View, unit string) (bool, error) {
 	return err == nil, err
 }
 
-// namedFiles returns the program of a process, and the files that its command line leads to.
+// namedFiles returns the executable of a process, the configuration files that its flags name, and the files that those
+// refer to, such as the kubelet's certificates.
 func namedFiles(root string, view *host.View, p process.Process) []string {
 	patterns := []string{p.Args[0]}
 
@@ -151,7 +153,7 @@ func namedFiles(root string, view *host.View, p process.Process) []string {
 	}
 
 	if p.Name == "kubelet" {
-		settings, _ := kubelet.Read(root) // a broken file names nothing, and fingerprints reports an unreadable one
+		settings, _ := kubelet.Read(root) // an invalid file adds no paths; fingerprints reports read errors
 		patterns = append(patterns, settings.PEMFiles()...)
 	}
 
@@ -246,7 +248,7 @@ func fingerprints(view *host.View, patterns []string) (map[string]string, error)
 	prints := map[string]string{}
 
 	for _, file := range files {
-		if info, err := view.Stat(file); err == nil && info.Size() > maxFileSize { // a program
+		if info, err := view.Stat(file); err == nil && info.Size() > maxFileSize { // such as an executable
 			prints[file] = fmt.Sprint(info.Size(), info.ModTime().UnixNano())
 			if info.Mode()&0o111 == 0 {
 				prints[file] += " not executable"
@@ -266,7 +268,7 @@ func fingerprints(view *host.View, patterns []string) (map[string]string, error)
 	return prints, nil
 }
 
-// changedFiles returns the files that are not as they were.
+// changedFiles returns the program's files that were added, modified or removed since the baseline.
 func (p Program) changedFiles(view *host.View) ([]string, error) {
 	now, err := fingerprints(view, p.Patterns)
 	all := slices.Concat(slices.Sorted(maps.Keys(now)), slices.Sorted(maps.Keys(p.Files)))
@@ -274,7 +276,8 @@ func (p Program) changedFiles(view *host.View) ([]string, error) {
 	return slices.DeleteFunc(all, func(file string) bool { return now[file] == p.Files[file] }), err
 }
 
-// unreadFile returns a file that has changed since a process of the program began, or "".
+// unreadFile returns a file that has changed since the program last started, so that the running process has not read
+// it. It returns "" if there is none.
 func (p Program) unreadFile(root string, view *host.View, now func() time.Time) (string, error) {
 	changed, err := p.changedFiles(view)
 	if err != nil || len(changed) == 0 {
@@ -286,7 +289,8 @@ func (p Program) unreadFile(root string, view *host.View, now func() time.Time) 
 		return "", err
 	}
 
-	// A package may have restarted it before a later resource wrote the file.
+	// A restart alone is not enough: a package may have restarted the program before a later resource wrote the file.
+	// So also compare the time of each change with the time of the latest start.
 	var latestStart time.Time
 
 	for _, current := range running {
@@ -314,7 +318,8 @@ func (p Program) unreadFile(root string, view *host.View, now func() time.Time) 
 	return "", nil
 }
 
-// checkStillEnabled fails if the other checks pass only because the host has not booted yet.
+// checkStillEnabled fails if the update has disabled the unit of a program that is still running. The other checks
+// would pass, but the program might not start at the next boot.
 func (p Program) checkStillEnabled(root string, view *host.View) error {
 	if !p.Enabled {
 		return nil
@@ -335,7 +340,8 @@ func (p Program) checkStillEnabled(root string, view *host.View) error {
 	return &health.DecisiveError{Err: fmt.Errorf(format, p.Unit, p.Name)}
 }
 
-// checkPrograms fails if a program has not restarted since one of its files has changed, or was disabled.
+// checkPrograms fails if a program has not restarted since one of its files changed, or if its unit was disabled. It
+// always passes after a reboot, which has restarted all programs.
 func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Time) error {
 	if b.Boot != process.Boot(root) {
 		return nil
@@ -360,7 +366,9 @@ func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Ti
 	return nil
 }
 
-// serverRestart returns health.Check.Restarting for a distribution that runs the API server inside its own service.
+// serverRestart returns the health.Check.Restarting function for k3s and k0s servers, which run the API server inside
+// their own service. The function returns true for restartTimeout after it first notices that the server's original
+// process is gone. On other nodes, serverRestart returns nil.
 func (b Baseline) serverRestart(root string, now func() time.Time) func() bool {
 	i := slices.IndexFunc(b.Programs, func(p Program) bool { return p.Name == "k3s-server" || p.Unit == "k0scontroller.service" })
 	if i < 0 {

@@ -16,11 +16,12 @@ import (
 
 const (
 	maxRegistries = 16
-	// imagesPerRegistry allows for images that are private, or that the registry has deleted.
+	// imagesPerRegistry is how many images of a registry the baseline tries to pull. One is not enough, because an
+	// image may be private, or may have been deleted from the registry.
 	imagesPerRegistry = 3
 	// surveyTimeout keeps an unreachable registry from delaying every update.
 	surveyTimeout = 5 * time.Second
-	// pullTimeout keeps one from delaying a rollback.
+	// pullTimeout keeps an unreachable registry from delaying a rollback.
 	pullTimeout = 3 * surveyTimeout
 )
 
@@ -28,13 +29,14 @@ const (
 type Registry struct {
 	Name  string `json:"name"`
 	Image string `json:"image,omitempty"`
-	// Answer is Refused if it wants credentials, or limits its rate. That still shows that it can be reached.
+	// Answer is the registry's response to a pull of Image. It is Refused if the registry requires credentials or
+	// limits the rate, which still shows that the registry is reachable.
 	Answer Answer `json:"answer,omitempty"`
-	// ResolvesTags is set if the runtime could ask it for one.
+	// ResolvesTags is set if the runtime could look up a tag in the registry.
 	ResolvesTags bool `json:"resolvesTags,omitempty"`
 }
 
-// imageRuntime is a cri.Runtime.
+// imageRuntime is the part of cri.Runtime that lists and pulls images.
 type imageRuntime interface {
 	Images(ctx context.Context) (map[string][]string, error)
 	Pull(ctx context.Context, image string) error
@@ -51,7 +53,8 @@ func answerOf(pull error) Answer {
 	}
 }
 
-// resolveTag asks for a tag that does not exist. A real one may have moved, and would change the node's image.
+// resolveTag tests whether the runtime can look up tags in the repository of image. It pulls a tag that does not exist,
+// and accepts "not found" as success. A real tag may have moved, so pulling it could change the node's image.
 func resolveTag(ctx context.Context, runtime imageRuntime, image string) error {
 	repository, _, _ := strings.Cut(image, "@")
 

@@ -25,7 +25,7 @@ const (
 	kubeletResolver = "the kubelet's resolvConf"
 )
 
-// resolvers asks the name servers on which image pulls, and cluster DNS itself, depend.
+// resolvers probes the upstream name servers of the node, on which image pulls and cluster DNS depend.
 type resolvers struct {
 	root string
 	port string
@@ -76,8 +76,9 @@ func (r resolvers) servers(resolver string) ([]string, error) {
 
 var hostSources = regexp.MustCompile(`(?m)^\s*hosts:([^#\n]*)`)
 
-// checkNameServiceSwitch fails if the host's programs would ask no name server. A container runtime may read
-// that file only once, and so go on pulling images until its next start.
+// checkNameServiceSwitch fails if /etc/nsswitch.conf keeps the host's programs from using DNS. The image pull check
+// could miss that, because a container runtime may read the file only once, and then keeps pulling images until its
+// next start.
 func checkNameServiceSwitch(view *host.View) error {
 	const file = "/etc/nsswitch.conf"
 
@@ -96,7 +97,8 @@ func checkNameServiceSwitch(view *host.View) error {
 	return nil
 }
 
-// ask returns the best answer for the root zone, and why there is no better one.
+// ask queries the name servers of a resolver for the root zone, and returns the best answer. Unless that answer is
+// Served, err explains the last failure.
 func (r resolvers) ask(ctx context.Context, resolver string) (best Answer, err error) {
 	servers, err := r.servers(resolver)
 	if err != nil {

@@ -17,22 +17,23 @@ import (
 
 // StaticPods records the static pods of a node before an update.
 type StaticPods struct {
-	// Dir holds their manifests. It is empty if the kubelet has none.
+	// Dir is the directory of the manifests. It is empty if the kubelet has no such directory.
 	Dir  string    `json:"dir,omitempty"`
 	Time time.Time `json:"time,omitzero"`
-	// Working names those that ran, and passed their probes.
+	// Working names the static pods that were running and passed their probes.
 	Working []string `json:"working,omitempty"`
-	// Files has a fingerprint of each manifest, and of the files that the control plane reads.
+	// Files maps each manifest, and each file that a control-plane component reads, to its fingerprint.
 	Files map[string]string `json:"files,omitempty"`
 }
 
-// staticRuntime is a cri.Runtime.
+// staticRuntime is the part of cri.Runtime that describes static pods.
 type staticRuntime interface {
 	StaticPods(ctx context.Context) (map[string]cri.StaticPod, error)
 	LogPath(ctx context.Context, container string) string
 }
 
-// A staticWatch follows static pods by name, because an edit gives a pod a new UID. It needs no API server.
+// A staticWatch implements the health check of static pods. It tracks them by name, because an edit of its manifest
+// gives a pod a new UID. It asks the container runtime, and so works while the API server is down.
 type staticWatch struct {
 	root    string
 	node    string
@@ -43,9 +44,11 @@ type staticWatch struct {
 	requiresEffect bool
 
 	restart restartGrace
-	// unblocked has, by pod, when one that it needs was last seen down. Until then, it crashes through no fault of its own.
+	// unblocked maps a pod's name to the last time at which a pod that it may depend on was seen down. Crashes before
+	// that time are not held against the pod: for example, kube-apiserver exits while etcd is down.
 	unblocked map[string]time.Time
-	// firstCrash has, by pod, the first container that has exited since.
+	// firstCrash maps a pod's name to the ID of its first container that crashed during the update and after the time
+	// in unblocked.
 	firstCrash map[string]string
 }
 
@@ -71,7 +74,8 @@ type snapshot struct {
 	pods      map[string]cri.StaticPod
 }
 
-// look calls use with a snapshot.
+// look takes a snapshot of the static pods whose manifests are in dir, and calls use with it. The snapshot's view is
+// closed when use returns.
 func (w *staticWatch) look(ctx context.Context, dir string, use func(snapshot) error) error {
 	view, err := host.OpenView(w.root)
 	if err != nil {
@@ -97,7 +101,7 @@ func (w *staticWatch) look(ctx context.Context, dir string, use func(snapshot) e
 	}
 
 	if len(s.manifests) > 0 {
-		s.pods, _ = w.runtime.StaticPods(ctx) // then none runs, and another check reports the error
+		s.pods, _ = w.runtime.StaticPods(ctx) // on error no pod counts as running; another check reports it
 	}
 
 	return use(s)
@@ -130,7 +134,8 @@ func (w *staticWatch) survey(ctx context.Context, dir string) (StaticPods, error
 
 var errNotRunning = errors.New("is not running")
 
-// checkRuns returns the rest of a sentence about a pod that does not work.
+// checkRuns returns nil if all containers of a pod run and pass their probes. Otherwise the error completes a sentence
+// that begins with the pod's name, as in "is not running".
 func checkRuns(ctx context.Context, m manifest, pod cri.StaticPod) error {
 	for _, c := range m.Spec.Containers {
 		if !pod.Containers[c.Name].Running {
@@ -194,8 +199,8 @@ func (w *staticWatch) isEdited(s snapshot, file string) bool {
 	return s.files[file] != w.before.Files[file]
 }
 
-// writtenAt returns when a file got its content, or the zero time if that was before the update. A rollback writes
-// too, but a change of the mode does not.
+// writtenAt returns when a file was last written, or the zero time if it was not written since the baseline. A rollback
+// that restores the original content counts as a write, but a change of the mode alone does not.
 func (w *staticWatch) writtenAt(s snapshot, file string) time.Time {
 	info, err := s.view.Stat(file)
 
@@ -218,7 +223,9 @@ func (w *staticWatch) isTouched(s snapshot, m manifest) bool {
 	})
 }
 
-// checkManifests fails for a file that makes the kubelet stop a pod for good, or ignore an edit.
+// checkManifests fails if the update has left the manifests in a state that waiting cannot fix: an edited file is not a
+// valid Pod, two files declare the same pod, or a control-plane component has lost its manifest. The kubelet would then
+// stop the pod permanently, or ignore the edit.
 func (w *staticWatch) checkManifests(s snapshot) error {
 	for _, m := range s.manifests {
 		if m.Name == "" && w.isEdited(s, m.file) {
@@ -241,12 +248,15 @@ func (w *staticWatch) checkManifests(s snapshot) error {
 	return nil
 }
 
-// checkPod returns the rest of a sentence about a pod.
+// checkPod checks that a static pod works, and that the kubelet has had time to replace it after an edit of its
+// manifest. The error completes a sentence that begins with the pod's name. If the pod is down for an expected restart,
+// checkPod also updates the restartGrace.
 func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) error {
 	pod := s.pods[m.nameOn(w.node)]
 	written := w.writtenAt(s, m.file)
 
-	// After an edit of a comment, the pod stays.
+	// Wait for a new pod only for replacementTime. After an edit that changes only a comment, the kubelet keeps the old
+	// pod.
 	isOutdated := pod.Created.Before(written) && w.now().Sub(written) < m.replacementTime()
 
 	err := checkRuns(ctx, m, pod)
@@ -273,7 +283,8 @@ func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) erro
 	return err
 }
 
-// isBackingOff reports whether a pod has gone down with one that it needs, and waits for the kubelet to restart it.
+// isBackingOff reports whether a pod exited while a pod that it depends on was down, and may still be waiting in the
+// kubelet's crash loop backoff.
 func (w *staticWatch) isBackingOff(m manifest, pod cri.StaticPod) bool {
 	const maxCrashLoopBackOff = 5 * time.Minute
 
@@ -288,7 +299,7 @@ func (w *staticWatch) isBackingOff(m manifest, pod cri.StaticPod) bool {
 	return false
 }
 
-// hasRestarted reports whether a container of a pod has begun during the update.
+// hasRestarted reports whether any container of a pod was created after the baseline.
 func (w *staticWatch) hasRestarted(pod cri.StaticPod) bool {
 	for _, c := range pod.Containers {
 		if c.Created.After(w.before.Time) {
@@ -299,7 +310,8 @@ func (w *staticWatch) hasRestarted(pod cri.StaticPod) bool {
 	return false
 }
 
-// secondCrash returns the ID of a container that has exited like one before it, or "".
+// secondCrash returns the ID of an exited container if this is at least the pod's second crash during the update, and
+// otherwise "". It remembers the first crash in w.firstCrash.
 func (w *staticWatch) secondCrash(m manifest, pod cri.StaticPod) string {
 	for _, spec := range m.Spec.Containers {
 		c := pod.Containers[spec.Name]
@@ -317,13 +329,14 @@ func (w *staticWatch) secondCrash(m manifest, pod cri.StaticPod) string {
 	return ""
 }
 
-// logLine matches a line of a container's log. It leaves out the prefixes of the CRI and of klog, and the indented
-// lines of a usage text or a stack trace.
+// logLine matches a line of a container's log, and captures the message without the prefixes of the CRI and of klog. It
+// does not match indented lines, such as those of a usage text or a stack trace.
 var logLine = regexp.MustCompile(`(?m)^\S+ std\w+ F (?:[EF]\d{4} [^\]]*\] )?(\S.*)$`)
 
 var errorWords = regexp.MustCompile(`(?i)error|fail|fatal|panic|not defined`)
 
-// lastLine returns the last line of a container's log that looks like an error.
+// lastLine returns the last line of a container's log that looks like an error. If there is none, it returns a
+// reference to the log file.
 func lastLine(view *host.View, file string) string {
 	text, _ := view.Read(file, maxFileSize)
 
@@ -336,8 +349,8 @@ func lastLine(view *host.View, file string) string {
 	return "see " + file
 }
 
-// checkInputsAreRead fails if a component has not restarted since one of its inputs has changed. Some reload a file,
-// but ignore a bad one until their next start.
+// checkInputsAreRead fails if a control-plane component has not restarted since one of its input files changed. Some
+// components reload a file while they run, but they ignore an invalid file, and fail only at their next start.
 func (w *staticWatch) checkInputsAreRead(s snapshot) error {
 	const format = `%[1]s has not read the changed %[2]s, so nothing has tested it: ` +
 		`add a named command resource with onChange that runs "pkill -f ^%[1]s || true"`
@@ -360,10 +373,12 @@ func (w *staticWatch) checkInputsAreRead(s snapshot) error {
 // restartTimeout is how long a part of the control plane may take to stop and to start again.
 const restartTimeout = 2 * time.Minute
 
-// A restartGrace is the time in which checks may fail, because a part of the control plane restarts. It lasts as long
-// again as that was down, because its clients have been doubling their pauses.
+// A restartGrace is the period in which failing checks do not count against an update, because a part of the control
+// plane is restarting. After the component is back, the period continues for as long as the component was down, because
+// its clients retry with exponential backoff. It ends if a component stays down for restartTimeout.
 type restartGrace struct {
-	// downSince is by pod, because one restart can cause the next.
+	// downSince is when each pod was first seen down. It is tracked for each pod, because one restart can cause the
+	// next.
 	downSince map[string]time.Time
 	until     time.Time
 }
@@ -382,7 +397,7 @@ func (g *restartGrace) noteDown(pod string, now time.Time) {
 	}
 }
 
-// extend starts restartTimeout anew, and leaves time for a leader election.
+// extend restarts the restartTimeout of a pod, and makes the grace period last long enough for a leader election.
 func (g *restartGrace) extend(pod string, now time.Time) {
 	g.downSince[pod] = now
 	g.until = now.Add(restartTimeout / 2)

@@ -1,5 +1,6 @@
-// Package hoststatus implements keel status for one server. It reads what commands and the directory agent have
-// recorded there, and compares nothing: keel diff does that.
+// Package hoststatus implements keel status for a single server. It lists the problems that earlier Keel commands and
+// keel node-agent --source=dir have recorded on the host, such as failed changes and pending restarts. It does not look
+// for drift, which is the job of keel diff. Package plugins/all registers its Command.
 package hoststatus
 
 import (
@@ -76,7 +77,7 @@ func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy)
 	s.problems = append(s.problems, ui.Problem{State: state, Title: title, Cause: cause, Remedies: remedies})
 }
 
-// keel returns a remedy that runs a command of Keel on the same root.
+// keel returns a remedy that runs keel with args, and with the same --root as this command.
 func (s *survey) keel(purpose string, args ...string) ui.Remedy {
 	if s.env.Root != "/" {
 		args = append(args, "--root", s.env.Root)
@@ -85,7 +86,8 @@ func (s *survey) keel(purpose string, args ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: "keel " + ui.Shell(args...)}
 }
 
-// changes looks at the latest change of each document.
+// changes adds a problem for each document whose latest change in the history needs attention. It skips the changes of
+// the node agent, which the method agent covers.
 func (s *survey) changes() error {
 	store := history.Open(s.tree)
 
@@ -104,7 +106,8 @@ func (s *survey) changes() error {
 		isNewest := len(seen) == 0
 
 		for _, d := range e.Documents {
-			// After a rollback the host is in order, so the next change ends the report.
+			// A rollback leaves the host in a good state. Report it only while it is the newest change, and not at all
+			// if an operator requested it.
 			isOver := d.Result == history.RolledBack && (!isNewest || strings.HasPrefix(d.Error, history.UndoneByHand))
 
 			if !seen[d.Name] && !isOver && !e.Agent {
@@ -165,7 +168,7 @@ func (s *survey) reboot() error {
 	return err
 }
 
-// agent looks at the status files of keel node-agent --source=dir.
+// agent adds the problems in the status files that keel node-agent --source=dir has written to dir.
 func (s *survey) agent(dir string) error {
 	files, err := s.tree.List(dir)
 	if host.IsMissing(err) {

@@ -1,4 +1,5 @@
-// Package metrics defines the Prometheus metrics of the node agent.
+// Package metrics defines the Prometheus metrics of the node agent. The agent creates one Metrics, and records each
+// finished Run in it.
 //
 // Cardinality is bounded: the only variable labels are the registered handlers and the
 // NodeConfigs that currently select the node. No label contains a message or a parameter.
@@ -21,7 +22,7 @@ import (
 // NoHandler is the handler label for unknown types and orphaned restarts.
 const NoHandler = "none"
 
-// Result is the value of the metric label that says how a run of a NodeConfig ended.
+// Result says how a run of a NodeConfig ended.
 type Result uint8
 
 // Results of a run. Waiting (deferred) and RebootRequired count as neither success nor failure.
@@ -77,7 +78,7 @@ type Metrics struct {
 	changes  *prometheus.CounterVec
 	restarts *prometheus.CounterVec
 	duration *prometheus.HistogramVec
-	// present only while true
+	// The gauges by NodeConfig. unitFailed and rebootRequired have a series only while their condition is true.
 	unitFailed     *prometheus.GaugeVec
 	rebootRequired *prometheus.GaugeVec
 	success        *prometheus.GaugeVec
@@ -88,7 +89,7 @@ type Metrics struct {
 	queue        prometheus.Gauge
 	sourceErrors *prometheus.GaugeVec // a vector without labels, so that it is absent until set
 	writes       *prometheus.CounterVec
-	reachable    *prometheus.GaugeVec // likewise
+	reachable    *prometheus.GaugeVec // also absent until set
 }
 
 // New registers the metrics. Counters are initialized to 0, so that increase() sees the
@@ -160,7 +161,7 @@ func New(version string, handlers []string) *Metrics {
 	return m
 }
 
-// initCounters exports each series as 0, so that its first increase can be seen.
+// initCounters creates every counter series with the value 0, so that Prometheus sees its first increase.
 func (m *Metrics) initCounters() {
 	for _, h := range append(m.handlers, NoHandler) {
 		for _, c := range []*prometheus.CounterVec{m.runs, m.failures, m.waits, m.changes, m.restarts} {
@@ -180,7 +181,8 @@ func (m *Metrics) Handler(log *slog.Logger) http.Handler {
 	return daemon.MetricsHandler(m.registry, log)
 }
 
-// buckets range from checking one file to a package transaction of half an hour.
+// buckets returns the bounds of the duration histogram, in seconds. They range from checking one file to a package
+// transaction of half an hour.
 func buckets() []float64 {
 	return []float64{0.005, 0.025, 0.1, 0.5, 2, 10, 30, 120, 600, 1800}
 }
@@ -249,7 +251,8 @@ func (m *Metrics) Forget(nodeConfig string) {
 	}
 }
 
-// Missing reports a managed NodeConfig as failed because it is now unreadable.
+// Missing exports a NodeConfig as failed. The agent calls it for a NodeConfig that has a stored status but no document,
+// because the document may be in an unreadable file.
 func (m *Metrics) Missing(nodeConfig string) {
 	m.success.WithLabelValues(valid(nodeConfig)).Set(0)
 }

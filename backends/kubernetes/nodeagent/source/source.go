@@ -1,5 +1,5 @@
-// Package source defines where the node agent gets its desired state. Package dir reads
-// it from files, and package kube from a Kubernetes API server.
+// Package source defines Source, the interface through which the node agent reads its desired state as a series of
+// Changes. Package dir implements it for a directory, and package kube for a Kubernetes API server.
 package source
 
 import (
@@ -25,14 +25,15 @@ type Source interface {
 	// Notify returns a channel that signals pending changes, or nil if the source must be
 	// polled.
 	Notify() <-chan struct{}
-	// WatchData sets the keys of all referenced ConfigMaps and Secrets.
+	// WatchData sets which ConfigMaps and Secrets the source watches. keys must list all that are referenced, in the
+	// form of v1alpha1.Data.Key.
 	WatchData(keys []string)
 	// Data returns a watched ConfigMap or Secret, or nil if it does not exist.
 	Data(key string) (*v1alpha1.Data, error)
 	// Facts collects the facts of the host and adds those that the source provides.
 	Facts(ctx context.Context, files *host.View) (facts.Facts, error)
-	// Incomplete returns an error while the source may hold NodeConfigs that Changes has
-	// not returned. Until then, a missing name does not imply a deletion.
+	// Incomplete returns an error while the source may hold NodeConfigs that Changes has not returned. While it returns
+	// an error, a missing name does not imply a deletion.
 	Incomplete() error
 	// Errors returns the errors that cannot be attributed to a named NodeConfig.
 	Errors() (unreadable, invalid []error)

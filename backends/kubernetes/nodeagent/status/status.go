@@ -1,5 +1,5 @@
-// Package status defines where the node agent stores its results. Package file writes
-// them to a directory, and package kube to a Kubernetes API server.
+// Package status defines Store, the interface through which the node agent saves the result of each NodeConfig. Package
+// file implements it for a directory, package kube for a Kubernetes API server, and Discard for dry runs.
 package status
 
 import (
@@ -17,7 +17,7 @@ type Store interface {
 	Save(ctx context.Context, name string, uid types.UID, s v1alpha1.NodeStatus)
 	// Current returns the latest status, which may still be queued.
 	Current(name string) (s v1alpha1.NodeStatus, ok bool)
-	// Stored reports whether no write is queued for a NodeConfig.
+	// Stored reports whether the latest status of a NodeConfig has been written, so that no write is queued for it.
 	Stored(name string) bool
 	// Prune removes the statuses of deleted NodeConfigs. keep lists the existing ones.
 	Prune(keep []string)
@@ -43,14 +43,14 @@ func (Discard) Prune([]string) {}
 // Err returns nil.
 func (Discard) Err() error { return nil }
 
-// NeedsUpdate reports whether next must replace the stored status. A successful run that
-// changed nothing does not, so an idle agent makes no writes.
+// NeedsUpdate reports whether next must replace the stored status. It returns false for a run that changed nothing and
+// had the same result as before, so an idle agent makes no writes.
 func NeedsUpdate(stored, next v1alpha1.NodeStatus) bool {
 	stored.LastRunTime = next.LastRunTime
 	stored.Changed = false
 
 	if next.Reason == v1alpha1.ReasonApplied {
-		stored.Message = next.Message // it describes the last change, which is still accurate
+		stored.Message = next.Message // keep the stored message, which describes the last change
 	}
 
 	return stored != next

@@ -20,7 +20,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// rebootSentinel is how Debian's packages, and any other resource, ask for a reboot.
+// rebootSentinel is the file that Debian's packages create or touch to request a reboot. Any other resource can do the
+// same.
 const rebootSentinel = "/run/reboot-required"
 
 // errDecided stops an update that the watchdog has aborted.
@@ -35,7 +36,7 @@ func (m *Manager) sentinelTime() time.Time {
 func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 	sensitive := c.Sensitive() || slices.ContainsFunc(m.host.Units(c).All(), m.host.Claims.SensitiveUnit)
 
-	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
+	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback restores their Secret data
 		if r != nil {
 			old, err := c.At(r)
 			sensitive = sensitive || err != nil || old.Sensitive()
@@ -45,7 +46,8 @@ func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 	return sensitive
 }
 
-// begin stores the attempts and arms the watchdog. configs has the NodeConfig of each member.
+// begin prepares a batch before anything on the host changes: it takes the health baseline, stores the attempts and
+// starts the watchdog. configs holds the NodeConfig of each member.
 func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Config) (err error) {
 	for i, s := range bt.members {
 		s.Soak = nil
@@ -83,7 +85,7 @@ func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Co
 	return bt.watchdog.Begin(ctx, u)
 }
 
-// describe returns what the watchdog needs to know about a batch.
+// describe returns the watchdog's settings for a batch, such as its timeouts and the units to restart after a rollback.
 func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Update {
 	a := bt.first()
 	u := watchdog.Update{
@@ -108,14 +110,15 @@ func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Upd
 	return u
 }
 
-// beginUndo has the watchdog roll back a committed revision.
+// beginUndo tells the watchdog to roll back a revision that the node has already committed.
 func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) error {
 	s := bt.members[0]
 	if s.SlotID == 0 {
 		return errors.New("this revision has no undo log")
 	}
 
-	// The revision may have stopped them since its commit.
+	// The rollback must start the units that ran before the original update, because the revision may have stopped them
+	// since its commit.
 	for _, unit := range s.RanBefore {
 		u.Active = append(u.Active, systemd.FullName(unit))
 	}
@@ -127,8 +130,9 @@ func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) e
 	return bt.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 }
 
-// complete drives a batch to its end and records the outcome. If ctx is cancelled, it
-// leaves the batch to the watchdog and the next agent.
+// complete applies or rolls back a batch, depending on the watchdog's phase, until the batch is committed or reverted.
+// It then records the outcome. If ctx is cancelled, complete returns early, and the watchdog or the next agent finishes
+// the batch.
 func (m *Manager) complete(ctx context.Context, bt *batch) {
 	for _, s := range bt.open() {
 		m.publish(s.Name, new(s.updating()))
@@ -163,7 +167,8 @@ func (m *Manager) complete(ctx context.Context, bt *batch) {
 	}
 }
 
-// finish ends a batch that is decided. After a rollback, the checks that passed before the update must pass again.
+// finish records the outcome of a batch that is committed or reverted, or that never began. After a rollback, it first
+// waits for the checks that passed before the update to pass again.
 func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	var after recovery
 
@@ -186,8 +191,8 @@ func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	m.conclude(ctx, bt)
 }
 
-// record transfers the outcome of a transaction to the state. unhealthy is a check that
-// still fails after a rollback.
+// record updates the state of one member with the outcome of its batch. unhealthy is the error of a check that still
+// fails after a rollback, or nil.
 func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdog.Phase, unhealthy error) {
 	if phase == watchdog.Idle { // never begun
 		return
@@ -221,7 +226,8 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 }
 
-// discardUndoLog deletes the undo log of a committed update, because it holds copies of a Secret's files.
+// discardUndoLog clears the undo log of a committed update, because the log holds copies of files with Secret data. It
+// leaves one record, which marks the whole update as irreversible.
 func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdog) {
 	err := watchdog.Log().Clear()
 	if err == nil {
@@ -234,7 +240,7 @@ func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdo
 	}
 }
 
-// irreversibleChanges names what a rollback of a committed transaction would leave in place.
+// irreversibleChanges lists the changes of a committed update that a rollback could not revert.
 func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 	records, err := watchdog.Log().Records()
 	if err != nil {
@@ -250,7 +256,8 @@ func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 	return changes
 }
 
-// recordRollback records how the attempt was undone. unhealthy is the check that still fails, if any.
+// recordRollback records that s.Attempt was rolled back: as RolledBack if the rollback was complete, and otherwise as
+// Failed. unhealthy is the error of a check that still fails, or nil.
 func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy error) {
 	if s.Attempt.Slot.Rollback {
 		s.Current = s.Previous
@@ -285,14 +292,14 @@ func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy 
 	}
 }
 
-// conclude stores the outcome and removes the watchdog.
+// conclude ends the attempts of a batch, saves the states of its members and removes the watchdog.
 func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	ctx = context.WithoutCancel(ctx)
 
 	for _, s := range bt.members {
 		s.Attempt = nil
 
-		if s.Soak == nil { // an earlier agent may have stored one just before a rollback
+		if s.Soak == nil { // an earlier agent may have stored a soak period just before the rollback
 			m.soakMonitor.endSoak(s.Name)
 		}
 
@@ -306,7 +313,7 @@ func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	}
 
 	for _, s := range bt.members {
-		if _, unsaved := m.store.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
+		if _, unsaved := m.store.unsaved[s.Name]; unsaved { // removing the watchdog's binary has freed disk space
 			_ = m.store.save(ctx, s) // logged
 		}
 

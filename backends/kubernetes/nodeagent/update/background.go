@@ -10,10 +10,11 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// backgroundCheck runs a Slow check without holding up the heartbeats of an update.
+// backgroundCheck runs a Slow check on its own goroutine and caches the result, so that the check does not delay the
+// heartbeats to the watchdog.
 type backgroundCheck struct {
 	check health.Check
-	// validity is how long a success counts before the check runs again.
+	// validity is how long a success is cached before the check runs again.
 	validity time.Duration
 	// peers is the number of slow checks that must pass at the same time.
 	peers int
@@ -24,11 +25,12 @@ type backgroundCheck struct {
 	running bool
 	expires time.Time // zero unless the last run succeeded
 	failure error     // of the last run
-	// unusable is set if the last run could say nothing, which counts as a success.
+	// unusable is the error of the last run if that was health.ErrUnusable. Such a run is treated as a success.
 	unusable error
 }
 
-// result returns the latest result, and starts the check if that is outdated.
+// result returns nil while a success is cached. Otherwise it starts the check in the background, and returns the last
+// failure, or health.ErrUnconfirmed if there is none. It never waits for the check.
 func (b *backgroundCheck) result(context.Context, bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -71,13 +73,16 @@ func (b *backgroundCheck) run(ctx context.Context) {
 	case b.expires.IsZero():
 		b.expires = now.Add(b.validity)
 	default:
-		// On a busy node, the checks would otherwise expire in turn, and never all count at once.
+		// Extend a repeated success by the time that all slow checks may need. On a busy node, their results would
+		// otherwise expire one after another, and never all be valid at the same time.
 		b.expires = now.Add(b.validity + time.Duration(b.peers)*now.Sub(started))
 	}
 }
 
-// inBackground returns checks that all answer at once. Each slow one passes twice in the course of
-// minReady, because some changes take effect late. stop ends them, and returns those that have become unusable.
+// inBackground returns checks in which each Slow check is replaced by a backgroundCheck, so that a round of checks does
+// not wait for them. A slow check runs again near the end of minReady, because some changes take effect late.
+//
+// stop cancels the background checks, waits for them, and returns those whose last run was unusable.
 func (h healthChecker) inBackground(
 	ctx context.Context,
 	checks []health.Check,
@@ -85,7 +90,7 @@ func (h healthChecker) inBackground(
 ) (_ []health.Check, stop func() []*backgroundCheck) {
 	const (
 		minValidity = 15 * time.Second
-		// lead lets the second run end before minReady does.
+		// lead is how long before the end of minReady the second run starts, so that it can finish in time.
 		lead = 5 * time.Second
 	)
 

@@ -15,12 +15,13 @@ import (
 // A batch is the set of updates that a node applies in one slot. Its NodeConfigs share one watchdog, one reboot, one
 // run of the checks and one outcome.
 type batch struct {
-	// members are in the order of the slot. After a crash, some may have no Attempt any more.
+	// members are in the order in which the slot lists them. After a crash, a member whose outcome was already stored
+	// has no Attempt.
 	members  []*state
 	watchdog *watchdog.Watchdog
 }
 
-// add inserts a member at its place.
+// add inserts a member, and keeps the members in the order of the slot.
 func (bt *batch) add(s *state) {
 	place := func(s *state) int {
 		if s.Attempt == nil {
@@ -34,7 +35,8 @@ func (bt *batch) add(s *state) {
 	slices.SortStableFunc(bt.members, func(a, b *state) int { return cmp.Compare(place(a), place(b)) })
 }
 
-// first returns the attempt that stands for all in what they share.
+// first returns the attempt of the first member. Use it to read what all members share, such as the slot and the
+// timeouts.
 func (bt *batch) first() *attempt { return bt.members[0].Attempt }
 
 func (bt *batch) names() (names []string) {
@@ -57,7 +59,7 @@ func (bt *batch) isIntact() bool {
 	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
 }
 
-// disruption returns what the members together may do to the node.
+// disruption returns the strongest disruption that any member allows.
 func (bt *batch) disruption() v1alpha1.Disruption {
 	disruption := bt.first().Rollout.Disruption
 	for _, s := range bt.members {
@@ -67,7 +69,7 @@ func (bt *batch) disruption() v1alpha1.Disruption {
 	return disruption
 }
 
-// damage returns the node's health before an incomplete rollback of any member, or nil.
+// damage returns the Damage of the first member that has one, or nil.
 func (bt *batch) damage() (before *baseline) {
 	for _, s := range bt.members {
 		before = cmp.Or(before, s.Damage)
@@ -76,7 +78,8 @@ func (bt *batch) damage() (before *baseline) {
 	return before
 }
 
-// align gives all attempts the longest of their times, and what any of them skips or hides.
+// align gives all attempts the same settings: the longest of each timeout, and the union of the skipped checks. If any
+// attempt is sensitive, all become sensitive.
 func (bt *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
@@ -105,7 +108,7 @@ func (bt *batch) align() {
 	}
 }
 
-// A memberError is a failure that is known to be that of one NodeConfig.
+// A memberError is a failure that is known to be caused by one NodeConfig of a batch.
 type memberError struct {
 	name string
 	err  error
@@ -114,7 +117,8 @@ type memberError struct {
 func (e *memberError) Error() string { return e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
-// blame spares the members that a failure is known not to come from, and returns its description.
+// blame returns the description of a failure. If the failure is a memberError, blame also marks all other members as
+// bystanders, so that their revisions are not recorded as failed.
 func (bt *batch) blame(cause error) string {
 	culprit, known := errors.AsType[*memberError](cause)
 

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// evaluation compares the desired content of a NodeConfig with its history and the host.
+// evaluation is the result of comparing the desired content of a NodeConfig with its stored state and with the host.
 type evaluation struct {
 	Selection
 	state    *state
@@ -22,7 +22,8 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
-// awaits reports whether the node is in the phase that a slot requires.
+// awaits reports whether the node is in the phase that slot s requires: Waiting for an update, or Updated for a
+// rollback.
 func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
 	if s.Rollback {
@@ -47,7 +48,8 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	for _, f := range slices.Backward(s.Failures) {
 		sameContent := f.Retry == c.Rollout.Retry && f.CheckSettings == c.Rollout.CheckSettings() && f.Checksum == revision.Checksum
 
-		// In a directory, a Secret has no version, so its ID says nothing about the content.
+		// Compare revision IDs only in a cluster. A Secret in a directory has no resourceVersion, so the revision ID
+		// can stay the same when the Secret's content changes.
 		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
 		awaitsRetry := s.Unrecovered != nil && f == s.Failures[len(s.Failures)-1]
 
@@ -86,8 +88,9 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	return e
 }
 
-// noteRevision remembers under which ID the node first saw some content. Only the node can tell that
-// the content is the same, because no hash of a Secret may leave it.
+// noteRevision remembers the revision ID under which the node first saw the content of r, for
+// NodeRollout.FirstRevision. The controller cannot find out for itself that two revisions have the same content,
+// because no hash of Secret data may leave the node.
 func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, spec *v1alpha1.Rollout) {
 	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: spec.Retry, CheckSettings: spec.CheckSettings()}
 
@@ -101,7 +104,8 @@ func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revi
 	}
 }
 
-// hold keeps the node on its current revision instead of the given one.
+// hold returns an evaluation that keeps the node on its current revision, and reports the desired revision with the
+// given phase and message.
 func (m *Manager) hold(
 	c *nodeconfig.Config,
 	s *state,
@@ -124,8 +128,8 @@ func (m *Manager) hold(
 	return e
 }
 
-// needsSlot reports whether the node must wait for an update slot to reach a revision, and returns
-// what it would then do.
+// needsSlot reports whether the node must wait for an update slot to apply a revision. If so, steps describes the
+// changes that the update would make. A revision that the host already matches normally needs no slot.
 func (m *Manager) needsSlot(
 	ctx context.Context,
 	c *nodeconfig.Config,
@@ -143,7 +147,8 @@ func (m *Manager) needsSlot(
 	dryRun := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
 	m.pruneRebootFields(ctx, s, dryRun.Before)
 
-	// Another drain would not correct these.
+	// Ignore the findings that another update would not correct, so that the node is not drained in vain: fields that
+	// wait for a reboot that is not allowed, and the health of units.
 	mayReboot := c.Rollout.Disruption == v1alpha1.DisruptionReboot
 	findings := slices.DeleteFunc(dryRun.Before, func(f drift.Finding) bool {
 		stuck := committed && !mayReboot && slices.Contains(s.RebootFields, f.Path.String())
@@ -178,7 +183,8 @@ func driftedFields(r drift.Report) (fields []string) {
 	return fields
 }
 
-// pruneRebootFields forgets the fields that a reboot has corrected meanwhile.
+// pruneRebootFields removes the fields from s.RebootFields that r shows to be in sync, usually because the node has
+// rebooted since.
 func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Report) {
 	corrected := func(field string) bool {
 		return slices.ContainsFunc(r, func(f drift.Finding) bool {
@@ -193,7 +199,8 @@ func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Repor
 	}
 }
 
-// revisionOf returns nil for a NodeConfig that is invalid or does not apply now.
+// revisionOf returns the desired revision of c. It returns nil and an error if c is invalid or has a conflict, and nil
+// without an error if c is suspended or does not select the node.
 func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error) {
 	err := c.SourceErr()
 	if err == nil {
@@ -210,8 +217,8 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 	return c.Revision()
 }
 
-// idle evaluates a NodeConfig that has no revision. The outcome of the latest update stays in
-// the report, because the controller may not have seen it yet.
+// idle evaluates a NodeConfig for which revisionOf returned no revision. If the latest update failed, the report keeps
+// showing that failure, because the controller may not have seen it yet.
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
 
@@ -233,8 +240,8 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 	return e
 }
 
-// release stops enforcing the current revision, so that enforcing it again needs a slot. The
-// failures stay.
+// release forgets the committed revision, so that the node needs a slot before it changes the host for this NodeConfig
+// again. The recorded failures are kept.
 func (m *Manager) release(ctx context.Context, s *state) {
 	if s.Current != nil {
 		s.Current = nil
@@ -244,7 +251,8 @@ func (m *Manager) release(ctx context.Context, s *state) {
 	}
 }
 
-// current returns the committed revision, or nil if it cannot be enforced without a slot.
+// current returns c with the content of its committed revision. It returns nil if there is no such revision, or if
+// correcting drift requires a drain and therefore a slot.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
 	if s.Current != nil && !s.Disruptive && !drains {
@@ -268,7 +276,7 @@ func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *
 		s.addHistory(r.ID, c.Generation, v1alpha1.PhaseUpdated, m.Env.Now())
 	}
 
-	// The undo log stays valid as long as the content does.
+	// If only the revision ID has changed, the undo log is still valid. Otherwise there is no update to undo.
 	if s.Current == nil || s.Current.Checksum != r.Checksum {
 		s.Previous = nil
 		s.SlotID = 0

@@ -31,7 +31,7 @@ type healthChecker struct {
 	checker NodeChecker // may be nil
 }
 
-// checks returns the checks of an attempt, without the skipped ones.
+// checks returns the health checks of an attempt, without those that its baseline has skipped.
 func (h healthChecker) checks(a *attempt) []health.Check {
 	return a.Select(h.allChecks(a))
 }
@@ -56,7 +56,7 @@ func (h healthChecker) scripts(a *attempt) []health.Check {
 	return health.Scripts(h.env.Run, a.Rollout.HealthChecks, a.Sensitive)
 }
 
-// checksOfBatch returns the built-in checks once, and the scripts of all members.
+// checksOfBatch returns the health checks of a batch: one set of the built-in checks, and the scripts of every member.
 func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 	checks := h.checks(bt.first())
 
@@ -72,7 +72,9 @@ func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 
 var errWithheld = errors.New("failed; the error is withheld, because it may quote a Secret")
 
-// explained returns c with the most helpful error that the attempt may report.
+// explained wraps c to adjust its errors. In a sensitive update, an error that may quote a Secret is replaced with
+// errWithheld. Otherwise, if c.Explain finds the cause in the log of one of the update's units, that cause replaces the
+// error.
 func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 	run := c.Run
 
@@ -102,7 +104,8 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 	return c
 }
 
-// nodeBaseline retries, so that one lost request does not fail an update.
+// nodeBaseline returns the baseline for the built-in checks, which is empty without a NodeChecker. It retries, so that
+// one lost request does not fail an update.
 func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update, ports []int) (b healthcheck.Baseline, err error) {
 	for attempt := 1; h.checker != nil; attempt++ {
 		b, err = h.checker.Baseline(ctx, spec, ports)
@@ -116,8 +119,9 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update
 	return b, err
 }
 
-// takeBaseline runs the checks before anything is changed, and stores the outcome in each attempt. What an
-// earlier update broke is not excused.
+// takeBaseline runs the checks before anything is changed, and stores the results in each attempt. A check that already
+// fails is normally skipped for the update. But if an earlier update with an incomplete rollback broke the check, it
+// must pass once the change is applied.
 func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts []int) error {
 	builtIn := attempt{Rollout: bt.first().Rollout, Sensitive: bt.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil
@@ -156,7 +160,8 @@ func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts 
 	return nil
 }
 
-// runningUnits returns those of the units that must stay active.
+// runningUnits returns the subset of units that must be active after the update: those that are active now, and those
+// that were active before an earlier update whose rollback was incomplete.
 func (h healthChecker) runningUnits(ctx context.Context, s *state, units []string) ([]string, error) {
 	running, err := health.ActiveUnits(ctx, h.env.Run, units)
 
@@ -169,8 +174,9 @@ func (h healthChecker) runningUnits(ctx context.Context, s *state, units []strin
 	return running, err
 }
 
-// provesNothing reports whether the node was too unhealthy for its update to test the revision. A
-// script that only passes with the change does test it.
+// provesNothing reports whether the node was too unhealthy for its update to verify the revision. That is the case if
+// the node was under pressure, if a built-in check that is not optional was skipped, or if a skipped script still
+// fails. A script that failed before the change and passes now does verify the revision.
 func (h healthChecker) provesNothing(ctx context.Context, a *attempt) bool {
 	var scripts []health.Check
 
@@ -186,7 +192,7 @@ func (h healthChecker) provesNothing(ctx context.Context, a *attempt) bool {
 		scripts = append(scripts, c)
 	}
 
-	// One that hangs must not run out the watchdog's timer.
+	// The watchdog gets no heartbeat while the scripts run, so a script that hangs must not use up its timeout.
 	ctx, cancel := context.WithTimeout(ctx, a.Rollout.UnhealthyTimeout()/2)
 	defer cancel()
 

@@ -1,5 +1,8 @@
-// Package update implements the node's side of spec.rollout: it decides which revision of a
-// NodeConfig the agent enforces, and applies a new one under the watchdog of package watchdog.
+// Package update implements the node's side of spec.rollout. It decides which revision of a NodeConfig the agent
+// enforces, and applies a new revision under a watchdog that rolls it back if the health checks fail.
+//
+// The node agent and the kata agent each have a Manager. The Manager reads the desired NodeConfigs from a Catalog, and
+// gets update slots from the controller through a Coordinator.
 package update
 
 import (
@@ -18,11 +21,12 @@ import (
 type Coordinator interface {
 	// Slot returns the slot that can be accepted, if any.
 	Slot() (v1alpha1.SlotSpec, bool)
-	// Accept publishes reports in phase Updating, by NodeConfig name. It fails if the slot was revoked.
+	// Accept accepts the slot g, and publishes the reports, which are in phase Updating and keyed by NodeConfig name.
+	// It fails if the slot was revoked.
 	Accept(ctx context.Context, g v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error
 	// Register lets the controller ask this node to probe others, even if it has no report.
 	Register()
-	// SetRollout publishes a report in the background. nil removes it.
+	// SetRollout publishes a report in the background. A nil report removes the entry.
 	SetRollout(name string, r *v1alpha1.NodeRollout)
 	// Rollouts returns the names of the NodeConfigs that have a report.
 	Rollouts() []string
@@ -34,13 +38,14 @@ type Coordinator interface {
 type Catalog interface {
 	// Sync reads the changes of the source.
 	Sync(ctx context.Context)
-	// Names returns the sorted names of the NodeConfigs that may continue a deleted one.
+	// Names returns the sorted names of the NodeConfigs among which the Manager looks for the new name of a renamed
+	// NodeConfig.
 	Names() []string
 	// Desired returns a rendered NodeConfig, or nil if it is unknown.
 	Desired(name string) *nodeconfig.Config
 	// Deleted reports whether a NodeConfig is known not to exist.
 	Deleted(name string) bool
-	// Invalidate reports that Manager.Enforced has changed for a NodeConfig.
+	// Invalidate tells the Catalog that the result of Manager.Enforced has changed for a NodeConfig.
 	Invalidate(name string)
 }
 
@@ -51,10 +56,10 @@ type Manager struct {
 	Catalog Catalog
 	// Coordinator is nil without a cluster. Updates then need no slot.
 	Coordinator Coordinator
-	// NodeChecker has the built-in health checks. It may be nil.
+	// NodeChecker provides the built-in health checks. It may be nil.
 	NodeChecker NodeChecker
-	// Kata selects the KataConfigs instead of the NodeConfigs. Two agents share the NodeState and
-	// the watchdog of a host, and the controller lets one of them update at a time.
+	// Kata makes the Manager handle the rollouts of KataConfigs instead of NodeConfigs. The node agent and the kata
+	// agent share the NodeState and the watchdog of a host, and the controller lets only one of them update at a time.
 	Kata bool
 
 	host        *nodeconfig.Applier
@@ -62,7 +67,7 @@ type Manager struct {
 	health      healthChecker
 	soakMonitor *soakMonitor
 	applied     map[string]*Applied             // not yet returned by Select
-	reports     map[string]v1alpha1.NodeRollout // as published, of the updated ones
+	reports     map[string]v1alpha1.NodeRollout // the published reports that are in phase Updated
 }
 
 // Applied describes the changes of a committed update.
@@ -74,15 +79,16 @@ type Applied struct {
 // Selection tells the agent which revision of a NodeConfig to enforce. For example, a node that waits for an update
 // slot keeps enforcing the previous revision.
 type Selection struct {
-	// Enforce is the content to run, or nil.
+	// Enforce is the content that the run must apply, or nil if there is none.
 	Enforce *nodeconfig.Config
-	// Outdated is set if Enforce is not the desired content.
+	// Outdated explains why Enforce is not the desired content. It is nil if Enforce is up to date.
 	Outdated error
-	// Applied is set once after an update.
+	// Applied describes the changes of an update. It is set only in the first Selection after that update.
 	Applied *Applied
 	// Note is a warning about the current revision.
 	Note string
-	// Updated is set if an update, with its restarts, has put Enforce in place.
+	// Updated is set if Enforce was applied by an update, including its restarts, rather than adopted because the host
+	// already matched.
 	Updated bool
 
 	checksum string // of the committed revision
@@ -120,7 +126,7 @@ func (m *Manager) Open(a *nodeconfig.Applier) (err error) {
 	return err
 }
 
-// command names the agent in the history.
+// command returns the name under which this agent's changes appear in the host's history.
 func (m *Manager) command() string {
 	if m.Kata {
 		return "keel kata-agent"
@@ -129,12 +135,13 @@ func (m *Manager) command() string {
 	return watchdog.AgentLockHolder
 }
 
-// owns reports whether a rollout is this agent's business.
+// owns reports whether this agent manages the named rollout. The kata agent manages those of KataConfigs, and the node
+// agent all others.
 func (m *Manager) owns(name string) bool {
 	return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) == m.Kata
 }
 
-// Enforced returns the revision that is enforced for c, or nil.
+// Enforced returns the committed revision of c on this node, or nil if there is none or c has no rollout.
 func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 	if !m.manages(c) {
 		return nil
@@ -143,7 +150,8 @@ func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 	return m.store.stateOf(c).Current
 }
 
-// manages reports whether c has a rollout. If c is invalid, its history decides.
+// manages reports whether c is updated through a rollout. An invalid c may have lost its spec.rollout, so it also
+// counts as managed if the node has stored a state for it. A NodeConfig in Audit mode is never managed.
 func (m *Manager) manages(c *nodeconfig.Config) bool {
 	if c == nil || c.Audit {
 		return false
@@ -203,9 +211,12 @@ func (m *Manager) forget(name string) {
 	m.publish(name, nil)
 }
 
-// Advance finishes an interrupted update, and then performs the one that has a slot. Without a
-// Coordinator it updates all candidates that are waiting. It blocks until the outcome is known,
-// so that no other NodeConfig changes the host meanwhile, and returns the names to run next.
+// Advance finishes any interrupted update, and then performs the update for which the node has a slot. Without a
+// Coordinator, it updates all candidates that are waiting. It also checks the units of recent updates, and removes the
+// state of deleted NodeConfigs.
+//
+// Advance blocks until the outcome is known, so that no other NodeConfig changes the host meanwhile. It returns the
+// names of the NodeConfigs that the agent must run next, to report their results.
 func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
 	for _, t := range m.store.takeInterrupted() {
 		m.Env.Log.Info("resuming an interrupted update", "target", t.String())
@@ -237,7 +248,7 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// slots returns the slots whose updates may begin.
+// slots returns the slots whose updates may begin. Without a Coordinator, it makes up one slot for each candidate.
 func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
@@ -250,7 +261,8 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	return slots
 }
 
-// update acts on a slot unless any part of it is outdated, and returns the NodeConfigs that must run.
+// update accepts slot s and performs its updates. It leaves the slot unused if any NodeConfig in it no longer matches
+// the slot, for example after an edit or a pause. It returns the names of the NodeConfigs that must run next.
 func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	bt := &batch{watchdog: m.store.watchdog(s.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
@@ -312,8 +324,9 @@ func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	return bt.names()
 }
 
-// rolloutUnder returns the spec.rollout that counts for a slot. Of a deleted NodeConfig, a node knows only the
-// one of its last run, and the controller the final one. They would never agree.
+// rolloutUnder returns the rollout settings with which c is updated in slot s. These are c's own, unless c was deleted.
+// In that case the node knows only the settings of its last run, while the controller has the final settings. If they
+// differed, the node would refuse every slot, so it follows the slot instead.
 func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
 
@@ -325,7 +338,8 @@ func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	return spec
 }
 
-// perform carries out an accepted batch. configs has the NodeConfig of each member.
+// perform applies a batch whose slot was accepted, and records the outcome. configs holds the NodeConfig of each
+// member, in the same order.
 func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.Config) {
 	for _, s := range bt.members {
 		m.soakMonitor.forget(s.Name)
@@ -346,8 +360,9 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 	}
 }
 
-// RecordRun adds the error of a run to the node's report, or removes it if message is empty. s is
-// what Select returned for that run.
+// RecordRun publishes the error of an ordinary run in NodeRollout.Error, so that the controller notices a revision that
+// fails after its update. An empty message clears the error, unless a unit failed in the soak period. s is what Select
+// returned for that run.
 func (m *Manager) RecordRun(name string, s Selection, message string) {
 	r, reported := m.reports[name]
 	if !reported || s.Outdated != nil || r.SlotID == 0 {

@@ -14,7 +14,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// rebootIfDue returns only if the batch needs no reboot, may have none, or has failed.
+// rebootIfDue reboots the host if the batch needs a reboot and the slot allows it. In that case it returns only on
+// failure, and the next agent continues the update after the boot. If a reboot is needed but not allowed, rebootIfDue
+// records that in the attempts and returns nil.
 func (r *run) rebootIfDue(ctx context.Context) error {
 	sentinel := r.manager.sentinelTime()
 	sentinelTouched := !sentinel.IsZero() && !sentinel.Equal(r.first().Sentinel)
@@ -50,18 +52,21 @@ func (r *run) rebootIfDue(ctx context.Context) error {
 	return errors.Join(required, r.reboot(ctx))
 }
 
-// unbootedArguments returns the kernel arguments for which a NodeConfig needs a reboot, even if it changes no file.
+// unbootedArguments returns the kernel arguments that c declares and the boot loader's files already have, but the
+// running kernel lacks. They need a reboot even if c changes no file. The result is nil unless the rollout allows a
+// reboot and checks kernel arguments.
 func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 	if c.Rollout.Disruption != v1alpha1.DisruptionReboot || c.Rollout.Skips(v1alpha1.CheckKernelArguments) {
 		return nil
 	}
 
-	spec, _ := c.Unpack() // a run reports the error
+	spec, _ := c.Unpack() // the run of the NodeConfig reports this error
 
 	return healthcheck.MissingArguments(m.Env.Root, &spec)
 }
 
-// requireArguments makes a batch boot into those arguments, and verify them as if it had added them.
+// requireArguments makes a batch reboot for the unbootedArguments of its members. It also removes those arguments from
+// the baseline, so that the health checks verify them as if the batch had added them.
 func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	before := &bt.first().Node
 
@@ -74,8 +79,8 @@ func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	}
 }
 
-// needsBoot reports whether a member asks for a reboot after a change, and may have made one. Only its
-// log knows what an earlier agent has done.
+// needsBoot reports whether a member has the disruption Reboot and may have changed the host. It reads the member's
+// undo log, because an earlier agent process may have made the change. An unreadable log counts as a change.
 func (r *run) needsBoot(s *state) bool {
 	records, err := r.manager.store.watchdog(s.Name).Log().Records()
 	isChange := func(record *host.UndoRecord) bool { return !record.Void && !record.IsOwn() }
@@ -84,8 +89,8 @@ func (r *run) needsBoot(s *state) bool {
 	return hasChanged && s.Attempt.Rollout.Disruption == v1alpha1.DisruptionReboot
 }
 
-// awaitEmptyNode has the controller drain the node once more. The change may have taken minutes, in
-// which someone can have uncordoned it.
+// awaitEmptyNode asks the controller to drain the node once more before a reboot, and waits for the confirmation.
+// Applying the change may have taken minutes, during which someone may have uncordoned the node.
 func (r *run) awaitEmptyNode(ctx context.Context) error {
 	s := r.members[0]
 	start := r.manager.Env.Now()
@@ -103,7 +108,8 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", timeout)
 		}
 
-		// The watchdog gets any other failure. The boot could hide this one.
+		// Stop at once on a decisive failure, because the reboot could hide it. Probe passes all other failures to the
+		// watchdog.
 		if _, failure := health.Probe(ctx, r.watchdog, checks, false); health.IsDecisive(failure) {
 			return failure
 		}
@@ -116,7 +122,8 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 	return nil
 }
 
-// reboot restarts the host, and waits for that to end this process.
+// reboot reboots the host, and waits for the shutdown to end this process. It returns only if the reboot cannot be
+// requested or the update is interrupted.
 func (r *run) reboot(ctx context.Context) error {
 	r.manager.Env.Log.Warn("rebooting to complete the update", "target", r.String())
 	err := r.watchdog.Reboot(ctx)

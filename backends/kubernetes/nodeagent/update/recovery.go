@@ -11,14 +11,16 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// maxOutages is how often a node excuses a revision. One whose damage outlasts its rollback looks like an outage too.
+// maxOutages is how many times a node retries a revision whose failure looked like an outage. There must be a limit,
+// because damage that outlasts the rollback looks like an outage too.
 const maxOutages = 2
 
 // recovery is the health of a node after a rollback.
 type recovery struct {
-	// failure is that of a check that still fails.
+	// failure is the error of a check that still fails, or nil if the node has recovered.
 	failure error
-	// isOutage is set if that check has caused the rollback, and depends on a server elsewhere.
+	// isOutage is set if the failing check is the one that caused the rollback, and depends on a remote server such as
+	// a registry.
 	isOutage bool
 }
 
@@ -35,7 +37,8 @@ func (m *Manager) awaitRecovery(ctx context.Context, bt *batch, cause string) re
 		return recovery{failure: await(checks)}
 	}
 
-	// The suspect runs as soon as the node is up, because the outage may be about to end.
+	// A remote check caused the rollback. Run it again as soon as the quick checks show that the node is up. If it ran
+	// later, an outage might have ended, and the revision would be blamed for it.
 	quick, _ := health.SplitSlow(checks)
 
 	failure := await(quick)
@@ -49,7 +52,8 @@ func (m *Manager) awaitRecovery(ctx context.Context, bt *batch, cause string) re
 	return recovery{failure: failure, isOutage: strings.HasPrefix(report.OneLine(failure), checks[i].Name+": ")}
 }
 
-// excuseLastFailure lets the node try the revision of its attempt again, once its checks pass.
+// excuseLastFailure marks the latest failure as caused by an outage, so that the node tries the revision again once its
+// checks pass. It does so at most maxOutages times for the same content.
 func (s *state) excuseLastFailure(outage error) {
 	if s.Unrecovered == nil || s.Attempt.isJoin() {
 		return

@@ -9,7 +9,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// followRename passes the last update of a deleted NodeConfig to one with the same content, which can then undo it.
+// followRename handles a NodeConfig that was renamed, which the node sees as one deleted NodeConfig and another with
+// the same content. It moves the state and the undo log of the last update to the new name, so that the update can
+// still be undone.
 func (m *Manager) followRename(ctx context.Context, deleted string) {
 	old, err := m.store.load(deleted)
 	if err != nil || old.SlotID == 0 || old.Current == nil || old.Attempt != nil {
@@ -36,7 +38,8 @@ func (m *Manager) followRename(ctx context.Context, deleted string) {
 	}
 }
 
-// successorOf returns the state with which c continues a deleted NodeConfig, or nil if it does not.
+// successorOf returns the state with which c takes over the last update of a deleted NodeConfig, whose state is old. It
+// returns nil if c cannot take over, for example because its content differs or it has an update of its own.
 func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
 		return nil
@@ -63,8 +66,8 @@ func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	return s
 }
 
-// replace gives the directory of a deleted NodeConfig to its successor. If that is interrupted, the successor adopts
-// its revision again, at worst without the undo log.
+// replace moves the state directory of a deleted NodeConfig, with its undo log, to the successor. If the move is
+// interrupted, the successor adopts its revision again, at worst without the undo log.
 func (st *store) replace(ctx context.Context, deleted string, successor *state) error {
 	from := st.watchdog(deleted)
 	log := from.Log()
@@ -74,7 +77,8 @@ func (st *store) replace(ctx context.Context, deleted string, successor *state) 
 		return err
 	}
 
-	// An undo must not bring back the inventory of the old name, which would then be pruned.
+	// Mark the changes to the old name's inventory as already reverted. If an undo restored that inventory, the agent
+	// would find a deleted NodeConfig in it, and prune its objects.
 	list := inventory.ListPath(nodeconfig.FileName(deleted))
 	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Path() != list })
 

@@ -17,22 +17,24 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// joinAttempts is how often a join repeats what has failed, if nothing else has succeeded meanwhile.
+// joinAttempts is how many passes over a join's members may apply nothing new before the join fails.
 const joinAttempts = 3
 
-// run is one process's work on a pending batch.
+// A run applies and verifies a pending batch within one agent process. After a restart of the agent or a reboot, a new
+// run continues the same batch.
 type run struct {
 	*batch
 	manager *Manager
 	checks  []health.Check
 
-	// These are by NodeConfig name, once its change is applied. unitChecks are those for the listed units.
+	// applied and unitChecks are keyed by NodeConfig name, and have an entry once that member is applied. unitChecks
+	// holds the checks for the units in spec.services and spec.reload.
 	applied    map[string]*Applied
 	unitChecks map[string][]health.Check
 }
 
-// attempt applies, verifies and commits the batch. An error is the reason to roll back.
-// Every step can be repeated, so the same code resumes after a restart or a planned boot.
+// attempt applies, verifies and commits the batch. If it returns an error, the caller must roll back. Every step can
+// safely be repeated, so the same code resumes the update after a restart of the agent or a planned reboot.
 func (r *run) attempt(ctx context.Context) error {
 	if !r.isIntact() {
 		return errors.New("the agent's record of the update is lost")
@@ -68,7 +70,8 @@ func (r *run) attempt(ctx context.Context) error {
 	return nil
 }
 
-// interrupted returns an error once the update must not continue.
+// interrupted returns an error if the update must stop: a NodeConfig of the batch was deleted, the watchdog has aborted
+// the update, or ctx is cancelled.
 func (r *run) interrupted(ctx context.Context) error {
 	r.manager.Catalog.Sync(ctx)
 
@@ -90,15 +93,15 @@ func (r *run) interrupted(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// pause waits for the next check.
+// pause sleeps until the next round of health checks, and returns an error if the update must stop.
 func (r *run) pause(ctx context.Context) error {
 	_ = wait.Sleep(ctx, health.Interval) // interrupted checks ctx
 
 	return r.interrupted(ctx)
 }
 
-// lock takes the host lock unless the watchdog has taken over, so that the agent never
-// writes after a rollback.
+// lock acquires the host lock. It fails if the update was interrupted meanwhile, so that the agent never writes after
+// the watchdog has rolled back.
 func (r *run) lock(ctx context.Context) (func(), error) {
 	unlock, err := r.manager.Env.Lock(ctx, r.manager.host.Tree, watchdog.AgentLockHolder)
 	if err != nil {
@@ -113,8 +116,9 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 	return unlock, nil
 }
 
-// applyAll changes the host while the checks run in the background. A join goes on after a failure and comes
-// back to it, because a NodeConfig may need what a younger one provides.
+// applyAll applies all members, while the quick health checks run in the background. In a join, it continues with the
+// other members after a failure and then retries the failed member, because a NodeConfig may depend on something that a
+// younger NodeConfig provides.
 func (r *run) applyAll(ctx context.Context) error {
 	monitor, stop := context.WithCancel(ctx)
 
@@ -165,7 +169,8 @@ func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error)
 			return false, cause
 		}
 
-		// A second attempt would find the administrators locked out already, and not object.
+		// Only a join retries, and never after a lockout: the second attempt would find the administrators already
+		// locked out, and so the lockout check would let the change pass.
 		if !s.Attempt.isJoin() || transaction.IsLockout(err) {
 			return false, &memberError{name: s.Name, err: err}
 		}
@@ -178,7 +183,8 @@ func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error)
 	return true, failure
 }
 
-// apply makes the change of one member. The Err of the result is nil or asks for a reboot.
+// apply changes the host to the new revision of one member. If it succeeds, the Err field of the result is either nil
+// or a request for a reboot.
 func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	for r.manager.Catalog.Desired(s.Name) == nil { // a new agent has not synced yet
 		if err := r.pause(ctx); err != nil {
@@ -191,9 +197,9 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 		return nil, err
 	}
 
-	r.manager.host.Handlers.Forget() // another member may have changed what was queried
+	r.manager.host.Handlers.Forget() // drop cached queries, which another member may have made outdated
 
-	listed := r.manager.host.Units(c) // those of pruned objects are unknown afterwards
+	listed := r.manager.host.Units(c) // read first: afterwards, the units of pruned objects are unknown
 
 	change := transaction.New(r.manager.Env, r.manager.host.Tree, transaction.Options{
 		Command:  r.manager.command(),
@@ -216,7 +222,7 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	}
 
 	res := drift.Ensure(ctx, s.target(h, c), options)
-	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
+	for errors.As(res.Err, new(*drift.Wait)) { // for example, the package manager is locked
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
@@ -234,7 +240,8 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	return &Applied{res, h.Restarted}, err
 }
 
-// target returns the target of the update. The history gets the checks that passed before it.
+// target returns the drift target that applies c. Its entry in the host's history lists only the health check scripts
+// that passed before the update, and the units that were running then.
 func (s *state) target(a *nodeconfig.Applier, c *nodeconfig.Config) drift.Planner {
 	target := a.Target(c.Name, c)
 
@@ -253,7 +260,7 @@ func (s *state) target(a *nodeconfig.Applier, c *nodeconfig.Config) drift.Planne
 func (r *run) verify(ctx context.Context) error {
 	minReady := r.first().Rollout.MinReady()
 
-	// The units come first, because they know the cause.
+	// Put the unit checks first. Only the first failure is reported, and a failed unit explains the cause best.
 	var checks []health.Check
 	for _, s := range r.members {
 		checks = append(checks, r.unitChecks[s.Name]...)
@@ -272,8 +279,9 @@ func (r *run) verify(ctx context.Context) error {
 	return r.recordVerification(ctx, unusable)
 }
 
-// recordVerification stores whether the update counts as verified, and its soak period, before it is committed. The
-// agent may die in between. unusable are the checks that an outage elsewhere has taken away.
+// recordVerification stores whether the update counts as verified, and its soak period. It runs before the commit,
+// because the agent may die between the commit and the next write of the state. unusable lists the checks that stopped
+// giving a result during the update, for example because of an outage elsewhere.
 func (r *run) recordVerification(ctx context.Context, unusable []*backgroundCheck) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt

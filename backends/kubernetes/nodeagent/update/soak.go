@@ -16,13 +16,14 @@ import (
 const (
 	// soakInterval is how often the units of a committed update are checked.
 	soakInterval = 2 * time.Second
-	// The pause between two checks of a node that has not recovered doubles within these limits.
+	// While a node has not recovered from a rollback, the pause between two rounds of checks doubles from
+	// minRecoveryPause up to maxRecoveryPause.
 	minRecoveryPause = 5 * time.Second
 	maxRecoveryPause = 2 * time.Minute
 )
 
-// soakMonitor follows updates that have ended: a committed one may still fail, and a node may recover late
-// from a rollback. Its maps are by NodeConfig name.
+// soakMonitor keeps watching the node after an update has ended. The units of a committed update may still fail, and a
+// node may recover some time after a rollback. The maps are keyed by NodeConfig name.
 type soakMonitor struct {
 	env     plugin.Env
 	catalog Catalog
@@ -34,32 +35,34 @@ type soakMonitor struct {
 	lateErrors map[string]lateError
 }
 
-// soak watches the units of a committed update while other nodes may be following its example.
-// It makes no requests to the API server.
+// A soak is the period after a commit in which the agent keeps checking the update's units, because the rollout may
+// meanwhile be applying the same revision to other nodes. The checks make no requests to the API server.
 type soak struct {
 	*soakRecord
 	checks []health.Check
 	next   time.Time
-	// wasDown tolerates one observation of a unit that someone is restarting.
+	// wasDown is set if a unit was inactive at the previous check. A unit must be inactive twice in a row to fail the
+	// soak period, because someone may just be restarting it.
 	wasDown bool
 }
 
-// soakRecord lets the next agent continue a soak period.
+// soakRecord is the stored part of a soak period, from which the next agent can continue it.
 type soakRecord struct {
 	Checksum  string    `json:"checksum"` // of the revision
 	Units     []string  `json:"units"`
 	Until     time.Time `json:"until"`
 	Boot      string    `json:"boot,omitempty"`
 	Sensitive bool      `json:"sensitive,omitempty"`
-	// Failure is the error that has ended it.
+	// Failure is the error that has ended the soak period, if any.
 	Failure string `json:"failure,omitempty"`
 }
 
-// lateError is what has gone wrong with a committed revision.
+// lateError is an error that occurred after a revision was committed.
 type lateError struct {
 	checksum string
 	message  string
-	// lasting errors stay although later runs succeed: a unit that crashes is up most of the time.
+	// lasting is set if successful runs must not clear the error. A unit that keeps crashing is up most of the time, so
+	// a successful run does not show that the problem is gone.
 	lasting bool
 }
 
@@ -84,8 +87,8 @@ func (m *soakMonitor) forget(name string) {
 	delete(m.lateErrors, name)
 }
 
-// resumeSoaks continues what an earlier agent was watching. A boot ends a soak period, because a
-// unit may then start late, or on demand.
+// resumeSoaks continues the soak periods of an earlier agent, and restores the errors of those that failed. A reboot
+// ends a soak period, because afterwards a healthy unit may start late or only on demand.
 func (m *soakMonitor) resumeSoaks() {
 	for name, record := range m.store.storedSoaks {
 		switch {
@@ -112,7 +115,7 @@ func (r *soakRecord) lastingError() lateError {
 	return lateError{checksum: r.Checksum, message: r.Failure, lasting: true}
 }
 
-// failSoak ends a soak period with an error, which stays for as long as the content does.
+// failSoak ends a soak period with an error. The node reports that error until the content of the NodeConfig changes.
 func (m *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
 	record := m.soaks[name].soakRecord
 	record.Failure = nodeconfig.Truncate(health.Describe(cause), maxMessage)
@@ -131,7 +134,8 @@ func (m *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
 	}
 }
 
-// checkSoaks returns the NodeConfigs whose units have failed.
+// checkSoaks runs the unit checks that are due, and ends the soak periods that have expired. It returns the names of
+// the NodeConfigs whose units have just failed.
 func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	now := m.env.Now()
 
@@ -159,7 +163,8 @@ func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	return failed
 }
 
-// noteRun keeps the error of a run, which is empty after a success, unless that content has a lasting one.
+// noteRun records the error message of a run, which is empty after a success. It does not replace a lasting error of
+// the same content.
 func (m *soakMonitor) noteRun(name, checksum, message string) {
 	if late := m.lateErrors[name]; !late.lasting || late.checksum != checksum {
 		m.lateErrors[name] = lateError{checksum: checksum, message: message}
@@ -175,8 +180,9 @@ func (m *soakMonitor) lateError(name, checksum string) string {
 	return ""
 }
 
-// checkRecoveries corrects the reports of rollbacks that were complete, but whose checks passed late,
-// for example because the API server was down. It returns the NodeConfigs concerned.
+// checkRecoveries repeats the health checks that still failed after an otherwise complete rollback, for example because
+// the API server was down. Once they pass, it changes the outcome from Failed to RolledBack. It returns the names of
+// the NodeConfigs that have recovered.
 func (m *soakMonitor) checkRecoveries(ctx context.Context) (recovered []string) {
 	for name, timer := range m.store.recovering {
 		c := m.catalog.Desired(name)

@@ -24,34 +24,36 @@ const (
 	stateFile = "state"
 	// maxFailures is how many failed revisions a node remembers for each NodeConfig.
 	maxFailures = 16
-	// maxMessage is the limit of NodeRollout.Message.
+	// maxMessage is the maximum length of NodeRollout.Message.
 	maxMessage = 512
-	// rolledBack begins the message of a complete rollback.
+	// rolledBack is the prefix of the message after a complete rollback.
 	rolledBack = "rolled back: "
 )
 
-// state is the history of one NodeConfig on this host. It may hold Secret data.
+// state is the stored rollout state of one NodeConfig on this host: the committed revision, the update in progress and
+// earlier failures. It may hold Secret data.
 type state struct {
 	Name string    `json:"name"`
 	UID  types.UID `json:"uid"`
 
 	Current  *nodeconfig.Revision `json:"current,omitempty"`
-	Previous *nodeconfig.Revision `json:"previous,omitempty"` // what the undo log returns to
-	// SlotID is the slot that made Current. It is 0 if there is no undo log for it.
+	Previous *nodeconfig.Revision `json:"previous,omitempty"` // the revision that an undo restores
+	// SlotID is the ID of the slot in which Current was applied. It is 0 if there is no undo log for Current.
 	SlotID int64 `json:"slotID,omitempty"`
-	// Disruptive is set if a repair of Current needs a drain.
+	// Disruptive is set if correcting drift from Current requires a drain.
 	Disruptive bool `json:"disruptive,omitempty"`
-	// RebootFields still differ, because they need a reboot that the rollout did not allow.
+	// RebootFields lists the fields that still differ from Current, because they need a reboot that the rollout did not
+	// allow.
 	RebootFields []string `json:"rebootFields,omitempty"`
 	Note         string   `json:"note,omitempty"`
-	// Unverified and Irreversible describe the update that made Current; see v1alpha1.NodeRollout.
+	// Unverified and Irreversible describe the update that applied Current; see v1alpha1.NodeRollout.
 	Unverified   bool   `json:"unverified,omitempty"`
 	Irreversible string `json:"irreversible,omitempty"`
-	// RanBefore are the listed units that were running before that update.
+	// RanBefore names the units of spec.services and spec.reload that were running before that update.
 	RanBefore []string `json:"ranBefore,omitempty"`
-	// Soak is the watch over the units of the latest update.
+	// Soak is the soak period of the latest update, in which its units are still watched.
 	Soak *soakRecord `json:"soak,omitempty"`
-	// PodPorts is store.podPorts as of the last wait for a drain.
+	// PodPorts is a stored copy of store.podPorts, from the last time that this NodeConfig waited for a drain.
 	PodPorts []int `json:"podPorts,omitempty"`
 
 	Seen    seenContent    `json:"seen,omitzero"`
@@ -60,19 +62,21 @@ type state struct {
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
 	LastFailed bool      `json:"lastFailed,omitempty"`
-	// JoinError is why the latest batch failed, if that was a join.
+	// JoinError is why the latest update failed, if its slot was a join.
 	JoinError string `json:"joinError,omitempty"`
-	// Damage is the health before an update whose rollback was incomplete. Until another update
-	// commits, the host counts as broken even if it matches the spec.
+	// Damage is set after an incomplete rollback, and holds the node's health from before the failed update. While it
+	// is set, the host counts as broken even if it matches the spec. It is cleared when another update commits or the
+	// node recovers.
 	Damage *baseline `json:"damage,omitempty"`
-	// Unrecovered is set if that rollback restored everything, and only the checks still failed.
+	// Unrecovered is set if that rollback restored everything, but the health checks still failed afterwards.
 	Unrecovered *unrecovered `json:"unrecovered,omitempty"`
 
 	leaving bool  // see nodeconfig.Config.Leaving
 	lost    error // the stored state was unreadable
 }
 
-// seenContent is the latest content that the node has seen.
+// seenContent identifies the latest rendered content that the node has seen, with the first and the latest revision ID
+// that this content has had; see Manager.noteRevision.
 type seenContent struct {
 	FirstID       string `json:"firstID"`
 	LatestID      string `json:"latestID"`
@@ -81,7 +85,7 @@ type seenContent struct {
 	CheckSettings string `json:"checkSettings,omitempty"`
 }
 
-// historyEntry is stored for a v1alpha1.RevisionRecord.
+// historyEntry is the stored form of a v1alpha1.RevisionRecord.
 type historyEntry struct {
 	Revision   string         `json:"revision"`
 	Generation int64          `json:"generation"`
@@ -89,7 +93,7 @@ type historyEntry struct {
 	Time       time.Time      `json:"time"`
 }
 
-// unrecovered is a rollback whose checks have yet to pass.
+// unrecovered describes a rollback after which the health checks have not passed yet.
 type unrecovered struct {
 	Attempt attempt `json:"attempt"`
 	Cause   string  `json:"cause"`
@@ -102,7 +106,8 @@ type attempt struct {
 	Slot       v1alpha1.SlotSpec    `json:"slot"`
 	Rollout    v1alpha1.Rollout     `json:"rollout"`
 	Sensitive  bool                 `json:"sensitive,omitempty"`
-	// RemovesSecret is set if the undo log must not outlast the commit.
+	// RemovesSecret is set if the update removes a file with Secret data. The undo log then holds a copy of that file,
+	// and must be deleted after the commit.
 	RemovesSecret bool `json:"removesSecret,omitempty"`
 	baseline
 	// Sentinel is the modification time of rebootSentinel before the update.
@@ -110,11 +115,12 @@ type attempt struct {
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
 	RebootFields   []string  `json:"rebootFields,omitempty"`
 	Unverified     bool      `json:"unverified,omitempty"`
-	// Untested explains Unverified, if a check has said why it is unusable.
+	// Untested is the reason for Unverified, if a check has explained why it could not be used.
 	Untested string `json:"untested,omitempty"`
-	// CheckSettings are those of Rollout before batch.align.
+	// CheckSettings is the result of Rollout.CheckSettings before batch.align merged the settings of all members.
 	CheckSettings string `json:"checkSettings,omitempty"`
-	// Unbooted is set if the files had a kernel argument already, but the kernel did not.
+	// Unbooted is set if a declared kernel argument was already in the boot loader's files before the update, but not
+	// in the running kernel. The update then reboots even if it changes no file.
 	Unbooted bool `json:"unbooted,omitempty"`
 	// Bystander is set if the batch has failed because of another NodeConfig.
 	Bystander bool `json:"bystander,omitempty"`
@@ -125,14 +131,16 @@ func (a *attempt) isJoin() bool { return a.Slot.Purpose == v1alpha1.PurposeJoin 
 // baseline is the health of a node before an update.
 type baseline struct {
 	health.Baseline
-	// Running are the listed units that must stay active.
+	// Running names the units of spec.services and spec.reload that must stay active.
 	Running []string             `json:"running,omitempty"`
 	Node    healthcheck.Baseline `json:"node,omitzero"`
 }
 
-// owes reports whether a check passed before the damage. b may be nil.
+// owes reports whether a check was usable in this baseline, and so must pass again after the next update even if it
+// fails now. It returns false if b is nil.
 func (b *baseline) owes(check string) bool { return b != nil && !slices.Contains(b.Skipped, check) }
 
+// failure records a revision that has failed on this node, so that the node does not try it again.
 type failure struct {
 	Revision      string         `json:"revision"`
 	Checksum      string         `json:"checksum"`
@@ -140,7 +148,8 @@ type failure struct {
 	CheckSettings string         `json:"checkSettings,omitempty"`
 	Phase         v1alpha1.Phase `json:"phase"`
 	Message       string         `json:"message"`
-	// Outage is set if the same check has failed without the change. The revision then gets another attempt.
+	// Outage is set if the check that caused the rollback still failed afterwards, which points to an outage elsewhere.
+	// The revision then gets another attempt.
 	Outage bool `json:"outage,omitempty"`
 }
 
@@ -157,7 +166,7 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 		Message:            nodeconfig.Truncate(message, maxMessage),
 	}
 
-	// After an undo, a check of what the revision provided is bound to fail.
+	// Do not report the node as unhealthy after an undo: a check that depends on the undone revision is bound to fail.
 	r.Unhealthy = s.Unrecovered != nil && !s.Unrecovered.Attempt.Slot.Rollback
 
 	if s.Current != nil {
@@ -232,7 +241,8 @@ func (s *state) updating() v1alpha1.NodeRollout {
 	return s.report(s.Attempt.Generation, s.Attempt.Revision.ID, v1alpha1.PhaseUpdating, "")
 }
 
-// commit makes the attempt the current revision.
+// commit makes the revision of s.Attempt the current revision. irreversible lists the changes that an undo cannot
+// revert.
 func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
 
@@ -266,7 +276,9 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.addHistory(a.Revision.ID, a.Generation, v1alpha1.PhaseUpdated, now)
 }
 
-// fail records that the attempt must not be repeated, unless it says nothing about the revision.
+// fail records that s.Attempt has failed, so that the node does not try the same revision again. There are two
+// exceptions, in which the revision is not to blame: if another member of the batch caused the failure, no failure is
+// recorded, and a failed join only sets JoinError.
 func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 
@@ -298,21 +310,23 @@ func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	s.addHistory(a.Revision.ID, a.Generation, phase, now)
 }
 
-// store keeps the states on the host rather than in memory, because they hold rendered files.
+// store loads and saves the state of each NodeConfig. It reads a state from the host whenever needed instead of caching
+// it, because states hold rendered files and can be large.
 type store struct {
 	tree        *host.Tree
 	env         plugin.Env
 	known       map[string]bool          // by NodeConfig name
-	unsaved     map[string]state         // for example because the disk is full
+	unsaved     map[string]state         // states that could not be written, as on a full disk
 	recovering  map[string]recoveryTimer // the states with Unrecovered
 	interrupted []*state
-	// podPorts are those of the pods that drains have taken from the node.
+	// podPorts are the TCP ports on which the node's pods listened before drains evicted them.
 	podPorts []int
-	// storedSoaks are those that an earlier agent has left, by NodeConfig name.
+	// storedSoaks are the soak periods that an earlier agent has stored, by NodeConfig name.
 	storedSoaks map[string]*soakRecord
 }
 
-// openStore reads the states whose names owns accepts.
+// openStore reads the states on a host, and finds the updates that were interrupted. It skips the names for which owns
+// returns false.
 func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*store, error) {
 	st := &store{
 		tree:       tree,
@@ -356,7 +370,7 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 	return st, err
 }
 
-// add indexes a state.
+// add records that s exists, and schedules health checks for it if the node has not recovered from its rollback.
 func (st *store) add(s *state) {
 	st.known[s.Name] = true
 
@@ -365,7 +379,8 @@ func (st *store) add(s *state) {
 	}
 }
 
-// notePodPorts keeps ports for the checks of all later updates, because evicted pods need not return soon.
+// notePodPorts remembers the ports on which the node's pods listen before a drain. The checks of all later updates test
+// these ports, because the evicted pods may not have returned by then.
 func (st *store) notePodPorts(ctx context.Context, s *state, ports []int) {
 	st.podPorts = healthcheck.MergePorts(ports, st.podPorts)
 
@@ -406,7 +421,7 @@ func (st *store) watchdog(name string) *watchdog.Watchdog {
 func (st *store) has(name string) bool { return st.known[name] }
 func (st *store) names() []string      { return slices.Collect(maps.Keys(st.known)) }
 
-// load returns a copy of the state under a name. It is empty if there is none.
+// load returns a copy of the state that is stored under name, or an empty state if there is none.
 func (st *store) load(name string) (s state, err error) {
 	s, unsaved := st.unsaved[name]
 	if !unsaved && st.has(name) {
@@ -416,7 +431,8 @@ func (st *store) load(name string) (s state, err error) {
 	return s, err
 }
 
-// stateOf returns a copy of c's state. It is empty if it belongs to a deleted NodeConfig.
+// stateOf returns a copy of c's state. It returns a new, empty state if the stored state is unreadable, or belongs to a
+// deleted NodeConfig with the same name.
 func (st *store) stateOf(c *nodeconfig.Config) *state {
 	s, err := st.load(c.Name)
 	if err != nil || s.Name != c.Name || s.UID != c.UID {

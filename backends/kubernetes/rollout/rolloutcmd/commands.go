@@ -1,4 +1,6 @@
-// Package rolloutcmd implements the keel rollout commands.
+// Package rolloutcmd implements the keel rollout commands for NodeConfigs and KataConfigs. The CLI registers them
+// through Kinds. A kind holds what differs between the two types of object, and each command opens a session with the
+// cluster for the object that the user has named.
 package rolloutcmd
 
 import (
@@ -30,11 +32,12 @@ const (
 	pollInterval   = time.Second
 )
 
-// A kind is a kind of object with rollouts.
+// A kind describes a type of object that has rollouts: NodeConfig or KataConfig.
 type kind struct {
-	name    string // "NodeConfig"
-	example string // the name of an object, for help
-	// get returns an object, and the NodeConfig that stands for it in rollouts. They share spec.rollout.
+	name    string // such as "NodeConfig"
+	example string // an object name for the examples in the help text
+	// get fetches the session's object, and also returns the NodeConfig that represents the object in rollouts. Both
+	// point to the same spec.rollout, so an edit through the NodeConfig changes the object.
 	get func(ctx context.Context, s *session) (client.Object, *v1alpha1.NodeConfig, error)
 }
 
@@ -51,7 +54,7 @@ func nodeConfigKind() kind {
 func Kinds() []plugin.RolloutKind {
 	kataActions := kataConfigKind().actions()
 	for verb, action := range kataActions {
-		action.Long = "" // it is that of a NodeConfig
+		action.Long = "" // the text would repeat the help for NodeConfigs
 		action.Example, _, _ = strings.Cut(action.Example, "\n")
 		kataActions[verb] = action
 	}
@@ -90,7 +93,7 @@ func (k kind) actions() map[plugin.RolloutVerb]plugin.RolloutAction {
 	}
 }
 
-// examples returns a command line for each set of flags.
+// examples returns the examples for a command's help: one line without flags, and one line for each entry of flags.
 func (k kind) examples(verb string, flags ...string) string {
 	command := "  keel rollout " + verb + " " + strings.ToLower(k.name) + "/" + k.example
 	lines := []string{command}
@@ -122,7 +125,8 @@ func (k kind) editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin
 	}
 }
 
-// editRollout patches spec.rollout, and warns if that is not enough to update nodes.
+// editRollout applies edit to spec.rollout and patches the object. It prints a warning if nodes will still not update,
+// for example because the object is suspended.
 func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alpha1.Rollout)) error {
 	object, nc, err := s.kind.get(ctx, s)
 	if err != nil {
@@ -136,7 +140,8 @@ func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alp
 	base := object.DeepCopyObject().(client.Object)
 	edit(nc.Spec.Rollout)
 
-	if err := s.Patch(ctx, object, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
+	// Use no optimistic lock. Agents keep writing the status, which would cause conflicts.
+	if err := s.Patch(ctx, object, client.MergeFrom(base)); err != nil {
 		return kubeclient.ExitError(err)
 	}
 
@@ -160,7 +165,7 @@ func (s *session) noRollout() error {
 	return report.Invalid(fmt.Errorf("%s %s has no rollout: %s", s.kind.name, s.name, remedy))
 }
 
-// session is a connection to a cluster, for the object that the arguments name.
+// session is a connection to a cluster, together with the object that the command line names.
 type session struct {
 	client.Client
 	kind   kind
@@ -170,14 +175,14 @@ type session struct {
 	warned map[string]bool
 	outage apiOutage
 
-	// These belong to lacksController.
+	// These fields hold the state of lacksController.
 	lease           controller.LeaseWatch
 	leaseNamespaces []string
 	leaseSearchErr  error
 	controllerSeen  time.Time
 }
 
-// argument returns how a command line names the object.
+// argument returns the object's name as keel rollout expects it: NAME for a NodeConfig, and otherwise KIND/NAME.
 func (s *session) argument() string {
 	if s.kind.name == v1alpha1.Kind {
 		return s.name
@@ -186,7 +191,7 @@ func (s *session) argument() string {
 	return strings.ToLower(s.kind.name) + "/" + s.name
 }
 
-// warn prints each warning once.
+// warn prints a warning to stderr, unless the session has already printed the same text.
 func (s *session) warn(text string) {
 	if s.warned[text] {
 		return
@@ -230,13 +235,14 @@ func (k kind) connect(env plugin.Env, name string, flags kubeclient.Flags) (*ses
 	}, err
 }
 
-// nodeConfig returns the object, or the NodeConfig that stands for it.
+// nodeConfig fetches the session's object. For a KataConfig, it returns the NodeConfig that represents the KataConfig
+// in rollouts.
 func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {
 	_, nc, err := s.kind.get(ctx, s)
 	return nc, err
 }
 
-// withRollout is nodeConfig for commands that need spec.rollout.
+// withRollout is like nodeConfig, but returns an error if rollouts are not enabled for the object.
 func (s *session) withRollout(ctx context.Context) (*v1alpha1.NodeConfig, error) {
 	nc, err := s.nodeConfig(ctx)
 	if err == nil && !rollout.Enabled(nc) {
@@ -246,7 +252,7 @@ func (s *session) withRollout(ctx context.Context) (*v1alpha1.NodeConfig, error)
 	return nc, err
 }
 
-// selectedNodes returns the nodes of nc with their reports.
+// selectedNodes returns the nodes that nc selects, together with their NodeStates.
 func (s *session) selectedNodes(ctx context.Context, nc *v1alpha1.NodeConfig) ([]*rollout.Node, error) {
 	var nodes corev1.NodeList
 	err := s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)})
@@ -262,7 +268,7 @@ func (s *session) selectedNodes(ctx context.Context, nc *v1alpha1.NodeConfig) ([
 	return rollout.Join(nodes.Items, states.Items), nil
 }
 
-// policy returns the RolloutPolicy, which is empty if there is none.
+// policy returns the RolloutPolicy, or an empty policy if none exists.
 func (s *session) policy(ctx context.Context) (*v1alpha1.RolloutPolicy, error) {
 	policy := new(v1alpha1.RolloutPolicy)
 	err := s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, policy)

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// orphaned says what the object has left on the nodes, or returns "".
+// orphaned describes what the NodeConfig has left on the nodes but no longer declares. It returns "" if there is
+// nothing, and for a KataConfig.
 func (s *session) orphaned(ctx context.Context) (string, error) {
 	if s.kind.name != v1alpha1.Kind {
 		return "", nil
@@ -34,9 +35,10 @@ func (s *session) warnOfLeftovers(ctx context.Context, nc *v1alpha1.NodeConfig) 
 	return err
 }
 
-// withLeftovers adds what has stayed on the nodes, if anything, to the reason why a command can do nothing.
+// withLeftovers takes the error that explains why a command can do nothing. If the NodeConfig has left orphaned objects
+// on the nodes, it adds a description of them and the command that prunes them.
 func (s *session) withLeftovers(ctx context.Context, err error) error {
-	description, _ := s.orphaned(ctx) // err matters more
+	description, _ := s.orphaned(ctx) // ignore a failure here, so that it does not hide err
 	if description == "" {
 		return err
 	}
@@ -46,7 +48,8 @@ func (s *session) withLeftovers(ctx context.Context, err error) error {
 	return &report.ExitError{Code: report.ExitFailed, Err: err}
 }
 
-// progressOfDeleted is progress for a NodeConfig that does not exist. It returns notFound if nothing is left of it.
+// progressOfDeleted is like progress, but for a NodeConfig that does not exist. If the NodeConfig is not being pruned
+// and no agent still has to react, it returns the error notFound, extended by withLeftovers.
 func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line string, done bool, err error) {
 	policy, err := s.policy(ctx)
 	if err != nil {
@@ -58,7 +61,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 		return "", false, err
 	}
 
-	// An agent removes its report when it has dealt with the deletion.
+	// An agent removes its report once it has handled the deletion, so a node with a report is still pending.
 	var pending, alive []string
 
 	for _, n := range nodes {
@@ -91,7 +94,8 @@ func (s *session) progressOfPruning(
 ) (line string, done bool, err error) {
 	progress := rollout.Progress(policy, v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout))
 
-	// Without spec.rollout, agents have no report until they have seen the deletion, which they spread out.
+	// For a NodeConfig without spec.rollout, an agent has no report until it has noticed the deletion. Agents stagger
+	// their runs, so the absence of reports means nothing for this long.
 	const noticeTime = 70 * time.Second
 
 	switch {

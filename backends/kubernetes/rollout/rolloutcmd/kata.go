@@ -35,7 +35,8 @@ func (s *session) kataConfig(ctx context.Context) (*v1alpha1.KataConfig, error) 
 	return kc, kubeclient.ExitError(s.Get(ctx, client.ObjectKey{Name: s.name}, kc))
 }
 
-// kataContent returns the KataConfig and its content, which is nil if it is missing or may not be read.
+// kataContent returns the KataConfig and the content of its source. The content is nil if the source is missing, or if
+// the user may not read it.
 func (s *session) kataContent(ctx context.Context) (*v1alpha1.KataConfig, []byte, error) {
 	kc, err := s.kataConfig(ctx)
 	if err != nil {
@@ -53,7 +54,7 @@ func (s *session) kataContent(ctx context.Context) (*v1alpha1.KataConfig, []byte
 	return kc, katasource.Content(source, kc.Spec.Source.Key), kubeclient.ExitError(client.IgnoreNotFound(err))
 }
 
-// latestKataRevision is latestRevision for a KataConfig.
+// latestKataRevision implements latestRevision for a KataConfig.
 func (s *session) latestKataRevision(ctx context.Context) (string, error) {
 	kc, content, err := s.kataContent(ctx)
 	if err != nil || content == nil || kc.Spec.Rollout == nil {
@@ -63,7 +64,8 @@ func (s *session) latestKataRevision(ctx context.Context) (string, error) {
 	return nodeconfig.RevisionID(katasource.NodeConfig(kc, content))
 }
 
-// kataSurvey returns the controller's summary if that describes a generation and the current content.
+// kataSurvey returns the controller's summary from the status of the KataConfig. It returns nil if that summary does
+// not yet describe the given generation and the current content of the source.
 func (s *session) kataSurvey(ctx context.Context, generation int64) (*controller.ConfigSurvey, error) {
 	kc, content, err := s.kataContent(ctx)
 	if err != nil {

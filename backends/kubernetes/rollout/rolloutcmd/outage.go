@@ -11,21 +11,23 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// startupTime is how long an API server may deny requests that it has allowed before. While it starts, it knows
-// neither roles nor custom resources.
+// startupTime is how long a restarted API server may deny requests that it allowed before. While the server starts, it
+// has loaded neither the RBAC roles nor the custom resources.
 const startupTime = time.Minute
 
-// An apiOutage is a series of failed requests of a command that follows a rollout. The rollout may be restarting the
-// API server.
+// An apiOutage tracks the failed requests of a command that follows a rollout. The command tolerates such failures,
+// because the rollout itself may be restarting the API server.
 type apiOutage struct {
 	firstDenial time.Time
 	lastError   time.Time
 }
 
-// isRecent reports whether the controller may still be recovering from the outage.
+// isRecent reports whether the last failure was so recent that the controller may still be recovering from the outage.
 func (o *apiOutage) isRecent(now time.Time) bool { return now.Sub(o.lastError) < 2*startupTime }
 
-// explains reports whether the command should keep waiting after an error.
+// explains records a failed request, and reports whether a restart of the API server could explain err, so that the
+// command should keep waiting. That is always so for an unreachable server. A denied request or an unknown kind is
+// tolerated for up to startupTime.
 func (o *apiOutage) explains(err error, now time.Time) bool {
 	if !o.isRecent(now) {
 		o.firstDenial = time.Time{}

@@ -25,7 +25,8 @@ type planSettings struct {
 	Timeout time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }
 
-// phaseUnknown stands for a node without a report on the current generation and data.
+// phaseUnknown is the phase shown for a node that has not reported on the current generation and the latest ConfigMaps
+// and Secrets.
 const phaseUnknown = "Unknown"
 
 // planGroup holds the nodes that report the same plan.
@@ -101,7 +102,8 @@ func inPhase(groups []*planGroup, phases ...v1alpha1.Phase) *planGroup {
 	return nil
 }
 
-// review returns the plan, even together with an error that says why it is unusable.
+// review returns the current plan. If the plan is incomplete, or the object is invalid on some nodes, it returns both
+// the plan and an error that says so.
 func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	nc, err := s.withRollout(ctx)
 	if err != nil {
@@ -126,7 +128,8 @@ func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	return groups, err
 }
 
-// reports returns the reports of the selected nodes, and the result of latestRevision.
+// reports returns the reports of the selected nodes, with identical reports merged into one group. It also returns the
+// result of latestRevision.
 func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*planGroup, latest string, err error) {
 	latest, err = s.latestRevision(ctx, nc)
 	if err != nil {

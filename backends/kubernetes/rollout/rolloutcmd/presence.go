@@ -12,16 +12,18 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 )
 
-// defaultNamespace is where the manifests put the controller.
+// defaultNamespace is the namespace in which Keel's manifests install the controller.
 const defaultNamespace = "keel-system"
 
-// electionTime is how long the controller may lack a leader, when a rollout restarts the etcd behind its API server.
+// electionTime is how long the controller may be without a leader before a warning is printed. The controller loses its
+// leader when a rollout restarts the etcd behind its API server.
 const electionTime = 3 * time.Minute
 
 var errNoController = errors.New("no controller is running, so no node gets a slot and the status stands still: " +
 	"see kubectl get pods -A -l " + controller.NameLabel + "=" + controller.LeaseName)
 
-// lacksController reports whether it is known that no controller runs.
+// lacksController reports whether it is certain that no controller is running. It returns false if the controller's
+// Lease cannot be read.
 func (s *session) lacksController(ctx context.Context) bool {
 	if s.leaseNamespaces == nil {
 		var leases coordinationv1.LeaseList
@@ -44,7 +46,8 @@ func (s *session) lacksController(ctx context.Context) bool {
 	return err == nil && !presence.Running && !presence.Forbidden && !mayBeElsewhere
 }
 
-// warnOfMissingController is for commands whose work the controller does.
+// warnOfMissingController prints a warning if no controller is running, for commands that depend on the controller. It
+// prints nothing while the controller may just be electing a new leader.
 func (s *session) warnOfMissingController(ctx context.Context) {
 	mayBeElecting := s.outage.isRecent(s.now()) || s.now().Sub(s.controllerSeen) < electionTime
 
@@ -53,7 +56,8 @@ func (s *session) warnOfMissingController(ctx context.Context) {
 	}
 }
 
-// withCause adds to the error of a wait that has ended early that there is no controller, if that is so.
+// withCause takes the error of a command that stopped waiting before the rollout was complete. If no controller is
+// running, it adds that to the error as the likely cause.
 func (s *session) withCause(ctx context.Context, err error) error {
 	if s.lacksController(ctx) {
 		return fmt.Errorf("%w; %w", err, errNoController)

@@ -22,13 +22,14 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// pruneAnnotation marks a NodeConfig whose spec.prune this command has set, so that another run can finish.
+// pruneAnnotation marks a NodeConfig on which keel rollout prune has set spec.prune. If the command is interrupted, the
+// next run sees from the annotation that it has to reset the field.
 const pruneAnnotation = "keel.tlspu.io/prune-once"
 
-// reportDelay is how long an agent's list of what is left may lag behind its result.
+// reportDelay is how long an agent's list of orphaned objects may lag behind its result.
 const reportDelay = 10 * time.Second
 
-// keepTimeout lets all agents run, which they spread out.
+// keepTimeout is the default timeout for --keep. Agents stagger their runs, and this is long enough for all to run.
 const keepTimeout = 3 * time.Minute
 
 type pruneSettings struct {
@@ -62,8 +63,8 @@ The exit codes are those of keel rollout status, and 16 if something was kept.`,
 	}
 }
 
-// A pruner works through the NodeConfig, so that it takes the right to edit one. The controller alone can make
-// no node remove anything.
+// A pruner implements keel rollout prune. It works by editing the NodeConfig, so pruning requires the permission to
+// edit NodeConfigs. The controller alone cannot make a node remove anything.
 type pruner struct {
 	*session
 	flags *pruneSettings
@@ -111,7 +112,8 @@ func (p pruner) run(ctx context.Context, out io.Writer) error {
 	return p.finish(ctx)
 }
 
-// keep annotates the NodeConfig until no node reports orphaned objects.
+// keep implements --keep. It sets v1alpha1.KeepAnnotation on the NodeConfig, waits until no node reports orphaned
+// objects, and removes the annotation again.
 func (p pruner) keep(ctx context.Context, nc *v1alpha1.NodeConfig, isDeleted bool) error {
 	if isDeleted {
 		nc = p.placeholder()
@@ -135,7 +137,7 @@ func (p pruner) keep(ctx context.Context, nc *v1alpha1.NodeConfig, isDeleted boo
 		err = report.Exitf(report.ExitFailed, "still %s; check that those agents run, and try again", left)
 	}
 
-	// Even after an interruption, or the agents would accept later orphans too.
+	// Remove the annotation even after an interruption. Otherwise the agents would also accept future orphans.
 	ctx = context.WithoutCancel(ctx)
 	base = nc.DeepCopy()
 	delete(nc.Annotations, v1alpha1.KeepAnnotation)
@@ -143,7 +145,8 @@ func (p pruner) keep(ctx context.Context, nc *v1alpha1.NodeConfig, isDeleted boo
 	return errors.Join(err, kubeclient.ExitError(p.Patch(ctx, nc, client.MergeFrom(base))), p.disable(ctx))
 }
 
-// awaitNoOrphans returns what the nodes still report after the timeout, or "".
+// awaitNoOrphans waits until no node reports orphaned objects, and then returns "". If the timeout expires first, it
+// returns a description of the remaining objects and no error.
 func (p pruner) awaitNoOrphans(ctx context.Context, timeout time.Duration) (left string, _ error) {
 	err := wait.Poll{Interval: pollInterval, Timeout: timeout}.Until(ctx, func() (done bool, err error) {
 		left, err = p.orphaned(ctx)
@@ -156,7 +159,8 @@ func (p pruner) awaitNoOrphans(ctx context.Context, timeout time.Duration) (left
 	return left, err
 }
 
-// describeWork returns "" if there is nothing to do.
+// describeWork describes the orphaned objects, or an earlier pruning that is unfinished. It returns "" if there is
+// nothing to do.
 func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
 	description, err := p.orphaned(ctx)
 	if description != "" || err != nil {
@@ -177,7 +181,8 @@ func (p pruner) describeWork(ctx context.Context, nc *v1alpha1.NodeConfig) (stri
 	return "", err
 }
 
-// placeholder returns a NodeConfig that declares nothing.
+// placeholder returns a NodeConfig that declares nothing. It temporarily replaces a deleted NodeConfig, so that the
+// agents prune what the deleted one has left behind.
 func (p pruner) placeholder() *v1alpha1.NodeConfig {
 	return &v1alpha1.NodeConfig{
 		ObjectMeta: metav1.ObjectMeta{Name: p.name, Annotations: map[string]string{pruneAnnotation: "true"}},
@@ -190,7 +195,8 @@ func (p pruner) placeholder() *v1alpha1.NodeConfig {
 	}
 }
 
-// isPlaceholder looks at the content, because someone may have applied the real NodeConfig over it.
+// isPlaceholder reports whether nc is a result of placeholder. It checks the content and not the annotation, because
+// someone may have applied the real NodeConfig over the placeholder.
 func (p pruner) isPlaceholder(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Params["command"] == p.placeholder().Spec.Params["command"]
 }
@@ -211,7 +217,7 @@ func (p pruner) enable(ctx context.Context, nc *v1alpha1.NodeConfig) error {
 	return kubeclient.ExitError(p.Patch(ctx, nc, client.MergeFrom(base)))
 }
 
-// finish reverts the edit of the NodeConfig, and fails if something has stayed.
+// finish reverts the command's edit of the NodeConfig. It returns an error if orphaned objects remain on the nodes.
 func (p pruner) finish(ctx context.Context) error {
 	kept, err := p.awaitNoOrphans(ctx, reportDelay)
 	if err != nil {
@@ -225,13 +231,15 @@ func (p pruner) finish(ctx context.Context) error {
 	return &report.ExitError{Code: report.ExitFailed, Err: errors.New(controller.WithPruneHint(kept, p.name, true))}
 }
 
+// disable resets spec.prune if this command has set it, and deletes the NodeConfig if it is a placeholder.
 func (p pruner) disable(ctx context.Context) error {
 	nc, err := p.nodeConfig(ctx)
 	if err != nil || !metav1.HasAnnotation(nc.ObjectMeta, pruneAnnotation) {
 		return err
 	}
 
-	// This comes first, so that the deletion prunes nothing if the real NodeConfig has just come back.
+	// Turn pruning off before deleting. If someone has just applied the real NodeConfig again, the deletion then
+	// removes nothing from the nodes.
 	base := nc.DeepCopy()
 	nc.Spec.Prune = false
 	delete(nc.Annotations, pruneAnnotation)

@@ -68,7 +68,8 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 			case ctx.Err() != nil:
 				return false, ctx.Err()
 			case last != "" && s.outage.explains(err, s.now()):
-				line = "the API server is unreachable; retrying" // the rollout may be updating its node
+				// The rollout may be updating the node that runs the API server.
+				line = "the API server is unreachable; retrying"
 			default:
 				return false, err
 			}
@@ -132,8 +133,8 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	return s.outcome(ctx, nc, policy)
 }
 
-// outcome checks a rollout that seems to have ended against the agents' own reports. The
-// controller's summary lags, and stands still while the controller is down.
+// outcome returns the result of progress for a rollout that seems to have ended. It checks the agents' own reports,
+// because the controller's summary lags behind them, and is not updated while the controller is down.
 func (s *session) outcome(
 	ctx context.Context,
 	nc *v1alpha1.NodeConfig,
@@ -201,14 +202,16 @@ func withoutNodes(groups []*planGroup, names []string) []*planGroup {
 	return slices.DeleteFunc(groups, func(g *planGroup) bool { return len(g.Nodes) == 0 })
 }
 
-// hasContentOf reports whether a revision is an earlier one, or only has a new ID.
+// hasContentOf reports whether revision has the same content as earlier. That is so if the IDs are equal, or if nodes
+// report revision as a repeat of earlier.
 func hasContentOf(groups []*planGroup, revision, earlier string) bool {
 	return revision == earlier || slices.ContainsFunc(groups, func(g *planGroup) bool {
 		return g.Revision == revision && slices.Contains(g.repeats, earlier)
 	})
 }
 
-// survey returns the state of the nodes, or nil if it would not be that of nc.
+// survey returns the state of the object across its nodes. It returns nil if the available state is not for the
+// generation of nc.
 func (s *session) survey(
 	ctx context.Context,
 	nc *v1alpha1.NodeConfig,

@@ -86,7 +86,8 @@ func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) 
 	return s.awaitUndo(ctx, out, nc, plan, flags.Timeout)
 }
 
-// requestUndo marks the rollout in the status of the policy, which the controller may be writing too.
+// requestUndo marks the rollout as undone in the status of the RolloutPolicy. It retries after a conflict, because the
+// controller writes the same status.
 func (s *session) requestUndo(ctx context.Context, nc *v1alpha1.NodeConfig, plan *undoPlan) error {
 	return wait.Poll{Interval: 100 * time.Millisecond, Timeout: requestTimeout}.Until(ctx, func() (bool, error) {
 		policy, err := s.policy(ctx)
@@ -108,7 +109,8 @@ func (s *session) requestUndo(ctx context.Context, nc *v1alpha1.NodeConfig, plan
 	})
 }
 
-// markUndone sets Undo in the records of the revision. A complete rollout has none, and gets one.
+// markUndone sets Undo in the policy's records of the revision. A completed rollout no longer has a record, so
+// markUndone adds one.
 func markUndone(status *v1alpha1.RolloutPolicyStatus, nc *v1alpha1.NodeConfig, plan *undoPlan, now time.Time) {
 	for _, id := range plan.rollouts {
 		recorded := slices.ContainsFunc(status.Rollouts, func(p v1alpha1.RolloutProgress) bool {
@@ -141,7 +143,8 @@ func markUndone(status *v1alpha1.RolloutPolicyStatus, nc *v1alpha1.NodeConfig, p
 	}
 }
 
-// awaitUndo waits until no node has yet to roll back, and evaluates the result by the nodes' own reports.
+// awaitUndo waits until all nodes have finished rolling back. It returns an error if the nodes' own reports show that
+// something was not undone.
 func (s *session) awaitUndo(
 	ctx context.Context,
 	out io.Writer,
@@ -154,7 +157,8 @@ func (s *session) awaitUndo(
 
 	err := wait.Poll{Interval: pollInterval, Timeout: timeout}.Until(ctx, func() (bool, error) {
 		nodes, err := s.selectedNodes(ctx, nc)
-		line := "the API server is unreachable; retrying" // the undo may be restarting its node
+		// The undo may be restarting the API server.
+		line := "the API server is unreachable; retrying"
 
 		if err != nil && !s.outage.explains(err, s.now()) {
 			return false, err
@@ -199,7 +203,8 @@ func (s *session) awaitUndo(
 	return err
 }
 
-// hasOpenSlot reports whether a node may begin an update of nc at any moment.
+// hasOpenSlot reports whether a node has a slot for nc that its agent has not accepted yet. Such a node may begin to
+// update at any moment.
 func hasOpenSlot(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
 	slot, open := n.State.OpenSlot()
 	return open && slot.NodeConfig == nc.Name

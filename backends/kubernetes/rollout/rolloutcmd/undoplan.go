@@ -11,13 +11,14 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// undoPlan is what an undo will do, by the nodes' reports.
+// undoPlan describes what an undo will do, based on the nodes' reports.
 type undoPlan struct {
 	v1alpha1.Undo
 	revision string
-	// rollouts are the IDs under which the controller records it; see NodeRollout.FirstRevision.
+	// rollouts lists the IDs under which the controller records the revision's rollout. They can differ from revision;
+	// see NodeRollout.FirstRevision.
 	rollouts []string
-	// outcomes maps a sentence without its subject to the nodes to which it applies.
+	// outcomes maps each description, such as "returns to revision X", to the nodes to which it applies.
 	outcomes map[string][]string
 }
 
@@ -45,7 +46,8 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 
 	history := rollout.History(nc, nodes)
 
-	// Without any record, the nodes may still have had content from before spec.rollout was set.
+	// Missing records alone do not prove that the NodeConfig was never applied, because the nodes may have content from
+	// before spec.rollout was set. So the history must also begin at generation 1.
 	neverApplied := len(good) == 0 && len(history) > 0 && history[0].Generation == 1
 	plan.Revision = rollout.MostCommon(good)
 	plan.ReleaseNewNodes = releaseNewNodes || neverApplied
@@ -74,7 +76,7 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 	return plan, nil
 }
 
-// destination returns the revision that a node has after the undo, or "".
+// destination returns the revision that a node will have after the undo, or "" if it will have none.
 func (p *undoPlan) destination(r v1alpha1.NodeRollout) string {
 	if r.CurrentRevision == p.revision {
 		return r.PreviousRevision
@@ -83,7 +85,8 @@ func (p *undoPlan) destination(r v1alpha1.NodeRollout) string {
 	return r.CurrentRevision
 }
 
-// describe says what becomes of one node. A node that stays as it should gets no sentence.
+// describe returns phrases that say what the undo will do to one node. It returns none for a node that needs no change
+// and no warning.
 func (p *undoPlan) describe(nc *v1alpha1.NodeConfig, n *rollout.Node, history []*rollout.RevisionSummary) (outcomes []string) {
 	r := n.Report(nc)
 	destination := p.destination(r)
@@ -148,7 +151,8 @@ func (p *undoPlan) lines() []string {
 	return lines
 }
 
-// progress returns the nodes that have yet to roll back, and describes those that never will.
+// progress returns the names of the nodes that have yet to roll back, and a description of each node that cannot roll
+// back.
 func (p *undoPlan) progress(nc *v1alpha1.NodeConfig, nodes []*rollout.Node) (pending, problems []string) {
 	for _, n := range nodes {
 		r := n.Report(nc)

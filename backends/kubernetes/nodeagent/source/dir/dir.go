@@ -1,4 +1,5 @@
-// Package dir reads NodeConfigs, ConfigMaps and Secrets from a directory.
+// Package dir reads NodeConfigs, ConfigMaps and Secrets from a directory. Its Source is the source.Source of keel
+// node-agent --source=dir.
 package dir
 
 import (
@@ -28,8 +29,8 @@ const (
 	// settleDelay is how old a file must be before its mtime is trusted. Timestamps can
 	// have a resolution of two seconds, so two writes may share one.
 	settleDelay = 3 * time.Second
-	// startupTimeout bounds the initial wait for recently written files, which may win a
-	// conflict with other NodeConfigs.
+	// startupTimeout limits how long the first sync waits for recently written files to settle. It waits because a
+	// NodeConfig in such a file may win a conflict with a NodeConfig that is already loaded.
 	startupTimeout = 4 * settleDelay
 )
 
@@ -121,7 +122,8 @@ func (s *Source) startingUp() bool {
 	return since >= 0 && since < startupTimeout && errors.Is(s.unloadedErr(), source.ErrNotSynced)
 }
 
-// compare returns the difference from the last result.
+// compare returns the difference between the cached files and the state at the previous call, and remembers the new
+// state.
 func (s *Source) compare() (c source.Changes) {
 	before := s.current
 	s.current = map[string]*nodeconfig.Config{}
@@ -161,8 +163,8 @@ func (s *Source) compare() (c source.Changes) {
 	return c
 }
 
-// unloadedErr returns an error if some file has never been loaded: source.ErrNotSynced
-// for a new file, otherwise its read error.
+// unloadedErr returns an error if some file has never been loaded. The error wraps source.ErrNotSynced if a file is
+// still too new to be read, and otherwise the error of an unreadable file.
 func (s *Source) unloadedErr() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(s.files)) {
 		cached := s.files[name]
@@ -186,8 +188,7 @@ type dirEntry struct {
 	err  error // from stat
 }
 
-// list returns the document files in dir. It honours ctx even on a hung network file
-// system.
+// list returns the document files in dir. It returns when ctx is cancelled, even if a network file system hangs.
 func list(ctx context.Context, dir string) ([]dirEntry, error) {
 	return localfile.Await(ctx, func() (files []dirEntry, err error) {
 		entries, err := os.ReadDir(dir)
@@ -255,7 +256,8 @@ func (s *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 	return changed, nil
 }
 
-// read reads a file if necessary. It reports whether its content changed.
+// read reads and parses a file, unless the cached content is current or the file may still be being written. It reports
+// whether the content changed.
 func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager bool) (changed bool) {
 	info := found.info
 	if info == nil {
@@ -305,7 +307,8 @@ func sameFile(a, b fs.FileInfo) bool {
 		host.ChangeTime(a).Equal(host.ChangeTime(b))
 }
 
-// markUnreadable records that a whole file is unreadable.
+// markUnreadable records and logs that a whole file is unreadable. The last valid documents of the file stay in use. It
+// returns false if the same error was already recorded.
 func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 	if cached.err != nil && cached.err.Error() == err.Error() {
 		return false
@@ -335,7 +338,7 @@ func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 	return true
 }
 
-// parse parses the documents of a file.
+// parse replaces the cached documents of a file with those in data, and reports whether they changed.
 func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
@@ -372,7 +375,8 @@ func same(a, b *nodeconfig.Config) bool {
 		nodeconfig.ErrorText(a.Err) == nodeconfig.ErrorText(b.Err)
 }
 
-// source names a document for messages.
+// source returns the name of document i for messages: the path of the file, and the number of the document if the file
+// has several. of is the number of documents in the file.
 func (cached *file) source(i, of int) string {
 	if of > 1 {
 		return fmt.Sprintf("%s document %d", cached.path, i+1)

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// An edit compares a file's new content with the previous one.
+// An edit collects the documents of a file that was read again, and compares them with the cached documents.
 type edit struct {
 	directory *Source
 	cached    *file
@@ -28,7 +28,7 @@ func (e *edit) note(name string, err error) {
 	}
 }
 
-// addConfig adds a NodeConfig.
+// addConfig adds a NodeConfig. If the document is invalid, its last valid content stays in use.
 func (e *edit) addConfig(origin string, doc v1alpha1.Document) {
 	c := nodeconfig.New(origin, doc, e.directory.handlers)
 	c.Pack()
@@ -88,8 +88,9 @@ func (e *edit) addData(origin string, doc v1alpha1.Document) {
 	e.note(d.Data.Key(), d.Err)
 }
 
-// commit stores the new content and reports whether it changed. While any document is
-// invalid, missing ones are retained, because the error may be hiding them.
+// commit stores the new documents in the cache, and reports whether they differ from the old ones. While any document
+// of the file is invalid, commit also keeps the old documents that are now missing, because the invalid document may be
+// one of them with a broken name.
 func (e *edit) commit() (changed bool) {
 	for _, c := range e.cached.configs {
 		last := c.Effective()

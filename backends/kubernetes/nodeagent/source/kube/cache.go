@@ -1,5 +1,6 @@
-// Package kube watches the NodeConfigs, the data that they reference, and the agent's
-// Node on a Kubernetes API server.
+// Package kube reads the node agent's desired state from a Kubernetes API server. A Cache watches the NodeConfigs, the
+// ConfigMaps and Secrets that they reference, and the agent's Node. A Source adapts the Cache to source.Source for keel
+// node-agent. The kata agent and keel rollout use some of the helper functions.
 package kube
 
 import (
@@ -43,7 +44,8 @@ func Connect(kubeconfig, node, agent string, log *slog.Logger) (*kubeclient.Clie
 	return c, err
 }
 
-// Scheme returns the types that the node agent uses.
+// Scheme returns a scheme with the API types that the node agent uses. It decodes NodeConfigs only partially, to save
+// memory.
 func Scheme() *runtime.Scheme {
 	s := runtime.NewScheme()
 
@@ -232,7 +234,8 @@ func (c *Cache) noNode() error {
 	return fmt.Errorf("no Node %s in the cluster: check --node-name", c.node)
 }
 
-// pending returns source.ErrNotSynced together with the watch's current error.
+// pending returns an error that wraps source.ErrNotSynced, and also the last error of the watch, if any. what is the
+// key under which the client records that error, and name describes the object in the message.
 func (c *Cache) pending(what, name string) error {
 	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, source.ErrNotSynced, err)
@@ -280,7 +283,8 @@ func (c *Cache) setNode(n *corev1.Node, synced bool) {
 // clusterFacts is the key under which loadClusterFacts records its errors.
 const clusterFacts = "facts of the cluster"
 
-// loadClusterFacts reads the facts of the cluster and retries until it has them.
+// loadClusterFacts reads the kube-system namespace and the server's version, from which the cluster facts come. It
+// retries until it succeeds or ctx is cancelled.
 func (c *Cache) loadClusterFacts(ctx context.Context) {
 	// The backoff applies to error responses; WaitReady handles outages.
 	backoff := k8swait.Backoff{

@@ -26,8 +26,8 @@ type NodeConfig struct {
 	Document v1alpha1.Document // validated like a document in a file
 }
 
-// configStore is the reflector store for NodeConfigs. It drops each spec once it has been
-// drained.
+// configStore is the store into which the reflector writes NodeConfigs. To save memory, it keeps a spec only until
+// drain has returned it, and afterwards only a record.
 type configStore struct {
 	node    string
 	changed func()
@@ -42,7 +42,7 @@ type configStore struct {
 // record is the part of a NodeConfig that stays in memory.
 type record struct {
 	Metadata
-	content [32]byte // digest of the spec and the annotations that count
+	content [32]byte // digest of the spec and of the annotations that affect a run
 }
 
 func newConfigStore(node string, changed func()) *configStore {
@@ -92,7 +92,7 @@ func (s *configStore) absent(name string) bool {
 	return s.synced && s.known[name] == nil
 }
 
-// Transformer trims objects as they are decoded.
+// Transformer returns a function that trims each object as soon as the reflector has decoded it; see object.trim.
 func (s *configStore) Transformer() cache.TransformFunc {
 	return func(v any) (any, error) {
 		if o, ok := v.(*object); ok {
@@ -102,8 +102,8 @@ func (s *configStore) Transformer() cache.TransformFunc {
 	}
 }
 
-// Add stores an object that is new or changed. Only a different spec, UID, v1alpha1.KeepAnnotation or
-// v1alpha1.SensitiveAnnotation counts as a change, not other metadata and statuses.
+// Add stores an object that is new or modified. Only a different spec, generation, UID, v1alpha1.KeepAnnotation or
+// v1alpha1.SensitiveAnnotation is reported as a change. Other metadata and the status are not.
 func (s *configStore) Add(v any) error {
 	o, ok := v.(*object)
 	if !ok {
@@ -121,7 +121,7 @@ func (s *configStore) Add(v any) error {
 	return nil
 }
 
-// Update is Add.
+// Update stores a modified object, exactly as Add does.
 func (s *configStore) Update(v any) error { return s.Add(v) }
 
 // Delete records that a NodeConfig was deleted.
@@ -139,7 +139,7 @@ func (s *configStore) Delete(v any) error {
 	return nil
 }
 
-// Replace stores the result of a list.
+// Replace stores the result of a list request, and records the NodeConfigs that are not in the list as deleted.
 func (s *configStore) Replace(list []any, _ string) error {
 	s.mu.Lock()
 	existing := make(map[string]bool, len(list))
@@ -208,8 +208,8 @@ func (s *configStore) put(o *object) (changes bool) {
 	return true
 }
 
-// document validates an object. An unknown field is an error: it comes from a newer CRD and
-// may restrict what the known fields do.
+// document decodes and validates the object. An unknown field in the spec is an error, because it comes from a newer
+// CRD and may restrict what the known fields do.
 func (o *object) document() (doc v1alpha1.Document) {
 	var spec v1alpha1.NodeConfigSpec
 	strict, err := kjson.UnmarshalStrict(o.Spec, &spec)
@@ -321,7 +321,8 @@ type object struct {
 	bytes int // size before trimming
 }
 
-// DeepCopyObject shares the raw parts, which never change.
+// DeepCopyObject implements runtime.Object. It copies the metadata, and shares the spec and the status with o, because
+// their bytes are never modified.
 func (o *object) DeepCopyObject() runtime.Object {
 	c := *o
 	o.DeepCopyInto(&c.ObjectMeta)

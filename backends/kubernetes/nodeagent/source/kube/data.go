@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 )
 
-// dataStore watches the requested ConfigMaps and Secrets, with one watch for each.
+// dataStore caches the referenced ConfigMaps and Secrets, with one watch for each object.
 type dataStore struct {
 	start      func(kubeclient.Watch) (stop func()) // set by Cache.Start
 	namespaces []string                             // allowed namespaces
@@ -31,8 +31,8 @@ type dataStore struct {
 	modified map[string]bool       // keys changed since the last drain
 }
 
-// maxDenials is how many consecutive 403 responses, about ten seconds' worth, mean that
-// access was revoked.
+// maxDenials is the number of consecutive 403 responses after which access counts as revoked. That many responses take
+// about ten seconds.
 const maxDenials = 7
 
 // A dataWatch is one watched ConfigMap or Secret.
@@ -40,13 +40,13 @@ type dataWatch struct {
 	stop func()
 	mu   sync.Mutex
 	data *v1alpha1.Data // nil if the object does not exist
-	err  error          // set while its state is unknown
+	err  error          // set while the state of the object is unknown
 	last error          // from the last request
 
 	denials int // consecutive 403 responses
 }
 
-// watch starts and stops watches to match keys.
+// watch starts a watch for each key that has none, and stops the watches of all other keys.
 func (d *dataStore) watch(keys []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -163,9 +163,9 @@ func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced 
 	d.markChanged(key)
 }
 
-// onResult handles the result of a watch request. Cached content survives outages and
-// server errors, but is dropped when access is revoked. A starting server briefly denies
-// everything, so only repeated denials count.
+// onResult handles the result of a watch request. The cached content survives outages and server errors, but is dropped
+// when access is revoked. An API server that is starting briefly denies all requests, so only repeated denials count as
+// a revocation.
 func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
 	before := w.last
@@ -181,7 +181,7 @@ func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	}
 }
 
-// recordResult decides what the result of a request means for the data. The caller holds w.mu.
+// recordResult updates w.data and w.err after a request, by the rules of onResult. The caller holds w.mu.
 func (w *dataWatch) recordResult(key string, err error) {
 	w.last = err
 	known := w.err == nil
@@ -219,7 +219,7 @@ func (d *dataStore) markChanged(key string) {
 	d.changed()
 }
 
-// FromConfigMap returns the data that templates see, or nil for nil.
+// FromConfigMap converts a ConfigMap to the data that templates use. It returns nil if c is nil.
 func FromConfigMap(c *corev1.ConfigMap) *v1alpha1.Data {
 	if c == nil {
 		return nil

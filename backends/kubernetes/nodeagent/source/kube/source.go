@@ -70,7 +70,7 @@ func (s *Source) Facts(_ context.Context, files *host.View) (facts.Facts, error)
 	return f, err
 }
 
-// Incomplete returns nil, because an invalid object cannot hide others.
+// Incomplete returns nil. Unlike an unreadable file, an invalid API object cannot hide other NodeConfigs.
 func (*Source) Incomplete() error { return nil }
 
 // Errors returns nothing, because every API object has a name.

@@ -1,4 +1,5 @@
-// Package file stores the status of each NodeConfig in a JSON file.
+// Package file stores the status of each NodeConfig in a JSON file. Its Store is the status.Store of keel node-agent
+// --source=dir, and keel status reads the files with Format.
 package file
 
 import (
@@ -30,7 +31,7 @@ func Format() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: maxStatus, Strict: true, Indent: true}
 }
 
-// corruptSuffix is appended to the backup of a corrupt status file.
+// corruptSuffix is appended to the name of a corrupt status file to name its backup.
 const corruptSuffix = ".broken"
 
 // Store keeps one status file per NodeConfig.
@@ -40,8 +41,8 @@ type Store struct {
 	log  *slog.Logger
 }
 
-// Open creates dir if needed. It must differ from configDir, or the statuses would be
-// read as documents.
+// Open returns a Store that writes to dir, and creates dir if needed. dir must differ from configDir, or the agent
+// would read the statuses as documents.
 func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 	path, err := filepath.Abs(dir)
 	if err != nil || dir == "" {
@@ -91,7 +92,6 @@ func (st *Store) ensureDir() error {
 	return err
 }
 
-// path returns the path of a status file.
 func (st *Store) path(file string) string { return filepath.Join(st.dir, file) }
 
 // Save writes a status if it changed. An error is logged, and the next run retries.
@@ -169,8 +169,8 @@ func (st *Store) Err() error { return nil }
 // Close closes the directory. All statuses are already on disk.
 func (st *Store) Close(context.Context) error { return st.tree.Close() }
 
-// Names returns the NodeConfigs that selected this host according to the stored statuses.
-// Names that FileName shortens are omitted.
+// Names returns the names of the NodeConfigs that selected this host, according to the stored statuses. It omits names
+// that nodeconfig.FileName shortens, because they cannot be recovered from the file name.
 func (st *Store) Names() map[string]bool {
 	names := map[string]bool{}
 
@@ -194,7 +194,8 @@ func (st *Store) Names() map[string]bool {
 	return names
 }
 
-// Prune removes the statuses of deleted NodeConfigs. Files that are not statuses stay.
+// Prune removes the status files of all NodeConfigs that are not in keep. It does not remove files that hold no valid
+// status.
 func (st *Store) Prune(keep []string) {
 	kept := make(map[string]bool, len(keep))
 	for _, name := range keep {

@@ -38,9 +38,9 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 	return false
 }
 
-// isSystemic is kubeclient.IsSystemic, except for the admission policy's denial of a
-// stale generation, which affects one object. Admission denials carry no structured
-// cause.
+// isSystemic reports whether err affects all writes, like kubeclient.IsSystemic. The exception is the admission
+// policy's denial of an observedGeneration that is newer than the NodeConfig, which affects only one object. That
+// denial is recognized by its text, because admission denials carry no structured cause.
 func isSystemic(err error) bool {
 	aheadOfObject := apierrors.IsForbidden(err) &&
 		strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig")

@@ -19,12 +19,13 @@ const (
 	// limit of etcd is 1.5 MiB, and an administrator must still be able to edit the
 	// object.
 	maxSize = 1_200_000
-	// maxReplaced is the higher limit for replacing an existing entry, so that a stale
-	// success cannot hide a failure.
+	// maxReplaced is the higher limit that applies when the node already has an entry. Withholding that write could
+	// leave an outdated success in place of a failure.
 	maxReplaced = 1_400_000
 )
 
-// next returns the status that is due first, and the time until then.
+// next returns the queued status that is due first, and the time until it is due. It also drops the updates that the
+// watch has confirmed, and those whose NodeConfig was deleted or recreated.
 func (st *Store) next() (name string, s *update, rest time.Duration) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -84,7 +85,7 @@ func (st *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) 
 	case isTooLarge(err):
 		st.withhold(name, s)
 	case kubeclient.IsObjectNotFound(err):
-		s.sent = true // it was deleted
+		s.sent = true // the NodeConfig was deleted
 
 		st.opts.Client.RelistIf(func() bool {
 			cached, ok := st.opts.Cache.Metadata(name)
@@ -115,10 +116,11 @@ func (st *Store) patchEntry(
 ) (version string, err error) {
 	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{st.opts.Node: s}}
 
-	// A generation beyond the cached one means that the NodeConfig was restored from a
-	// backup.
-	// If there is a controller, it advances the field together with the conditions: otherwise
-	// kstatus would read the old Ready condition as current.
+	// The agent advances status.observedGeneration only if there is no controller. A controller advances the field
+	// together with the conditions, because kstatus would otherwise read the old Ready condition as current.
+	//
+	// The agent also writes no generation higher than the NodeConfig's own. A result can have such a generation after
+	// the NodeConfig was restored from a backup.
 	hasController := cached.Counts != nil
 	advances := s.ObservedGeneration > cached.Observed && s.ObservedGeneration <= cached.Generation
 	if !hasController && advances {
@@ -147,7 +149,7 @@ func (st *Store) patchEntry(
 
 	generationRefused := hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid)
 	if status["observedGeneration"] != nil && generationRefused {
-		cached.Observed = s.ObservedGeneration // another agent has seen a newer one
+		cached.Observed = s.ObservedGeneration // another agent has written a newer generation; retry without it
 		return st.patchEntry(ctx, name, s, cached)
 	}
 

@@ -26,8 +26,8 @@ type state struct {
 	synced   bool                // the initial list is complete
 	object   *v1alpha1.NodeState // the newest version from the watch or a write, if any
 	version  string              // the last known resourceVersion, also after a deletion
-	lost     int                 // number of deletions
-	required bool                // it must exist even without entries
+	lost     int                 // number of calls to invalidate
+	required bool                // create the NodeState even if there is nothing to report
 }
 
 func (s *state) configs() map[string]v1alpha1.NodeStatus {
@@ -57,8 +57,8 @@ func (st *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	st.wakeups.Notify()
 }
 
-// adopt caches s unless a newer version is cached, since the watch lags behind write
-// responses.
+// adopt caches s unless a newer version is already cached. That can happen because watch events arrive later than the
+// responses to writes.
 func (st *Store) adopt(s *v1alpha1.NodeState) {
 	if st.state.object == nil || !kubeclient.Newer(st.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
@@ -67,8 +67,8 @@ func (st *Store) adopt(s *v1alpha1.NodeState) {
 	}
 }
 
-// invalidate forgets which statuses were sent, after the NodeState was deleted or etcd
-// was restored.
+// invalidate drops the cached NodeState and forgets which statuses were sent. It is called after the NodeState was
+// deleted or etcd was restored.
 func (st *Store) invalidate() {
 	st.state.object = nil
 	st.state.lost++
@@ -94,7 +94,8 @@ func (st *Store) staleOwner() bool {
 	return !slices.ContainsFunc(st.state.object.OwnerReferences, isThisNode)
 }
 
-// changes returns the entries to write, and nil for the entries to remove.
+// changes returns the patch for status.configs of the NodeState: the entries to write, and a nil value for each entry
+// to remove. It withholds new entries for which the NodeState has no room.
 func (st *Store) changes() map[string]*v1alpha1.NodeStatus {
 	changes := map[string]*v1alpha1.NodeStatus{}
 	existing := st.state.configs()
@@ -139,8 +140,9 @@ func (st *Store) changes() map[string]*v1alpha1.NodeStatus {
 	return changes
 }
 
-// sendState writes all queued statuses to the NodeState, creating or adopting it as
-// needed.
+// sendState makes at most one request to bring the NodeState up to date with the queued statuses, rollout reports and
+// orphaned objects. It creates the NodeState if that is missing, and replaces an owner reference to an earlier Node. It
+// returns how long the caller may sleep before the next call.
 func (st *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	st.sending.Lock()
 	defer st.sending.Unlock()
@@ -212,8 +214,8 @@ func (st *Store) sendState(ctx context.Context) (rest time.Duration, err error) 
 	return 0, nil
 }
 
-// writeState makes one request: it creates the NodeState if current is nil, patches the
-// changed entries if there are any, and otherwise updates the owner.
+// writeState makes one request. If current is nil, it creates the NodeState. Otherwise it patches the status if status
+// has entries, and the owner reference if it has none.
 func (st *Store) writeState(
 	ctx context.Context,
 	current *v1alpha1.NodeState,
@@ -231,12 +233,12 @@ func (st *Store) writeState(
 
 	send := st.opts.Client.PatchStatus
 	patch := map[string]any{"status": status}
-	if status["rollouts"] != nil { // a late request must not hide that the node is updating
+	if status["rollouts"] != nil { // conditional, so that a delayed request cannot overwrite the phase Updating
 		patch["metadata"] = map[string]any{"resourceVersion": current.ResourceVersion}
 	}
 
 	if len(status) == 0 {
-		s.UID = current.UID // a precondition
+		s.UID = current.UID // the patch fails if the NodeState was recreated
 		send = st.opts.Client.Patch
 		patch = map[string]any{"metadata": s.ObjectMeta}
 	}

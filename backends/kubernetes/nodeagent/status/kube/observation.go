@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Observe asks the controller how it sees the node, and waits for the answer until ctx is done.
+// Observe asks the controller to probe this node and its pods, and waits for the answer until ctx is done.
 func (st *Store) Observe(ctx context.Context, request v1alpha1.ObservationRequest) (*v1alpha1.Observation, error) {
 	spec, err := st.ask(ctx, "observationRequest", request, func(spec v1alpha1.NodeStateSpec) bool {
 		return spec.Observation != nil && spec.Observation.RequestID == request.ID
@@ -35,12 +35,14 @@ func (st *Store) RunCheckPod(ctx context.Context, request v1alpha1.CheckPodReque
 	return spec.CheckPod, err
 }
 
-// RemoveCheckPod lets the controller delete the check Pod. If that fails, the Pod goes at the end of the update.
+// RemoveCheckPod withdraws the request for a check Pod, so that the controller deletes the Pod. Errors are ignored,
+// because the controller also deletes the Pod at the end of the update.
 func (st *Store) RemoveCheckPod(ctx context.Context) {
 	_ = st.setField(ctx, "checkPodRequest", nil)
 }
 
-// ask sets a field of the NodeState's status, and returns the first spec that has the answer.
+// ask writes a request to a field of the NodeState's status. It then waits until the controller has answered in the
+// spec, and returns that spec.
 func (st *Store) ask(
 	ctx context.Context,
 	field string,

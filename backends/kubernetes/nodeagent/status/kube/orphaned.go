@@ -26,8 +26,8 @@ func (st *Store) SetOrphanedByDeletion(all map[string]v1alpha1.ObjectList) {
 	st.wakeups.Notify()
 }
 
-// orphanedChanges returns the entries to write, and nil for those to remove. One that an earlier agent
-// has written stays until this one knows better.
+// orphanedChanges returns the patch for status.orphaned: the entries to write, and a nil value for each entry to
+// remove. An entry that an earlier agent has written is kept until this agent has a result for that NodeConfig.
 func (st *Store) orphanedChanges() map[string]*v1alpha1.ObjectList {
 	var published map[string]v1alpha1.ObjectList
 	if st.state.object != nil {

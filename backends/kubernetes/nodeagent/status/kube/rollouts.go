@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// SetRollout queues the report on the rollout of a NodeConfig. nil removes it.
+// SetRollout queues this node's report on the rollout of a NodeConfig. A nil report removes the entry.
 func (st *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -27,7 +27,7 @@ func (st *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	}
 }
 
-// Register creates the NodeState in the background, if that is missing.
+// Register makes the Store create the NodeState in the background, even if the node has nothing to report.
 func (st *Store) Register() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -57,7 +57,8 @@ func (st *Store) Slot() (v1alpha1.SlotSpec, bool) {
 	return st.state.object.OpenSlot()
 }
 
-// RebootConfirmed reports whether the controller has found the node empty since a request.
+// RebootConfirmed reports whether the controller has confirmed the given reboot request, which it does once the node is
+// drained.
 func (st *Store) RebootConfirmed(request int64) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -65,8 +66,8 @@ func (st *Store) RebootConfirmed(request int64) bool {
 	return st.state.object != nil && st.state.object.Spec.ConfirmedReboot == request
 }
 
-// Accept writes reports together with the ID of the slot. The write is conditional, so
-// either the agent accepts a slot or the controller revokes it, but never both.
+// Accept accepts slot s by writing its ID to the NodeState, together with reports. The write is conditional on the
+// resourceVersion, so either the agent accepts a slot or the controller revokes it, but never both.
 func (st *Store) Accept(ctx context.Context, s v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
 	st.sending.Lock()
 	defer st.sending.Unlock()
@@ -114,8 +115,9 @@ func (s *state) rollouts() map[string]v1alpha1.NodeRollout {
 	return s.object.Status.Rollouts
 }
 
-// rolloutChanges returns the reports to write, and nil for those to remove. A report that this
-// process has not set stays, because it may belong to an update that is about to resume.
+// rolloutChanges returns the patch for status.rollouts: the reports to write, and a nil value for each report to
+// remove. It keeps a published report that this process has not set, because the report may belong to an update that is
+// about to resume. The reports of an earlier Node with the same name are removed.
 func (st *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 	changes := map[string]*v1alpha1.NodeRollout{}
 	for name := range st.state.rollouts() {

@@ -1,4 +1,6 @@
-// Package kube writes the results of a node agent to the API server, as statuses and Events.
+// Package kube writes the results of an agent to the Kubernetes API server. Store writes statuses and rollout reports,
+// and exchanges requests with the controller through the node's NodeState. Events records Kubernetes Events. The node
+// agent uses both, and the kata agent uses the Store for its rollouts.
 package kube
 
 import (
@@ -28,9 +30,9 @@ import (
 type Mode string
 
 const (
-	// ModeMap writes them to status.nodes of each NodeConfig.
+	// ModeMap writes the results to status.nodes of each NodeConfig.
 	ModeMap Mode = "map"
-	// ModeNode writes them to status.configs of the Node's NodeState.
+	// ModeNode writes the results to status.configs of the node's NodeState.
 	ModeNode Mode = "node"
 )
 
@@ -65,7 +67,8 @@ type Options struct {
 // Store writes the latest status of each NodeConfig in the background and retries until
 // the API server accepts it.
 //
-// Its methods are safe for concurrent use. Only Run, Flush and Accept block.
+// Its methods are safe for concurrent use. Only Run, Flush, Accept and the requests to the controller (Observe,
+// RunCheckPod and RemoveCheckPod) wait for the API server.
 type Store struct {
 	opts    Options
 	backoff k8swait.Backoff
@@ -77,14 +80,14 @@ type Store struct {
 	mu       sync.Mutex
 	epoch    <-chan struct{} // see kubeclient.Client.Epoch
 	updates  map[string]*update
-	rollouts map[string]*v1alpha1.NodeRollout // the reports to publish; nil removes one
+	rollouts map[string]*v1alpha1.NodeRollout // the reports to publish; a nil value removes the report
 	state    state
 	err      error // the error that blocks all queued writes
 
 	// Both maps list the objects on this node that are no longer declared, by NodeConfig: the first for existing
 	// NodeConfigs, the second for deleted ones.
 	orphaned           map[string]v1alpha1.ObjectList
-	orphanedByDeletion map[string]v1alpha1.ObjectList // nil until it is known
+	orphanedByDeletion map[string]v1alpha1.ObjectList // nil until SetOrphanedByDeletion is called
 }
 
 // update is the latest status of one NodeConfig.
@@ -117,8 +120,8 @@ func NewStore(o Options) *Store {
 	}
 }
 
-// Save queues a status if it needs to be written. A node that a NodeConfig has never
-// selected reports nothing, so that a large cluster does not fill its status.
+// Save queues a status unless it is equivalent to the current status. If the NodeConfig has never selected this node,
+// Save writes nothing, so that the unselected nodes of a large cluster do not fill the NodeConfig's status.
 func (st *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
 	stored, ok := st.Current(name)
 	outdated := ok && status.NeedsUpdate(stored, s)
@@ -132,8 +135,8 @@ func (st *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.
 // Prune triggers the removal of entries whose NodeConfig is absent from the Cache.
 func (st *Store) Prune([]string) { st.wakeups.Notify() }
 
-// Enqueue queues a status, replacing any queued one. It is dropped if the NodeConfig no
-// longer has this UID.
+// Enqueue queues a status, and replaces any status that is queued for the same NodeConfig. The status is dropped if the
+// NodeConfig no longer has this UID when the status is due.
 func (st *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -184,7 +187,8 @@ func (st *Store) Stored(name string) bool {
 	return st.updates[name] == nil || st.updates[name].sent
 }
 
-// checkEpoch invalidates the sent statuses after a relist.
+// checkEpoch forgets what is known about the server if the client has restarted its watches, for example after etcd was
+// restored from a backup. The caller holds st.mu.
 func (st *Store) checkEpoch() {
 	select {
 	case <-st.epoch:
@@ -203,7 +207,7 @@ func (st *Store) Err() error {
 	return st.err
 }
 
-// Withheld returns the number of withheld statuses.
+// Withheld returns the number of statuses that are not written because the object would become too large.
 func (st *Store) Withheld() (n int) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -256,7 +260,8 @@ func (st *Store) watchNodeState(ctx context.Context) {
 	st.opts.Client.StartWatch(ctx, watch)
 }
 
-// send makes at most one request for each kind of object.
+// send makes at most one write to the NodeState and, in ModeMap, one status update of a NodeConfig. It returns how long
+// the caller may sleep before the next call.
 func (st *Store) send(ctx context.Context) (rest time.Duration, err error) {
 	rest, err = st.sendState(ctx)
 	if st.opts.Mode == ModeNode {
@@ -267,8 +272,8 @@ func (st *Store) send(ctx context.Context) (rest time.Duration, err error) {
 	return min(rest, entryRest), cmp.Or(err, entryErr)
 }
 
-// run calls step repeatedly. step returns how long to idle, or an error that affects all
-// writes.
+// run calls step until ctx is cancelled. step returns how long to sleep before the next call, or an error that affects
+// all writes, after which run backs off.
 func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
 	backoff := st.backoff
 	for ctx.Err() == nil {
@@ -291,8 +296,8 @@ func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.
 	}
 }
 
-// recordResult logs when writes start to fail and when they recover. An empty queue
-// clears the error, because no later write would.
+// recordResult stores err for Err, and logs when writes start to fail and when they recover. A step that found the
+// queue empty also clears the error, because there may be no later write to clear it.
 func (st *Store) recordResult(rest time.Duration, err error) {
 	st.mu.Lock()
 	before := st.err
@@ -309,7 +314,7 @@ func (st *Store) recordResult(rest time.Duration, err error) {
 
 func (u *update) withheld() bool { return errors.Is(u.err, errTooLarge) }
 
-// withhold delays a status that is too large, and reports that once.
+// withhold postpones a status that is too large by tooLargeRetryInterval. It reports the problem only the first time.
 func (st *Store) withhold(name string, u *update) {
 	u.due = st.now().Add(tooLargeRetryInterval)
 	if u.withheld() {
@@ -327,15 +332,15 @@ func (st *Store) withhold(name string, u *update) {
 	st.opts.Log.Error("status is withheld", "target", name, "err", u.err)
 }
 
-// Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled or
-// only withheld ones remain.
+// Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled first, or if only withheld statuses
+// remain.
 func (st *Store) Flush(ctx context.Context) error {
 	for {
 		if final, err := st.unsent(); final || ctx.Err() != nil {
 			return err
 		}
 
-		_ = wait.Sleep(ctx, flushInterval) // the next round names what is unsent
+		_ = wait.Sleep(ctx, flushInterval) // if ctx is done, the next iteration returns the error
 	}
 }
 
