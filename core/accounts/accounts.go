@@ -1,5 +1,8 @@
 // Package accounts parses the files that define a machine's users and groups and control their access: passwd, group,
 // shadow, authorized_keys, sshd_config and sudoers.
+//
+// A [List] holds the users or the groups. [SSHDConfig] and [Sudoers] answer who may log in and who may become root.
+// Handlers use this package to resolve owners and manage SSH keys, and package access builds its lockout check on it.
 package accounts
 
 import (
@@ -26,13 +29,13 @@ const (
 
 var digits = regexp.MustCompile(`^[0-9]+$`)
 
-// IsNumber reports whether text is a number, which is never a name.
+// IsNumber reports whether text consists of digits. Such a text is always treated as an ID, never as a name.
 func IsNumber(text string) bool { return digits.MatchString(text) }
 
 // A Source selects one of a machine's account databases: users (passwd) or groups (group).
 type Source struct {
 	noun string // user or group
-	name string // name of its files
+	name string // base name of its files: passwd or group
 }
 
 // String returns "user" or "group".
@@ -44,16 +47,16 @@ func Users() Source { return Source{"user", "passwd"} }
 // Groups returns the Source for a machine's groups.
 func Groups() Source { return Source{"group", "group"} }
 
-// dirs returns the directories that list accounts. Systems with an immutable /usr have
-// more than /etc: nss-altfiles reads /usr/lib, and Flatcar's nss-usrfiles reads the
-// last one. If a name is listed twice, the first one counts.
+// dirs returns the directories that may hold passwd and group files. Systems with an immutable /usr have more than
+// /etc: nss-altfiles reads /usr/lib, and Flatcar's nss-usrfiles reads /usr/share/baselayout. If a name is listed twice,
+// the first entry wins.
 func dirs() []string { return []string{"/etc", "/usr/lib", "/usr/share/baselayout"} }
 
-// A List is the text of the root's passwd or group files. In both, the first field is
-// the name and the third the ID.
+// A List holds the combined text of a machine's passwd files, or of its group files. In both formats, the first field
+// is the name and the third is the ID.
 type List struct {
 	source Source
-	files  string // "/etc/passwd, /usr/lib/passwd"
+	files  string // for messages, such as "/etc/passwd, /usr/lib/passwd"
 	text   string
 }
 
@@ -62,7 +65,7 @@ type Files interface {
 	Read(path string, max int64) ([]byte, error)
 }
 
-// Load reads all files that exist. If none exists, it returns an error.
+// Load reads the source's file from each directory in which it exists. It returns an error if it exists in none.
 func (s Source) Load(files Files) (List, error) {
 	var names, texts []string
 	var missing error
@@ -87,9 +90,9 @@ func (s Source) Load(files Files) (List, error) {
 	return List{source: s, files: strings.Join(names, ", "), text: strings.Join(texts, "\n")}, nil
 }
 
-// ID returns the ID of an account given by name or ID. It looks names up only in the
-// root's files: accounts of the machine that runs Keel may differ. The error text
-// continues a sentence.
+// ID returns the ID of an account that is given by name or by number. It looks names up only in the List, because the
+// machine that runs Keel may have different accounts. The error is worded to follow the name, as in "is no user in
+// /etc/passwd".
 func (l List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
 		return Number(who)
@@ -148,9 +151,8 @@ func (l List) Name(id int) string {
 	return strconv.Itoa(id)
 }
 
-// Entries yields the fields of each account, at least three: name, password and ID. It
-// skips comments, NIS compat lines ("+", "-@staff") and incomplete lines. If a name is
-// listed twice, the first one counts.
+// Entries yields the fields of each account, at least three: name, password and ID. It skips comments, NIS compat lines
+// ("+", "-@staff") and incomplete lines. A name may be yielded twice; the system then uses the first entry.
 func (l List) Entries() iter.Seq[[]string] {
 	return func(yield func(entry []string) bool) {
 		for line := range strings.Lines(l.text) {
@@ -208,9 +210,9 @@ var (
 	groupLine = regexp.MustCompile(`^[\w.$][\w.$@-]*:[^:]*:[0-9]+:[\t -9;-~]*$`)
 )
 
-// Irregular returns the user names that occur in malformed lines. libc versions differ in
-// how they read those lines, so Entries may be wrong about these users. A commented-out
-// group counts: initgroups(3) in glibc 2.36 still grants it.
+// Irregular returns the user names that occur in malformed lines. libc versions differ in how they read those lines, so
+// Entries may be wrong about these users. A group line that is commented out is treated as malformed, because
+// initgroups(3) in glibc 2.36 still grants that group.
 func (l List) Irregular() map[string]bool {
 	names := map[string]bool{}
 	for line := range strings.SplitSeq(l.text, "\n") {
@@ -241,8 +243,8 @@ func validIDs(ids []string) bool {
 	})
 }
 
-// ID returns the ID of an account on a machine. A number needs no account. The error continues a
-// sentence that begins with the name.
+// ID loads the machine's accounts, and returns the ID for a name. A number is returned without a lookup, so no account
+// needs to have it. The error is worded to follow the name, as for List.ID.
 func (s Source) ID(files Files, name string) (int, error) {
 	list := List{}
 

@@ -11,7 +11,8 @@ import (
 var doasRule = regexp.MustCompile(`^(permit|deny)\s+((?:(?:nopass|nolog|persist|keepenv|setenv\s*\{[^}]*\})\s+)*)` +
 	`(\S+)(?:\s+as\s+(\S+))?(\s+cmd\s.+)?$`)
 
-// LoadDoas returns the rules of a doas.conf(5) as those of sudo. Like doas, it allows nothing if the file has an error.
+// LoadDoas reads a doas.conf(5), and converts its rules to the equivalent rules of sudo. If the file has a syntax
+// error, the result allows nothing, as doas does.
 func LoadDoas(files Files, file string) (Sudoers, error) {
 	text, err := files.Read(file, maxAccounts)
 	if err != nil && !host.IsMissing(err) {

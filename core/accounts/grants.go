@@ -12,11 +12,11 @@ var (
 		`|/etc/(passwd|master\.passwd|g?shadow|group|s?hosts\.equiv)$` +
 		`|/\.([rs]hosts|k5login)$|htpasswd$|/polkit-1/`)
 
-	// grantingSetting matches the lines that do so in sshd_config(5).
+	// grantingSetting matches the lines of sshd_config(5) that may give someone access.
 	grantingSetting = regexp.MustCompile(`(?i)^((AllowUsers|AllowGroups|TrustedUserCAKeys)\b` +
 		`|(PermitRootLogin|PasswordAuthentication|PermitEmptyPasswords)[\s=]+"?(yes|prohibit|without|forced))`)
 
-	// revokingSetting matches those that keep someone out by name.
+	// revokingSetting matches the lines of sshd_config(5) that deny access to particular users, groups or keys.
 	revokingSetting = regexp.MustCompile(`(?i)^(DenyUsers|DenyGroups|RevokedKeys)\b`)
 
 	// sudoDirective matches the lines of sudoers(5) that only look like comments.
@@ -26,9 +26,10 @@ var (
 // IsAccessFile reports whether a file lists who may log in or become root, such as sudoers.
 func IsAccessFile(file string) bool { return grantingFile.MatchString(file) }
 
-// Grants reports whether the next text of a file has a line that gives someone access or privileges, and
-// that the current one lacks. A public SSH key counts in any file, because sshd can be told to read any.
-// So does the loss of a line such as DenyUsers.
+// Grants reports whether changing the text of a file from current to next may give someone access or privileges. That
+// is the case if next adds a line to a file such as sudoers, adds a setting such as AllowUsers to sshd_config, or
+// removes a setting such as DenyUsers. A new public SSH key is a grant in any file, because sshd can be configured to
+// read any file.
 func Grants(file, current, next string) bool {
 	present := map[string]bool{}
 	for line := range strings.Lines(current) {

@@ -22,7 +22,8 @@ type Key struct {
 
 var keyKind = regexp.MustCompile(`^(ssh|rsa-sha2|ecdsa|sk-ssh|sk-ecdsa|webauthn-sk)-[A-Za-z0-9@.-]+$`)
 
-// ParseKey splits a line as sshd does: options may contain whitespace in quotes.
+// ParseKey parses a line of authorized_keys as sshd does, so options may contain whitespace inside quotes. ok is false
+// if the line has no key type followed by a key.
 func ParseKey(line string) (k Key, ok bool) {
 	k.Line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
 
@@ -92,7 +93,7 @@ func (k Key) Complete() bool {
 	return fields > 1 && len(blob) == 0
 }
 
-// String returns kind and fingerprint, as ssh-keygen -l prints it.
+// String returns the key's type and its fingerprint, in the form that ssh-keygen -l prints.
 func (k Key) String() string {
 	blob, err := base64.StdEncoding.DecodeString(k.Blob)
 	if k.Kind == "" || err != nil {
@@ -108,7 +109,7 @@ var keyOption = regexp.MustCompile(`(?i)^(?:restrict|cert-authority|(?:no-)?(?:(
 	`(?:(command|from|principals)="|environment="\w+=)(?:[^"\\]|\\+[^\\])*"|expiry-time="[0-9]{8}(?:[0-9]{4}|[0-9]{6})?Z?"|` +
 	`(?:permitopen="[^"]+:|permitlisten="(?:[^"]+:)?)(?:\*|\w+)"|tunnel="(?:[0-9]+|any)")(?:,|$)`)
 
-// ValidOptions reports whether sshd accepts the options. Otherwise it ignores the key.
+// ValidOptions reports whether sshd accepts the key's options. sshd ignores a key with invalid options.
 func (k Key) ValidOptions() bool {
 	seen := map[string]bool{}
 	for rest := k.Options; rest != ""; {
@@ -135,10 +136,12 @@ func (k Key) ValidOptions() bool {
 	return !seen["principals"] || seen["cert-authority"]
 }
 
-// expiryTime has the ranges of strptime(3), which accepts February 31.
+// expiryTime matches the value of the option expiry-time. Like strptime(3), it checks only the range of each field, and
+// so accepts February 31.
 var expiryTime = regexp.MustCompile(`^\d{4}(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])(([01]\d|2[0-3])[0-5]\d([0-5]\d|6[01])?)?z?$`)
 
-// validOptionValue checks the value of a well-formed option. Both are in lower case.
+// validOptionValue reports whether sshd accepts the value of an option that keyOption has matched. name and value must
+// be in lower case.
 func validOptionValue(name, value string) bool {
 	switch name {
 	case "from":
@@ -153,8 +156,8 @@ func validOptionValue(name, value string) bool {
 	return true
 }
 
-// invalidSource reports whether an entry makes sshd reject the whole from list: it is empty,
-// or a network whose prefix length does not fit its address.
+// invalidSource reports whether one entry makes sshd reject the whole list of a from option. That happens for an empty
+// entry, and for a network whose prefix length does not fit its address, such as 10.0.0.1/8.
 func invalidSource(entry string) bool {
 	entry = strings.TrimPrefix(entry, "!")
 	address, length, _ := strings.Cut(entry, "/")

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// IndexOfKey finds a public key whatever its options and comment are, or returns -1.
+// IndexOfKey returns the index of a public key in keys, or -1. It ignores options and comments.
 func IndexOfKey(keys []Key, key Key) int {
 	return slices.IndexFunc(keys, func(other Key) bool {
 		return other.Kind == key.Kind && other.Blob == key.Blob
@@ -18,9 +18,9 @@ func IsComment(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// MergeKeys returns the text of an authorized_keys file with exactly the keys in want, and
-// names the keys that it had. A line stays as it is if it has a wanted key, with the
-// wanted options. Comments stay too.
+// MergeKeys edits the text of an authorized_keys file so that it has exactly the keys in want. It keeps comments, and
+// the lines that already have a wanted key with the wanted options. found describes each key of the original text by
+// its fingerprint.
 func MergeKeys(text string, want []Key) (next string, found []string) {
 	missing := slices.Clone(want)
 	var b strings.Builder

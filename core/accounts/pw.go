@@ -8,10 +8,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// MasterPasswd has the password hashes on FreeBSD. See master.passwd(5).
+// MasterPasswd is the file that holds the password hashes on FreeBSD. See master.passwd(5).
 const MasterPasswd = "/etc/master.passwd"
 
-// pwLock is what pw lock puts before a hash. It also keeps a user with a key out.
+// pwLock is the prefix that pw lock adds to a hash. It prevents logins with a key too.
 const pwLock = "*LOCKED*"
 
 // UsesPW reports whether a machine is FreeBSD, which manages its accounts with pw(8).
@@ -26,7 +26,7 @@ func WithoutLock(hash string) string {
 	return strings.TrimLeft(strings.TrimPrefix(hash, pwLock), "!*")
 }
 
-// masterPassword takes an entry of master.passwd(5).
+// masterPassword converts the fields of an entry of master.passwd(5) to a Password.
 func masterPassword(fields []string) Password {
 	hash := fields[1]
 
@@ -44,7 +44,7 @@ func masterPassword(fields []string) Password {
 	return p
 }
 
-// unixTime returns zero for a field that is not set.
+// unixTime parses a field in Unix seconds. It returns the zero time if the field is empty or 0.
 func unixTime(field string) time.Time {
 	if seconds, _ := strconv.ParseInt(field, 10, 64); seconds != 0 {
 		return time.Unix(seconds, 0)

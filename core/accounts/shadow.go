@@ -12,18 +12,19 @@ import (
 type Password struct {
 	// Usable is set if the user has a password to log in with.
 	Usable bool
-	// Empty is set if none is asked for.
+	// Empty is set if the password field is empty, so that no password is asked for.
 	Empty bool
-	// Locked accounts cannot log in with a key either, unless sshd uses the PAM of Linux.
+	// Locked is set if the password is locked. Such an account cannot log in with a key either, unless sshd uses PAM on
+	// Linux.
 	Locked bool
-	// Expires is when the account ends, or zero.
+	// Expires is the time when the account expires, or zero if it never does.
 	Expires time.Time
-	// Lapses is when the password is too old and its owner cannot change it, or zero. PAM then
-	// rejects a login with a key too.
+	// Lapses is the time from which the password is too old and the user cannot change it, or zero. From then on, PAM
+	// rejects logins with a key too.
 	Lapses time.Time
 }
 
-// Expired reports whether the account has ended.
+// Expired reports whether the account has expired.
 func (p Password) Expired(now time.Time) bool {
 	return !p.Expires.IsZero() && !now.Before(p.Expires)
 }
@@ -33,7 +34,8 @@ func (p Password) Lapsed(now time.Time) bool {
 	return !p.Lapses.IsZero() && !now.Before(p.Lapses)
 }
 
-// LoadPasswords reads /etc/shadow or MasterPasswd by user name. A missing file is empty.
+// LoadPasswords reads /etc/shadow, or MasterPasswd on FreeBSD, and returns the entries by user name. A missing file is
+// treated as empty.
 func LoadPasswords(files Files) (map[string]Password, error) {
 	file := "/etc/shadow"
 	parse := shadowPassword
@@ -61,10 +63,10 @@ func LoadPasswords(files Files) (map[string]Password, error) {
 	return all, nil
 }
 
-// expiryField is the last field of shadow(5) that counts.
+// expiryField is the index of the expiry date in shadow(5), which is the last field that Keel reads.
 const expiryField = 7
 
-// shadowPassword takes an entry of shadow(5).
+// shadowPassword converts the fields of an entry of shadow(5) to a Password.
 func shadowPassword(fields []string) Password {
 	hash := fields[1]
 	p := Password{Usable: strings.HasPrefix(hash, "$"), Empty: hash == "", Locked: strings.HasPrefix(hash, "!")}
@@ -100,7 +102,7 @@ func lapse(fields []string, usable bool) time.Time {
 	return time.Time{}
 }
 
-// seconds converts a field that counts days. It returns false if the field is not set.
+// seconds converts a field of shadow(5) from days to seconds. It returns false if the field is not set.
 func seconds(field string) (int64, bool) {
 	days, err := strconv.ParseInt(field, 10, 32)
 	return days * 24 * 60 * 60, err == nil && days >= 0

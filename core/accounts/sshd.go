@@ -16,7 +16,7 @@ const SSHDConfigFile = "/etc/ssh/sshd_config"
 
 // SSHDConfig is a parsed sshd_config(5) with its includes. The zero value has sshd's defaults.
 type SSHDConfig struct {
-	// Unrecognized describes the first line that sshd may reject, or is nil.
+	// Unrecognized describes the first line that sshd may reject. It is nil if there is no such line.
 	Unrecognized error
 
 	commandLine sshdCommandLine
@@ -37,8 +37,8 @@ type DirFiles interface {
 	List(path string) ([]string, error)
 }
 
-// LoadSSHDConfig reads the configuration, with the arguments that the service passes to sshd. A
-// missing file is empty.
+// LoadSSHDConfig reads the configuration of sshd, including the options that the service passes on its command line. A
+// missing file is treated as empty.
 func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
 	args, err := readSSHDArguments(files)
 	if err != nil {
@@ -61,7 +61,8 @@ func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
 	return c, err
 }
 
-// addFreeBSDDefaults adds those that differ from OpenSSH's. See FreeBSD's sshd_config(5).
+// addFreeBSDDefaults appends the defaults in which FreeBSD differs from OpenSSH. They come last, so that any explicit
+// setting wins. See FreeBSD's sshd_config(5).
 func (c *SSHDConfig) addFreeBSDDefaults() {
 	for _, line := range []string{"PermitRootLogin no", "PasswordAuthentication no", "UsePAM yes"} {
 		name, args := splitSSHD(line)
@@ -69,7 +70,7 @@ func (c *SSHDConfig) addFreeBSDDefaults() {
 	}
 }
 
-// Arguments returns the options with which sshd -t checks this configuration.
+// Arguments returns the options to pass to sshd -t, so that it checks the same configuration that the service uses.
 func (c SSHDConfig) Arguments() (args []string) {
 	if c.commandLine.file != SSHDConfigFile {
 		args = append(args, "-f", c.commandLine.file)
@@ -82,7 +83,7 @@ func (c SSHDConfig) Arguments() (args []string) {
 	return args
 }
 
-// Ports returns the ports of the Port settings, or of the command line, which overrides them.
+// Ports returns the ports on sshd's command line, or else those of the Port settings, or else 22.
 func (c SSHDConfig) Ports() []string {
 	if len(c.commandLine.ports) > 0 {
 		return c.commandLine.ports
@@ -181,7 +182,7 @@ func (c *SSHDConfig) include(files DirFiles, pattern string, match []string) err
 	return nil
 }
 
-// Values returns the first argument of each occurrence of a keyword, or "" if it is unparsable.
+// Values returns the first argument of each occurrence of a keyword. An occurrence that cannot be parsed yields "".
 func (c SSHDConfig) Values(keyword string) (values []string) {
 	for _, s := range c.settings {
 		if strings.EqualFold(s.name, keyword) {
@@ -192,8 +193,8 @@ func (c SSHDConfig) Values(keyword string) (values []string) {
 	return values
 }
 
-// applies evaluates the Match criteria for a user. Only "all" and "user" without negation
-// can be decided without a connection.
+// applies reports whether the setting's Match criteria possibly hold for a user, and whether they certainly do. It
+// decides only the criteria "all" and "user". Any other criterion, such as an address, makes the result uncertain.
 func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	certainly = true
 
@@ -203,7 +204,7 @@ func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 			continue
 		}
 
-		i++ // to the argument of the criterion
+		i++ // advance to the argument of the criterion
 		switch {
 		case criterion != "user" || i == len(s.match):
 			certainly = false
@@ -215,8 +216,9 @@ func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	return true, certainly
 }
 
-// effective returns the arguments of a keyword for a user. The first value wins, and Match
-// blocks take precedence over global settings.
+// effective returns the arguments of a keyword for a user, or fallback if the keyword is not set. The first value wins,
+// and Match blocks take precedence over global settings. It returns an error if the value cannot be parsed, depends on
+// the connection, or is unset and has no fallback.
 func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]string, error) {
 	var conditional, global [][]string
 	for _, s := range c.settings {

@@ -23,8 +23,8 @@ var (
 	sshdExecStart = regexp.MustCompile(`(?m)^[ \t]*ExecStart[ \t]*=(.*)$`)
 )
 
-// readSSHDArguments returns the arguments with which the service starts sshd: those in the
-// administrator's unit files, and the variable of the distribution's unit.
+// readSSHDArguments returns the command line with which the service starts sshd. It reads ExecStart from unit files in
+// /etc and from drop-ins, and expands the variable that the distribution provides for options, such as SSHD_OPTS.
 func readSSHDArguments(files DirFiles) (args []string, err error) {
 	settings := []string{"/etc/default/ssh", "/etc/sysconfig/sshd"}
 	if UsesPW(files) {
@@ -52,7 +52,7 @@ func readSSHDArguments(files DirFiles) (args []string, err error) {
 	for _, name := range units {
 		text, err := files.Read(name, maxAccounts)
 		if err != nil {
-			continue // it is missing or masked, or a link that an offline root cannot follow
+			continue // the unit is missing or masked, or is a symlink that cannot be followed in an offline root
 		}
 
 		unfolded := strings.ReplaceAll(string(text), "\\\n", " ")
@@ -74,7 +74,7 @@ func rcSettings(files DirFiles) []string {
 
 		names, err := files.List(own)
 		if readErr == nil || err != nil {
-			all = append(all, own) // it is a file, or reading it gives the error
+			all = append(all, own) // own is a plain file, or the caller will report the error when it reads own
 		}
 
 		for _, name := range names {
@@ -160,8 +160,8 @@ func parseSSHDArguments(args []string) sshdCommandLine {
 	return line
 }
 
-// StartedWith returns an error unless a running sshd, whose process title is given, has the
-// arguments that the service would start it with now.
+// StartedWith returns an error if a running sshd has different -f or -o arguments than the service would start it with
+// now. title is the process title of that sshd.
 func (c SSHDConfig) StartedWith(title string) error {
 	title, _, _ = strings.Cut(title, " [listener]")
 	running := parseSSHDArguments(strings.Fields(title))

@@ -18,13 +18,14 @@ func (c SSHDConfig) setting(user, keyword string) string {
 	return args[0]
 }
 
-// AllowsSessions is false if a limit of 0 keeps a user out.
+// AllowsSessions reports whether a user can open a session at all. It returns false if MaxAuthTries or MaxSessions is
+// 0.
 func (c SSHDConfig) AllowsSessions(user string) bool {
 	return c.setting(user, "MaxAuthTries") != "0" && c.setting(user, "MaxSessions") != "0"
 }
 
-// RejectsKey reports whether sshd turns a listed key down, for its algorithm or because of RevokedKeys. If that
-// file is unreadable, it rejects all keys. See sshd_config(5).
+// RejectsKey reports whether sshd rejects a key although it is in authorized_keys, because its algorithm is not
+// accepted or RevokedKeys lists it. If the RevokedKeys file is unreadable, sshd rejects all keys. See sshd_config(5).
 func (c SSHDConfig) RejectsKey(files Files, user string, key Key) bool {
 	if list := c.setting(user, "RevokedKeys"); list != "" && list != "none" {
 		revoked, err := files.Read(list, maxAccounts)
@@ -55,7 +56,8 @@ func (c SSHDConfig) RejectsKey(files Files, user string, key Key) bool {
 	})
 }
 
-// ListensRemotely is false if each ListenAddress is on loopback.
+// ListensRemotely reports whether other machines can reach sshd. It returns false if every ListenAddress is a loopback
+// address.
 func (c SSHDConfig) ListensRemotely() bool {
 	addresses := c.Values("ListenAddress")
 

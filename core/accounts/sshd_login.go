@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// CheckLogin returns an error if sshd's login policy may reject a user who has a valid key.
-// The groups include the primary one. An AllowUsers entry for some source hosts is sufficient.
+// CheckLogin returns an error if sshd's login policy may reject a user who has a valid key. groups must include the
+// primary group. An AllowUsers entry that admits the user only from some hosts, such as alice@10.*, is sufficient.
 func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 	listsUser := func(patterns []string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
@@ -60,8 +60,9 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 	return nil
 }
 
-// candidates returns the values that a keyword can have for a user, depending on the
-// connection. Values in Match blocks replace the global ones. An unparsable value is nil.
+// candidates returns every value that a keyword can have for a user, depending on the connection. Values in Match
+// blocks replace the global ones. If cumulative is set, repeated settings are combined, as for AllowUsers; otherwise
+// the first wins. A value that cannot be parsed is nil.
 func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values [][]string) {
 	var global, matched []string
 
@@ -106,7 +107,8 @@ func matchesAny(pattern string, names ...string) bool {
 	})
 }
 
-// matchesList is matchesAny for a list of patterns, in which a negated one wins. See PATTERNS in ssh_config(5).
+// matchesList is like matchesAny for a comma-separated list of patterns. If a negated pattern matches, the whole list
+// does not. See PATTERNS in ssh_config(5).
 func matchesList(list string, names ...string) (matches bool) {
 	for pattern := range strings.SplitSeq(list, ",") {
 		pattern, negated := strings.CutPrefix(pattern, "!")
@@ -124,7 +126,7 @@ func matchesList(list string, names ...string) (matches bool) {
 	return matches
 }
 
-// CheckAccount returns an error if sshd rejects a user because of what shadow(5) says.
+// CheckAccount returns an error if sshd rejects a user because the account has expired or is locked.
 func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) error {
 	switch {
 	case c.isFreeBSD && password.Locked:
@@ -170,8 +172,8 @@ func (c SSHDConfig) DependsOnConnection(user string) bool {
 	})
 }
 
-// ForGroups returns the configuration for a member of exactly these groups, in which the criteria
-// of Match Group are decided.
+// ForGroups returns the configuration as it applies to a member of exactly these groups. It evaluates each Match Group
+// criterion, and drops the settings whose criterion does not match.
 func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
 	all := c.settings
 	c.settings = nil
@@ -185,7 +187,8 @@ func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
 	return c
 }
 
-// forGroups replaces the criteria that the groups meet with "all". It returns false if they fail one.
+// forGroups replaces each Match Group criterion that the groups satisfy with "all". It returns false if they do not
+// satisfy one of these criteria.
 func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 	s.match = slices.Clone(s.match)
 
@@ -195,7 +198,7 @@ func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 			continue
 		}
 
-		i++ // to the argument of the criterion
+		i++ // advance to the argument of the criterion
 		if criterion != "group" {
 			continue
 		}
@@ -210,8 +213,8 @@ func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 	return s, true
 }
 
-// Confines reports whether sshd may give a user something else than a shell on the host, and whether
-// it certainly does. A forced command can be a wrapper that starts the shell.
+// Confines reports whether ForceCommand or ChrootDirectory possibly denies a user a shell on the host, and whether it
+// certainly does. A forced command is not always certain, because it can be a wrapper that starts the shell.
 func (c SSHDConfig) Confines(user string) (possibly, certainly bool) {
 	command, commandErr := c.effective(user, "ForceCommand", "none")
 	root, rootErr := c.effective(user, "ChrootDirectory", "none")
@@ -226,7 +229,8 @@ func (c SSHDConfig) Confines(user string) (possibly, certainly bool) {
 	return certainly || program != "none", certainly
 }
 
-// IsShell reports whether a program may let a user run commands.
+// IsShell reports whether a login shell may let a user run commands. It returns false only for known programs such as
+// nologin and git-shell.
 func IsShell(program string) bool {
 	notShells := []string{"nologin", "false", "true", "sync", "git-shell", "sftp-server"}
 	return !slices.Contains(notShells, path.Base(program))

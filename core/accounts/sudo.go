@@ -36,7 +36,7 @@ var (
 	listSeparator = regexp.MustCompile(`\s*,\s*`)
 )
 
-// LoadSudoers reads sudoers(5) and the files that it includes. Without it, nobody may use sudo.
+// LoadSudoers reads sudoers(5) and the files that it includes. If the file is missing, nobody may use sudo.
 func LoadSudoers(files DirFiles) (Sudoers, error) {
 	file := "/etc/sudoers"
 	if UsesPW(files) {
@@ -98,7 +98,7 @@ func (s *Sudoers) loadDirectory(files DirFiles, dir string) error {
 	}
 
 	for _, name := range names {
-		if strings.Contains(name, ".") || strings.HasSuffix(name, "~") { // as sudo skips them
+		if strings.Contains(name, ".") || strings.HasSuffix(name, "~") { // sudo skips these names too
 			continue
 		}
 
@@ -155,7 +155,8 @@ func (s Sudoers) Allows(user string, groups []string, hostname string) (allowed,
 	return false, false
 }
 
-// MayAllow is like Allows for any host, because a rule can also name one by its address or netgroup.
+// MayAllow reports whether a rule lets the user run every command as root on some host. Unlike Allows, it ignores the
+// rule's hosts, because a rule can name this host by an address or a netgroup.
 func (s Sudoers) MayAllow(user string, groups []string) bool {
 	return slices.ContainsFunc(s.rules, func(rule sudoRule) bool { return !rule.denies && s.isFor(rule, user, groups) })
 }
@@ -169,7 +170,8 @@ func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {
 	})
 }
 
-// lists evaluates a list of users or hosts, whose aliases are of the given kind.
+// lists reports whether a sudoers list of users or hosts includes the one that matches recognizes. It expands aliases
+// of the given kind. The last matching item wins, and excludes if it is negated.
 func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) (listed bool) {
 	names := func(item string) bool { return item == "ALL" || matches(item) }
 

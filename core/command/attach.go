@@ -17,7 +17,7 @@ import (
 // Streams are the standard streams of an interactive command. Out and Err are required
 // and are written concurrently.
 type Streams struct {
-	// In is copied until EOF or until the command exits. A read may still be blocked after
+	// In is copied to the command until EOF, or until the command exits. A read from In may still be blocked after
 	// that, so the caller must close the source.
 	In  io.Reader // nil: empty
 	Out io.Writer
@@ -27,7 +27,7 @@ type Streams struct {
 	Terminal <-chan Size
 	// Raw starts the terminal in raw mode, for a command that relays it to another terminal.
 	Raw bool
-	// Extra become the descriptors from 3 on. They must stay open until In is first read.
+	// Extra are passed to the command as descriptors 3 and up. They must stay open until In is first read.
 	Extra []*os.File
 }
 
@@ -69,7 +69,7 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 		err = e.start(child)
 	}
 
-	closeAll(files.child...) // the child has its own
+	closeAll(files.child...) // the child has its own copies
 
 	if err != nil {
 		return 0, fmt.Errorf("run %s: %w", c, err)
@@ -186,7 +186,7 @@ func forwardResizes(sizes <-chan Size, terminal *os.File, exited <-chan struct{}
 	}
 }
 
-// resize sets the size of a terminal. Without one, programs use a default.
+// resize sets the size of a terminal. It ignores errors, because programs use a default if no size is set.
 func resize(terminal *os.File, size Size) {
 	if control, err := terminal.SyscallConn(); err == nil {
 		_ = control.Control(func(fd uintptr) {

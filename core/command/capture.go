@@ -9,13 +9,15 @@ import (
 	"time"
 )
 
-// maxPipeSize is the most that a pipe holds, in bytes: the default of fs.pipe-max-size on Linux.
+// maxPipeSize is the largest capacity of a pipe, in bytes: the default of fs.pipe-max-size on Linux.
 const maxPipeSize = 1 << 20
 
-// capture copies the output of a child that has not started yet. Call finish once that has exited, or has failed to
-// start. It reports whether a background process still holds the output open.
+// capture connects pipes to a child that has not started yet, and copies the child's output to stdout and stderr. Call
+// finish once the child has exited, or has failed to start. finish waits for the remaining output, and reports whether
+// a background process still holds a pipe open.
 //
-// os/exec would drop what it has not read within WaitDelay, and a shortened list looks like a complete one.
+// The copying of os/exec is not used, because it drops the output that it has not read within WaitDelay. A caller could
+// then mistake a truncated list for a complete one.
 func capture(child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
 	var files stdio
 
@@ -34,7 +36,8 @@ func capture(child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld b
 	}, nil
 }
 
-// copyOutputs copies stdout and stderr. When both are drained, it sends whether one is still held open.
+// copyOutputs starts copying the command's stdout and stderr to s. When both copies have ended, the returned channel
+// receives whether a background process still holds either stream open.
 func (std *stdio) copyOutputs(s Streams) <-chan bool {
 	held := make(chan bool, 1)
 
@@ -43,7 +46,7 @@ func (std *stdio) copyOutputs(s Streams) <-chan bool {
 		return held
 	}
 
-	// A command whose reader is gone gets SIGPIPE.
+	// Close the pipe when the copy ends, so that a command whose reader is gone gets SIGPIPE.
 	copyAndClose := func(to io.Writer, from *os.File) bool {
 		defer closeAll(from)
 		return copyOutput(to, from)
@@ -64,12 +67,13 @@ func (std *stdio) copyOutputs(s Streams) <-chan bool {
 // stopCopying unblocks the output copiers after the command has exited.
 func (std *stdio) stopCopying() {
 	for _, f := range []*os.File{std.out, std.err} {
-		_ = f.SetReadDeadline(time.Unix(1, 0)) // in the past; fails for nil
+		_ = f.SetReadDeadline(time.Unix(1, 0)) // a deadline in the past; harmless for a nil file
 	}
 }
 
-// copyOutput copies output until EOF. Once the command has exited, it copies all that this has left, and what
-// background processes add within outputDelay.
+// copyOutput copies output until EOF. After stopCopying, it still copies everything that is left in the pipe, and then
+// waits at most outputDelay in total for output from background processes. It reports whether such a process still
+// holds the pipe open.
 func copyOutput(to io.Writer, from *os.File) (isHeld bool) {
 	_, err := io.Copy(to, from)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -80,7 +84,8 @@ func copyOutput(to io.Writer, from *os.File) (isHeld bool) {
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// A pendingReader reads a non-blocking file regardless of its deadline, and ends instead of waiting.
+// A pendingReader reads the data that is already buffered in a non-blocking file, even after the file's deadline has
+// passed. It returns EOF instead of waiting for more.
 type pendingReader struct{ from *os.File }
 
 func (r pendingReader) Read(p []byte) (n int, err error) {
@@ -91,7 +96,7 @@ func (r pendingReader) Read(p []byte) (n int, err error) {
 
 	err = control.Control(func(fd uintptr) { n, _ = syscall.Read(int(fd), p) })
 	if err != nil || n <= 0 {
-		return 0, io.EOF // the next reader meets the cause
+		return 0, io.EOF // a real error recurs in the drainReader that follows
 	}
 
 	return n, nil

@@ -17,24 +17,24 @@ type Cmd struct {
 	Argv    []string
 	Env     []string // KEY=VALUE, added to the default environment
 	Stdin   []byte
-	Query   bool          // only reads
-	Timeout time.Duration // 0: 60 s, 30 min with Finish
-	Finish  bool          // a transaction: cancelling does not stop it, only Timeout does (TERM, 30 s, KILL)
-	Daemons bool          // may start processes that outlive Keel with its output open; all output counts as standard error
-	Live    bool          // only for the running system: refused in a chroot, where it would start a second daemon
-	Unit    string        // with Finish and systemd as PID 1: run as this transient unit; a *RunningError if it is already running
+	Query   bool          // the command only reads, so it may be cached and may run in a dry run
+	Timeout time.Duration // 0: 60 s, or 30 min with Finish
+	Finish  bool          // must not be interrupted: cancelling does not stop it, only Timeout does (TERM, 30 s, KILL)
+	Daemons bool          // may start daemons that keep its output open; all output is treated as standard error
+	Live    bool          // acts on the running system: refused in a chroot, where it would start a second daemon
+	Unit    string        // with Finish, and systemd as PID 1: run as this transient unit; see RunningError
 
-	// MaxOutput limits standard output, in bytes; 0: 1 MiB. More is an error, unless the output is only a log.
+	// MaxOutput limits standard output, in bytes. Zero means 1 MiB. More output is an error, unless Verbose is set.
 	MaxOutput int
-	// Verbose means that standard output is only a log, which is cut at MaxOutput. Finish implies it.
+	// Verbose means that standard output is only a log, so it is truncated at MaxOutput without an error. Finish
+	// implies Verbose.
 	Verbose bool
 }
 
-// A Runner runs one command and returns its standard output. A non-zero exit code gives
-// an *ExitError together with the output. Any other error means that there is no response:
-// the command did not run, was killed, was cancelled, or printed too much. That error is
-// fs.ErrNotExist if the machine does not have the command, and context.DeadlineExceeded
-// after a timeout.
+// A Runner runs one command and returns its standard output. For a non-zero exit code, it returns an *ExitError
+// together with the output. Any other error means that the command has no result: it did not run, was killed, was
+// cancelled, or printed too much. That error wraps fs.ErrNotExist if the machine does not have the command, and
+// context.DeadlineExceeded after a timeout.
 type Runner interface {
 	Run(ctx context.Context, c Cmd) (stdout []byte, err error)
 }
@@ -65,15 +65,15 @@ func (e *ExitError) Error() string {
 	return text
 }
 
-// DiagnosedError replaces the text of a command's error with the cause that the caller found
-// in its output. Cause must stand on its own and be the same on every retry, because a status
-// shows nothing else.
+// DiagnosedError replaces the text of a command's error with the cause that the caller found in the command's output. A
+// status shows only Cause, so Cause must be understandable by itself, and must be the same on every retry.
 type DiagnosedError struct {
 	Cause string
 	Err   error
 }
 
-// Diagnosed returns a DiagnosedError that starts with the last lines of output.
+// Diagnosed wraps err in a DiagnosedError. The cause is the last lines of output, followed by summary in parentheses,
+// or only summary if there is no output.
 func Diagnosed(err error, output, summary string) error {
 	if lines := lastLines(output, maxErrorOutput); lines != "" {
 		summary = lines + " (" + summary + ")"

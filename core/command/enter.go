@@ -2,9 +2,9 @@ package command
 
 import "fmt"
 
-// EntryError reports that a command did not run because Keel could not enter its root.
-// It wraps no error: a file missing on the way in does not mean that the command is
-// missing.
+// EntryError reports that a command did not run because Keel could not enter its root or namespaces. It deliberately
+// wraps no error. Otherwise a missing root would match fs.ErrNotExist, and callers would conclude that the command is
+// not installed.
 type EntryError struct {
 	Into   string // a root or a namespace
 	Reason string // the reason and advice

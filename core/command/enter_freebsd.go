@@ -11,5 +11,5 @@ func enter(process string, _ func() error) error {
 	}
 }
 
-// isIn returns true: all processes share what a namespace would separate.
+// isIn always returns true. FreeBSD has no namespaces, so there are none to enter.
 func isIn(string) bool { return true }

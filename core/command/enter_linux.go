@@ -17,7 +17,8 @@ type namespace struct {
 	flag int
 }
 
-// namespaces lists them in the order of entry. After mnt, the root is the host's.
+// namespaces lists the namespaces in the order in which they are entered. Entering mnt, the last, changes the root
+// directory to the host's.
 func namespaces() []namespace {
 	return []namespace{
 		{"ipc", unix.CLONE_NEWIPC},
@@ -28,7 +29,7 @@ func namespaces() []namespace {
 	}
 }
 
-// isIn reports whether this process has the namespaces of another, given by its directory in
+// isIn reports whether this process is in the same namespaces as another process, which is given by its directory in
 // /proc.
 func isIn(process string) bool {
 	for _, ns := range namespaces() {
@@ -41,10 +42,9 @@ func isIn(process string) bool {
 	return true
 }
 
-// enter calls start in the namespaces of a process, given by its directory in /proc.
-// There start opens paths and creates child processes as that process would. start has
-// its own thread, so other goroutines are not affected. An *EntryError means that start
-// was not called.
+// enter calls start in the namespaces of a process, which is given by its directory in /proc. start then opens paths
+// and creates child processes as that process would. It runs on a thread of its own, so other goroutines are not
+// affected. An *EntryError means that start was not called.
 func enter(process string, start func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -55,8 +55,8 @@ func enter(process string, start func() error) error {
 			return
 		}
 
-		// The main thread cannot end, and /proc/self shows its mounts. While this
-		// goroutine blocks it, the new one gets another thread.
+		// This is the main thread, which must not change namespaces: it cannot exit, and /proc/self shows its mounts.
+		// Retry in a new goroutine, which gets another thread because this goroutine keeps the main thread locked.
 		done <- enter(process, start)
 		runtime.UnlockOSThread()
 	}()
@@ -70,7 +70,7 @@ func startInside(process string, start func() error) error {
 		return &EntryError{Into: "the " + name + " namespace of " + process, Reason: err.Error() + ": " + privileges}
 	}
 
-	// Open all first: inside, /proc may differ or be missing.
+	// Open all namespace files before entering any, because /proc may differ or be missing inside.
 	var inside []*os.File
 	defer func() {
 		for _, f := range inside {

@@ -23,7 +23,7 @@ const (
 	queryTimeout  = time.Minute
 	finishTimeout = 30 * time.Minute
 
-	// finishGrace is the time between TERM and KILL for a transaction.
+	// finishGrace is the time between TERM and KILL for a command with Cmd.Finish.
 	finishGrace = 30 * time.Second
 	// outputDelay is how long to wait for output of processes that outlive the command.
 	outputDelay = 2 * time.Second
@@ -32,25 +32,25 @@ const (
 // systemPath is the PATH for commands, on this machine and in a root.
 const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Exec runs commands. The zero value runs them on the local machine. Use At or Host to
-// run them in another root or in the namespaces of PID 1.
+// Exec runs commands. The zero value runs them on the local machine. Use At or Host to run them in another root or in
+// the namespaces of PID 1.
 //
-// A command gets LC_ALL=C, empty standard input, a small environment, / as working
-// directory and its own process group. PATH is searched where the command runs. When
-// ctx is done or the time is up, the whole group is killed; a Finish command only when the
-// time is up. A Query that exceeds MaxOutput is killed; another command first runs to
-// its end. A background process that holds standard output open does
-// not block Run. If Exec cannot enter the root or namespaces, the error is an
-// *EntryError.
+// A command gets LC_ALL=C, empty standard input, a small environment, / as working directory and its own process group.
+// PATH is searched in the root where the command runs.
+//
+// When ctx is done or the timeout expires, the whole process group is killed. A Finish command ignores ctx, and is
+// killed only by its timeout. A Query is killed as soon as it exceeds MaxOutput, whereas any other command runs to its
+// end. A background process that holds standard output open does not block Run. If Exec cannot enter the root or
+// namespaces, the error is an *EntryError.
 type Exec struct {
 	Log *slog.Logger // nil: slog.Default
 
-	// At most one is set: an absolute root to change to, or the directory in /proc of a
-	// process whose namespaces to enter.
+	// root is the absolute path to chroot to. process is the directory in /proc of a process whose namespaces to enter.
+	// At most one of them is set.
 	root    string
 	process string
-	// booted is a directory that exists if the machine runs systemd as PID 1. Empty:
-	// the usual one on this machine, else none.
+	// booted is a directory that exists if the target machine runs systemd as PID 1. If it is empty, systemdDirectory
+	// is checked for the local machine, and any other machine is assumed to have no systemd.
 	booted string
 }
 
@@ -93,10 +93,10 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 	return e.runUntil(ctx, deadline, c)
 }
 
-// runUntil runs c as a child process. It stops it for a timeout when deadline expires, and for
-// a cancellation when ctx is done. deadline is derived from ctx.
+// runUntil runs c as a child process, and kills the child when deadline is done. deadline is derived from ctx. If ctx
+// is done too, the error reports a cancellation, and otherwise a timeout.
 func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
-	// Not wrapped: a missing /dev/null is not a missing command.
+	// The error is not wrapped, so that callers do not mistake a missing /dev/null for a missing command.
 	null, err := os.Open(os.DevNull)
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %s", c, err.Error())
@@ -159,7 +159,8 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	return result(c, err, stdout, stderr)
 }
 
-// connectOutput is capture, or gives a command that starts daemons a relay.
+// connectOutput connects the child's output to stdout and stderr, as capture does. For a command that starts daemons,
+// it uses a relay instead, which sends all output to stderr.
 func connectOutput(c Cmd, child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
 	if !c.Daemons {
 		return capture(child, stdout, stderr)
@@ -175,11 +176,12 @@ func connectOutput(c Cmd, child *exec.Cmd, stdout, stderr io.Writer) (finish fun
 
 	return func() bool {
 		output.close()
-		return false // daemons may keep it
+		return false // daemons are expected to hold the output open
 	}, nil
 }
 
-// result returns output and error for a command that has exited. It need not have read its input.
+// result converts the outcome of a command that has exited to the results of Run. It is not an error if the command did
+// not read all its input.
 func result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, error) {
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
 		return stdout.kept.Bytes(), nil
@@ -193,7 +195,7 @@ func result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, error) {
 	return stdout.kept.Bytes(), &ExitError{Cmd: c, Code: exitCode(exit.ProcessState), Stderr: string(stderr.kept)}
 }
 
-// exitCode returns the exit code as a shell does.
+// exitCode returns the exit code as a shell reports it: 128 plus the signal's number if a signal killed the process.
 func exitCode(s *os.ProcessState) int {
 	if status, ok := s.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		return 128 + int(status.Signal())
@@ -201,7 +203,8 @@ func exitCode(s *os.ProcessState) int {
 	return s.ExitCode()
 }
 
-// prepare returns the child process for c, which inherits nothing. start sets its path.
+// prepare returns the child process for c, which inherits neither the environment nor the working directory of this
+// process. start sets the program's path later.
 func prepare(c Cmd) *exec.Cmd {
 	return &exec.Cmd{
 		Args:        c.Argv,
@@ -235,8 +238,8 @@ func startHere(child *exec.Cmd) error {
 	return child.Start()
 }
 
-// startInRoot starts the child in e.root. The system does not report whether the root or
-// the program is missing. So both are checked first, and later errors are not wrapped.
+// startInRoot starts the child in a chroot at e.root. If that fails with ENOENT, the system does not say whether the
+// root or the program is missing. So startInRoot checks both first, and does not wrap later errors.
 func (e Exec) startInRoot(child *exec.Cmd) error {
 	refused := func(why string) error {
 		return &EntryError{Into: "root " + e.root, Reason: why}
@@ -283,14 +286,14 @@ func timeout(c Cmd) time.Duration {
 	return queryTimeout
 }
 
-// timeoutError returns the error for a timeout.
+// timeoutError returns the error for a command that has timed out. It wraps context.DeadlineExceeded.
 func timeoutError(c Cmd) error {
 	return fmt.Errorf("run %s: timed out after %s: %w", c, timeout(c), context.DeadlineExceeded)
 }
 
-// killWhenDone kills the process group when ctx is done, unless exited is closed first.
-// With a grace period the group first gets TERM. After its last signal it sends whether
-// it killed the group.
+// killWhenDone kills the process group when ctx is done, unless exited is closed first. If grace is positive, the group
+// first gets TERM, and that much time to exit. The returned channel receives whether the group was killed, once no more
+// signals will be sent.
 func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-chan struct{}) <-chan bool {
 	killed := make(chan bool, 1)
 	go func() {
@@ -313,12 +316,12 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-
 	return killed
 }
 
-// waitGone waits until the group has no processes, at most for limit. The leader may
-// exit before its children.
+// waitGone waits until the process group is empty, or limit has passed. Waiting for the leader would not be enough,
+// because it may exit before its children.
 func waitGone(ctx context.Context, group int, limit time.Duration) {
 	gone := func() (bool, error) { return syscall.Kill(-group, 0) != nil, nil }
 
-	// ctx is why the group is being stopped. The caller kills what is left after the limit.
+	// Ignore ctx, which is already done. The caller kills the remaining processes after the limit.
 	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: limit}
 	_ = poll.Until(context.WithoutCancel(ctx), gone)
 }

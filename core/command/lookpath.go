@@ -25,10 +25,9 @@ func searchPath(env []string) string {
 	return path
 }
 
-// lookPath searches the directories in path for name, below root, or below this
-// thread's root if root is empty. A name with a slash is a path; without a root, it is
-// returned unchecked. Relative directories are skipped. The error is fs.ErrNotExist
-// only if the command is certainly missing.
+// lookPath searches the directories in path for the program name. It searches below root, or below this thread's root
+// if root is empty, and skips relative directories. A name with a slash is used as a path, and its existence is checked
+// only if root is set. The error wraps fs.ErrNotExist only if the command is certainly missing.
 func lookPath(root, name, path string) (string, error) {
 	if strings.Contains(name, "/") {
 		if root == "" {
@@ -64,8 +63,8 @@ func lookPath(root, name, path string) (string, error) {
 	return "", fmt.Errorf("there is no command %s in %s: %w", name, path, fs.ErrNotExist)
 }
 
-// statIn describes the file at an absolute path in a root. Symlinks cannot lead out of
-// it.
+// statIn is os.Stat for an absolute path within root. It resolves symlinks as a chroot would, so that they cannot lead
+// out of root.
 func statIn(root, name string) (fs.FileInfo, error) {
 	if root == "" {
 		return os.Stat(name)

@@ -2,8 +2,8 @@ package command
 
 import "bytes"
 
-// head keeps the first max bytes written to it. over reports that there were more; full,
-// if set, is then called.
+// head is a writer that keeps the first max bytes and discards the rest. When it discards data, it sets over, and calls
+// full unless that is nil.
 type head struct {
 	max  int
 	full func()

@@ -9,32 +9,32 @@ import (
 	"time"
 )
 
-// relayScript copies its input as long as somebody reads that, and then discards it.
+// relayScript copies its input to its output until the reader closes the output. After that, it discards its input.
 const relayScript = "cat; exec cat >/dev/null"
 
-// A relay is a process that takes the output of a command and of the daemons that it starts. With
-// a pipe to this process, a daemon would die of SIGPIPE at its first write after Run. The relay
-// exits with the last of them.
+// A relay is a helper process that receives the output of a command, and of the daemons that the command starts. If
+// they wrote to a pipe that Keel reads, a daemon would die of SIGPIPE at its first write after Run returns. The relay
+// keeps reading, and exits when the last daemon has closed its output.
 type relay struct {
-	input  *os.File // for the command
+	input  *os.File // the pipe that the command writes to
 	output *os.File
 	copied chan struct{}
 }
 
-// startRelay starts a relay that writes to w until it is closed.
+// startRelay starts a relay, and copies its output to w until close is called.
 func startRelay(w io.Writer) (*relay, error) {
 	stdin, input, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer stdin.Close() //nolint:errcheck // the process has its own
+	defer stdin.Close() //nolint:errcheck // the relay process has its own copy
 
 	output, stdout, err := os.Pipe()
 	if err != nil {
 		_ = input.Close()
 		return nil, err
 	}
-	defer stdout.Close() //nolint:errcheck // likewise
+	defer stdout.Close() //nolint:errcheck // the relay process has its own copy
 
 	process := &exec.Cmd{
 		Path:        "/bin/sh",
@@ -50,7 +50,7 @@ func startRelay(w io.Writer) (*relay, error) {
 		_ = input.Close()
 		_ = output.Close()
 
-		// Not wrapped: a missing shell is not a missing command.
+		// The error is not wrapped, so that callers do not mistake a missing shell for a missing command.
 		return nil, fmt.Errorf("start a process for its output: %s", err.Error())
 	}
 

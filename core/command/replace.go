@@ -13,7 +13,7 @@ import (
 func Replace(argv, env []string) error {
 	for _, pair := range env {
 		if path, ok := strings.CutPrefix(pair, "PATH="); ok {
-			_ = os.Setenv("PATH", path) // an invalid value makes Exec fail
+			_ = os.Setenv("PATH", path) // if the value is invalid, syscall.Exec fails below
 		}
 	}
 

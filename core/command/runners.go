@@ -17,21 +17,21 @@ const (
 	Nsenter = "nsenter"
 )
 
-// At returns the Runner for the machine at root. mode is auto, direct, chroot or nsenter.
-// Auto means direct for "/", nsenter if PID 1 is visible and its root is this root, and
-// chroot otherwise. Direct and nsenter are refused for a root that they do not reach: a
-// command for one machine must not run on another.
+// At returns the Runner for the machine at root. mode is auto, direct, chroot or nsenter. Auto means direct for "/",
+// nsenter if PID 1 is visible and its root is this root, and chroot otherwise. Direct is refused unless root is this
+// process's root, and nsenter unless it is the root of PID 1, because a command for one machine must never run on
+// another.
 //
-// An unknown mode is an error at once. A mode that does not work here, such as chroot
-// without root, is an *EntryError of each command, so a caller without commands needs no
-// working mode. Each command is checked again, because roots are mounted and unmounted.
+// At itself fails only for an unknown mode or an invalid root. If the mode does not work here, such as chroot for a
+// user other than root, each command fails with an *EntryError. So a caller that runs no commands needs no working
+// mode. The check is repeated for each command, because roots may be mounted and unmounted in between.
 func At(root, mode string) (Runner, error) {
 	return localPlatform().at(root, mode)
 }
 
-// Host returns the Runner for the machine of PID 1, whatever root this process has: for a pod
-// with hostPID that is its host. Commands enter PID 1's namespaces, which requires root, or
-// run directly if this process is in them.
+// Host returns the Runner for the machine of PID 1, whatever root this process has. In a pod with hostPID, that machine
+// is the node. Commands run directly if this process is in the namespaces of PID 1. Otherwise they enter those
+// namespaces, which requires root.
 func Host() Runner {
 	local := localPlatform()
 	if isIn(local.pid1) {

@@ -24,9 +24,9 @@ const (
 	syncTimeout = 5 * time.Second
 )
 
-// RunningError reports that a command did not run because its transient unit is still
-// running, possibly since before this process was started. Its result is lost, so check
-// the effect once it has exited.
+// RunningError reports that a command did not run because its transient unit is still running. An earlier Keel process
+// may have started the unit. The result of that run is not available, so the caller must observe its effect once the
+// unit has exited.
 type RunningError struct {
 	Unit string // with its suffix
 }
@@ -49,13 +49,15 @@ func (e Exec) hasSystemd() bool {
 	return err == nil
 }
 
-// transient runs commands as transient units. The function runs systemd's own commands.
+// transient runs commands as transient systemd units. It is the function that runs systemd-run, systemctl and
+// journalctl for that purpose.
 type transient func(context.Context, Cmd) ([]byte, error)
 
-// run runs c as a transient unit: outside this process's cgroup and without a pipe to
-// it, so that c survives if this process dies. If a unit with that name is already
-// running, it returns a *RunningError. Output goes to the machine's journal: run
-// returns none, and Stderr of an ExitError comes from the journal.
+// run runs c as a transient unit. The unit is outside this process's cgroup and has no pipe to this process, so c
+// survives if this process dies. If a unit with that name is already running, run returns a *RunningError.
+//
+// The output of c goes to the machine's journal, so run returns no output. For an ExitError, it reads Stderr from the
+// journal.
 func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	unit := unitName(c.Unit)
 	if err := t.checkIdle(ctx, c, unit); err != nil {
@@ -108,9 +110,11 @@ func unitName(name string) string {
 	return name + ".service"
 }
 
-// unitArgv returns the systemd-run command line for c. systemd enforces the timeout, so
-// it applies even if keel dies. mark identifies c's journal entries. journald looks up other
-// fields by unit name, and would give them to the backlog of the unit's previous command.
+// unitArgv returns the systemd-run command line for c. systemd enforces the timeout, so the timeout applies even if
+// keel dies.
+//
+// mark is a unique syslog identifier for the journal entries of this run. Other fields cannot identify them: journald
+// looks those up by unit name, and would also attach them to the backlog of the unit's previous command.
 func unitArgv(c Cmd, unit, mark string) []string {
 	argv := []string{
 		"systemd-run", "--wait", "--collect", "--unit=" + unit,
@@ -133,8 +137,9 @@ func unitArgv(c Cmd, unit, mark string) []string {
 
 func seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
-// unitResult returns the result that systemd-run reports for a unit, or "" if there was
-// no unit: systemd-run's own failures have the same exit codes as the command's.
+// unitResult returns the result that systemd-run has printed for a unit, or "" if it never started the unit. The exit
+// code cannot tell these cases apart, because systemd-run uses the same codes for its own failures as for the
+// command's.
 func unitResult(stderr string) string {
 	for line := range strings.Lines(stderr) {
 		if result, ok := strings.CutPrefix(line, "Finished with result: "); ok {
@@ -145,8 +150,8 @@ func unitResult(stderr string) string {
 	return ""
 }
 
-// checkIdle returns a *RunningError if a unit with that name is running. A failed one keeps its
-// name for a moment, and is reset.
+// checkIdle returns a *RunningError if a unit with that name is running. A failed unit still occupies its name for a
+// moment, so checkIdle resets it.
 func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 	client := Systemd(RunnerFunc(t))
 	state, err := client.ActiveState(ctx, unit)
@@ -170,8 +175,8 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 	return fmt.Errorf("run %s: %w", c, &RunningError{Unit: unit})
 }
 
-// output returns the last output of the command with this mark, if available, to
-// explain its failure.
+// output returns the last lines that the command with this mark wrote to the journal, to explain its failure. It
+// returns "" if the journal cannot be read.
 func (t transient) output(ctx context.Context, mark string) string {
 	// Flush the last lines to the journal. Old versions of journalctl lack --sync.
 	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true, Timeout: syncTimeout})

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// maxReason is the maximum length of a reason in bytes.
+// maxReason limits the text of a probe's response, in bytes.
 const maxReason = 1024
 
 func writeProbe(w http.ResponseWriter, err error) {
@@ -31,15 +31,14 @@ func writeProbe(w http.ResponseWriter, err error) {
 	_, _ = fmt.Fprintln(w, text) // the client may be gone
 }
 
-// Health backs the liveness and readiness probes. The zero value is neither alive nor
-// ready. Its errors are visible to anyone who can reach the server. It is safe for
-// concurrent use.
+// Health holds the state that the liveness and readiness probes report. The zero value is neither alive nor ready.
+// Anyone who can reach the server can read its errors. It is safe for concurrent use.
 type Health struct {
 	mu     sync.Mutex
 	last   time.Time
 	within time.Duration
 	ready  bool
-	reason error // why not ready, or what is wrong although ready
+	reason error // why the agent is not ready, or a problem that it has although it is ready
 }
 
 // Handler serves /healthz and /readyz: 200, or 503 with the reason as text.
@@ -82,7 +81,8 @@ func (h *Health) Alive(now time.Time) error {
 	return nil
 }
 
-// SetReady records whether the agent can manage the node, and what is wrong.
+// SetReady records whether the agent can manage the node, and the current problem, if any. A reason other than nil
+// fails the readiness probe even if ready is true.
 func (h *Health) SetReady(ready bool, reason error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,8 +91,8 @@ func (h *Health) SetReady(ready bool, reason error) {
 	h.reason = reason
 }
 
-// Ready returns an error if the agent cannot manage the node yet, or does not know
-// whether its data is current.
+// Ready returns the reason from SetReady, for example that the agent does not know whether its data is current. It also
+// returns an error while the agent cannot manage the node yet.
 func (h *Health) Ready() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

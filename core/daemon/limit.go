@@ -9,15 +9,15 @@ import (
 	"sync"
 )
 
-// A limitListener has a maximum number of connections: one more closes the oldest that is not
-// authenticated. Otherwise a client with many idle connections could lock out probes and nodes.
-// A quarter of the limit is reserved for new connections, so that they have time to authenticate.
+// A limitListener limits the number of open connections. When a new connection exceeds the limit, the listener closes
+// the oldest connection that is not authenticated. Otherwise a client with many idle connections could lock out probes
+// and nodes. A quarter of the limit is reserved for new connections, so that they have time to authenticate.
 type limitListener struct {
 	net.Listener
 	maxConns int
 
 	mu sync.Mutex
-	// Of *limitConn, oldest first.
+	// The elements of both lists are *limitConn, oldest first.
 	anonymous     list.List
 	authenticated list.List
 }
@@ -39,13 +39,13 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	l.mu.Unlock()
 
 	if oldest != nil {
-		_ = oldest.Close() // its client sees it
+		_ = oldest.Close() // its client notices the closed connection
 	}
 
 	return c, nil
 }
 
-// A limitConn is a counted connection.
+// A limitConn is a connection that counts against the limit of its listener until it is closed.
 type limitConn struct {
 	net.Conn
 	listener *limitListener
@@ -73,7 +73,8 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// MarkAuthenticated protects the connection of a request from being closed for a new one.
+// MarkAuthenticated protects the connection of a request from being closed to make room for a new connection. It does
+// nothing if three quarters of the allowed connections are already protected.
 func MarkAuthenticated(r *http.Request) {
 	c, ok := r.Context().Value(connKey{}).(*limitConn)
 	if !ok {

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A pendingListener opens its address once another process has released it.
+// A pendingListener stands in for a listener whose address cannot be opened yet, for example because another process
+// uses it. Accept retries until the address opens, or the listener is closed.
 type pendingListener struct {
 	address net.Addr
 	cancel  func()
@@ -23,7 +24,7 @@ func newPendingListener(ctx context.Context, address net.Addr) pendingListener {
 		poll := wait.Poll{Interval: 10 * time.Millisecond, MaxInterval: time.Second}
 
 		err = poll.Until(ctx, func() (bool, error) {
-			l, _ = new(net.ListenConfig).Listen(ctx, "tcp", address.String()) // the first error was logged
+			l, _ = new(net.ListenConfig).Listen(ctx, "tcp", address.String()) // Listen has logged the first error
 
 			return l != nil, nil
 		})

@@ -1,5 +1,8 @@
-// Package daemon provides what Keel's long-running commands share: an HTTP server with
-// timeouts and connection limits, health probes, metrics and graceful shutdown.
+// Package daemon provides what Keel's long-running commands share: an HTTP server with timeouts and connection limits,
+// health probes, metrics and graceful shutdown.
+//
+// A [Server] listens on any number of addresses, and [Health] holds the state behind the probes. The agents, the
+// Kubernetes controller, the jail control plane and keel ui use this package.
 package daemon
 
 import (
@@ -51,7 +54,8 @@ func defaults() limits {
 // A Server is an HTTP server that listens on any number of addresses. Every request has a deadline, which a streaming
 // handler extends with an http.ResponseController.
 type Server struct {
-	// Retry, if set, selects the errors after which Listen succeeds, and Serve keeps trying to open the address.
+	// Retry, if set, selects the errors that Listen tolerates. For such an error, Listen logs it and succeeds, and
+	// Serve keeps trying to open the address.
 	Retry func(error) bool
 
 	log       *slog.Logger
@@ -64,25 +68,26 @@ type endpoint struct {
 	setting  string // the flag that configured it
 	listener net.Listener
 	handler  http.Handler
-	public   bool // its connections are limited
+	public   bool // Serve limits its connections
 }
 
 // New returns a Server without addresses. Call Listen or Add, and then Serve or Close.
 func New(log *slog.Logger) *Server { return &Server{log: log, limits: defaults()} }
 
-// Add serves h on l and takes ownership of l. setting names the listener in logs and
-// errors. Connections are not limited, so only trusted clients may be able to reach it.
+// Add serves h on l and takes ownership of l. setting names the listener in logs and errors. Add does not limit
+// connections, so use it only for a listener that untrusted clients cannot reach.
 func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
 	s.endpoints = append(s.endpoints, endpoint{setting: setting, listener: l, handler: h})
 }
 
-// AddTLS is like Add for a listener that untrusted clients can reach. Its connections are limited.
+// AddTLS is like Add, but serves TLS and limits the number of connections. Use it for a listener that untrusted clients
+// can reach.
 func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, h http.Handler) {
 	limited := &limitListener{Listener: l, maxConns: s.limits.conns}
 	s.Add(setting, tls.NewListener(limited, config), h)
 }
 
-// SetMaxConnections applies the setting max-connections to each address of Listen and AddTLS.
+// SetMaxConnections sets the connection limit for each address of Listen and AddTLS, from the setting max-connections.
 // Call it before AddTLS and Serve.
 func (s *Server) SetMaxConnections(n int) error {
 	if n <= 0 {
@@ -108,7 +113,7 @@ func ValidateAddress(setting, addr string) error {
 	return nil
 }
 
-// Listen opens a TCP address for Serve. "0" and "" open none. Every error names the
+// Listen opens a TCP address, on which Serve will serve h. If addr is "0" or "", it does nothing. Every error names the
 // setting and describes what to do.
 func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handler) error {
 	if addr == "" || addr == "0" {
@@ -134,8 +139,8 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 	return nil
 }
 
-// Monitor returns a Server for the settings metrics-addr and health-addr. If both are the
-// same, one address serves everything.
+// Monitor returns a Server that serves the metrics on metricsAddr and the probes on healthAddr. If both addresses are
+// the same, one listener serves both.
 func Monitor(
 	ctx context.Context,
 	metricsAddr, healthAddr string,
@@ -168,15 +173,15 @@ func (s *Server) Monitor(ctx context.Context, metricsAddr, healthAddr string, me
 	return s.Listen(ctx, "health-addr", healthAddr, probes)
 }
 
-// Close closes the addresses of a Server without serving.
+// Close closes the listeners of a Server on which Serve will not be called.
 func (s *Server) Close() {
 	for _, endpoint := range s.endpoints {
 		_ = endpoint.listener.Close() // nothing was accepted
 	}
 }
 
-// Serve serves requests until ctx is done, then returns nil. Running requests get a few
-// seconds to finish. Call it once.
+// Serve serves requests until ctx is done, and then returns nil. If a listener fails, Serve stops the others and
+// returns that error. Running requests get a few seconds to finish. Call it once.
 func (s *Server) Serve(ctx context.Context) error {
 	stopped := make(chan error, len(s.endpoints))
 	servers := make([]*http.Server, 0, len(s.endpoints))
@@ -256,7 +261,8 @@ func (s *Server) server(h http.Handler) *http.Server {
 	}
 }
 
-// throttled drops records above a rate, because anybody can cause a failed TLS handshake.
+// throttled is a log handler that drops records above a rate limit. Anybody can cause a failed TLS handshake, and could
+// otherwise flood the log.
 type throttled struct {
 	slog.Handler
 	limit *rate.Limiter

@@ -1,4 +1,7 @@
-// Package dns01 defines the DNS providers that publish ACME DNS-01 challenges.
+// Package dns01 defines the interface of the DNS providers that publish ACME DNS-01 challenges.
+//
+// A [Provider] adds and removes one [Record] at a time, and a [Factory] creates a Provider from [Settings]. The
+// providers are implemented in plugins/dns, and backends/acme calls them when it orders a certificate.
 package dns01
 
 import (
@@ -30,7 +33,7 @@ func (r Record) Relative() string {
 	return strings.TrimSuffix(strings.TrimSuffix(r.Name, r.Zone), ".")
 }
 
-// A Provider changes TXT records. Both methods leave other values of the same name alone.
+// A Provider changes TXT records. Both methods keep any other values that the same name has.
 type Provider interface {
 	// Add publishes a record. It need not wait for propagation.
 	Add(ctx context.Context, r Record) error
@@ -66,12 +69,13 @@ func Load(ctx context.Context, provider, file string) (Settings, error) {
 	return settings, err
 }
 
-// LoadFile returns the NAME=VALUE lines of a file that only its owner has access to.
+// LoadFile reads settings from a file of NAME=VALUE lines. It fails if anyone but the file's owner has access to the
+// file.
 func LoadFile(ctx context.Context, file string) (Settings, error) {
 	settings := Settings{}
 	data, err := ReadSecret(ctx, file)
 
-	// Dotenv libraries expand $ in values, and quote bad lines in their errors.
+	// A dotenv library is not used, because those expand $ in values, and quote invalid lines in their errors.
 	assignment := regexp.MustCompile(`^(\w+)=(?:"(.*)"|'(.*)'|(.*))$`)
 	for i, line := range strings.Split(string(data), "\n") {
 		line = strings.TrimSpace(line)
@@ -85,7 +89,7 @@ func LoadFile(ctx context.Context, file string) (Settings, error) {
 		}
 
 		name := match[1]
-		settings[name] = match[2] + match[3] + match[4] // only one way of quoting has matched
+		settings[name] = match[2] + match[3] + match[4] // at most one of the three groups is not empty
 	}
 
 	return settings, err
@@ -117,13 +121,13 @@ func (s Settings) Require(names ...string) error {
 	return nil
 }
 
-// Redact removes the values of the settings from a message, except for addresses, paths, and
-// values that are too short to be credentials.
+// Redact replaces the value of each setting in a message with $NAME. It skips addresses, paths, algorithms, and values
+// that are too short to be credentials.
 func (s Settings) Redact(text string) string {
 	const minSecret = 6
 	public := regexp.MustCompile(`_(ENDPOINT|NAMESERVER|PATH|ALGORITHM)$`)
 
-	// The longest goes first, because one value may contain another.
+	// Replace the longest value first, because one value may contain another.
 	names := slices.SortedFunc(maps.Keys(s), func(a, b string) int { return len(s[b]) - len(s[a]) })
 	for _, name := range names {
 		if len(s[name]) >= minSecret && !public.MatchString(name) {

@@ -10,7 +10,7 @@ import (
 // An acl is a POSIX access ACL; nil means none.
 type acl []aclEntry
 
-// An aclEntry grants permissions, three bits, to the subject given by tag and id.
+// An aclEntry grants permissions (the three bits rwx) to the user or group that tag and id identify.
 type aclEntry struct {
 	tag  uint16
 	perm uint16
@@ -59,8 +59,8 @@ func (a acl) encode() []byte {
 	return b
 }
 
-// mask returns the maximum permissions of the owning group and of named users and
-// groups.
+// mask returns the ACL's mask, which limits the permissions of the owning group and of named users and groups. It
+// returns 7 (no limit) if the ACL has no mask entry.
 func (a acl) mask() uint16 {
 	for _, e := range a {
 		if e.tag == aclMask {
@@ -88,9 +88,9 @@ func (a acl) perm() fs.FileMode {
 	return m
 }
 
-// with returns the ACL with the permissions perm for owner, owning group and others.
-// Named users and groups keep their effective permissions: if the mask must grow for
-// the owning group, their entries are reduced accordingly.
+// with returns a copy of the ACL that gives the owner, the owning group and others the permissions in perm. Named users
+// and groups keep their effective permissions. If the mask must be widened for the owning group, their entries are
+// first reduced to what the old mask allowed, so that they gain nothing.
 func (a acl) with(perm fs.FileMode) acl {
 	limit := a.mask()
 	group := uint16(perm >> 3 & 7)
@@ -122,8 +122,8 @@ func (a acl) with(perm fs.FileMode) acl {
 	return out
 }
 
-// statMode returns the mode as the system shows it: with a mask, the group bits are the
-// mask.
+// statMode returns the permission bits that stat(2) reports for a file with this ACL. If the ACL has a mask, the group
+// bits show the mask instead of the owning group's permissions.
 func (a acl) statMode() fs.FileMode {
 	for _, e := range a {
 		if e.tag == aclMask {

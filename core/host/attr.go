@@ -9,55 +9,59 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Link describes how to treat a symlink as last path component.
+// Link selects what an operation does if the last component of its path is a symlink.
 type Link uint8
 
-// The ways to treat it.
+// The ways to treat a symlink in the last component.
 const (
 	Replace Link = iota // replace the symlink itself
-	Follow              // use the file it leads to
+	Follow              // use the file that the symlink points to
 	Refuse              // return an error
 )
 
-// Attr holds the attributes of a file besides its content.
+// Attr holds the attributes that Put and Chattr give a file, such as its owner and mode, and the options that control
+// how the file is written.
 type Attr struct {
-	Mode    *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
-	Fresh   fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
-	UID     *int         // nil: keep
-	GID     *int         // nil: keep
+	Mode    *fs.FileMode // setgid and sticky are allowed only for directories; nil: see Fresh
+	Fresh   fs.FileMode  // mode for new content if Mode is nil; 0: keep the old mode, or use 0600 for a new file
+	UID     *int         // nil: keep the owner
+	GID     *int         // nil: keep the group
 	Last    Link
 	NoLinks bool        // refuse symlinks everywhere in the path
-	Parents fs.FileMode // mode of missing parent directories to create; 0: they are an error
-	Temp    string      // directory for the temporary file, on the same file system; empty: that of the file
-	Private bool        // drop a foreign owner and ACL, and any mode wider than 0600 unless Mode sets it
-	// Check receives the path of a private copy with the same base name, before the
-	// file is replaced. If it returns an error, the old file stays.
+	Parents fs.FileMode // mode with which missing parent directories are created; 0: a missing parent is an error
+	Temp    string      // directory for the temporary file, on the same file system; empty: the file's own directory
+	Private bool        // make Keel's user the owner, drop the ACL, and limit the mode to 0600 unless Mode is set
+	// Check, if set, validates the new content before the file is replaced. It receives the path of a private copy with
+	// the same base name. If Check returns an error, the old file remains unchanged.
 	Check func(ctx context.Context, path string) error
 	// Base, if not nil, is the content that the new content was derived from. Put fails if
 	// the file has changed since, instead of overwriting that change.
 	Base []byte
-	// Shared marks a file that others edit too, so that a rollback keeps their lines. Base
-	// implies it.
+	// Shared marks a file that other programs edit too. A rollback then reverts only Keel's edit, and keeps their
+	// lines. Setting Base implies Shared.
 	Shared bool
-	// Reversal, if set, goes into the undo record.
+	// Reversal, if set, is stored in the undo record of the change.
 	Reversal *Reversal
-	// WholeTree is the top directory, without symlinks, if Chattr gives the same attributes to everything below that
-	// directory. The names within the tree then do not matter.
+	// WholeTree is set if the caller gives the same attributes to every file below one directory. It holds the path of
+	// that directory, without symlinks. Chattr then relaxes the ownership rule, because a user gains nothing by
+	// renaming files within the tree.
 	WholeTree string
 
-	// KeepSpecial makes Chattr keep the set-id and sticky bits of a file whose owner stays.
+	// KeepSpecial makes Chattr keep a file's set-id and sticky bits, unless the owner or the group changes.
 	KeepSpecial bool
-	// Unsynced content survives a crash of Keel, but not one of the machine.
+	// Unsynced makes Put skip syncing to disk. The content survives a crash of Keel, but not a crash of the machine.
 	Unsynced bool
-	// LazyRename saves one of two syncs. After a crash of the machine, the file may have its whole old content.
+	// LazyRename makes Put skip the sync of the directory after the rename, which is one of its two syncs. After a
+	// crash of the machine, the file may still have its complete old content.
 	LazyRename bool
 
 	own     bool       // allow writes to Keel's own files
-	restore *FileState // overrides all other attributes of new content
+	restore *FileState // the recorded state to give the new file; overrides all other attributes
 	mounted bool       // allow a directory on which something is mounted
 }
 
-// valid rejects invalid modes.
+// valid returns an error if a mode in a has more than permission bits. For a directory, Mode may also have the setgid
+// and sticky bits.
 func (a Attr) valid(directory bool) error {
 	modes := []fs.FileMode{a.Fresh, a.Parents}
 	if a.Mode != nil && directory {
@@ -75,7 +79,8 @@ func (a Attr) valid(directory bool) error {
 	return nil
 }
 
-// readACL reads the ACL. The mode's group bits become those of the owning group.
+// readACL reads the file's ACL into f.acl. If there is one, it also replaces the group bits of the mode, which show the
+// ACL's mask, with the permissions of the owning group.
 func (f *file) readACL() (err error) {
 	f.acl, err = aclOf(f.fd)
 	if err != nil {
@@ -100,7 +105,7 @@ type resolvedAttr struct {
 	keepSpecial bool
 }
 
-// resolveAttr resolves a for the existing file old, or for a new file if old is nil.
+// resolveAttr returns the owner and mode that a requests for the existing file old, or for a new file if old is nil.
 func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 	resolved := resolvedAttr{uid: -1, gid: -1, mode: a.Mode, keepSpecial: a.KeepSpecial}
 	switch {
@@ -122,7 +127,7 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 	return resolved
 }
 
-// differs reports whether a file does not have these attributes yet.
+// differs reports whether the owner or the mode of f differs from a.
 func (a resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
 	if a.keepsSpecialBits(f) && a.mode != nil {
@@ -138,8 +143,8 @@ func (a resolvedAttr) ownerDiffers(f *file) bool {
 	return otherUser || otherGroup
 }
 
-// apply sets a file's owner and mode in place. If the owner changes, it also removes
-// set-id bits, which not every system does.
+// apply sets a file's owner and mode in place, and syncs the file. If the owner changes, apply also clears the set-id
+// bits, because chown does not clear them on every system.
 func (a resolvedAttr) apply(f *file) (changed bool, err error) {
 	mode := a.mode
 	if a.ownerDiffers(f) {
@@ -174,8 +179,8 @@ func (a resolvedAttr) apply(f *file) (changed bool, err error) {
 	return true, syncFD(f.fd)
 }
 
-// setAccess sets an ACL, or removes it if a is nil, and then the mode. Where both set
-// permissions, the ACL's count.
+// setAccess sets a file's ACL, or removes the ACL if a is nil, and then sets the mode. If there is an ACL, it decides
+// the permission bits, and mode contributes only the set-id and sticky bits.
 func setAccess(fd int, a acl, mode fs.FileMode) error {
 	if err := setACL(fd, a); err != nil {
 		return fmt.Errorf("set ACL: %w", err)
@@ -188,7 +193,7 @@ func setAccess(fd int, a acl, mode fs.FileMode) error {
 	return unix.Fchmod(fd, sysMode(mode))
 }
 
-// sysMode converts a mode for system calls.
+// sysMode converts an fs.FileMode to the bits that chmod(2) expects.
 func sysMode(mode fs.FileMode) uint32 {
 	bits := uint32(mode & fs.ModePerm)
 	if mode&fs.ModeSetuid != 0 {

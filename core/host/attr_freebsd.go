@@ -25,8 +25,8 @@ type rawACL struct {
 	entries [aclMax]nfs4Entry // a POSIX ACL has the same layout
 }
 
-// aclOf returns an error if a file has an ACL: Keel cannot preserve it, and a mode
-// cannot replace it.
+// aclOf returns an error if the file has an ACL that says more than its mode, and otherwise nil. On FreeBSD, Keel
+// cannot preserve such an ACL, and a mode cannot express it.
 func aclOf(fd int) (acl, error) {
 	var stat unix.Stat_t
 	if err := unix.Fstat(fd, &stat); err != nil {
@@ -38,7 +38,7 @@ func aclOf(fd int) (acl, error) {
 		_, _, errno := unix.Syscall(unix.SYS___ACL_GET_FD, uintptr(fd), kind, uintptr(unsafe.Pointer(&raw)))
 		switch {
 		case errno == unix.EINVAL || errno == unix.EOPNOTSUPP:
-			continue // not of this kind
+			continue // the file system does not use this kind of ACL
 		case errno != 0:
 			return nil, fmt.Errorf("read ACL: %w", errno)
 		case !isTrivial(raw.entries[:raw.count], fs.FileMode(stat.Mode).Perm()):
@@ -49,10 +49,11 @@ func aclOf(fd int) (acl, error) {
 	return nil, nil
 }
 
-// aclAt returns nil: Keel shows the mode of a file with an ACL as it is.
+// aclAt always returns nil. On FreeBSD, Keel reports a file's mode as the system does, even if the file has an ACL.
 func aclAt(int, string) (acl, error) { return nil, nil }
 
-// setACL makes sure that a new file inherited no ACL.
+// setACL cannot set an ACL on FreeBSD. It returns an error if the file has one, for example inherited from its
+// directory.
 func setACL(fd int, _ acl) error {
 	_, err := aclOf(fd)
 	return err
@@ -140,7 +141,7 @@ func mountPoint(e *dirEntry) (bool, error) {
 	return e.info.id.dev != e.dir.id.dev, nil
 }
 
-// mountOf returns 0: every mount has its own device number.
+// mountOf returns 0. FreeBSD needs no mount ID, because every mount has its own device number.
 func mountOf(int) uint64 { return 0 }
 
 // Flags of chflags(2) that prevent changes.
@@ -153,8 +154,8 @@ const (
 	sfNoUnlink  = 0x100000
 )
 
-// immutableFlag returns the flag that prevents changes of name in the directory dir, or, with
-// replaced, its replacement. It returns "" if there is none.
+// immutableFlag describes the file flag that prevents changes to name in the directory dir, or returns "" if there is
+// none. If replaced is set, it also reports the flags that only prevent removing or replacing the file.
 func immutableFlag(dir int, name string, replaced bool) string {
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
@@ -182,8 +183,8 @@ func immutableFlag(dir int, name string, replaced bool) string {
 	return ""
 }
 
-// ChangeTime returns a file's ctime, which programs cannot set. It is zero unless info
-// comes from package os.
+// ChangeTime returns a file's ctime, which programs cannot set. It returns the zero time unless info comes from package
+// os.
 func ChangeTime(info fs.FileInfo) time.Time {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

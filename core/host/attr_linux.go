@@ -21,8 +21,8 @@ func aclOf(fd int) (acl, error) {
 	return aclBy(func(buf []byte) (int, error) { return unix.Fgetxattr(fd, accessACL, buf) })
 }
 
-// aclAt returns the ACL of name in the directory dir, or nil. It reads through proc,
-// which needs no read permission for the file.
+// aclAt returns the ACL of name in the directory dir, or nil. It reads the ACL through /proc, because that needs no
+// read permission for the file. If /proc is not mounted, it opens the file instead.
 func aclAt(dir int, name string) (acl, error) {
 	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir, name)
 	a, err := aclBy(func(buf []byte) (int, error) { return unix.Lgetxattr(path, accessACL, buf) })
@@ -51,7 +51,7 @@ func aclBy(get func([]byte) (int, error)) (acl, error) {
 	return parseACL(value)
 }
 
-// attrBy reads one extended attribute of any size.
+// attrBy reads an extended attribute of unknown size, by calling get with a larger buffer until the value fits.
 func attrBy(get func([]byte) (int, error)) ([]byte, error) {
 	for size := 256; ; size *= 4 {
 		buf := make([]byte, size)
@@ -62,8 +62,8 @@ func attrBy(get func([]byte) (int, error)) ([]byte, error) {
 	}
 }
 
-// setACL sets an open file's ACL, and with it the mode that follows from it. nil
-// removes an ACL inherited from the directory.
+// setACL sets an open file's ACL, which also sets the file's permission bits. If a is nil, setACL removes the ACL, such
+// as one that a new file has inherited from its directory.
 func setACL(fd int, a acl) error {
 	if a != nil {
 		return retryEINTR(func() error { return unix.Fsetxattr(fd, accessACL, a.encode(), 0) })
@@ -77,8 +77,8 @@ func setACL(fd int, a acl) error {
 	return err
 }
 
-// keepsXattr reports whether new content keeps an extended attribute: user attributes and
-// security labels are kept, attributes that certify the old content are not.
+// keepsXattr reports whether an extended attribute is copied when a file gets new content. User attributes and security
+// labels are copied. Attributes that certify the old content, such as capabilities, are not.
 func keepsXattr(name string) bool {
 	return strings.HasPrefix(name, "user.") || name == "security.selinux" || strings.HasPrefix(name, "security.SMACK64")
 }
@@ -103,7 +103,7 @@ func readXattrs(fd int) (map[string][]byte, error) {
 		}
 	}
 
-	delete(values, "security.evm") // bound to the inode
+	delete(values, "security.evm") // valid only for this inode, so it cannot be restored on another
 	return values, err
 }
 
@@ -117,8 +117,8 @@ func writeXattrs(fd int, values map[string][]byte) error {
 	return nil
 }
 
-// copyXattrs copies extended attributes to a new file. It returns the names of those it
-// leaves behind.
+// copyXattrs copies the extended attributes that keepsXattr selects to a new file. It returns the names of the
+// attributes that it did not copy, apart from the ACL.
 func copyXattrs(from, to int) (left []string, err error) {
 	names, err := xattrNames(from)
 	if err != nil {
@@ -165,15 +165,14 @@ func setLabel(fd int, label string) error {
 	})
 }
 
-// hasCapabilities reports whether a program has file capabilities. It loses them with a new
-// owner.
+// hasCapabilities reports whether a program has file capabilities. The kernel removes them when the owner changes.
 func hasCapabilities(fd int) bool {
 	n, err := unix.Fgetxattr(fd, "security.capability", nil)
 	return err == nil && n > 0
 }
 
-// mountPoint reports whether something is mounted on the entry. Linux before 5.8 does not
-// report this for files, so the rename fails instead.
+// mountPoint reports whether something is mounted on the entry. Before Linux 5.8, it can detect this only for
+// directories. For a mounted file, the later rename fails instead.
 func mountPoint(e *dirEntry) (bool, error) {
 	var st unix.Statx_t
 	err := retryEINTR(func() error { return unix.Statx(e.dir.fd, e.name, statxFlags, unix.STATX_TYPE, &st) })
@@ -210,8 +209,8 @@ func mountOf(fd int) uint64 {
 
 const statxFlags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT
 
-// immutableFlag returns the flag that prevents changes of name in the directory dir, and so
-// its replacement, or "".
+// immutableFlag describes the file attribute that prevents changing or replacing name in the directory dir. It returns
+// "" if there is none.
 func immutableFlag(dir int, name string, _ bool) string {
 	var st unix.Statx_t
 	if err := unix.Statx(dir, name, statxFlags, unix.STATX_TYPE, &st); err != nil {
@@ -228,8 +227,8 @@ func immutableFlag(dir int, name string, _ bool) string {
 	return ""
 }
 
-// ChangeTime returns a file's ctime, which programs cannot set. It is zero unless info
-// comes from package os.
+// ChangeTime returns a file's ctime, which programs cannot set. It returns the zero time unless info comes from package
+// os.
 func ChangeTime(info fs.FileInfo) time.Time {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

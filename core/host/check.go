@@ -9,11 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runtimeDir is Keel's own directory on a machine. Only Keel may enter it, and a reboot
-// removes it.
+// runtimeDir is Keel's private directory on a machine. Only Keel's user may enter it, and a reboot removes it.
 const runtimeDir = "/run/keel"
 
-// privateDir opens the private directory and creates it if missing.
+// privateDir opens runtimeDir, and creates it if it is missing.
 func (t *Tree) privateDir() (*dirEntry, error) {
 	if _, err := t.Mkdir("/run", 0o755); err != nil {
 		return nil, err
@@ -36,7 +35,7 @@ func (t *Tree) privateDir() (*dirEntry, error) {
 	return p, nil
 }
 
-// ownPrivate makes sure that only Keel may enter it.
+// ownPrivate returns an error unless a trusted user owns the directory e, and resets its mode to 0700 if necessary.
 func (t *Tree) ownPrivate(e *dirEntry) error {
 	if !t.trusts(e.info.UID) {
 		return fmt.Errorf("belongs to user %d: remove it", e.info.UID)
@@ -54,7 +53,8 @@ func (t *Tree) ownPrivate(e *dirEntry) error {
 	return setAccess(fd, nil, 0o700)
 }
 
-// Check calls f with the path of a private file that has the given base name and content, as for Attr.Check.
+// Check validates content without installing it. It copies the content to a private temporary file with the given base
+// name, calls f with the path of that file, and removes the file again. See Attr.Check.
 func (t *Tree) Check(ctx context.Context, name string, content io.Reader, f func(ctx context.Context, path string) error) error {
 	p, err := t.privateDir()
 	if err != nil {
@@ -72,7 +72,7 @@ func (t *Tree) Check(ctx context.Context, name string, content io.Reader, f func
 	}
 	defer tmp.discard()
 	defer empty(tmp.fd)                                   // removes what f created there
-	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // removes the copy even if no descriptor is left
+	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // needs no free descriptor, unlike empty
 
 	if err := copyTo(ctx, tmp.fd, name, content); err != nil {
 		return fmt.Errorf("copy it to %s to be checked: %w", runtimeDir, err)
@@ -92,7 +92,7 @@ func copyTo(ctx context.Context, dir int, name string, content io.Reader) error 
 		return err
 	}
 
-	chmodErr := unix.Fchmod(to, 0o600) // the umask may have reduced it
+	chmodErr := unix.Fchmod(to, 0o600) // the umask may have reduced the mode
 	copyErr := copyAll(ctx, to, content)
 	closeErr := unix.Close(to)
 

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// seekable returns r as an io.ReadSeeker with its position, if it can seek.
+// seekable returns r as an io.ReadSeeker, together with its current position. ok is false if r cannot seek.
 func seekable(r io.Reader) (s io.ReadSeeker, start int64, ok bool) {
 	s, ok = r.(io.ReadSeeker)
 	if !ok {
@@ -18,10 +18,11 @@ func seekable(r io.Reader) (s io.ReadSeeker, start int64, ok bool) {
 	}
 
 	start, err := s.Seek(0, io.SeekCurrent)
-	return s, start, err == nil // a pipe is a file that cannot seek
+	return s, start, err == nil // an *os.File for a pipe has a Seek method, but the call fails
 }
 
-// sameAs compares the old content with r from start, then returns r to start.
+// sameAs reports whether the old file's content equals the content of r from the offset start. It then rewinds r to
+// start.
 func (w *write) sameAs(r io.ReadSeeker, start int64) (bool, error) {
 	end, err := r.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -75,7 +76,7 @@ func atEnd(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// all reads an open file from its start.
+// all returns a reader for the whole content of an open file. The reader does not move the file's offset.
 func all(fd int) io.ReadSeeker { return io.NewSectionReader(readerAt(fd), 0, math.MaxInt64) }
 
 // readerAt reads a file by its descriptor.
@@ -108,7 +109,7 @@ func copyAll(ctx context.Context, fd int, r io.Reader) error {
 	return err
 }
 
-// A chunkWriter writes to an open file in pieces, so that ctx can stop it.
+// A chunkWriter writes to an open file in chunks, and stops between two chunks if its context is done.
 type chunkWriter struct {
 	fd     int
 	ctxErr func() error

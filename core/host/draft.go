@@ -15,7 +15,7 @@ import (
 type Draft struct {
 	view   *View
 	staged map[string]stagedFile // by path without symlinks
-	links  map[string]string     // the text of each visited path on the host; empty if it is no symlink
+	links  map[string]string     // the target of each visited path on the host; empty if the path is not a symlink
 	listed map[string]bool
 
 	unknown      []string // see StageUnknown
@@ -25,7 +25,7 @@ type Draft struct {
 
 type stagedFile struct {
 	Fingerprint
-	content []byte // nil: that on the host
+	content []byte // nil: the file keeps the content that it has on the host
 }
 
 // NewDraft returns a draft without changes.
@@ -33,7 +33,7 @@ func NewDraft(v *View) *Draft {
 	return &Draft{view: v.Inspecting(), staged: map[string]stagedFile{}, links: map[string]string{}, listed: map[string]bool{}}
 }
 
-// Clone returns a draft with the same changes, which has visited nothing.
+// Clone returns a draft with the same staged changes, but with no record of visited paths.
 func (d *Draft) Clone() *Draft {
 	clone := NewDraft(d.view)
 	maps.Copy(clone.staged, d.staged)
@@ -42,8 +42,8 @@ func (d *Draft) Clone() *Draft {
 	return clone
 }
 
-// Stage sets the state of a path in the draft, and creates its parent directories there. If content is nil, the file
-// keeps what it has.
+// Stage sets the state of a path in the draft, and stages any missing parent directories. If content is nil, the file
+// keeps its current content.
 func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 	name = d.Resolve(name, Replace)
 
@@ -61,7 +61,8 @@ func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 	}
 }
 
-// Mkdir stages a directory and its parents as Tree.Mkdir would create them, unless it exists. It returns its state.
+// Mkdir stages a directory and its missing parents, with mode 0755 and the owner that Tree.Mkdir would give them. It
+// stages nothing if the directory exists. In both cases it returns the directory's state.
 func (d *Draft) Mkdir(dir string) Fingerprint {
 	info, err := d.Stat(dir)
 	if !IsMissing(err) || dir == "/" {
@@ -78,7 +79,8 @@ func (d *Draft) Mkdir(dir string) Fingerprint {
 	return state
 }
 
-// Resolve returns a path without symlinks, except at its end unless last is Follow.
+// Resolve returns name with all symlinks resolved, taking staged changes into account. A symlink in the last component
+// is resolved only if last is Follow.
 func (d *Draft) Resolve(name string, last Link) string {
 	const maxLinks = 40
 
@@ -108,13 +110,13 @@ func (d *Draft) Resolve(name string, last Link) string {
 	return resolved
 }
 
-// link visits a path, and returns its text if it is a symlink.
+// link records name as visited, and returns its target if it is a symlink. Otherwise it returns "".
 func (d *Draft) link(name string) string {
 	if _, visited := d.links[name]; !visited {
 		d.links[name] = ""
 
 		if !meansNoSymlink(d.view.tryDirectory(name)) {
-			d.links[name], _ = d.view.Readlink(name) // the access itself reports an error
+			d.links[name], _ = d.view.Readlink(name) // the read or stat that follows reports any error
 		}
 	}
 
@@ -126,7 +128,8 @@ func (d *Draft) link(name string) string {
 	return d.links[name]
 }
 
-// find returns the staged state of a resolved path. Below a removed directory, that is absent.
+// find returns the staged state of a resolved path. A path below a directory that the draft removes is staged as
+// absent.
 func (d *Draft) find(name string) (file stagedFile, staged bool) {
 	for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
 		if parent := d.staged[dir]; parent.Absent {
@@ -202,19 +205,21 @@ func (d *Draft) Fingerprint(name string) (Fingerprint, error) {
 	return d.view.Fingerprint(name)
 }
 
-// Visited returns the paths that the draft has passed so far, parents first. Some may not exist.
+// Visited returns every path that the draft has looked up so far, including the directories on the way, parents first.
+// Some of the paths may not exist.
 func (d *Draft) Visited() []string { return slices.Sorted(maps.Keys(d.links)) }
 
 // Listed returns the directories whose entries the draft has listed so far.
 func (d *Draft) Listed() []string { return slices.Sorted(maps.Keys(d.listed)) }
 
-// DependsOn reports whether a change to a path without symlinks could alter an answer that d has given.
+// DependsOn reports whether a change to name could alter a result that d has already returned. name must contain no
+// symlinks.
 func (d *Draft) DependsOn(name string) bool {
 	_, visited := d.links[name]
 	return visited || d.listed[path.Dir(name)]
 }
 
-// Texts returns the staged content by path. A removed file is empty.
+// Texts returns the content of each staged file, by path. A removed file has empty content.
 func (d *Draft) Texts() map[string]string {
 	texts := map[string]string{}
 

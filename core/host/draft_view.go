@@ -10,9 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// View returns the host as the draft has it, so that code which observes a host can observe a planned one. Like the
-// draft, it is not safe for concurrent use. A method that cannot take the changes into account answers for the host as
-// it is, and makes the draft uncertain. For changes, the ownership rule is left to CheckOwners.
+// View returns a View of the host with the draft's changes applied, so that code which observes a host can also observe
+// a planned one. Like the draft, the View is not safe for concurrent use.
+//
+// A method that cannot take the staged changes into account answers for the real host, and marks the draft as uncertain
+// (see IsUncertain). For a staged path, methods such as CanPut do not apply the ownership rule; call CheckOwners for
+// that.
 func (d *Draft) View() *View {
 	view := *d.view
 	view.inspects = false
@@ -21,7 +24,8 @@ func (d *Draft) View() *View {
 	return &view
 }
 
-// IsDrafted reports whether v is the View of a Draft that changes a path, or something on the way to it.
+// IsDrafted reports whether v is the View of a Draft that has staged a change to name, or to a directory or symlink on
+// the way to name.
 func (v *View) IsDrafted(name string) bool {
 	if v.draft == nil {
 		return false
@@ -33,7 +37,8 @@ func (v *View) IsDrafted(name string) bool {
 	return v.draft.stagedVisits > before
 }
 
-// StageUnknown notes that a path may change in any way, with all that is below it and its missing parents.
+// StageUnknown records that name may change in a way that cannot be predicted. This includes everything below name, and
+// its missing parent directories. Reading any of those paths makes the draft uncertain.
 func (d *Draft) StageUnknown(name string) {
 	for _, last := range []Link{Replace, Follow} {
 		top := d.Resolve(name, last)
@@ -48,12 +53,13 @@ func (d *Draft) StageUnknown(name string) {
 	}
 }
 
-// IsUncertain reports whether the host may turn out to differ from an answer that d has given.
+// IsUncertain reports whether a result that d has returned may turn out to be wrong once the changes are made.
 func (d *Draft) IsUncertain() bool {
 	return d.hasGuessed || slices.ContainsFunc(d.unknown, d.DependsOn)
 }
 
-// doubt returns an error of the present host, which a staged owner or mode may remove.
+// doubt returns err, which comes from the real host. Unless err is nil or reports a missing file, doubt marks the draft
+// as uncertain, because a staged owner or mode might remove the cause of the error.
 func (d *Draft) doubt(err error) error {
 	d.hasGuessed = d.hasGuessed || (err != nil && !IsMissing(err))
 	return err
@@ -81,7 +87,8 @@ func (v *View) loadDrafted(name string, follow bool, limit int64) (Info, []byte,
 	return info, content, err
 }
 
-// readDrafted applies the ownership rule, because an error about the content may quote it.
+// readDrafted reads a file through the draft. It applies the ownership rule as Read does, because a later error about
+// the content might quote another user's file.
 func (v *View) readDrafted(name string, limit int64) ([]byte, error) {
 	d := v.draft
 
@@ -111,7 +118,8 @@ func (d *Draft) readlink(name string) (string, error) {
 	return "", err
 }
 
-// canChange returns why a path could not be changed after the staged changes. check asks the same of the present host.
+// canChange returns an error if name could not be changed once the staged changes are made. check runs the same test on
+// the real host, for the resolved path.
 func (d *Draft) canChange(name string, last Link, check func(host *View, resolved string) error) error {
 	resolved := d.Resolve(name, last)
 
@@ -121,7 +129,7 @@ func (d *Draft) canChange(name string, last Link, check func(host *View, resolve
 		}
 	}
 
-	// No change to a file removes these.
+	// Report only the errors that no staged change can fix.
 	if err := check(d.view, resolved); IsReadOnly(err) || IsBusy(err) || errors.Is(err, errImmutable) {
 		return err
 	}

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IsNoSpace reports whether a disk or a quota is full.
+// IsNoSpace reports whether err says that a disk or a quota is full.
 func IsNoSpace(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 
-// IsReadOnly reports whether a file system is read-only.
+// IsReadOnly reports whether err says that a file system is read-only.
 func IsReadOnly(err error) bool { return errors.Is(err, unix.EROFS) }
 
-// IsBusy reports whether a file is in use or a mount point.
+// IsBusy reports whether err says that a file is in use or is a mount point.
 func IsBusy(err error) bool {
 	return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ETXTBSY)
 }
@@ -32,7 +32,7 @@ func pathError(verb, path string, err error) error {
 	_, hasAdvice := errors.AsType[*hintedError](err)
 
 	switch {
-	case hasAdvice: // once is enough
+	case hasAdvice: // do not add advice twice
 	case IsNoSpace(err):
 		advice = "free some space, then run again"
 	case IsReadOnly(err):
@@ -48,12 +48,12 @@ func pathError(verb, path string, err error) error {
 	return &hintedError{fmt.Errorf("%s %s: %w: %s", verb, path, err, advice)}
 }
 
-// hintedError is an error with advice.
+// hintedError marks an error whose text already contains advice, so that pathError adds no more.
 type hintedError struct{ error }
 
 func (e *hintedError) Unwrap() error { return e.error }
 
-// mountPointError is the error for a path on which something is mounted. IsBusy knows it.
+// mountPointError is the error for a path on which something is mounted. It satisfies IsBusy.
 type mountPointError string
 
 func (e mountPointError) Error() string {
@@ -62,7 +62,7 @@ func (e mountPointError) Error() string {
 
 func (mountPointError) Is(target error) bool { return target == unix.EBUSY }
 
-// ownerError names the owner that could not be set.
+// ownerError wraps an error of chown with the owner that could not be set. It returns nil for nil.
 func ownerError(uid, gid int, err error) error {
 	if errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("chown to %d:%d (requires root and a file system that stores owners): %w", uid, gid, err)
@@ -74,8 +74,8 @@ func ownerError(uid, gid int, err error) error {
 	return nil
 }
 
-// IsMissing reports whether a path certainly does not exist: the last component is
-// missing, or a parent is missing or not a directory.
+// IsMissing reports whether err says that a path certainly does not exist: the last component is missing, or a parent
+// is missing or is not a directory.
 func IsMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
 }

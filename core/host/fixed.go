@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// CheckFixed returns an error unless only trusted users can change what a path leads to.
+// CheckFixed returns an error unless the path is fixed, which means that only trusted users can change what it leads
+// to.
 //
 // Call it before a path is passed to another program, such as mount or useradd, or is written to /etc/fstab. That
 // program resolves the path again, without the ownership rule, and a user could swap a name at any moment before then.
@@ -20,8 +21,9 @@ import (
 // A mount on an entry of a sticky directory hides who owns that entry, so no path through such a mount is fixed.
 func (v *View) CheckFixed(name string) error { return v.checkFixed(name, false) }
 
-// CheckFixedWhileMounted is CheckFixed for a path that is used only while its present mounts last, as by umount. Nobody
-// can rename a mount point, so it accepts a mount in a sticky directory, unless an untrusted user can unmount that.
+// CheckFixedWhileMounted is CheckFixed for a path that is used only while its current mounts exist, such as the
+// argument of umount. Nobody can rename a mount point, so this check accepts a mount in a sticky directory, unless an
+// untrusted user can unmount it.
 func (v *View) CheckFixedWhileMounted(name string) error { return v.checkFixed(name, true) }
 
 func (v *View) checkFixed(name string, whileMounted bool) error {
@@ -56,12 +58,14 @@ func (v *View) checkFixed(name string, whileMounted bool) error {
 	return nil
 }
 
-// lookUp walks a path in order to note who can replace its names. A missing path is no error.
+// lookUp walks a path only to find out who can replace its components. The result is in the loose and stickyEntries
+// fields of the walk. A missing path is not an error.
 func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	name = strings.TrimRight(name, "/")
 	base := path.Base(name)
 
-	// Looking at a mount blocks if its server is down. A mount point is no symlink, so its directory decides.
+	// Do not stat a mount point, because that blocks if the mount's server is down. A mount point cannot be a symlink,
+	// so it is enough to check its parent directory.
 	_, isMounted := mounts[name]
 	if isMounted || name == "" {
 		name = path.Dir("/"+name) + "/"
@@ -76,13 +80,13 @@ func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 		w.noteLookup(base, nil)
 		err = nil
 	} else if err == nil && isMounted {
-		w.noteLookup(base, &Info{}) // the owner is hidden, which checkFixed takes into account
+		w.noteLookup(base, &Info{}) // the mount hides the owner, which checkFixed takes into account
 	}
 
 	return w, err
 }
 
-// lookUp foresees View.lookUp for the planned owners and modes of the directories above a path.
+// lookUp predicts the result of View.lookUp, using the staged owners and modes of the directories above name.
 func (d *Draft) lookUp(name string) (*walk, error) {
 	name = d.Resolve(name, Follow)
 
@@ -92,12 +96,12 @@ func (d *Draft) lookUp(name string) (*walk, error) {
 	return w, err
 }
 
-// mountOwners returns the mount points that the kernel lists, each with the UID that can unmount it. That is 0, except
-// for a FUSE file system that a user has mounted.
+// mountOwners maps each mount point that the kernel lists to the UID that can unmount it. The UID is 0, except for a
+// FUSE file system that a user has mounted.
 func (v *View) mountOwners() map[string]int {
 	const maxMounts = 16 << 20 // bytes
 
-	mounts, _ := v.read("/proc/1/mounts", maxMounts) // a root that is not booted has none
+	mounts, _ := v.read("/proc/1/mounts", maxMounts) // a root that is not booted has no mounts
 	owners := map[string]int{}
 
 	for line := range strings.Lines(string(mounts)) {
@@ -111,7 +115,8 @@ func (v *View) mountOwners() map[string]int {
 	return owners
 }
 
-// A looseError says who can change what a path leads to.
+// A looseError reports that a path is not fixed. It names the untrusted user or group that can replace an entry on the
+// way, and the directory of that entry.
 type looseError struct {
 	who writer
 	dir string
@@ -126,8 +131,8 @@ func (e *looseError) Error() string {
 
 func (e *looseError) Is(target error) bool { return e.isMissing && target == fs.ErrNotExist }
 
-// noteLookup records the first name on the way that an untrusted user could replace. entry describes what the walk has
-// found under name in its current directory, and is nil if the name is missing.
+// noteLookup records in w.loose the first component of the path that an untrusted user could replace. entry describes
+// what the walk has found under name in its current directory, and is nil if the name is missing.
 func (w *walk) noteLookup(name string, entry *Info) {
 	switch dir := w.here(); {
 	case w.loose != nil:

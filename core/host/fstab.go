@@ -32,7 +32,8 @@ func FstabPaths(line string) (paths []string) {
 		source = rest
 	}
 
-	// At boot, mount resolves a relative source from the root directory. A server or a tag is no path, nor is a dataset.
+	// At boot, mount resolves a relative source from the root directory. A network source (server:/dir), a tag
+	// (LABEL=x) and a ZFS dataset may contain a slash too, but are not paths.
 	isRelativeFile := strings.Contains(source, "/") && !strings.ContainsAny(source, ":=") && fields[2] != "zfs"
 
 	switch {
@@ -42,7 +43,7 @@ func FstabPaths(line string) (paths []string) {
 		paths = append(paths, "/"+source)
 	}
 
-	// These are the layers of an overlay, and the further devices of XFS and ext4.
+	// These options name the layers of an overlay, and the additional devices of XFS and ext4.
 	for _, option := range options {
 		switch name, value, _ := strings.Cut(option, "="); name {
 		case "lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir", "logdev", "rtdev", "journal_path":
@@ -68,9 +69,9 @@ func fstabFields(line string) (fields [4]string) {
 	return fields
 }
 
-// CheckFstab returns an error if replacing the text now with next adds an entry to fstab whose paths an untrusted user
-// could redirect. Entries may stay or be removed regardless of their paths. The error quotes no options, which can
-// hold passwords.
+// CheckFstab compares the current text of fstab with the next one. It returns an error if next adds an entry with a
+// path that an untrusted user could redirect. Entries that remain or are removed are not checked. The error never
+// quotes mount options, because they can hold passwords.
 func (v *View) CheckFstab(now, next string) error {
 	entries := map[[4]string]bool{}
 	mountPoints := map[string]bool{}

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Info describes a file of any type. Mode has the effective permissions of the owner,
-// the owning group and others. For a file with a POSIX ACL, the system shows the mask
-// as group bits; Mode has the owning group's permissions.
+// Info describes a file of any type. Its Mode holds the effective permissions of the owner, the owning group and
+// others. This differs from stat(2) for a file with a POSIX ACL: stat shows the ACL's mask in the group bits, whereas
+// Mode shows the permissions of the owning group.
 type Info struct {
 	UID   int
 	GID   int
@@ -22,10 +22,11 @@ type Info struct {
 	modTime time.Time
 	changed int64 // ctime in nanoseconds
 	id      fileID
-	dir     fileID // directory in which it was found; zero if unknown
+	dir     fileID // the directory in which the file was found; zero if unknown
 }
 
-// fileID distinguishes files as long as one of them is open.
+// A fileID identifies a file by device and inode number. It is unique only while the file exists or is open, because
+// file systems reuse inode numbers.
 type fileID struct {
 	dev uint64
 	ino uint64
@@ -43,13 +44,13 @@ func (i Info) Mode() fs.FileMode { return i.mode }
 // ModTime returns the time when the content last changed.
 func (i Info) ModTime() time.Time { return i.modTime }
 
-// ChangeTime returns the ctime. Unlike ModTime, no program can choose it.
+// ChangeTime returns the ctime. Unlike ModTime, it cannot be set by a program.
 func (i Info) ChangeTime() time.Time { return time.Unix(0, i.changed) }
 
 // Inode returns the file's inode number, as /proc/locks shows it.
 func (i Info) Inode() uint64 { return i.id.ino }
 
-// IsDir reports whether it is a directory.
+// IsDir reports whether the file is a directory.
 func (i Info) IsDir() bool { return i.mode.IsDir() }
 
 // Sys returns nil.
@@ -73,7 +74,7 @@ func (i Info) Kind() string {
 	return "a device"
 }
 
-// infoOf converts the system's description of name.
+// infoOf converts the result of stat(2) to an Info.
 func infoOf(name string, st *unix.Stat_t) Info {
 	mode := fs.FileMode(st.Mode) & fs.ModePerm
 	switch st.Mode & unix.S_IFMT {
@@ -119,8 +120,8 @@ func idOf(st *unix.Stat_t) fileID {
 	return fileID{dev: uint64(st.Dev), ino: uint64(st.Ino)} //nolint:unconvert // the widths differ between systems
 }
 
-// A Version is a comparable stamp of a file, which changes when the file is written, replaced or given other
-// attributes. Adding or removing entries does not change the Version of a directory.
+// A Version is a comparable value that changes whenever a file is written, replaced or given other attributes. Adding
+// or removing entries does not change the Version of a directory.
 type Version struct {
 	id      fileID
 	size    int64
@@ -130,8 +131,8 @@ type Version struct {
 	gid     int
 }
 
-// Versions returns the version of each path, without following a final symlink. It is zero
-// for a path that is missing or unreadable.
+// Versions returns the Version of each path, without following a symlink in the last component. A missing or unreadable
+// path has the zero Version.
 func (v *View) Versions(paths []string) []Version {
 	versions := make([]Version, len(paths))
 	for n, path := range paths {

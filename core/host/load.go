@@ -7,9 +7,11 @@ import (
 	"slices"
 )
 
-// Load combines Stat, or Lstat without follow, and Read: info describes the very file
-// that content was read from. Content is nil unless it is a regular file of at most max
-// bytes; for an empty file it is empty and not nil.
+// Load returns the attributes and the content of a file in one call, so that info is certain to describe the file that
+// content was read from. It follows a symlink in the last component only if follow is set.
+//
+// content is nil unless the file is a regular file of at most max bytes. For an empty file, content is empty but not
+// nil.
 func (v *View) Load(name string, follow bool, max int64) (info Info, content []byte, err error) {
 	if v.IsDrafted(name) {
 		return v.loadDrafted(name, follow, max)
@@ -82,7 +84,8 @@ func (f *file) content(max int64) ([]byte, error) {
 
 		data = data[:len(data)+n]
 
-		// There was room for one more byte than the size.
+		// The buffer has room for one byte more than the size, so a read that stops exactly at the size has reached the
+		// end.
 		atEnd := n == 0 || int64(len(data)) == f.info.size
 		if atEnd || int64(len(data)) > max {
 			return data, nil

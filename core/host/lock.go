@@ -17,13 +17,13 @@ import (
 // lockPoll is the interval between attempts to take a held lock.
 const lockPoll = 50 * time.Millisecond
 
-// LockedError is the error of Lock if ctx was cancelled while another process had the lock. Cause is
-// the error of ctx.
+// LockedError is the error that Lock returns if ctx was done while another process held the lock. Cause is the error of
+// ctx.
 type LockedError struct {
 	By    string // such as "process 12 (keel apply)"
 	Cause error
 
-	// PID and Who identify the holder, if it is known. Who is its argument to Lock.
+	// PID and Who identify the holder, if it is known. Who is the argument that the holder passed to Lock.
 	PID int
 	Who string
 }
@@ -35,13 +35,13 @@ func (e *LockedError) Error() string {
 // Unwrap returns the error of the context.
 func (e *LockedError) Unwrap() error { return e.Cause }
 
-// Lock takes the host lock for one run. It tries at least once, waits until ctx is done,
-// and then returns a *LockedError. After 2 s it reports the wait as a note (see
-// WithNotes). who identifies this process to others and must not contain secrets.
+// Lock takes the host lock for one run. If another process holds the lock, Lock waits until ctx is done, and then
+// returns a *LockedError. It tries once even if the deadline of ctx has already passed. After 2 s it reports the wait
+// as a note (see WithNotes). who identifies this process to others and must not contain secrets.
 //
-// The lock is a flock on run/keel/lock below the root. The system releases it when its
-// holder dies; a leftover file means nothing. The lock is not re-entrant, not even
-// within a process: take it around a run, never in handlers or in Put.
+// The lock is a flock on run/keel/lock below the root. The kernel releases it when its holder dies, so a leftover lock
+// file blocks nobody. The lock is not re-entrant, not even within a process: take it around a run, never in handlers or
+// in Put.
 func (t *Tree) Lock(ctx context.Context, who string) (unlock func(), err error) {
 	unlock, err = t.lock(ctx, who)
 	if t.uid != 0 && errors.Is(err, fs.ErrPermission) && !errors.Is(err, errImmutable) {
@@ -81,9 +81,9 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
-// LockDirectory takes a lock on the directory at which t was opened, and creates nothing
-// there. Use it for a directory that is not the root of a machine. It waits like Lock, but
-// cannot name the holder. The two locks do not exclude each other.
+// LockDirectory locks the directory at which t was opened, without creating a file there. Use it for a directory that
+// is not the root of a machine. It waits like Lock, but cannot name the holder. This lock and the host lock do not
+// exclude each other.
 func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 	name := t.root.Name()
 	if err := ctx.Err(); errors.Is(err, context.Canceled) {
@@ -102,7 +102,7 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 		return nil, pathError("lock", name, err)
 	}
 
-	t.Forget() // the last holder may have been killed
+	t.Forget() // the last holder may have been killed, and left temporary files
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
@@ -116,7 +116,7 @@ func (t *Tree) LockPath(ctx context.Context, dir string) (unlock func(), err err
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
-// IsLocked reports whether anyone, even this process, holds the lock of LockPath.
+// IsLocked reports whether any process, including this one, has locked dir with LockPath.
 func (t *Tree) IsLocked(dir string) bool {
 	fd, _, err := t.tryLockPath(dir)
 	if fd >= 0 {
@@ -169,17 +169,19 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 	}
 }
 
-// recoverLock cleans up after a killed holder of the lock: at once in Keel's own directory,
-// and in other directories when this run uses them.
+// recoverLock removes the temporary files that a killed holder of the lock may have left. It cleans Keel's own
+// directory at once. If the last holder was not this process, it also calls Forget, so that other directories are
+// cleaned when this run uses them. text is what this process is about to write to the lock file.
 func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
 	if last := holderIn(fd); last != text {
 		t.Forget()
 	}
 
-	_ = t.sweeper.sweep(dir, true) // the next Lock removes what is left
+	_ = t.sweeper.sweep(dir, true) // after an error, the next Lock tries again
 }
 
-// tryLock takes the lock in an open directory. fd is -1 if another process holds it.
+// tryLock tries once to take the lock file in an open directory. If another process holds the lock, fd is -1 and holder
+// is the text of the lock file.
 func tryLock(dir int) (fd int, holder string, err error) {
 	if info, err := lstatat(dir, "lock"); err == nil && info.mode.Type() != 0 {
 		return -1, "", fmt.Errorf("is %s, not a regular file: remove it, then run again", info.Kind())
@@ -210,15 +212,15 @@ func lockOpen(open int, holderOf func(fd int) string) (fd int, holder string, er
 	return -1, holder, err
 }
 
-// openLock opens the lock file and creates it if missing. The owner can always open it,
-// whatever the umask: otherwise a user other than root would be locked out.
+// openLock opens the lock file and creates it if missing. It sets the mode to 0600 regardless of the umask, because a
+// user other than root could otherwise not open the file again.
 func openLock(dir int) (fd int, err error) {
 	open := func() (int, error) {
 		return openat(dir, "lock", unix.O_RDWR|unix.O_CREAT|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
 	}
 
 	fd, err = open()
-	if errors.Is(err, unix.EACCES) && unix.Fchmodat(dir, "lock", 0o600, 0) == nil { // killed before Fchmod below
+	if errors.Is(err, unix.EACCES) && unix.Fchmodat(dir, "lock", 0o600, 0) == nil { // its creator died before Fchmod
 		fd, err = open()
 	}
 
@@ -253,7 +255,7 @@ func holderIn(fd int) string {
 	return string(buf[:n])
 }
 
-// describe formats the text of a lock file.
+// describe formats the text of a lock file for messages, as in "process 12 (keel apply)".
 func describe(text string) string {
 	pid, who, ok := strings.Cut(strings.TrimSpace(text), " ")
 	if !ok {

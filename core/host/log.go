@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Append adds data to the end of a file, and creates a missing one with mode 0600. Others
-// may append at the same time. It does not sync: use it for logs.
+// Append adds data to the end of a file. If the file is missing, Append creates it with mode 0600. Other processes may
+// append at the same time. Append is meant for logs, and does not sync.
 func (t *Tree) Append(path string, data []byte) error {
 	fd, err := t.openLog(path, unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT)
 	if err == nil {
@@ -62,8 +62,8 @@ func (e *dirEntry) checkLog(fd int) error {
 	return e.checkOwner(info)
 }
 
-// Tail returns up to max bytes of a growing file from offset, and the offset of what
-// follows. If the file has become shorter than offset, it reads from the start.
+// Tail reads up to max bytes of a growing file, starting at offset. It also returns the offset to pass to the next
+// call. If the file has become shorter than offset, Tail reads from the start.
 func (v *View) Tail(path string, offset, max int64) (data []byte, next int64, err error) {
 	p, err := v.walk(path, walkOptions{follow: true})
 	if err != nil {

@@ -13,15 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountedNames caches the base names of what is mounted in any namespace. To read the mounts of every process for
-// each file would take longer than to write it.
+// mountedNames caches the base names of the files and directories that are mounted in any mount namespace. Without the
+// cache, Put would read the mounts of every process for each file, which takes longer than writing the file.
 type mountedNames struct {
 	names atomic.Pointer[map[string]bool]
 }
 
 func (m *mountedNames) forget() { m.names.Store(nil) }
 
-// stale is staleBindMounts, for the names that were mounted at its first call since forget.
+// stale is like staleBindMounts, but returns "" at once if no mount has this base name. It fills the cache at the first
+// call after forget, and so misses names that were mounted later.
 func (m *mountedNames) stale(ctx context.Context, d directory, name string) string {
 	names := m.names.Load()
 	if names == nil {
@@ -50,10 +51,9 @@ func readMountedNames(ctx context.Context) map[string]bool {
 	return names
 }
 
-// staleBindMounts describes mounts that still show the previous file after a rename replaced name
-// in a directory. Example: a container with the file as a bind mount still reads the
-// old content. It checks the mounts of all visible processes and returns "" if there is
-// none.
+// staleBindMounts describes the bind mounts that still show the previous file after a rename has replaced name in the
+// directory d. For example, a container that mounts the single file still reads the old content. staleBindMounts checks
+// the mounts of all visible processes, and returns "" if it finds none.
 func staleBindMounts(ctx context.Context, d directory, name string) string {
 	self, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -86,12 +86,12 @@ func staleBindMounts(ctx context.Context, d directory, name string) string {
 	return fmt.Sprintf("%d mount(s) of it, such as %s", n, where)
 }
 
-// A mountEntry is the start of a line of mountinfo. Its paths are escaped.
+// A mountEntry holds the first fields of a line of mountinfo. Its paths are escaped as in that file.
 type mountEntry struct {
 	id     string
 	device string // major:minor
-	root   string // the directory of the file system that is mounted
-	point  string // where it is mounted
+	root   string // the path within the file system that is mounted
+	point  string // the mount point
 }
 
 func parseMount(line string) (mount mountEntry, ok bool) {
@@ -108,7 +108,7 @@ func escaped(path string) string {
 	return strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(path)
 }
 
-// namespaces yields the mounts of each mount namespace once, with one of its processes.
+// namespaces yields the mountinfo text of each mount namespace once, with the PID of one process in that namespace.
 func namespaces(ctx context.Context) func(yield func(pid, mounts string) bool) {
 	return func(yield func(pid, mounts string) bool) {
 		proc, err := os.Open("/proc")
@@ -143,9 +143,8 @@ func namespaces(ctx context.Context) func(yield func(pid, mounts string) bool) {
 	}
 }
 
-// ModelessFS returns the name of a file's file system, such as "vfat", if it may ignore
-// modes and owners: chmod and chown succeed there without effect. Otherwise it returns
-// "".
+// ModelessFS returns the type of the file's file system, such as "vfat", if that type may ignore modes and owners. On
+// such a file system, chmod and chown can succeed without effect. For any other, ModelessFS returns "".
 func (i Info) ModelessFS() string {
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {

@@ -29,8 +29,8 @@ const (
 	nfs4WriteMetadata = 0x80 | 0x400 | 0x2000 | 0x4000 // attributes, ACL and owner
 )
 
-// isTrivial reports whether an ACL says no more than the mode of its file. ZFS shows every mode as
-// an ACL, and needs more than three entries if a class has fewer rights than a later one, as in 0604.
+// isTrivial reports whether an ACL only repeats the mode of its file. ZFS presents every mode as an ACL. That ACL
+// usually has three entries, but has more if the owner or the group has fewer rights than a later class, as in 0604.
 func isTrivial(entries []nfs4Entry, mode fs.FileMode) bool {
 	const classes = 3 // owner, group and others
 
@@ -46,13 +46,14 @@ func isTrivial(entries []nfs4Entry, mode fs.FileMode) bool {
 	})
 }
 
-// trivialACL returns the ACL that stands for a mode; see acl_is_trivial_np(3).
+// trivialACL returns the ACL that is equivalent to a mode; see acl_is_trivial_np(3).
 func trivialACL(mode fs.FileMode) []nfs4Entry {
 	owner := nfs4Permissions(mode >> 6)
 	group := nfs4Permissions(mode >> 3)
 	others := nfs4Permissions(mode)
 
-	// Entries apply in order, and the owner may be in the group.
+	// Entries apply in order, and the owner may be in the group. So rights that only a later class has must be denied
+	// first.
 	ownerDenied := (group | others) &^ owner
 	groupDenied := others &^ group
 
@@ -68,7 +69,7 @@ func trivialACL(mode fs.FileMode) []nfs4Entry {
 	return slices.DeleteFunc(entries, func(e nfs4Entry) bool { return e.perm == 0 })
 }
 
-// nfs4Permissions converts the lowest three bits of a mode.
+// nfs4Permissions converts the lowest three bits of a mode (rwx) to NFSv4 permissions.
 func nfs4Permissions(mode fs.FileMode) (permissions uint32) {
 	if mode&0o4 != 0 {
 		permissions |= nfs4Read

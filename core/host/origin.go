@@ -17,7 +17,8 @@ type Origin struct {
 	Directory Mark `json:"directory"`
 	// File is zero if the path did not exist.
 	File Mark `json:"file,omitzero"`
-	// SHA256 is the checksum of a regular file that others can rename. A copy with the same content is as good as the file.
+	// SHA256 is the checksum of a regular file that untrusted users can rename. A revert accepts a file with this
+	// content in place of the original.
 	SHA256 string `json:"sha256,omitempty"`
 	// Removed is set if the change removed the file.
 	Removed bool `json:"removed,omitempty"`
@@ -26,7 +27,8 @@ type Origin struct {
 // A Mark identifies one file or directory over time. It has no device number, because a reboot may change that.
 type Mark struct {
 	Inode uint64 `json:"inode"`
-	// Born is the time of creation in Unix nanoseconds, or 0 if it is unknown. File systems reuse inode numbers.
+	// Born is the time of creation in Unix nanoseconds, or 0 if it is unknown. It distinguishes two files when the file
+	// system reuses an inode number.
 	Born int64 `json:"born,omitempty"`
 
 	UID  int    `json:"uid,omitempty"`
@@ -41,7 +43,8 @@ type Mark struct {
 // manyUsers is the value in Mark.Renamers for a group, or for everyone.
 const manyUsers = -1
 
-// ErrSwapped is in the chain of the error for a revert that finds another file or directory than the change affected.
+// ErrSwapped is wrapped by the error of a revert that finds a different file or directory at the path than the one that
+// was changed.
 var ErrSwapped = errors.New("another user may have swapped it; check it, and revert it by hand")
 
 // An inode is the part of a Mark that identifies the file.
@@ -52,7 +55,7 @@ type inode struct {
 
 func (m Mark) inode() inode { return inode{number: m.Inode, born: m.Born} }
 
-// mark describes an open file or directory whose path has depth names.
+// mark returns the Mark of an open file or directory. depth is the number of components in its path.
 func (w *walk) mark(fd, depth int) (Mark, error) {
 	info, err := fstat(fd, ".")
 	if err != nil {
@@ -99,15 +102,16 @@ func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	return o, err
 }
 
-// needsProof reports whether a swap of the earlier file for the present one could harm someone. It cannot if nobody was
-// able to rename them, or only the user who owns both.
+// needsProof reports whether a revert must verify that the present file is the earlier one. That is unnecessary if no
+// untrusted user could rename either file, or if the only such user owns both, because a swap then harms nobody else.
 func needsProof(earlier, now Mark) bool {
 	return slices.ContainsFunc(slices.Concat(earlier.Renamers, now.Renamers), func(uid int) bool {
 		return uid != earlier.UID || uid != now.UID
 	})
 }
 
-// standsFor reports whether a revert may treat the present file as the earlier one.
+// standsFor reports whether a revert may treat the present file as the earlier one: no proof is needed, it is the same
+// inode, or the revert itself has recreated the file (see noteSuccessor).
 func (v *View) standsFor(now, earlier Mark) bool {
 	if !needsProof(earlier, now) || now.inode() == earlier.inode() {
 		return true
@@ -118,8 +122,8 @@ func (v *View) standsFor(now, earlier Mark) bool {
 	return successor == now.inode()
 }
 
-// Reverting returns the same Tree for reverting the change with the given Origin, which may be nil. That Tree changes
-// files only in the directory where the change was made, and otherwise fails with ErrSwapped.
+// Reverting returns a copy of t for reverting the change with the given Origin. The copy changes files only in the
+// directory where the change was made, and otherwise fails with ErrSwapped. If o is nil, nothing is checked.
 func (t *Tree) Reverting(o *Origin) *Tree {
 	with := *t
 	with.origin = o
@@ -141,9 +145,10 @@ func (e *dirEntry) checkDirectory(o *Origin) error {
 	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(e.path), ErrSwapped)
 }
 
-// checkFile returns an error unless the open file or directory is the one whose earlier state s describes.
+// checkFile returns an error unless the open file or directory is the one whose earlier state s describes, or is a
+// regular file with the same content.
 //
-// Only a change of the owner or the mode in place needs this. Replacing or removing a name does no more than the
+// Only a change of the owner or the mode in place needs this check. Replacing or removing a name does no more than the
 // directory's writers could do themselves.
 func (e *dirEntry) checkFile(f *file, s *FileState) error {
 	if s.Origin == nil {
@@ -165,7 +170,8 @@ func (e *dirEntry) checkFile(f *file, s *FileState) error {
 	return fmt.Errorf("it is not the one that Keel changed: %w", ErrSwapped)
 }
 
-// checkReaders returns an error if lines that were removed from a private file would return to a file that others can read.
+// checkReaders keeps the revert of an edit from leaking the lines that the edit removed from a private file. It returns
+// an error if f is not the file that was edited, and users can read f who could not read that file.
 func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	if o == nil || o.File.Inode == 0 {
 		return nil
@@ -190,7 +196,8 @@ func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	return fmt.Errorf("other users can read it than could read the file that Keel edited: %w", ErrSwapped)
 }
 
-// CheckRestore returns the error with ErrSwapped that UndoLog.Restore would return for a state, or nil.
+// CheckRestore predicts whether UndoLog.Restore would fail with ErrSwapped for the state s. It returns that error, or
+// nil.
 func (d *Draft) CheckRestore(s *FileState) error {
 	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(e *dirEntry, f *file) error {
 		inPlace := (s.OnlyMetadata() || s.Mode.IsDir()) && f.info.mode.Type() == s.Mode.Type()
@@ -202,13 +209,14 @@ func (d *Draft) CheckRestore(s *FileState) error {
 	})
 }
 
-// CheckEdit returns the error with ErrSwapped that Tree.Reverting(o) would return for an edit of a file, or nil.
+// CheckEdit predicts whether an edit of a file through Tree.Reverting(o) would fail with ErrSwapped. It returns that
+// error, or nil.
 func (d *Draft) CheckEdit(name string, o *Origin) error {
 	return d.checkOrigin(name, Follow, o, func(e *dirEntry, f *file) error { return e.checkReaders(f, o) })
 }
 
-// checkOrigin checks the directory of a path, and then calls checkFile if there is a file or directory. It leaves all
-// errors but ErrSwapped to the revert itself.
+// checkOrigin compares the directory of name with o, and then calls checkFile if name is a file or directory. It
+// returns only errors that wrap ErrSwapped. The revert itself reports all others.
 func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*dirEntry, *file) error) error {
 	if o == nil {
 		return nil
@@ -222,7 +230,7 @@ func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*d
 
 	err = p.checkDirectory(o)
 
-	// An earlier step of the plan replaces a staged file, and has been checked itself.
+	// Skip a staged file. An earlier step of the plan replaces it, and that step has had its own check.
 	if _, isStaged := d.staged[p.path]; err == nil && !isStaged {
 		if f, openErr := p.openEither(); openErr == nil {
 			err = checkFile(p, f)
@@ -237,14 +245,15 @@ func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*d
 	return err
 }
 
-// isRecreated reports whether an open directory can take the place of one that the change removed. An interrupted
-// revert may have created that directory already.
+// isRecreated reports whether f is an empty directory at the path of one that the change removed. The revert accepts
+// such a directory, because an interrupted revert may have created it.
 func (o *Origin) isRecreated(f *file) bool {
 	return o != nil && o.Removed && f.info.IsDir() && isEmptyDir(f.fd)
 }
 
-// noteSuccessor lets a file or directory that the revert has created stand for the earlier one, so that the older
-// records of that path, and those of the files below it, can be reverted too.
+// noteSuccessor records that f, which the revert has created, replaces the file or directory that o describes.
+// standsFor then accepts the new inode, so that older records of that path, and of the files below it, can be reverted
+// too.
 func (e *dirEntry) noteSuccessor(f *file, o *Origin) error {
 	if o == nil {
 		return nil

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// ownDirs lists the directories of Keel's own files on a machine. Directories within
-// others are listed too, because each can be a mount.
+// ownDirs lists the directories that hold Keel's own files on a machine. Some subdirectories are listed separately,
+// because each can be a mount of its own.
 func ownDirs() []string {
 	return []string{runtimeDir, "/var/lib/keel", "/var/lib/keel/restart", "/var/lib/keel/node-agent"}
 }
 
 var errOwn = errors.New("is reserved for Keel's own files: choose another path")
 
-// OwnPath reports whether a clean path names one of Keel's own files or directories. It
-// cannot see symlinks and mounts that lead there; Put and Remove refuse those too.
+// OwnPath reports whether a clean path names one of Keel's own files or directories. It only compares text, so it
+// misses symlinks and mounts that lead there. Put and Remove detect and refuse those too.
 func OwnPath(path string) bool {
 	return slices.ContainsFunc(ownDirs(), func(dir string) bool {
 		rest, isBelow := strings.CutPrefix(path, dir)
@@ -24,15 +24,14 @@ func OwnPath(path string) bool {
 	})
 }
 
-// Own returns the same Tree with permission to write and remove Keel's own files.
-// Closing t closes the result.
+// Own returns a copy of t that may write and remove Keel's own files. Closing t also closes the copy.
 func (t *Tree) Own() *Tree {
 	with := *t
 	with.own = true
 	return &with
 }
 
-// Foreign returns the same Tree without permission to change Keel's own files; see Own.
+// Foreign returns a copy of t that may not change Keel's own files. It is the opposite of Own.
 func (t *Tree) Foreign() *Tree {
 	with := *t
 	with.own = false
@@ -40,9 +39,11 @@ func (t *Tree) Foreign() *Tree {
 	return &with
 }
 
-// notOwn refuses a name that is one of Keel's own directories or is in one, whatever
-// symlinks and mounts lead there. Hard links to Keel's files need no check: Put
-// replaces a file with several hard links instead of writing to it.
+// notOwn returns errOwn if name, in the walk's current directory, is one of Keel's own directories or lies within one.
+// It compares inodes, so symlinks and mounts cannot bypass it. there identifies the existing file at name, or is zero.
+//
+// Hard links to Keel's files need no check, because Put replaces a file with several hard links instead of writing to
+// it.
 func (w *walk) notOwn(name string, there fileID) error {
 	if OwnPath(w.join(name)) {
 		return errOwn

@@ -9,11 +9,13 @@ import (
 	"strings"
 )
 
-// This file implements the ownership rule; see View. Whoever can write to a directory can rename its entries, so a name
-// below that directory may lead to something else than the administrator meant. Each check closes one way to gain by that.
+// This file implements the ownership rule; see View. A user who can write to a directory can rename its entries, so a
+// path through that directory may lead to a different file than the administrator meant. Each check here blocks one way
+// to exploit that.
 
-// Inspecting returns a View that also reads the files in root's directories below a user's, such as a ~/.ssh of root.
-// It shows what another program would find. Writing there is still refused. Closing v closes it.
+// Inspecting returns a View that shows what another program would find. Unlike v, it reads files in a directory of root
+// below a user's directory, such as a ~/.ssh that root owns. Writing there is still refused. Closing v also closes the
+// result.
 func (v *View) Inspecting() *View {
 	with := *v
 	with.inspects = true
@@ -21,8 +23,8 @@ func (v *View) Inspecting() *View {
 	return &with
 }
 
-// Purging returns a View for removing the files that a directory happens to hold. It refuses every directory of root
-// that another user could have renamed. Closing v closes it.
+// Purging returns a stricter View, for removing whatever files a directory contains. It refuses every directory of root
+// that another user could have renamed. Closing v also closes the result.
 func (v *View) Purging() *View {
 	with := *v
 	with.purges = true
@@ -38,10 +40,12 @@ func (t *Tree) Purging() *Tree {
 	return &with
 }
 
-// mayUse returns an error if the walk is in a directory of root that a writer could have put in the place of another.
+// mayUse returns an error if the walk is in a directory owned by root that an untrusted user could have renamed to this
+// path.
 //
-// Below a user's own directory, that is any directory of root. In a directory that root shares, such as a web root with
-// mode 2775, subdirectories of root are the normal case, so only those that are closed to the writer are refused.
+// Below a user's own directory, every directory of root is refused. In a directory that root shares with others, such
+// as a web root with mode 2775, subdirectories of root are normal. There, only subdirectories that those others cannot
+// list or enter are refused.
 func (w *walk) mayUse() error {
 	for _, wr := range w.writers() {
 		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
@@ -50,22 +54,24 @@ func (w *walk) mayUse() error {
 	}
 
 	return w.checkRootsDirectories(len(w.names), func(l level, wr writer) bool {
-		// A purge removes files that nobody has named, so even a public directory must be the right one.
+		// A purge removes files that no document names, so it must also refuse a public directory that may be swapped.
 		return wr.kind != owningUser && (w.view.purges || l.isClosedTo(wr))
 	})
 }
 
-// mayUseTree replaces mayUse for a change to the whole tree below top. Renaming within that tree makes no difference,
-// but a writer could still have put a private directory of root in the place of the tree itself.
+// mayUseTree replaces mayUse for a change to the whole tree below top. Renaming files within that tree gains a user
+// nothing. But a user could have renamed a private directory of root to the path of the tree itself, and mayUseTree
+// refuses that.
 func (w *walk) mayUseTree(top string) error {
 	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
 }
 
-// suspects returns the writers who could gain by a change of attributes in the walk's current directory. top is
+// suspects returns the writers who could exploit a change of attributes in the walk's current directory. top is
 // Attr.WholeTree, and may be empty.
 //
 // If the change covers a whole tree, renaming within that tree gains nothing. But a writer of a directory above the
-// tree could have moved a private file from there into the tree, or put a directory of root in the place of the tree.
+// tree could have moved a private file from there into the tree, or renamed a directory of root to the path of the
+// tree.
 func (w *walk) suspects(top string) (suspects []writer) {
 	depth := strings.Count(top, "/")
 
@@ -82,14 +88,16 @@ func (w *walk) suspects(top string) (suspects []writer) {
 	return slices.DeleteFunc(suspects, w.isInstaller)
 }
 
-// isInstaller reports whether a writer is a system account in /etc. Installers such as Kubespray give /etc/kubernetes
-// to such an account, and keep the subdirectory ssl for root.
+// isInstaller reports whether the writer is a system account that owns a directory on a path below /etc. Such an
+// account may have directories of root below its own, because installers such as Kubespray give /etc/kubernetes to a
+// system account, and keep the subdirectory ssl for root.
 func (w *walk) isInstaller(wr writer) bool {
 	return wr.kind == owningUser && wr.id < firstLoginID && strings.HasPrefix(w.path(), "/etc/")
 }
 
-// checkRootsDirectories finds the directories of root on the way that a writer could have renamed, but cannot write
-// to. It returns an error for the first that isRefused selects, and ignores those deeper than maxDepth.
+// checkRootsDirectories examines the directories on the walk's path that root owns, and that a writer could have
+// renamed but cannot write to. It returns an error for the first one that isRefused selects. It ignores directories
+// deeper than maxDepth.
 func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer) bool) error {
 	var above []writer
 
@@ -109,14 +117,15 @@ func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer)
 	return nil
 }
 
-// isClosedTo reports whether a directory keeps a writer from listing or entering it.
+// isClosedTo reports whether the directory's mode keeps the writer from listing or entering it.
 func (l level) isClosedTo(wr writer) bool {
 	mayBeInGroup := wr.isUser() && l.info.GID != 0 && l.info.mode&0o050 == 0o050
 
 	return !wr.has(0o5, l.info) && !mayBeInGroup
 }
 
-// openContent is open for a caller that gets the content.
+// openContent opens the entry for a caller that will see its content. Unlike open, it also applies mayUse, unless the
+// View is Inspecting.
 func (e *dirEntry) openContent() (*file, error) {
 	if err := e.w.mayUse(); err != nil && e.there && !e.w.view.inspects {
 		return nil, err
@@ -125,8 +134,8 @@ func (e *dirEntry) openContent() (*file, error) {
 	return e.open()
 }
 
-// CheckOwners returns the error with which the ownership rule would refuse to change a path, once the changes in the
-// draft are made. It does not consider ACLs.
+// CheckOwners predicts whether the ownership rule would refuse a change to name once the draft's changes are made. It
+// returns that error, or nil. It does not consider ACLs.
 func (d *Draft) CheckOwners(name string, last Link) error {
 	for link := path.Clean(name); link != path.Dir(link); link = path.Dir(link) {
 		at := d.Resolve(link, Replace)
@@ -147,7 +156,7 @@ func (d *Draft) CheckOwners(name string, last Link) error {
 	return w.mayUse()
 }
 
-// checkLink applies the ownership rule to the destination of a symlink, if that exists.
+// checkLink applies the ownership rule to the destination of a symlink. A missing destination is accepted.
 func (d *Draft) checkLink(link string) error {
 	destination := d.Resolve(link, Follow)
 
@@ -162,7 +171,8 @@ func (d *Draft) checkLink(link string) error {
 	return followedLink{path: link, writers: from.writers()}.check(to, destination, info)
 }
 
-// walkTo imitates a walk to a directory without symlinks, as far as that exists.
+// walkTo simulates a walk to dir, which must contain no symlinks, with the staged owners and modes. The walk stops at
+// the first missing directory.
 func (d *Draft) walkTo(dir string) (*walk, error) {
 	w := &walk{view: d.view, at: directory{uid: d.view.owner}}
 
@@ -182,7 +192,8 @@ func (d *Draft) walkTo(dir string) (*walk, error) {
 	return w, nil
 }
 
-// pass notes that the walk goes on to a directory in the current one, if it may. access is the child's ACL, or nil.
+// pass checks that the walk may enter the subdirectory name of its current directory, and then adds the subdirectory to
+// the walk's path. access is the subdirectory's ACL, or nil.
 func (w *walk) pass(child Info, access acl, name string) error {
 	if err := w.mayEnter(w.at, child, name); err != nil {
 		return err
@@ -200,9 +211,10 @@ func (w *walk) pass(child Info, access acl, name string) error {
 	return nil
 }
 
-// mayEnter keeps a user from bringing in a directory. rename(2) moves a directory to another parent only with write
-// permission on that directory. So a user cannot have brought one of another owner from elsewhere, unless that owner
-// shares it with her through a group, or it is open to everyone.
+// mayEnter returns an error if the untrusted owner of parent could have moved child there from elsewhere. rename(2)
+// moves a directory to another parent only with write permission on that directory. So a user cannot have moved another
+// owner's directory, unless everyone may write to it, or the owner shares it through a group. Only the first case is
+// refused.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	everyoneWrites := child.mode&0o002 != 0
 	if w.view.trusts(parent.uid) || parent.uid == child.UID || !everyoneWrites {
@@ -213,15 +225,17 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 		w.join(name), userName(child.UID), userName(parent.uid))
 }
 
-// followedLink is a symlink that a walk followed, with those who made it or could have renamed it.
+// A followedLink is a symlink that a walk has followed, with the untrusted users who own it or could have renamed it.
 type followedLink struct {
 	path    string
 	writers []writer
 }
 
-// check keeps a writer from leading Keel to the files of others with a symlink. The walk w has followed the symlink to
-// path. For a user who owns the symlink or a directory above it, the destination must be that user's. For any other
-// writer, it must be writable, or lie below a directory that is.
+// check returns an error if a writer could be using the symlink to lead Keel to someone else's files. The walk w has
+// followed the symlink to path.
+//
+// If the writer owns the symlink or a directory above it, the writer must own the destination too. Any other writer,
+// such as a group, must be able to write to the destination or to a directory above the destination.
 func (l followedLink) check(w *walk, path string, destination Info) error {
 	for _, wr := range l.writers {
 		isShared := wr.kind != owningUser && (wr.has(0o2, destination) || slices.Contains(w.writers(), wr))
@@ -239,8 +253,9 @@ func (l followedLink) check(w *walk, path string, destination Info) error {
 // checkHere is check for a symlink that leads to the walk's current directory.
 func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Info{UID: w.at.uid}) }
 
-// mayOpenUp keeps a writer from getting the private file or directory of another owner by renaming it to one whose
-// owner, group or mode admits that writer.
+// mayOpenUp returns an error if the wanted owner, group or mode would open f to more users, and one of the writers
+// cannot read f now. That writer could have renamed another owner's private file to this path, so that Keel grants
+// access to it. An empty directory is accepted.
 func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {
@@ -269,7 +284,8 @@ func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) err
 		f.info.UID, writers[outsider])
 }
 
-// directoryACL returns the ACL of an open directory, or nil unless that ACL can grant write permission.
+// directoryACL returns the ACL of an open directory. It returns nil without reading the ACL if the mode shows that no
+// ACL entry can grant write permission.
 func directoryACL(fd int, info Info) (acl, error) {
 	if info.mode&0o020 == 0 { // with an ACL, the group bits are its mask
 		return nil, nil

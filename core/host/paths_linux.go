@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Paths returns all paths of a directory on this machine, without symlinks. There are
-// several if it, or a directory above it, is mounted elsewhere too.
+// Paths returns all paths under which a directory is visible on this machine, without symlinks. There are several if
+// the directory, or a directory above it, is also mounted elsewhere.
 func (v *View) Paths(name string) ([]string, error) {
 	p, err := v.walk(name+"/", walkOptions{follow: true})
 	if err != nil {
@@ -60,7 +60,7 @@ func (v *View) paths(e *dirEntry) (paths []string, err error) {
 		path = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
 		at, err := v.Place(path + "/")
 		if err == nil && at.Directory.id == e.dir.id && !slices.Contains(paths, path) {
-			paths = append(paths, path) // no other mount hides it
+			paths = append(paths, path) // no other mount hides this path
 		}
 	}
 
@@ -71,8 +71,8 @@ func (v *View) paths(e *dirEntry) (paths []string, err error) {
 	return paths, nil
 }
 
-// origin returns the device of an open directory and its path on that file system, as in
-// mountinfo. dev is empty if the mount is not listed.
+// origin returns the device of an open directory, and the directory's path within that file system, both in the
+// notation of mountinfo. dev is empty if the directory's mount is not listed in mounts.
 func origin(mounts string, fd int) (dev, root string) {
 	id := strconv.FormatUint(mountOf(fd), 10)
 	for line := range strings.Lines(mounts) {
@@ -89,18 +89,18 @@ func origin(mounts string, fd int) (dev, root string) {
 	return "", ""
 }
 
-// pathOf returns the path of an open directory for this process, as in mountinfo and
-// without a trailing slash.
+// pathOf returns the path of an open directory as this process sees it, escaped as in mountinfo and without a trailing
+// slash.
 func pathOf(fd int) string {
 	path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
 	if err != nil {
-		return "(unknown)" // the beginning of no path
+		return "(unknown)" // is not a prefix of any path
 	}
 
 	return strings.TrimSuffix(escaped(path), "/")
 }
 
-// below returns the rest of a path that is dir or in it.
+// below returns the part of path after dir. ok is false unless path is dir or lies within dir.
 func below(path, dir string) (rest string, ok bool) {
 	rest, ok = strings.CutPrefix(path, strings.TrimSuffix(dir, "/"))
 	return rest, ok && (rest == "" || rest[0] == '/')

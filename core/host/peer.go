@@ -6,7 +6,7 @@ import (
 	"net"
 )
 
-// Peer returns the user of the process at the other end of a Unix socket.
+// Peer returns the UID of the process at the other end of a Unix socket.
 func Peer(c *net.UnixConn) (uid int, err error) {
 	raw, err := c.SyscallConn()
 	if err == nil {

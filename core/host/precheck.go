@@ -84,7 +84,7 @@ func (v *View) CanChattr(path string, a Attr) error {
 	return pathError("change attributes of", path, err)
 }
 
-// A correction is an open file or directory, with the attributes that Chattr gives it.
+// A correction is an open file or directory, with the attributes that Chattr is about to give it.
 type correction struct {
 	entry  *dirEntry
 	file   *file
@@ -96,8 +96,8 @@ func (c *correction) close() {
 	c.entry.close()
 }
 
-// fixable opens the file and resolves a for it. It returns nil if the attributes already
-// match.
+// fixable opens the file at path, and returns the correction that Chattr must make. It returns nil if the attributes
+// already match, and an error if they must not be changed.
 func (v *View) fixable(path string, a Attr) (*correction, error) {
 	a = Attr{
 		Mode:        a.Mode,
@@ -138,7 +138,8 @@ func (v *View) fixable(path string, a Attr) (*correction, error) {
 	return fix, nil
 }
 
-// resolve sets the wanted attributes, and reports whether the file has others. It fails if they must not be changed.
+// resolve computes c.wanted from a, and reports whether the file's attributes differ. It returns an error if they
+// differ but must not be changed.
 func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 	if err := c.file.readACL(); err != nil {
 		return false, err
@@ -159,7 +160,7 @@ func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 // mayChattr returns an error if the attributes of the open file cannot be changed.
 func (e *dirEntry) mayChattr(f *file) error {
 	switch {
-	case f.info.IsDir(): // a mounted one is on a file system of its own
+	case f.info.IsDir(): // if it is a mount point, check its own file system instead of the parent's
 		if err := e.checkMutable(false); err != nil {
 			return err
 		}
@@ -188,7 +189,8 @@ func (v *View) CanRemove(path string) error {
 	return pathError("remove", path, err)
 }
 
-// removable returns the entry to remove, or nil if it does not exist.
+// removable returns the entry to remove, or nil if the path does not exist. It returns an error if the entry must not
+// be removed.
 func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	p, err = v.locate(path, Attr{own: own}, nil)
 	if IsMissing(err) {
@@ -216,8 +218,8 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	return p, nil
 }
 
-// locate resolves the entry to change and rejects protected ones. If a.Parents is set, it
-// calls mkdir for each missing parent.
+// locate resolves path to the entry that is about to change. It returns an error for a protected entry, such as a mount
+// point or one of Keel's own files. If a.Parents is set, it calls mkdir for each missing parent.
 func (v *View) locate(path string, a Attr, mkdir func(w *walk, name string) error) (*dirEntry, error) {
 	options := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
 	if a.Parents != 0 {
@@ -302,7 +304,8 @@ func (e *dirEntry) changeable(a Attr) error {
 	return nil
 }
 
-// mayFix returns the reason why a changeable file cannot be changed in place.
+// mayFix returns an error if the file cannot be changed in place, because it is immutable or its file system is
+// read-only.
 func (e *dirEntry) mayFix() error {
 	if err := e.dir.writable(); err != nil {
 		return e.w.locked(e.name, err)
@@ -328,14 +331,14 @@ func (e *dirEntry) checkMutable(replaced bool) error {
 	return nil
 }
 
-// errImmutable is the error for flags such as immutable, which bind root too.
+// errImmutable is the error for flags such as immutable, which apply even to root.
 var errImmutable = fmt.Errorf("%w", unix.EPERM)
 
 func immutableError(what, why string) error {
 	return fmt.Errorf("%sis %s: %w", what, why, errImmutable)
 }
 
-// checkCreate returns the reason why nothing can be created or removed in a directory.
+// checkCreate returns an error if no entry can be created in the directory or removed from it.
 func (d directory) checkCreate() error {
 	kind, err := kernelFS(d)
 	if err != nil {

@@ -13,33 +13,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Put makes path hold exactly the content of r and reports whether it changed anything.
-// It compares and writes content of any size as a stream. If r is an io.Seeker, equal
-// content causes no write.
+// Put writes the content of r to path, unless the file has that content already, and reports whether it changed
+// anything. It streams the content, which may have any size. If r is an io.Seeker, Put compares first, and writes no
+// temporary file for equal content.
 //
-// With equal content Put only fixes mode and owner, in place. If the file has several
-// hard links or a is Private, it creates a new file instead: the other links stay
-// unchanged, and nobody keeps the old file open.
+// If the content is equal, Put only corrects the mode and the owner, in place. If the file has several hard links, or
+// a.Private is set, Put creates a new file for that instead. The other links then remain unchanged, and a process that
+// has the old file open cannot access the new one.
 //
-// New content goes to a temporary file that only Keel can read. Put sets owner, ACL,
-// mode, attributes and labels in this order, syncs the file, renames it, and syncs the
-// directory. Whenever Keel is killed, path has the whole old or the whole new content.
-// At no time do others have more access than requested.
+// Put writes new content to a temporary file that only Keel can read. It sets owner, ACL, mode, attributes and labels
+// in this order, syncs the file, renames it, and syncs the directory. Whenever Keel is killed, path has the whole old
+// or the whole new content. At no time do others have more access than requested.
 //
-// A replaced file keeps its owner, group, ACL, user.* attributes and labels of SELinux
-// and SMACK, unless a says otherwise. A mode in a sets the owning group's permissions;
-// named users and groups in the ACL keep theirs. Set-id bits, capabilities, IMA and EVM
-// attributes certified the old content, so they are dropped, with a note. A note also
-// reports hard links that keep the old content. A new file takes no ACL from its
-// directory. On FreeBSD a file with an ACL is an error.
+// A replaced file keeps its owner, group, ACL, user.* attributes and labels of SELinux and SMACK, unless a says
+// otherwise. A mode in a sets the owning group's permissions; named users and groups in the ACL keep theirs. Set-id
+// bits, capabilities, IMA and EVM attributes certified the old content, so Put drops them and reports that in a note. A
+// note also reports hard links that keep the old content. A new file does not inherit an ACL from its directory. On
+// FreeBSD a file with an ACL is an error.
 //
-// Put replaces only regular files, and symlinks if a.Last is Replace. If a.Last is
-// Follow and the symlink's destination is missing, Put creates the file there, but no
-// directories and nothing below /dev.
+// Put replaces only regular files, and symlinks if a.Last is Replace. If a.Last is Follow and the symlink's destination
+// is missing, Put creates the file there, but no directories and nothing below /dev.
 //
-// The first Put in a directory since Forget removes temporary files of killed runs.
-// After an error the old file is intact, nothing new is left behind, and changed is
-// still correct. ctx can cancel Put until the rename.
+// The first Put in a directory since Forget removes the temporary files that killed runs have left there. After an
+// error before the rename, the old file is intact and nothing new is left behind. changed is correct even after an
+// error. ctx can cancel Put until the rename.
 func (t *Tree) Put(ctx context.Context, path string, r io.Reader, a Attr) (changed bool, err error) {
 	changed, err = t.put(ctx, path, r, a)
 	return changed, pathError("write", path, err)
@@ -79,12 +76,12 @@ type write struct {
 	view    *View
 	entry   *dirEntry
 	attr    Attr
-	old     *file // nil: absent or a symlink
+	old     *file // nil if the path is missing or is a symlink
 	meaning resolvedAttr
 }
 
-// prepare returns what to write and where. It refuses what must not be replaced. mkdir
-// creates a missing parent.
+// prepare resolves path, opens the existing file and returns the state for one Put. It returns an error if the entry
+// must not be replaced. mkdir creates a missing parent.
 func (v *View) prepare(path string, a Attr, mkdir func(w *walk, name string) error) (*write, error) {
 	p, err := v.locate(path, a, mkdir)
 	if err != nil {
@@ -172,7 +169,7 @@ type need int
 
 const (
 	nothing need = iota
-	fixing       // owner and mode in place
+	fixing       // set owner and mode in place
 	newFile
 )
 
@@ -181,7 +178,8 @@ func (w *write) needs() need {
 	openToOthers := w.attr.Mode == nil && f.info.mode&0o077 != 0
 	leaky := w.attr.Private && (f.acl != nil || openToOthers)
 
-	// Whoever has owned the file in between may still have it open for writing.
+	// Restore set-id bits or capabilities only on a new file. A user who owned the old file in the meantime may still
+	// have it open for writing.
 	earlier := w.attr.restore
 	regainsPrivileges := earlier != nil && earlier.isPrivileged()
 
@@ -197,8 +195,8 @@ func (w *write) needs() need {
 	return fixing
 }
 
-// fix sets owner and mode of a file with equal content. done is false if that requires
-// a new file.
+// fix sets the owner and mode of a file whose content already matches. done is false if that cannot be done in place,
+// so that the caller must write a new file.
 func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if n := w.needs(); n != fixing {
 		return n == nothing, false, nil
@@ -214,9 +212,10 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	return true, changed, err
 }
 
-// fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
+// fixInPlace sets owner and mode. If the change of owner removes set-id bits or capabilities, it reports that in a
+// note.
 func (t *Tree) fixInPlace(f *file, a resolvedAttr, path string) (changed bool, err error) {
-	// chown clears these, unless the mode is set again.
+	// chown clears set-id bits and capabilities. Report that only if the caller has not asked for a mode.
 	chowns := !f.info.IsDir() && a.ownerDiffers(f) && a.mode == nil
 	lost := chowns && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 
@@ -240,7 +239,8 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 		return directory{}, nil, fmt.Errorf("temporary directory %s: %w", name, err)
 	}
 
-	// Anyone who may rename files there could exchange the temporary file.
+	// Anyone who may rename files there could swap the temporary file. Allow only those who can replace the final file
+	// anyway.
 	isStranger := func(wr writer) bool { return !slices.Contains(w.entry.w.here().writers, wr) }
 	if slices.ContainsFunc(p.w.here().writers, isStranger) {
 		p.close()
@@ -250,7 +250,8 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 	return p.dir, p.close, nil
 }
 
-// replace completes the temporary file and renames it.
+// replace sets the metadata of the temporary file, runs Attr.Check, records the change for undo, and renames the file
+// to its final name.
 func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, err error) {
 	if err := w.entry.mayReplace(); err != nil {
 		return false, err
@@ -306,7 +307,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 	return true, nil
 }
 
-// moveIntoPlace renames the temporary file, and checks that the name then leads to it.
+// moveIntoPlace renames the temporary file, and then checks that no other process has replaced it.
 func (w *write) moveIntoPlace(tmp *temp) (renamed bool, err error) {
 	mine, err := fstat(tmp.fd, tmp.name)
 	if err != nil {
@@ -336,7 +337,7 @@ func (w *write) sync(fd int) error {
 	return syncFD(fd)
 }
 
-// unchanged returns an error if the old file no longer has the content of attr.Base.
+// unchanged returns an error if the old file was replaced, or no longer has the content in attr.Base.
 func (w *write) unchanged() error {
 	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil {
@@ -358,8 +359,8 @@ func (w *write) unchanged() error {
 	return nil
 }
 
-// setMetadata sets a new file's owner, ACL, mode, attributes and labels, in this order. It
-// returns the attributes of the old file that are lost.
+// setMetadata sets a new file's owner, ACL, mode, attributes and labels, in this order. It returns the names of the old
+// file's extended attributes that were not copied.
 func (w *write) setMetadata(t *Tree, fd int) (left []string, err error) {
 	if w.attr.restore != nil {
 		return nil, w.attr.restore.apply(fd)
@@ -406,8 +407,9 @@ func (w *write) access() (acl, fs.FileMode) {
 	return w.old.acl.with(mode), mode
 }
 
-// noteLosses reports the attributes that were lost with the old file. It may read the mounts of every
-// container on the host, so it does nothing unless someone gets the notes, nor for Keel's own files.
+// noteLosses reports in notes what the new file lacks compared with the old one, and which hard links and mounts still
+// show the old content. That may mean reading the mounts of every container on the host, so noteLosses does nothing if
+// the Tree has no receiver for notes, or for Keel's own files.
 func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	if w.old == nil || t.notes == nil || OwnPath(w.entry.path) {
 		return

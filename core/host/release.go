@@ -10,7 +10,7 @@ import (
 // maxRelease is the maximum size of an os-release file in bytes.
 const maxRelease = 64 << 10
 
-// A Variable is a value of os-release, or the error of reading it.
+// A Variable is one value from os-release, or the error from parsing that value.
 type Variable struct {
 	Value string
 	Err   error // names file and line
@@ -18,7 +18,7 @@ type Variable struct {
 
 // Release returns the variables of the machine's os-release(5).
 func (v *View) Release() (map[string]Variable, error) {
-	files := []string{"/etc/os-release", "/usr/lib/os-release"} // the first existing one counts
+	files := []string{"/etc/os-release", "/usr/lib/os-release"} // only the first file that exists is read
 	for _, file := range files {
 		data, err := v.Read(file, maxRelease)
 		if IsMissing(err) {
@@ -34,7 +34,7 @@ func (v *View) Release() (map[string]Variable, error) {
 	return nil, fmt.Errorf("neither %s is there", strings.Join(files, " nor "))
 }
 
-// parseRelease parses os-release like a shell: the last assignment counts.
+// parseRelease parses the text of os-release. As in a shell, the last assignment to a name wins.
 func parseRelease(file string, data []byte) map[string]Variable {
 	variables := map[string]Variable{}
 	number := 0
@@ -65,8 +65,9 @@ func parseRelease(file string, data []byte) map[string]Variable {
 // unsafeBare are characters that a value without quotes must not contain.
 const unsafeBare = " \t\"'$`;&|<>()"
 
-// unquote returns the value of an assignment. In double quotes a backslash escapes $ "
-// ` and itself, in single quotes nothing, and without quotes everything.
+// unquote returns the value of an assignment, following the rules of the shell. Inside double quotes, a backslash
+// escapes only $, ", ` and itself. Inside single quotes it escapes nothing, and without quotes it escapes any
+// character.
 func unquote(raw string) (string, error) {
 	if raw == "" {
 		return "", nil

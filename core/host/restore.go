@@ -13,12 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Restore returns the path of a file record to its recorded state, and may be repeated. It
-// keeps a new directory in which other programs have put files.
-// It never writes a backup that fails its checksum. It fails with ErrSwapped if the path leads to another
-// file or directory than the change affected; see Origin.
+// Restore returns the path of a file record to its recorded state. It is safe to repeat. If the change created a
+// directory, and other programs have put files there, Restore keeps the directory.
 //
-// The recorders are told what it changes.
+// Restore never writes a backup that fails its checksum. It fails with ErrSwapped if the path leads to a different file
+// or directory than the one that was changed; see Origin.
+//
+// The changes that Restore makes are passed to the recorders.
 func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord, recorders ...Recorder) error {
 	tree := l.tree.WithUndo(ctx, Recorders(recorders)).Reverting(r.File.Origin)
 	tree.own = r.IsOwn()
@@ -93,9 +94,11 @@ func (t *Tree) restoreDirectory(path string) (made bool, err error) {
 	return t.mkdir(path, 0o700)
 }
 
-// RevertEdit applies the reverse of the edit from before to after to current, line by line.
-// It removes a line only while current has more copies of it than before, and inserts one
-// only while it has fewer, which makes it idempotent.
+// RevertEdit undoes an edit, which turned before into after, in the text current. It works line by line, and keeps the
+// changes that others have made since.
+//
+// It removes a line only while current has more copies of that line than before had, and inserts a line only while
+// current has fewer. So reverting the same edit twice changes nothing more.
 func RevertEdit(before, after, current string) string {
 	original := terminatedLines(before)
 	edited := terminatedLines(after)
@@ -103,7 +106,7 @@ func RevertEdit(before, after, current string) string {
 
 	surplus := surplusLines(now, original)
 	position := positionsIn(now, edited)
-	inserted := make([]string, len(now)+1) // before each line of now, and at the end
+	inserted := make([]string, len(now)+1) // the text to insert before each line of now, and at the end
 	changed := false
 
 	for _, op := range lineChanges(edited, original) {
@@ -118,7 +121,7 @@ func RevertEdit(before, after, current string) string {
 			}
 
 			at := position[i]
-			if at == len(now) || now[at] != line { // it was moved
+			if at == len(now) || now[at] != line { // the line has been moved
 				at = slices.Index(now, line)
 			}
 
@@ -147,8 +150,8 @@ func RevertEdit(before, after, current string) string {
 	return strings.Join(inserted, "")
 }
 
-// lineChanges returns how to get from a to b. The search is quadratic, so in long texts all between the
-// first and the last difference counts as replaced.
+// lineChanges returns the operations that turn a into b. The diff takes quadratic time, so for long texts lineChanges
+// treats everything between the first and the last difference as one replacement.
 func lineChanges(a, b []string) []difflib.OpCode {
 	const maxSearched = 10_000 // lines
 
@@ -197,8 +200,8 @@ func surplusLines(lines, base []string) map[string]int {
 	return surplus
 }
 
-// positionsIn returns the index in now of each line of earlier, and of its end. For a line
-// that is gone, it is where that line would be.
+// positionsIn maps each line of earlier to its index in now. A line that was removed maps to the index where it would
+// be. One more element maps the end of earlier.
 func positionsIn(now, earlier []string) []int {
 	position := make([]int, len(earlier)+1)
 	for _, op := range lineChanges(earlier, now) {
@@ -246,7 +249,7 @@ func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 
 	switch err := p.checkFile(f, s); {
 	case errors.Is(err, ErrSwapped) && !differs:
-		return nil // another process has reverted it, or an earlier attempt
+		return nil // another process, or an earlier attempt, has already reverted the change
 	case err != nil:
 		return err
 	case s.SHA256 != "":
@@ -265,13 +268,14 @@ func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 		}
 	}
 
-	// What could be restored is synced, also after an error.
+	// Sync even after an error, to keep the attributes that were restored.
 	applyErr := s.apply(f.fd)
 	syncErr := syncFD(f.fd)
 	return cmp.Or(applyErr, syncErr)
 }
 
-// apply sets the owner first, because that clears set-id bits and capabilities.
+// apply gives an open file the recorded owner, extended attributes and mode. It sets the owner first, because chown
+// clears set-id bits and capabilities.
 func (s *FileState) apply(fd int) error {
 	if err := unix.Fchown(fd, s.UID, s.GID); err != nil {
 		return err

@@ -9,25 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A route is the way from the root to a directory, as a walk has checked it. It has no
-// symlink, and only trusted users can write to its directories.
+// A route is the cached result of a walk from the root to a directory, which lets later walks skip the checks. Only a
+// path without symlinks is cached, and only if no untrusted user can write to a directory on it.
 type route struct {
 	id    fileID
 	above []fileID // as in walk
 	names []string
 }
 
-// RememberRoutes makes v check the owners of the directories above a file once, instead of
-// for each file. Later walks still open the file's directory by its path, without following
-// a symlink, and start again from the root unless they find the directory that was checked.
+// RememberRoutes makes v check the owners of the directories above a file once, instead of for each file. Later walks
+// still open the file's directory by its path, without following a symlink. If that is not the directory that was
+// checked, they start again from the root.
 //
-// It is for a command that reads many files, changes nothing and ends soon: it does not
-// notice that a directory on the way gets another owner. Call it before v is in use.
-// The routes to Keel's own files are always remembered, until Forget.
+// Use it for a short-lived command that reads many files and changes nothing, because v no longer notices when a
+// directory on the way gets another owner. Call it before v is in use. The routes to Keel's own files are always
+// remembered, until Forget.
 func (v *View) RememberRoutes() { v.routesEverywhere = true }
 
-// routeTo returns the directory of a file, relative to the root. It returns false unless the
-// view remembers routes and the path is clean, so that the directory is its last but one step.
+// routeTo returns the key under which the route to file is cached: the file's directory, relative to the root. ok is
+// false unless the view remembers this route and the path is clean and absolute. Only for such a path is the directory
+// certain to be the walk's last step before the file.
 func (v *View) routeTo(file string) (dir string, ok bool) {
 	remembers := v.routesEverywhere || OwnPath(file)
 	if !remembers || !path.IsAbs(file) || path.Clean(file) != file {
@@ -40,8 +41,8 @@ func (v *View) routeTo(file string) (dir string, ok bool) {
 	return dir, dir != ""
 }
 
-// followRoute moves a new walk to the directory of file, if the route is known and still
-// leads there. It returns the path that is left to walk.
+// followRoute moves a new walk directly to the directory of file, if a route is cached and still leads to the same
+// directory. It returns the part of the path that is left to walk.
 func (w *walk) followRoute(file string) (rest string) {
 	dir, ok := w.view.routeTo(file)
 	if !ok {
@@ -56,7 +57,7 @@ func (w *walk) followRoute(file string) (rest string) {
 
 	fd, err := openBeneath(w.at.fd, dir)
 	if err != nil {
-		return file // the full walk explains why
+		return file // the full walk reports the error
 	}
 
 	info, err := fstat(fd, dir)
@@ -67,7 +68,7 @@ func (w *walk) followRoute(file string) (rest string) {
 
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
-	w.above = slices.Clip(route.above) // shared, so an append must copy them
+	w.above = slices.Clip(route.above) // the slices are shared, so an append must copy them
 	w.names = slices.Clip(route.names)
 	w.tookRoute = true
 
@@ -85,19 +86,21 @@ func (w *walk) rememberRoute(file string) {
 	}
 }
 
-// lacks reports with one system call that a path is missing, as most of Keel's records are. It is false if only a walk
-// can tell, as behind a symlink. The owners on the way do not matter: who could move a directory could remove the file.
+// lacks reports, with one system call, that file is certainly missing. This is a shortcut for Keel's records, most of
+// which do not exist. lacks returns false if only a full walk can decide, for example behind a symlink.
+//
+// It skips the ownership rule, because a user who could move a directory on the way could also remove the file.
 func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.ENOENT) }
 
-// IsDirect reports with one system call that a path has no symlink, not even at its end. It is false if only a walk
-// can tell, as without RememberRoutes.
+// IsDirect reports, with one system call, that no component of a path is a symlink, including the last. It returns
+// false if only a full walk can decide, for example without RememberRoutes.
 func (v *View) IsDirect(file string) bool { return meansNoSymlink(v.probe(file)) }
 
 func meansNoSymlink(err error) bool {
 	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
 }
 
-// probe is tryDirectory for a path whose route the view remembers.
+// probe calls tryDirectory if the view remembers routes for this path. Otherwise it returns errors.ErrUnsupported.
 func (v *View) probe(file string) error {
 	if _, ok := v.routeTo(file); !ok {
 		return errors.ErrUnsupported
@@ -106,7 +109,8 @@ func (v *View) probe(file string) error {
 	return v.tryDirectory(file)
 }
 
-// tryDirectory returns the error of opening a clean absolute path as a directory, without following any symlink.
+// tryDirectory tries to open a clean absolute path as a directory, without following any symlink, and returns the
+// error.
 func (v *View) tryDirectory(file string) error {
 	top := v.top()
 	defer top.close()

@@ -10,16 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A sweeper removes temporary files of killed Puts and caches which directories have
-// none. The zero value is ready to use. It is safe for concurrent use.
+// A sweeper removes leftovers, which are the temporary files of a Put whose process was killed. It caches which
+// directories have none. The zero value is ready to use. It is safe for concurrent use.
 type sweeper struct {
 	mu    sync.Mutex
 	swept map[fileID]bool // directories without leftovers
 }
 
-// Forget drops the cache of directories without leftovers, so that the next call in
-// each directory checks again, and those of routes and mounts. Call it before each pass. Lock calls it if another
-// process had the lock in the meantime.
+// Forget clears the View's caches: the directories known to have no leftovers, the routes and the mounts. Call it
+// before each pass. Lock calls it if another process has held the lock in the meantime.
 func (v *View) Forget() {
 	v.routes.Clear()
 	v.mounted.forget()
@@ -29,10 +28,11 @@ func (v *View) Forget() {
 	v.sweeper.swept = nil
 }
 
-// Leftovers returns the number of temporary files of killed runs in the directory where
-// Put would create its own for path. Pass info from Stat, Lstat or Load to save a walk,
-// or the zero value. Leftovers changes nothing. It ignores files of a running Put and
-// files that cannot be removed or listed. A missing directory has none.
+// Leftovers counts the temporary files that killed runs have left in the directory where Put would create the temporary
+// file for path. It changes nothing. It ignores the files of a running Put, and files that cannot be removed or listed.
+// A missing directory has none.
+//
+// Pass info from Stat, Lstat or Load to save a walk, or else the zero value.
 func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	if v.draft != nil || v.sweeper.isClean(info.dir) {
 		return 0, nil
@@ -49,8 +49,8 @@ func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	return n, pathError("look for temporary files beside", path, err)
 }
 
-// Sweep removes what Leftovers counts, and notes it. The caller must hold the machine's
-// lock: some file systems do not show which files are in use.
+// Sweep removes the files that Leftovers counts, and reports that in a note. The caller must hold the host lock,
+// because on some file systems Keel cannot tell which temporary files are in use.
 func (t *Tree) Sweep(path string, last Link) error {
 	err := t.withParent(path, last, func(d directory) error {
 		n, err := t.sweeper.scan(d, true, false)
@@ -64,7 +64,7 @@ func (t *Tree) Sweep(path string, last Link) error {
 	return pathError("remove temporary files beside", path, err)
 }
 
-// withParent calls f with the parent directory of path, if it exists and is writable.
+// withParent calls f with the parent directory of path. It does nothing if that directory is missing or not writable.
 func (v *View) withParent(path string, last Link, f func(d directory) error) error {
 	p, err := v.walk(path, walkOptions{follow: last == Follow})
 	if IsMissing(err) {
@@ -82,8 +82,7 @@ func (v *View) withParent(path string, last Link, f func(d directory) error) err
 	return f(p.dir)
 }
 
-// sweep removes leftovers in a directory; with deep also directories that are not
-// empty.
+// sweep removes the leftovers in a directory. If deep is set, it also removes leftover directories that are not empty.
 func (s *sweeper) sweep(d directory, deep bool) error {
 	_, err := s.scan(d, true, deep)
 	return err
@@ -96,8 +95,8 @@ func (s *sweeper) isClean(dir fileID) bool {
 	return s.swept[dir]
 }
 
-// scan counts the leftovers in a directory and removes them if remove is set. It caches
-// the directory if none is left.
+// scan counts the leftovers in a directory, and removes them if remove is set. Afterwards it caches the directory as
+// clean, unless it has found leftovers without removing them.
 func (s *sweeper) scan(d directory, remove, deep bool) (n int, err error) {
 	if s.isClean(d.id) {
 		return 0, nil
@@ -134,8 +133,8 @@ func (s *sweeper) scan(d directory, remove, deep bool) (n int, err error) {
 	return n, nil
 }
 
-// tempsIn returns the temporary names in an open directory and closes it. It does not
-// hold the other names in memory.
+// tempsIn returns the names of the temporary files in an open directory, and closes fd. It reads in batches, so that a
+// large directory is never held in memory.
 func tempsIn(fd int) (temps []string, err error) {
 	dir := os.NewFile(uintptr(fd), "directory")
 	for err == nil {
@@ -155,8 +154,8 @@ func tempsIn(fd int) (temps []string, err error) {
 	return temps, errors.Join(err, dir.Close())
 }
 
-// leftover reports whether a temporary name belongs to no running call, and removes it
-// if remove is set. When in doubt the file stays.
+// leftover reports whether the temporary file name is abandoned, which means that no process has locked it. If remove
+// is set, leftover also removes the file. After any error, it keeps the file and returns false.
 func (d directory) leftover(name string, remove, deep bool) bool {
 	info, err := lstatat(d.fd, name)
 	if err != nil {
@@ -166,7 +165,7 @@ func (d directory) leftover(name string, remove, deep bool) bool {
 	flags := unix.O_RDONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK
 	unlink := 0
 	switch info.mode.Type() {
-	case linkType: // exists for two system calls only, and holds no data
+	case linkType: // cannot be locked, but exists for only two system calls and holds no data
 		return !remove || unix.Unlinkat(d.fd, name, 0) == nil
 	case fs.ModeDir:
 		flags |= unix.O_DIRECTORY
@@ -206,7 +205,8 @@ func isEmptyDir(dir int) bool {
 	return err == nil && len(names) == 0
 }
 
-// empty removes what an open directory holds, but nothing that is mounted there.
+// empty recursively removes the contents of an open directory. It does not descend into other mounts, and ignores
+// errors.
 func empty(dir int) {
 	fd, err := openat(dir, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {

@@ -89,8 +89,8 @@ func writeFD(fd int, buf []byte) error {
 	return nil
 }
 
-// syncFD writes a file or directory to disk. It ignores EINVAL: that file system cannot
-// sync directories.
+// syncFD writes a file or directory to disk. It ignores EINVAL and ENOTSUP, which mean that the file system cannot sync
+// directories.
 func syncFD(fd int) error {
 	err := retryEINTR(func() error { return unix.Fsync(fd) })
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) {
@@ -100,12 +100,11 @@ func syncFD(fd int) error {
 	return err
 }
 
-// closeFD closes a descriptor that was only read from, or is synced. No error of Close
-// matters then.
+// closeFD closes a descriptor and ignores the error. Use it only for a file that was not written, or is already synced.
 func closeFD(fd int) { _ = unix.Close(fd) }
 
-// renameIfAbsent checks for the new name, then renames. An empty directory created
-// between the two calls is lost.
+// renameIfAbsent renames a file, or returns EEXIST if the new name exists. The check and the rename are not atomic: an
+// empty directory that is created between the two is replaced.
 func renameIfAbsent(oldDir int, oldName string, newDir int, newName string) error {
 	_, err := lstatat(newDir, newName)
 	switch {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A temp is a new file, directory or symlink under a temporary name. Its creator holds
-// a lock on it, so that it does not count as a leftover.
+// A temp is a new file, directory or symlink under a temporary name. Its creator holds a lock on the file or directory,
+// so that a sweep does not remove it as a leftover.
 type temp struct {
 	fd   int // -1 for a symlink
 	dir  directory
@@ -28,8 +28,8 @@ func (tmp *temp) rename(dir directory, name string) error {
 	return err
 }
 
-// renameNew gives it its final name. If that is taken, it returns EEXIST: a plain
-// rename would replace an empty directory that is in use.
+// renameNew moves the file to its final name, or returns EEXIST if that name is taken. A plain rename would replace an
+// empty directory that is in use.
 func (tmp *temp) renameNew(dir directory, name string) error {
 	err := retryEINTR(func() error { return renameNew(tmp.dir.fd, tmp.name, dir.fd, name) })
 	if err == nil {
@@ -39,18 +39,18 @@ func (tmp *temp) renameNew(dir directory, name string) error {
 	return err
 }
 
-// discard removes it, unless it was renamed, and closes it.
+// discard closes the temporary file, and removes it unless it was renamed.
 func (tmp *temp) discard() {
 	if tmp.name != "" {
-		_ = unix.Unlinkat(tmp.dir.fd, tmp.name, tmp.flag) // the next sweep removes what is left
+		_ = unix.Unlinkat(tmp.dir.fd, tmp.name, tmp.flag) // after an error, a later sweep removes it
 	}
 	if tmp.fd >= 0 {
 		closeFD(tmp.fd)
 	}
 }
 
-// checkEmpty must precede a change to the owner or the mode of a new directory. Whoever can write to the parent could
-// have swapped the directory for a private one before Keel opened it.
+// checkEmpty returns an error unless the new directory is empty. Call it before changing the directory's owner or mode.
+// A user who can write to the parent could have swapped the directory for a private one before Keel opened it.
 func (tmp *temp) checkEmpty() error {
 	fd, err := openat(tmp.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -74,7 +74,7 @@ const (
 	tempDigits = 16
 )
 
-// isTemp reports whether Keel made a name for a temporary file.
+// isTemp reports whether name has the form that Keel uses for temporary files.
 func isTemp(name string) bool {
 	digits, hasPrefix := strings.CutPrefix(name, tempPrefix)
 	digits, hasSuffix := strings.CutSuffix(digits, tempSuffix)
@@ -83,9 +83,9 @@ func isTemp(name string) bool {
 	return hasPrefix && hasSuffix && isHex && len(digits) == tempDigits
 }
 
-// newTemp creates something under a temporary name in a directory, after removing
-// leftovers there. If the name is taken, or a concurrent sweep removes it, newTemp
-// tries another.
+// newTemp removes the leftovers in parent, and then calls create with a random temporary name. If that name is taken,
+// or a concurrent sweep removes the new file, newTemp tries another name. flag is the flag that unlinkat needs to
+// remove the file.
 func (t *Tree) newTemp(parent directory, flag int, create func(name string) (fd int, err error)) (*temp, error) {
 	if err := t.sweeper.sweep(parent, false); err != nil {
 		return nil, err
@@ -121,8 +121,8 @@ func (t *Tree) newTemp(parent directory, flag int, create func(name string) (fd 
 	return nil, fmt.Errorf("make a temporary name: %w", unix.EEXIST)
 }
 
-// claim locks it and reports whether it still exists: a concurrent sweep may have
-// removed it. On a file system without locks only the machine's lock protects it.
+// claim locks the temporary file, and reports whether the file still exists. A concurrent sweep may have removed it
+// before it was locked. On a file system without locks, only the host lock protects the file from a sweep.
 func (tmp *temp) claim() bool {
 	if err := lockFD(tmp.fd); errors.Is(err, unix.EWOULDBLOCK) {
 		return false
@@ -132,7 +132,8 @@ func (tmp *temp) claim() bool {
 	return err == nil && info.Links > 0
 }
 
-// lockFD locks an open file, unless another process has locked it.
+// lockFD takes an exclusive flock on an open file without waiting. It returns EWOULDBLOCK if the file is already
+// locked.
 func lockFD(fd int) error {
 	return retryEINTR(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
 }
@@ -163,14 +164,14 @@ func (t *Tree) tempDir(parent directory) (*temp, error) {
 			return -1, unix.EEXIST // removed by a sweep: try another name
 		}
 		if err != nil {
-			_ = unix.Unlinkat(parent.fd, name, unix.AT_REMOVEDIR) // the next sweep removes what is left
+			_ = unix.Unlinkat(parent.fd, name, unix.AT_REMOVEDIR) // after an error, a later sweep removes it
 		}
 
 		return fd, err
 	})
 }
 
-// tempLink creates a symlink.
+// tempLink creates a symlink under a temporary name.
 func (t *Tree) tempLink(parent directory, text string) (*temp, error) {
 	return t.newTemp(parent, 0, func(name string) (int, error) {
 		return -1, unix.Symlinkat(text, parent.fd, name)

@@ -14,15 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Tree is a View that can also write. What it reports as changed has reached the disk.
+// Tree is a View that can also write. Unless a method or an option says otherwise, a change has been synced to disk
+// when the method returns.
 //
-// It refuses to change a mount point itself and anything on a kernel file system, such
-// as proc, sysfs, cgroup and devpts. Mounts in the middle of a path are allowed. It
-// also refuses Keel's own files below /run/keel and /var/lib/keel, whatever path leads
-// there; see Own.
+// A Tree refuses to change a mount point itself, and anything on a kernel file system such as proc, sysfs, cgroup and
+// devpts. Mounts in the middle of a path are allowed. It also refuses Keel's own files below /run/keel and
+// /var/lib/keel, whatever path leads there; see Own.
 //
-// A Tree is safe for concurrent use. Other programs are kept away only by the machine's
-// lock.
+// A Tree is safe for concurrent use. It does not exclude other processes; take the host lock for that.
 type Tree struct {
 	View
 	*sharedState
@@ -32,7 +31,7 @@ type Tree struct {
 	undo   func(Change) error                                  // see WithUndo
 }
 
-// sharedState is the state that all Trees of one OpenTree share.
+// sharedState is shared by a Tree and the copies that methods such as Own and WithUndo return.
 type sharedState struct {
 	random    io.Reader     // for temporary names
 	noteAfter time.Duration // how long to wait for the lock before reporting it
@@ -54,8 +53,8 @@ func newTree(v *View) *Tree {
 	return &Tree{View: *v, sharedState: &sharedState{random: rand.Reader, noteAfter: 2 * time.Second}}
 }
 
-// OpenDirectory opens one directory of the machine at root for writing, as a Tree whose
-// paths begin there and lead nowhere else. It creates nothing, and refuses symlinks in path.
+// OpenDirectory opens the directory path of the machine at root for writing. That directory becomes the root of the
+// returned Tree, so no path can lead out of it. OpenDirectory creates nothing, and refuses symlinks in path.
 func OpenDirectory(root, path string) (*Tree, error) {
 	v, err := OpenView(root)
 	if err != nil {
@@ -82,9 +81,8 @@ func OpenDirectory(root, path string) (*Tree, error) {
 	return newTree(v), nil
 }
 
-// Remove deletes a file, a symlink or an empty directory, and reports whether there was
-// one. It does not follow a symlink. A directory that is not empty and a device are
-// errors.
+// Remove deletes a file, a symlink or an empty directory, and reports whether the path existed. It does not follow a
+// symlink in the last component. It returns an error for a device, and for a directory that is not empty.
 func (t *Tree) Remove(path string) (changed bool, err error) {
 	changed, err = t.remove(path)
 	return changed, pathError("remove", path, err)
@@ -128,7 +126,8 @@ func (t *Tree) remove(path string) (bool, error) {
 
 var errNotEmpty = errors.New("is a directory that is not empty")
 
-// RemoveFlat removes a directory that has no subdirectories, if it exists.
+// RemoveFlat removes a directory and the files in it. It does not recurse into subdirectories. A missing directory is
+// not an error.
 func (t *Tree) RemoveFlat(dir string) error {
 	names, err := t.List(dir)
 	if err != nil && !IsMissing(err) {
@@ -145,8 +144,8 @@ func (t *Tree) RemoveFlat(dir string) error {
 	return err
 }
 
-// Rename atomically renames one of Keel's own files within its directory. Of several
-// processes that rename the same file, all but one get fs.ErrNotExist.
+// Rename atomically renames one of Keel's own files within its directory. If several processes rename the same file,
+// one succeeds and the others get fs.ErrNotExist.
 func (t *Tree) Rename(from, to string) error {
 	if !t.own || !OwnPath(from) || filepath.Dir(from) != filepath.Dir(to) {
 		return pathError("rename", from, errors.ErrUnsupported)
@@ -224,8 +223,8 @@ type newDir struct {
 	id   fileID
 }
 
-// undo removes them after a failed call. It reports whether one stays because it is in
-// use or cannot be removed.
+// undo removes the new directories after a failed call. It reports whether any remains, because it is no longer empty
+// or cannot be removed.
 func (n newDirs) undo(v *View) (stays bool) {
 	for _, d := range slices.Backward(n) {
 		p, err := v.walk(d.path, walkOptions{})
@@ -233,7 +232,7 @@ func (n newDirs) undo(v *View) (stays bool) {
 			return true
 		}
 		if p.there && p.info.id == d.id {
-			err = unix.Unlinkat(p.dir.fd, p.name, unix.AT_REMOVEDIR) // only removes an empty one
+			err = unix.Unlinkat(p.dir.fd, p.name, unix.AT_REMOVEDIR) // fails unless the directory is empty
 		}
 
 		p.close()
@@ -246,8 +245,8 @@ func (n newDirs) undo(v *View) (stays bool) {
 	return false
 }
 
-// makeDir creates one directory and adds it to made. It sets owner and mode before the
-// final name.
+// makeDir creates one directory and adds it to made. It sets the owner and mode under a temporary name, and only then
+// renames the directory.
 func (t *Tree) makeDir(made *newDirs, w *walk, name string, mode fs.FileMode) error {
 	parent := w.at
 	path := w.join(name)
@@ -301,7 +300,8 @@ func (t *Tree) makeDir(made *newDirs, w *walk, name string, mode fs.FileMode) er
 	return syncFD(dir)
 }
 
-// setUpDirectory gives a new directory its owner and its mode.
+// setUpDirectory sets the mode of a new directory. If an untrusted user owns the parent, the new directory gets the
+// same owner and group.
 func (t *Tree) setUpDirectory(tmp *temp, parent directory, mode fs.FileMode) error {
 	if err := tmp.checkEmpty(); err != nil {
 		return err
@@ -318,7 +318,7 @@ func (t *Tree) setUpDirectory(tmp *temp, parent directory, mode fs.FileMode) err
 		return err
 	}
 
-	mode |= info.mode & fs.ModeSetgid // inherited, where the parent passes on its group
+	mode |= info.mode & fs.ModeSetgid // keep the setgid bit if it was inherited from the parent
 
 	return unix.Fchmod(tmp.fd, sysMode(mode))
 }
@@ -376,9 +376,9 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 	return true, syncFD(dir)
 }
 
-// Chattr sets owner and mode of an existing file or directory, and reports whether it
-// changed anything. It uses only Mode, UID, GID, Last, NoLinks, KeepSpecial and WholeTree of a. A directory may be
-// a mount point; what is mounted there changes.
+// Chattr sets the owner and mode of an existing file or directory, and reports whether it changed anything. Of the
+// fields of a, it uses only Mode, UID, GID, Last, NoLinks, KeepSpecial and WholeTree. A directory may be a mount point;
+// Chattr then changes the mounted directory.
 func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 	changed, err = t.chattr(path, a)
 	return changed, pathError("change attributes of", path, err)
@@ -400,33 +400,32 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	return t.fixInPlace(fix.file, fix.wanted, path)
 }
 
-// WithNotes returns the same Tree with f for its notes. A note is one sentence that an
-// operator should know but that is not an error, such as lost attributes of a file or
-// the holder of the lock. f is called on the caller's goroutine, and never with file
-// content. Closing t closes the result.
+// WithNotes returns a copy of t that passes its notes to f. A note is one sentence that an operator should know but
+// that is not an error, such as the lost attributes of a file or the holder of the lock. f is called on the caller's
+// goroutine, and never with file content. Closing t also closes the copy.
 func (t *Tree) WithNotes(f func(note string)) *Tree {
 	with := *t
 	with.notes = f
 	return &with
 }
 
-// note formats a note and passes it on.
+// note formats a note and passes it to the function from WithNotes, if there is one.
 func (t *Tree) note(format string, args ...any) {
 	if t.notes != nil {
 		t.notes(fmt.Sprintf(format, args...))
 	}
 }
 
-// WithLabels returns the same Tree with f for the SELinux labels of new files and
-// directories. f returns the label for a path, or "" to leave the one that the kernel
-// gives. If it fails, nothing is created. Closing t closes the result.
+// WithLabels returns a copy of t that asks f for the SELinux label of each new file and directory. f returns the label
+// for a path, or "" to keep the label that the kernel assigns. If f fails, nothing is created. Closing t also closes
+// the copy.
 func (t *Tree) WithLabels(f func(path string, mode fs.FileMode) (label string, err error)) *Tree {
 	with := *t
 	with.labels = f
 	return &with
 }
 
-// label gives an open new file its label, before the file gets its name.
+// label sets the SELinux label of a new file while the file still has its temporary name. path is the final name.
 func (t *Tree) label(fd int, path string, mode fs.FileMode) error {
 	if t.labels == nil {
 		return nil

@@ -11,39 +11,45 @@ import (
 // An UndoRecord describes one change to a host and how to revert it, such as the earlier state of a file. Exactly one
 // of File, Account, Command and Irreversible is set, or else only Reversal.
 type UndoRecord struct {
-	// Number is the position in its log, from 1.
+	// Number is the record's position in its log, starting at 1.
 	Number int `json:"number"`
 
 	File    *FileState    `json:"file,omitempty"`
 	Account *AccountState `json:"account,omitempty"`
 	// Command reverts a change to the running system. It may run more than once.
 	Command []string `json:"command,omitempty"`
-	// Redo, if set, makes the change again once the files are back in place.
+	// Redo, if set, is the command that makes the change again after Command has reverted it. It runs once the change's
+	// files are back in place.
 	Redo []string `json:"redo,omitempty"`
 	// Paths are the host paths that Command and Redo resolve. The commands run only if CheckPaths passes.
 	Paths []string `json:"paths,omitempty"`
-	// Deferred commands run after all other records are reverted, on a booted system.
+	// Deferred makes Command run after all other records are reverted, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
 	// Such commands run last, in their original order.
 	Repeat bool `json:"repeat,omitempty"`
-	// Rerun is set if such a command is the change itself, whose second run is only assumed to undo it.
+	// Rerun is set if a Repeat command is the very command that made the change. Keel only assumes that running it
+	// again, with the restored files, undoes the change.
 	Rerun bool `json:"rerun,omitempty"`
 	// Irreversible names a change that cannot be reverted.
 	Irreversible string `json:"irreversible,omitempty"`
-	// InSnapshot is set for a script that only changes what a snapshot of the running kernel restores, such as nft -f.
+	// InSnapshot is set for a script, such as nft -f, whose effects a rollback reverts by restoring its snapshot of the
+	// kernel's state.
 	InSnapshot bool `json:"inSnapshot,omitempty"`
-	// Reversal is set if the handler that made the change has a part in reverting it.
+	// Reversal is set if the handler that made the change takes part in reverting it.
 	Reversal *Reversal `json:"reversal,omitempty"`
 
-	// Document is the name of what asked for the change. Its first record describes it in Source.
+	// Document names the document that asked for the change, such as a NodeConfig. In the first record of each
+	// document, Source describes that document.
 	Document string          `json:"document,omitempty"`
 	Source   json.RawMessage `json:"source,omitempty"`
-	// Subject is the same for the records of one setting, such as "sysctl vm.swappiness".
+	// Subject names the setting that was changed, such as "sysctl vm.swappiness". All records of one setting have the
+	// same Subject.
 	Subject string `json:"subject,omitempty"`
 	// Secret is set if the change wrote the data of a Secret.
 	Secret bool `json:"secret,omitempty"`
-	// TracksPackages is set for one of Keel's own files that a rollback keeps if it cannot remove a new package.
+	// TracksPackages marks one of Keel's own files that lists installed packages. If a rollback cannot remove a new
+	// package, it does not restore this file, so that pruning can still find the package.
 	TracksPackages bool `json:"tracksPackages,omitempty"`
 
 	// After is the state in which the change left File. It is nil until that state is recorded; see Seal.
@@ -54,8 +60,8 @@ type UndoRecord struct {
 
 	// Done is set once the change is reverted.
 	Done bool `json:"done,omitempty"`
-	// Void is set if it never happened. A Change with Void withdraws the latest one that is Irreversible, or
-	// that only has a Reversal.
+	// Void is set if the change was recorded but never made. Recording a Change with Void withdraws the latest record
+	// that is Irreversible, or that only has a Reversal.
 	Void bool `json:"void,omitempty"`
 
 	log *UndoLog
@@ -63,18 +69,19 @@ type UndoRecord struct {
 
 // A Reversal holds what the handler that made a change needs to revert it.
 type Reversal struct {
-	// Handler is its name, such as "keys".
+	// Handler is the handler's name, such as "keys".
 	Handler string `json:"handler"`
-	// Objects are in a form that only the handler knows. For a file they identify the parts that have changed, such
-	// as keys, without their values. Otherwise they are the earlier states of objects such as packages.
+	// Objects are in a form that only the handler understands. For a file, they identify the parts that have changed,
+	// such as keys, without their values. Otherwise they are the earlier states of objects such as packages.
 	Objects []map[string]string `json:"objects,omitempty"`
-	// Left has the digest of the state in which the change leaves each such package, by its name, or "" if that is open.
+	// Left maps the name of each such object to a digest of its state after the change, or to "" if that state cannot
+	// be predicted.
 	Left map[string]string `json:"left,omitempty"`
 	// Validator is the command that must accept the content of the file, or "".
 	Validator string `json:"validator,omitempty"`
 }
 
-// IsOfObjects reports whether r is about objects that only their handler can restore, such as packages.
+// IsOfObjects reports whether r describes objects that only their handler can restore, such as packages.
 func (r *UndoRecord) IsOfObjects() bool { return r.File == nil && r.Reversal != nil }
 
 // Log returns the log from which r was read.
@@ -100,7 +107,7 @@ func (r *UndoRecord) CheckPaths(files *View) error {
 	return nil
 }
 
-// IsOwn reports whether r is about one of Keel's own files.
+// IsOwn reports whether r describes a change to one of Keel's own files.
 func (r *UndoRecord) IsOwn() bool { return OwnPath(r.Path()) }
 
 // AccountState is a change to a user or a group. Package accounts/tools defines the fields, which
@@ -110,7 +117,8 @@ type AccountState struct {
 	Name   string            `json:"name"`
 	Before map[string]string `json:"before"`
 	After  map[string]string `json:"after"`
-	// Predicted is set if the tool had not run yet. After then lacks what the tool chooses.
+	// Predicted is set if the record was written before a tool such as useradd ran. After then lacks the real values of
+	// what the tool chooses, such as the UID.
 	Predicted bool `json:"predicted,omitempty"`
 }
 
@@ -125,7 +133,7 @@ type FileState struct {
 	Link   []byte            `json:"link,omitempty"`
 	SHA256 string            `json:"sha256,omitempty"` // of the backup; empty if the content did not change
 	Shared bool              `json:"shared,omitempty"`
-	// Origin is nil for Keel's own files, and if the directory did not exist either.
+	// Origin is nil for Keel's own files, and for a file whose directory did not exist yet.
 	Origin *Origin `json:"origin,omitempty"`
 }
 
@@ -139,15 +147,15 @@ type Recorder interface {
 // readers are valid only during Record.
 type Change struct {
 	UndoRecord
-	// Old is the content that a regular file loses, and Size its length in bytes.
+	// Old is the previous content of a regular file, and Size is its length in bytes.
 	Old  io.ReadSeeker
 	Size int64
 	// New is the next content of a regular file, if it is known.
 	New io.ReadSeeker
-	// Input is data for Command that must not be an argument. The command gets the path of a
-	// private file with it as its last argument.
+	// Input is data for Command that must not appear in its arguments. The data is saved in a private file, whose path
+	// becomes the last argument of the command.
 	Input io.ReadSeeker
-	// Removal is set if nothing takes the place of File.
+	// Removal is set if the change removes File, instead of replacing it.
 	Removal bool
 	// Uncopied is the path of a file that is too large to copy. The change is then Irreversible.
 	Uncopied string
@@ -155,7 +163,7 @@ type Change struct {
 	Script string
 }
 
-// Texts returns the content of a shared file before and after the change.
+// Texts returns the content of a shared file before and after the change. It fails for content larger than 64 MiB.
 func (c Change) Texts() (before, after []byte, err error) {
 	before, err = readFromStart(c.Old)
 	if err != nil {
@@ -215,8 +223,8 @@ func (all Recorders) Record(ctx context.Context, c Change) error {
 	return nil
 }
 
-// WithUndo returns the same Tree, which records all changes except those to Keel's own files.
-// ctx bounds the writing of records, so use the result for one operation only.
+// WithUndo returns a copy of t that passes each change to the recorders before making it. Changes to Keel's own files
+// are not recorded. The copy keeps ctx for writing the records, so use it for one operation only.
 func (t *Tree) WithUndo(ctx context.Context, recorders ...Recorder) *Tree {
 	if len(recorders) == 0 {
 		return t
@@ -239,7 +247,7 @@ type change struct {
 	link         string // the text of the new symlink
 }
 
-// record saves the state of an entry before it is changed.
+// record passes the current state of an entry to the Tree's recorders, before the entry is changed.
 func (t *Tree) record(e *dirEntry, c change) error {
 	if t.undo == nil || t.own {
 		return nil
@@ -267,7 +275,7 @@ func (t *Tree) record(e *dirEntry, c change) error {
 // describe returns the record of a change to an entry. f is the open file or directory, and nil for a symlink or a
 // missing entry.
 func (c change) describe(e *dirEntry, f *file) (recorded Change, err error) {
-	// The name may lead to another file by now, so all of the record must come from the open one.
+	// The name may lead to another file by now, so take every attribute from the open file.
 	info := e.info
 	if f != nil {
 		info, err = fstat(f.fd, e.name)
@@ -315,7 +323,8 @@ func (c *Change) attach(f *file, metadataOnly bool) (err error) {
 
 	state.Xattrs, err = readXattrs(f.fd)
 
-	// Privileges may return only with the content that had them.
+	// For a program with set-id bits or capabilities, save the content even if only the metadata changes. A revert may
+	// restore those privileges only together with the content that had them.
 	needsContent := state.Mode.IsRegular() && (!metadataOnly || state.isPrivileged())
 	if err != nil || !needsContent {
 		return err
@@ -335,12 +344,13 @@ func (c *Change) attach(f *file, metadataOnly bool) (err error) {
 	return err
 }
 
-// isPrivileged reports whether a program runs with more rights than its caller has.
+// isPrivileged reports whether the file has set-id bits or capabilities, with which a program runs with more rights
+// than its caller.
 func (s *FileState) isPrivileged() bool {
 	return s.Mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 || s.Xattrs["security.capability"] != nil
 }
 
-// predict adds the state after the change to its record, where that is certain.
+// predict sets recorded.After, if the state after the change is already certain. Otherwise UndoLog.Seal sets it later.
 func (c change) predict(e *dirEntry, recorded *Change) error {
 	switch {
 	case c.removal && !e.info.IsDir():

@@ -31,8 +31,8 @@ import (
 type UndoLog struct {
 	// Limits must be set before the first record.
 	Limits UndoLimits
-	// LazyOwn lets the records of Keel's own files wait for the next other record, or for Sync. They survive a kill,
-	// but a power cut may lose the last of them.
+	// LazyOwn delays syncing the records of Keel's own files until a record of another kind is written, or Sync is
+	// called. Those records survive if the process is killed, but a power cut may lose the latest ones.
 	LazyOwn bool
 
 	tree *Tree
@@ -41,21 +41,21 @@ type UndoLog struct {
 	loaded bool
 	last   int   // the highest record number
 	torn   int64 // the length of an incomplete last line
-	stored int64 // bytes of content
+	stored int64 // the size of the content file, in bytes
 	dirty  bool  // content that is needed to revert a change has not been synced
 
-	unsealed  map[string]*UndoRecord // by path
-	tentative []*UndoRecord          // those that withdraw may be asked for, oldest first
+	unsealed  map[string]*UndoRecord // the records that wait for Seal, by path
+	tentative []*UndoRecord          // the records that withdraw can void, oldest first
 }
 
 // UndoLimits bound the size of the file copies in an UndoLog, in bytes. A file that exceeds them is recorded without
 // its content.
 type UndoLimits struct {
-	// Backup limits the previous content of one file, and Total all content.
+	// Backup limits the previous content of one file. Total limits the content of all files together.
 	Backup int64
 	Total  int64
-	// Result limits the new content of a file, which only serves to show the change. That of a shared file
-	// is needed to revert it, and is always kept.
+	// Result limits the new content of one file, which is stored only to show the change. The limit does not apply to a
+	// shared file, whose new content is needed to revert the change.
 	Result int64
 }
 
@@ -76,7 +76,7 @@ const (
 	contentFile = "/content"
 )
 
-// ErrNoCopy is returned for content that a log has never had, or has erased.
+// ErrNoCopy is returned for file content that a log never stored, or has erased.
 var ErrNoCopy = errors.New("there is no copy of its earlier content")
 
 var errTextTooLarge = fmt.Errorf("it is larger than %d MiB", maxUndoText>>20)
@@ -91,7 +91,7 @@ func (t *Tree) UndoLog(dir string) *UndoLog {
 	}
 }
 
-// Create makes an empty log, unless there is one.
+// Create creates an empty log. It leaves an existing log unchanged.
 func (l *UndoLog) Create() error {
 	if _, err := l.tree.Mkdir(l.dir, 0o700); err != nil {
 		return err
@@ -118,7 +118,8 @@ func (l *UndoLog) Create() error {
 	return syncFD(dir)
 }
 
-// CheckExists returns an error unless the log was created. Records takes a missing log for an empty one.
+// CheckExists returns an error if the log was never created. Records cannot tell, because it treats a missing log as an
+// empty one.
 func (l *UndoLog) CheckExists() error {
 	_, err := l.tree.Lstat(l.dir + recordsFile)
 	return err
@@ -150,7 +151,7 @@ func (l *UndoLog) record(ctx context.Context, c Change) error {
 	}
 
 	lines := []*UndoRecord{r}
-	if earlier := l.unsealed[r.Path()]; earlier != nil { // it left the path as this change finds it
+	if earlier := l.unsealed[r.Path()]; earlier != nil { // this change starts where that one ended
 		earlier.After = new(r.File.Fingerprint())
 		earlier.Result = r.Backup
 		lines = append(lines, earlier)
@@ -180,7 +181,7 @@ func (l *UndoLog) record(ctx context.Context, c Change) error {
 	return nil
 }
 
-// prepare finds the end of the log, or creates it.
+// prepare reads an existing log to find its last record number, or creates the log.
 func (l *UndoLog) prepare(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -212,7 +213,7 @@ func (l *UndoLog) withdraw(ctx context.Context) error {
 	return l.append(ctx, unsynced, r)
 }
 
-// storeAttachments writes the readers of c, and notes in r where they are.
+// storeAttachments saves the input or the file content of c, within the log's Limits, and records their locations in r.
 func (l *UndoLog) storeAttachments(ctx context.Context, r *UndoRecord, c Change) (err error) {
 	if c.Input != nil {
 		input, err := readFromStart(c.Input)
@@ -252,7 +253,7 @@ func (l *UndoLog) syncContent() error {
 	return err
 }
 
-// Sync makes all records so far survive a power cut.
+// Sync writes all records so far to disk, so that they survive a power cut.
 func (l *UndoLog) Sync() error {
 	if l.last == 0 {
 		return nil
@@ -261,7 +262,7 @@ func (l *UndoLog) Sync() error {
 	return errors.Join(l.syncContent(), l.update(recordsFile, syncFD))
 }
 
-// resultLimit returns how much of the new content of a file is worth keeping.
+// resultLimit returns the maximum size in bytes up to which the new content of the record's file is stored.
 func (l *UndoLog) resultLimit(r *UndoRecord) int64 {
 	switch {
 	case r.File.Shared:
@@ -273,7 +274,7 @@ func (l *UndoLog) resultLimit(r *UndoRecord) int64 {
 	}
 }
 
-// update opens a file of the log for writing.
+// update opens a file of the log for writing, calls write with its descriptor, and closes it.
 func (l *UndoLog) update(file string, write func(fd int) error) error {
 	fd, err := l.tree.openLog(l.dir+file, unix.O_WRONLY)
 	if err != nil {
@@ -284,7 +285,8 @@ func (l *UndoLog) update(file string, write func(fd int) error) error {
 	return write(fd)
 }
 
-// store appends content, and returns nil if it is longer than limit.
+// store appends content to the content file, and returns its location. If content is longer than limit, store keeps
+// nothing and returns nil.
 func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64) (at *Extent, err error) {
 	if _, err := content.Seek(0, io.SeekStart); err != nil {
 		return nil, err
@@ -300,7 +302,7 @@ func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64)
 
 		size, err := io.CopyBuffer(&chunkWriter{fd: fd, ctxErr: ctx.Err}, io.LimitReader(content, limit+1), buffer)
 		if err != nil || size > limit {
-			return errors.Join(err, unix.Ftruncate(fd, offset)) // which gives a full disk its space back
+			return errors.Join(err, unix.Ftruncate(fd, offset)) // free the space again, in case the disk is full
 		}
 
 		at = &Extent{Offset: offset, Size: size}
@@ -359,8 +361,8 @@ func (l *UndoLog) append(ctx context.Context, sync durability, records ...*UndoR
 	})
 }
 
-// Records returns the readable records, oldest first, and an error for all others. That error
-// wraps a *codec.NewerError if a later release wrote one of them; the log must then be left alone.
+// Records returns the readable records, oldest first, and an error if any record is missing or unreadable. That error
+// wraps a *codec.NewerError if a later release wrote one of the records. The caller must then not modify the log.
 func (l *UndoLog) Records() (records []*UndoRecord, err error) {
 	l.last = 0
 	l.torn = 0
@@ -418,7 +420,8 @@ func (l *UndoLog) readLines(file io.Reader) (byNumber map[int]*UndoRecord, first
 	return byNumber, errors.Join(firstErr, lines.Err())
 }
 
-// isTorn reports whether a crash has cut a line short. Its change was then never made.
+// isTorn reports whether a line is incomplete because of a crash. The change in that line was never made, because
+// records are written first.
 func isTorn(line []byte) bool {
 	return line[len(line)-1] != '\n' && (line[0] == '{' || line[0] == 0)
 }
@@ -445,10 +448,10 @@ func (l *UndoLog) decode(name string, line []byte) (*UndoRecord, error) {
 	return r, nil
 }
 
-// Len returns how many records l has written, or has found in its last call of Records.
+// Len returns the number of records in the log, as of the last record that l wrote or the last call of Records.
 func (l *UndoLog) Len() int { return l.last }
 
-// SetDone records whether the changes of records are reverted.
+// SetDone marks the changes of the given records as reverted, or as not reverted, and syncs the log.
 func (l *UndoLog) SetDone(ctx context.Context, done bool, records ...*UndoRecord) error {
 	for _, r := range records {
 		r.Done = done
@@ -457,7 +460,7 @@ func (l *UndoLog) SetDone(ctx context.Context, done bool, records ...*UndoRecord
 	return l.append(ctx, synced, records...)
 }
 
-// Erase overwrites the copies that the log has of the file of a record.
+// Erase overwrites the log's copies of the record's file with zeros, and removes them from the record.
 func (l *UndoLog) Erase(ctx context.Context, r *UndoRecord) error {
 	for _, at := range []*Extent{r.Backup, r.Result} {
 		if at == nil {
@@ -488,12 +491,12 @@ func (e *Extent) zero(fd int) error {
 	return errors.Join(err, syncFD(fd))
 }
 
-// TextBefore returns the content that the file of a record had, or nil if the change replaced none.
+// TextBefore returns the content of the record's file before the change, or nil if the change replaced no content.
 func (l *UndoLog) TextBefore(r *UndoRecord) ([]byte, error) {
 	return l.text(r.Backup, r.File.SHA256)
 }
 
-// TextAfter returns the content that the change wrote, or nil if it wrote none.
+// TextAfter returns the content that the change wrote, or nil if it wrote no content.
 func (l *UndoLog) TextAfter(r *UndoRecord) ([]byte, error) {
 	if r.After == nil {
 		return nil, ErrNoCopy
@@ -516,7 +519,7 @@ func (l *UndoLog) text(at *Extent, sum string) ([]byte, error) {
 	return readFromStart(content)
 }
 
-// CheckBackup returns an error if Restore would not find the earlier content of a file.
+// CheckBackup returns an error if the copy of a file's earlier content, which Restore needs, is missing or corrupt.
 func (l *UndoLog) CheckBackup(r *UndoRecord) error {
 	if r.File.SHA256 == "" {
 		return nil
@@ -530,7 +533,8 @@ func (l *UndoLog) CheckBackup(r *UndoRecord) error {
 	return err
 }
 
-// open returns a copy if it has the given SHA-256.
+// open returns a reader for the stored content at the given extent, after verifying that its SHA-256 is want. The
+// caller must call done.
 func (l *UndoLog) open(at *Extent, want string) (content io.ReadSeeker, done func(), err error) {
 	if at == nil {
 		return nil, nil, ErrNoCopy
@@ -554,7 +558,7 @@ func (l *UndoLog) open(at *Extent, want string) (content io.ReadSeeker, done fun
 	return io.NewSectionReader(file, at.Offset, at.Size), func() { _ = file.Close() }, nil
 }
 
-// Files returns the paths of all files of the log, and then that of its directory.
+// Files returns the paths of all files of the log, followed by the path of its directory.
 func (l *UndoLog) Files() (paths []string, err error) {
 	names, err := l.tree.List(l.dir)
 	if IsMissing(err) {
@@ -568,7 +572,8 @@ func (l *UndoLog) Files() (paths []string, err error) {
 	return append(paths, l.dir), err
 }
 
-// RecordsPath returns the file that decides what the log holds. Restoring it discards later records.
+// RecordsPath returns the path of the file that holds the records. Restoring an earlier version of that file discards
+// the records that were written since.
 func (l *UndoLog) RecordsPath() string { return l.dir + recordsFile }
 
 // Clear removes the log.

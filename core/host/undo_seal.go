@@ -25,7 +25,7 @@ func (f Fingerprint) Equal(other Fingerprint) bool {
 	return f.SameMetadata(other) && f.SHA256 == other.SHA256
 }
 
-// SameMetadata is Equal without the content.
+// SameMetadata is like Equal, but ignores the content.
 func (f Fingerprint) SameMetadata(other Fingerprint) bool {
 	if f.Absent || other.Absent {
 		return f.Absent == other.Absent
@@ -43,16 +43,17 @@ func (s *FileState) Fingerprint() Fingerprint {
 	return Fingerprint{Absent: s.Absent, Mode: s.Mode, UID: s.UID, GID: s.GID, Link: s.Link, SHA256: s.SHA256}
 }
 
-// OnlyMetadata reports whether the change kept the content of a regular file.
+// OnlyMetadata reports whether the change affected only the attributes of a regular file, and not its content.
 func (s *FileState) OnlyMetadata() bool { return !s.Absent && s.Mode.IsRegular() && s.SHA256 == "" }
 
-// Is reports whether f is the recorded state.
+// Is reports whether f matches the recorded state s. It compares the content only if s has a checksum.
 func (f Fingerprint) Is(s *FileState) bool {
 	return f.SameMetadata(s.Fingerprint()) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
 }
 
-// Fingerprint returns the state of a path. It does not follow a symlink at its end. For a file of more
-// than 1 GiB, or a large one that is mostly holes, SHA256 has the size and the time of the last write.
+// Fingerprint returns the state of a path. It does not follow a symlink in the last component. A file of more than 1
+// GiB, or a large file that is mostly holes, is not hashed. SHA256 then holds the file's size and modification time
+// instead.
 func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 	p, err := v.walk(path, walkOptions{})
 	if IsMissing(err) {
@@ -92,10 +93,11 @@ func (v *View) Fingerprint(path string) (f Fingerprint, err error) {
 	return f, err
 }
 
-// Preserve tells a recorder the state of paths that are about to change in another way than through WithUndo,
-// such as by a command. They may be Keel's own. List a new directory before its files.
+// Preserve passes the current state of paths to a recorder. Call it before the paths are changed by something other
+// than a Tree from WithUndo, such as a command. The paths may be Keel's own files. List a new directory before its
+// files.
 func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...string) error {
-	tree := t.Foreign().WithUndo(ctx, to) // or nothing would be recorded
+	tree := t.Foreign().WithUndo(ctx, to) // a Tree from Own would record nothing
 
 	for _, path := range paths {
 		p, err := tree.walk(path, walkOptions{follow: last == Follow})
@@ -114,8 +116,8 @@ func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...st
 	return nil
 }
 
-// Seal completes the records that l has written without UndoRecord.After, from the present state of their
-// paths. Call it as soon as their changes are made.
+// Seal completes the records that l has written without UndoRecord.After, by reading the current state of their paths.
+// A record whose path has not changed is marked as Void. Call Seal as soon as the changes are made.
 func (l *UndoLog) Seal(ctx context.Context) error {
 	records := slices.SortedFunc(maps.Values(l.unsealed), func(a, b *UndoRecord) int { return a.Number - b.Number })
 	clear(l.unsealed)
@@ -152,7 +154,7 @@ func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
 	return err
 }
 
-// HasEdit reports whether current has every line that the edit from before to after has added.
+// HasEdit reports whether current still contains every line that an edit added when it turned before into after.
 func HasEdit(before, after, current string) bool {
 	now := surplusLines(terminatedLines(current), nil)
 

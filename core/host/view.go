@@ -13,54 +13,50 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// View is read access to the file system of the machine rooted at a directory. Paths
-// are those of the machine; a relative one also starts at its root.
+// View provides read access to the file system of a machine whose root is a given directory. All paths are paths on
+// that machine, and a relative path also starts at its root.
 //
-// Every path is walked component by component, with a descriptor for each directory.
-// Symlinks are resolved inside the root, and ".." never leaves it. A path with more
-// than 40 symlinks is an error. Magic links of proc are refused; files of proc and
-// sysfs can be read.
+// Every path is walked component by component, with a descriptor for each directory. Symlinks are resolved inside the
+// root, and ".." never leaves it. A path with more than 40 symlinks is an error. The magic links of proc, such as
+// /proc/PID/root, are refused; other files of proc and sysfs can be read.
 //
-// The ownership rule stops an unprivileged user from redirecting Keel to another user's
-// files. It trusts root, the user running Keel and the owner of the root directory. For
-// everyone else who owns a directory or a symlink:
+// The ownership rule stops an unprivileged user from redirecting Keel to another user's files. The rule trusts root,
+// the user running Keel and the owner of the root directory. Where any other user owns a directory or a symlink on a
+// path, these limits apply:
 //
-//   - A directory of a user leads to a directory of another owner, unless everyone may
-//     write to that. rename(2) needs that permission to move it there from elsewhere.
-//   - Below a user's directory, nothing in a directory of root is read or changed, and nothing
-//     that is private to another owner is opened to more users. She may have renamed either.
-//   - A symlink of a user leads only to what that user owns. A symlink anywhere below a user's
-//     directory leads only to what the owner of that directory owns. What counts is the
-//     destination, not the directories on the way. If the destination is missing, the
-//     directory that would contain it counts.
+//   - A path may lead from the user's directory into a directory of another owner, unless everyone may write to the
+//     latter. With that permission, the user could have moved it there from elsewhere.
+//   - Below the user's directory, Keel reads and changes nothing in a directory that root owns. Nor does it open
+//     another owner's private file to more users. In both cases, the user may have renamed the directory or the file.
+//   - The user's symlink may lead only to what that user owns. The same holds for any symlink below the user's
+//     directory. Only the destination is checked, not the directories on the way. If the destination is missing, the
+//     directory that would contain it is checked.
 //
-// Others can rename entries too if the group bits, the other bits or an ACL let them write to
-// a directory that is not sticky. Below such a shared directory:
+// Users can also rename the entries of a directory that they do not own, if it is not sticky and its group bits, its
+// other bits or an ACL let them write to it. Below such a shared directory:
 //
-//   - A symlink leads only to what they can write to, or to what is below a directory that they
-//     can write to.
-//   - Nothing is read or changed below a directory of root that is closed to them, and nothing
-//     that they cannot read is opened to more users.
+//   - A symlink may lead only to what those users can write to, or to what is below a directory that they can write to.
+//   - Keel reads and changes nothing below a directory of root that those users cannot list or enter. Nor does it open
+//     a file that they cannot read to more users.
 //
-// In a sticky directory such as /tmp, users can rename only what they own. Files in a user's
-// directory may belong to anybody. See trustsGroup for the groups that are exempt, CheckFixed
-// for paths that other programs resolve, and Origin for reverting a change.
+// In a sticky directory such as /tmp, users can rename only what they own. Files in a user's directory may belong to
+// anybody. See trustsGroup for the groups that are exempt, CheckFixed for paths that other programs resolve, and Origin
+// for reverting a change.
 //
-// The rule resembles CHASE_SAFE of systemd-tmpfiles and the kernel's
-// protected_symlinks. Unlike with CHASE_SAFE, a symlink's text may pass through
-// directories of root, and the owner of the symlink's directory counts too.
+// The rule resembles CHASE_SAFE of systemd-tmpfiles and the kernel's protected_symlinks. Unlike with CHASE_SAFE, a
+// symlink's target may pass through directories of root, and the owner of the symlink's directory is checked too.
 //
 // A View is safe for concurrent use.
 type View struct {
 	root             *os.File
 	id               fileID
 	mount            uint64 // mount ID of the root; 0 if unavailable
-	owner            int    // of the root
-	group            int    // of the root
-	uid              int    // of Keel
+	owner            int    // UID of the root directory
+	group            int    // GID of the root directory
+	uid              int    // effective UID of this process
 	sweeper          *sweeper
 	mounted          *mountedNames
-	routes           *sync.Map // of route, by directory
+	routes           *sync.Map // maps a directory to its route
 	routesEverywhere bool      // see RememberRoutes
 	inspects         bool      // see Inspecting
 	purges           bool      // see Purging
@@ -79,7 +75,7 @@ func OpenView(root string) (*View, error) {
 	return newView(fd, root)
 }
 
-// newView returns the View of an open directory, which it closes after an error.
+// newView returns a View whose root is the open directory fd. It closes fd if it fails.
 func newView(fd int, root string) (*View, error) {
 	info, err := fstat(fd, root)
 	if err != nil {
@@ -101,7 +97,7 @@ func newView(fd int, root string) (*View, error) {
 	}, nil
 }
 
-// Close closes the root. Make no other call after it.
+// Close closes the root directory. The View must not be used afterwards.
 func (v *View) Close() error { return v.root.Close() }
 
 // Replaced reports whether the root's path now leads to another directory, because the
@@ -128,11 +124,11 @@ func (v *View) top() directory {
 	}
 }
 
-// trusts reports whether the ownership rule does not apply to a user.
+// trusts reports whether a user is exempt from the ownership rule.
 func (v *View) trusts(uid int) bool { return uid == 0 || uid == v.uid || uid == v.owner }
 
-// Read returns the content of a regular file of at most max bytes. Anything else is an
-// error. It never blocks.
+// Read returns the content of a regular file. It fails for any other type of file, and for a file larger than max
+// bytes. So it never blocks on a pipe or a device.
 func (v *View) Read(path string, max int64) ([]byte, error) {
 	if v.IsDrafted(path) {
 		return v.readDrafted(path, max)
@@ -218,7 +214,8 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 	return p.info, nil
 }
 
-// ownGroup replaces the ACL mask in a mode with the permissions of the owning group.
+// ownGroup corrects e.info for a file with an ACL. The group bits from stat show the ACL's mask, and ownGroup replaces
+// them with the permissions of the owning group.
 func (e *dirEntry) ownGroup() error {
 	canHaveACL := e.info.mode.IsRegular() || e.info.mode.Type() == fs.ModeDir
 	if !canHaveACL || e.info.mode&0o070 == 0 {
@@ -333,8 +330,8 @@ type Place struct {
 	Name      string // "." for the directory itself
 }
 
-// Place returns where path ends after all symlinks. The last component may be missing.
-// With a trailing slash it must be a directory, and the Place is the directory itself.
+// Place follows all symlinks in path, and returns the directory entry at which the path ends. The last component may be
+// missing. A path with a trailing slash must name a directory, and the Place is then that directory itself.
 func (v *View) Place(path string) (Place, error) {
 	p, err := v.walk(path, walkOptions{follow: true})
 	if err != nil {
@@ -352,7 +349,7 @@ type file struct {
 	acl  acl // set by readACL
 }
 
-func (f *file) close() { closeFD(f.fd) } // writers sync before
+func (f *file) close() { closeFD(f.fd) } // code that writes to the file has synced it already
 
 // open opens the entry for reading. It must be a regular file.
 func (e *dirEntry) open() (*file, error) {
@@ -380,8 +377,8 @@ func (e *dirEntry) openDirectory() (*file, error) {
 
 // openAs opens the entry and checks the ownership rule against the open file.
 func (e *dirEntry) openAs(flags int) (*file, error) {
-	// The flags keep a pipe or terminal that now has this name from blocking or
-	// affecting this process.
+	// The name may have been replaced with a pipe or a terminal since the walk. The flags keep such a file from
+	// blocking this process, or becoming its controlling terminal.
 	fd, err := openat(e.dir.fd, e.name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return nil, err

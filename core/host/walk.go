@@ -22,7 +22,7 @@ type directory struct {
 	uid  int
 	gid  int
 	id   fileID
-	view *View // whose root it is; nil: the directory owns the descriptor
+	view *View // set if this is the view's root, whose descriptor must stay open
 }
 
 func (d directory) close() {
@@ -41,14 +41,14 @@ type dirEntry struct {
 	there    bool
 	info     Info           // if it exists
 	followed []followedLink // symlinks that led here
-	linked   bool           // by a symlink in the last component
+	linked   bool           // a symlink in the last component led here
 	w        *walk
 }
 
 func (e *dirEntry) close() { e.dir.close() }
 
-// checkOwner returns an error if the ownership rule forbids a path to end at info. After
-// opening the file, check again with the info of the open file.
+// checkOwner returns an error if the ownership rule forbids the symlinks that were followed to lead to the file that
+// info describes. After opening the file, check again with the info of the open file.
 func (e *dirEntry) checkOwner(info Info) error {
 	for _, l := range e.followed {
 		if err := l.check(e.w, e.path, info); err != nil {
@@ -63,10 +63,11 @@ func (e *dirEntry) checkOwner(info Info) error {
 type walkOptions struct {
 	follow  bool                             // follow a symlink in the last component
 	noLinks bool                             // refuse all symlinks
-	mkdir   func(w *walk, name string) error // creates a missing directory that the caller named
+	mkdir   func(w *walk, name string) error // creates a missing directory, except in a symlink's target
 }
 
-// A step is one component still to walk, or the end of a symlink's text.
+// A step is one path component that a walk has yet to resolve. A step with end set is a marker instead: it follows the
+// last component of a symlink's target, where the destination must be checked.
 type step struct {
 	name   string
 	linked bool // from a symlink's text
@@ -84,8 +85,8 @@ type walk struct {
 	links []string // symlinks on the way
 	steps int
 
-	levels    []level     // the directories down to at, from the first that others may be able to write to
-	linkers   []writer    // those who made the symlinks on the way, or could have renamed them
+	levels    []level     // the directories down to at, starting with the first that others may be able to write to
+	linkers   []writer    // untrusted users who own the symlinks on the way, or could have renamed them
 	loose     *looseError // see CheckFixed
 	tookRoute bool        // see followRoute
 
@@ -108,7 +109,8 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 	return p, err
 }
 
-// start is walk for a valid path. It also returns the walk, which may have failed.
+// start implements walk for a path that is known to be valid. It also returns the state of the walk, even after an
+// error.
 func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
 	w.push(w.followRoute(path), false)
@@ -123,8 +125,8 @@ func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	return w, p, nil
 }
 
-// Symlinks returns the symlinks that lead to what a path names, as far as it can be
-// followed. The results lead through no other symlink.
+// Symlinks returns the paths of the symlinks that are followed when path is resolved, up to the first error. The
+// returned paths contain no other symlink.
 func (v *View) Symlinks(path string) []string {
 	w, p, err := v.start(path, walkOptions{follow: true})
 	if err == nil {
@@ -190,7 +192,7 @@ func (w *walk) run() (*dirEntry, error) {
 	}, nil
 }
 
-// last reports whether no component is left, only ends of symlinks.
+// last reports whether no path component is left to resolve, apart from the end markers of symlinks.
 func (w *walk) last() bool {
 	for _, s := range w.todo {
 		if s.end == nil {
@@ -208,10 +210,11 @@ func (w *walk) join(name string) string {
 	return strings.TrimSuffix(w.path(), "/") + "/" + name
 }
 
-// enter enters the named directory, or adds a symlink's text.
+// enter moves the walk into the directory that s names. If s names a symlink, enter queues the symlink's target
+// instead.
 func (w *walk) enter(s step) error {
 	made := false
-	for { // the name may change between two calls
+	for { // retry, because another process may change the entry between two system calls
 		fd, err := openDir(w.at.fd, s.name)
 		if err == nil {
 			return w.into(fd, s.name)
@@ -261,7 +264,7 @@ func (w *walk) enter(s step) error {
 	}
 }
 
-// count limits the number of symlinks and retries, so that a walk terminates.
+// count counts one symlink or retry, and returns ELOOP after maxLinks of them, so that every walk terminates.
 func (w *walk) count(name string) error {
 	w.steps++
 	if w.steps > maxLinks {
@@ -271,7 +274,8 @@ func (w *walk) count(name string) error {
 	return nil
 }
 
-// into makes an opened directory the current one.
+// into checks an opened directory against the ownership rule, and makes it the walk's current directory. It closes fd
+// if it fails.
 func (w *walk) into(fd int, name string) error {
 	var access acl
 
@@ -295,7 +299,7 @@ func (w *walk) into(fd int, name string) error {
 	return nil
 }
 
-// link adds a symlink's text before the remaining components.
+// link follows the symlink name, by queueing the components of its target text before the remaining ones.
 func (w *walk) link(name, text string, info Info) error {
 	path := w.join(name)
 	if w.opts.noLinks {
@@ -372,13 +376,14 @@ func (w *walk) up() error {
 
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
-	w.above = slices.Clip(w.above[:n-1]) // they may be those of a route
+	w.above = slices.Clip(w.above[:n-1]) // the slices may be shared with a cached route
 	w.names = slices.Clip(w.names[:n-1])
 
 	return nil
 }
 
-// locked adds the symlink that leads to name to the error for a read-only file system.
+// locked extends an error about a read-only file system with the symlink that led the walk there. It returns any other
+// error unchanged.
 func (w *walk) locked(name string, err error) error {
 	if len(w.links) == 0 || !IsReadOnly(err) {
 		return err
@@ -386,7 +391,8 @@ func (w *walk) locked(name string, err error) error {
 	return fmt.Errorf("the symlink %s leads to %s: %w", w.links[0], w.join(name), err)
 }
 
-// finish ends the walk at the last component, or adds a symlink's text.
+// finish resolves the last component, and returns its entry. If that component is a symlink to follow, finish queues
+// the symlink's target and returns nil, so that the walk continues.
 func (w *walk) finish(s step) (*dirEntry, error) {
 	e := &dirEntry{
 		dir:    w.at,
@@ -402,7 +408,7 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 
 	info, err := lstatat(w.at.fd, s.name)
 	if errors.Is(err, unix.ENOENT) {
-		for _, l := range e.followed { // the owner of the directory can replace what is created there
+		for _, l := range e.followed { // check the directory instead, whose owner can replace what is created there
 			if err := l.checkHere(w); err != nil {
 				return nil, err
 			}

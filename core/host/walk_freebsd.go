@@ -18,9 +18,8 @@ func openBeneath(int, string) (int, error) {
 	return -1, unix.ENOTSUP
 }
 
-// readLink returns the text and owner of a symlink; anything else gives EINVAL. A
-// symlink's text never changes, so the text is right if the same symlink is there
-// before and after.
+// readLink returns the target and the attributes of a symlink, or EINVAL if name is not a symlink. That takes separate
+// system calls, so readLink checks that the same symlink is there before and after. A symlink's target never changes.
 func readLink(dir int, name string) (string, Info, error) {
 	for range 8 {
 		var before, after unix.Stat_t
@@ -84,14 +83,13 @@ func fsType(fd int) (string, error) {
 	return unix.ByteSliceToString(st.Fstypename[:]), nil
 }
 
-// renameNew renames unless the new name is taken, which gives EEXIST. FreeBSD has no
-// atomic call for this.
+// renameNew renames a file, or returns EEXIST if the new name is taken. FreeBSD has no atomic call for this.
 func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	return renameIfAbsent(oldDir, oldName, newDir, newName)
 }
 
-// chownLink changes the owner of a symlink. The call takes a name, so where others can swap that name for another file,
-// the symlink keeps its owner.
+// chownLink changes the owner of a symlink. It does nothing in a directory that untrusted users can write to. The
+// system call takes a name, and such a user could swap that name for another file.
 func (e *dirEntry) chownLink(uid, gid int) error {
 	if e.w.here().writers != nil {
 		return nil

@@ -25,7 +25,7 @@ func openBeneath(dir int, path string) (int, error) {
 	})
 }
 
-// readLink returns the text and owner of a symlink; anything else gives EINVAL.
+// readLink returns the target and the attributes of a symlink, or EINVAL if name is not a symlink.
 func readLink(dir int, name string) (string, Info, error) {
 	fd, err := openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -48,8 +48,8 @@ func readLink(dir int, name string) (string, Info, error) {
 // procRoot is the inode of the top directory of every proc file system.
 const procRoot = 1
 
-// magicLinks reports whether symlinks in a directory are magic links of proc. Those in
-// proc's top directory, such as self and mounts, are plain ones.
+// magicLinks reports whether the symlinks in a directory are magic links of proc. The symlinks in proc's top directory,
+// such as self and mounts, are ordinary ones.
 func magicLinks(d directory) (bool, error) {
 	kind, err := fsType(d.fd)
 	return kind == unix.PROC_SUPER_MAGIC && d.id.ino != procRoot, err
@@ -101,8 +101,8 @@ func fsType(fd int) (int64, error) {
 	return int64(st.Type), err //nolint:unconvert // narrower on other architectures
 }
 
-// renameNew renames unless the new name is taken, which gives EEXIST. It checks first
-// on file systems without an atomic call for this.
+// renameNew renames a file, or returns EEXIST if the new name is taken. On a file system that cannot do this
+// atomically, it falls back to renameIfAbsent.
 func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	err := unix.Renameat2(oldDir, oldName, newDir, newName, unix.RENAME_NOREPLACE)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {

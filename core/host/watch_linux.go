@@ -18,19 +18,20 @@ const watched = unix.IN_ONESHOT | unix.IN_ONLYDIR | unix.IN_CREATE | unix.IN_DEL
 // debounceInterval debounces events, because an editor makes several changes in a row.
 const debounceInterval = 200 * time.Millisecond
 
-// A Watch calls Wake shortly after a directory changes. Events can be missed, so callers
-// must also poll. On FreeBSD it never calls Wake.
+// A Watch calls Wake shortly after a directory changes. Events can be missed, so callers must also poll. On FreeBSD a
+// Watch never calls Wake.
 //
-// Only one goroutine may use it. Wake runs on another.
+// Only one goroutine may use a Watch. Wake runs on a different goroutine.
 type Watch struct {
 	Wake func()
 
 	fd     int
-	events *os.File // of fd; nil: not open
+	events *os.File // wraps fd; nil until the first call of Next
 }
 
-// Next makes the next change in one of the directories call Wake, once. Call it before each check.
-// It watches the others even if one cannot be watched, such as one that does not exist.
+// Next arranges for Wake to be called once, at the next change in one of the directories. Call it before each check. If
+// a directory cannot be watched, for example because it does not exist, Next returns an error but still watches the
+// others.
 func (w *Watch) Next(v *View, paths ...string) error {
 	if w.events == nil {
 		fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
@@ -64,7 +65,7 @@ func (v *View) watch(fd int, path string) error {
 	return err
 }
 
-// report calls wake after events, until they are closed.
+// report reads inotify events, and calls wake once for each burst. It returns when events is closed.
 func report(events *os.File, wake func()) {
 	var pending atomic.Bool
 	buf := make([]byte, 4096)

@@ -44,7 +44,8 @@ func (wr writer) String() string {
 
 func userName(uid int) string { return fmt.Sprint("user ", uid) }
 
-// has reports whether a file's owner or mode certainly gives the writer the permissions in bits, such as 0o5 for r-x.
+// has reports whether the writer certainly has the permissions in bits, such as 0o5 for r-x, on a file. The file's
+// owner is assumed to have all permissions.
 func (wr writer) has(bits fs.FileMode, info Info) bool {
 	granted := info.mode
 	if wr.kind == groupMembers && wr.id == info.GID {
@@ -54,10 +55,10 @@ func (wr writer) has(bits fs.FileMode, info Info) bool {
 	return wr.is(info.UID) || granted&bits == bits
 }
 
-// A level is a directory on the way of a walk, with those who can write to it.
+// A level is one directory on the path of a walk, with the untrusted users and groups that can write to it.
 type level struct {
 	path  string
-	depth int // the number of names in path
+	depth int // the number of components in path
 	info  Info
 
 	// writers can rename and replace every entry.
@@ -66,10 +67,12 @@ type level struct {
 	guests []writer
 }
 
-// mayHaveWriters is false for a directory to which certainly only trusted users can write.
+// mayHaveWriters reports whether an untrusted user might be able to write to a directory, judging only by its owner and
+// mode.
 func (v *View) mayHaveWriters(dir Info) bool { return !v.trusts(dir.UID) || dir.mode&0o022 != 0 }
 
-// newLevel finds out who can write to a directory. access is its ACL, or nil.
+// newLevel returns the level for a directory, with the users and groups that can write to it. access is the directory's
+// ACL, or nil.
 func (v *View) newLevel(path string, depth int, info Info, access acl) level {
 	l := level{path: path, depth: depth, info: info}
 	if !v.trusts(info.UID) {
@@ -112,7 +115,8 @@ func (v *View) grantees(path string, info Info, access acl) (grantees []writer) 
 	return grantees
 }
 
-// trustsGroup reports whether a group's write permission on a directory lets nobody new rename its entries.
+// trustsGroup reports whether the ownership rule ignores a group's write permission on a directory. It does so for the
+// groups of root and of Keel, for the owner's personal group, and for system groups in a system directory.
 func trustsGroup(gid int, path string, dir Info) bool {
 	// With the umask 002, as on Ubuntu, a person's own group can write to all of that person's directories.
 	isOwnersOwn := gid == dir.UID && gid >= firstLoginID
@@ -121,15 +125,17 @@ func trustsGroup(gid int, path string, dir Info) bool {
 	return gid == 0 || gid == os.Getegid() || isOwnersOwn || isOfSystem
 }
 
-// isSystemDirectory reports whether distributions let a system group write to a directory, such as syslog to
-// Ubuntu's /var/log, or staff to Debian's /usr/local. The GID alone cannot tell these from a directory for www-data.
+// isSystemDirectory reports whether path is a directory that distributions let a system group write to, such as
+// Ubuntu's /var/log (syslog) or Debian's /usr/local (staff). A list is needed, because the GID alone does not
+// distinguish these groups from one such as www-data.
 func isSystemDirectory(path string) bool {
 	directories := []string{"/home", "/run/lock", "/var/local", "/var/log", "/var/mail", "/var/spool/mail"}
 
 	return slices.Contains(directories, path) || strings.HasPrefix(path+"/", "/usr/local/")
 }
 
-// writers returns those who can rename entries of the walk's current directory, or of a directory above it.
+// writers returns the untrusted users and groups that can rename entries of the walk's current directory, or of a
+// directory above it.
 func (w *walk) writers() (writers []writer) {
 	for _, l := range w.levels {
 		writers = append(writers, l.writers...)
@@ -138,7 +144,8 @@ func (w *walk) writers() (writers []writer) {
 	return writers
 }
 
-// here returns the level of the walk's current directory. It is zero if only trusted users can write on the way.
+// here returns the level of the walk's current directory. The level is zero if only trusted users can write to the
+// directories on the way.
 func (w *walk) here() level {
 	if len(w.levels) == 0 {
 		return level{}
@@ -147,8 +154,8 @@ func (w *walk) here() level {
 	return w.levels[len(w.levels)-1]
 }
 
-// renamers returns those who could have given a file its path. depth is the number of names in that path, and owner
-// is the UID of the file's owner.
+// renamers returns the untrusted users and groups that could have moved a file to its path. depth is the number of
+// components in that path, and owner is the UID of the file's owner.
 func (w *walk) renamers(depth, owner int) []writer {
 	renamers := slices.Clone(w.linkers)
 

@@ -1,5 +1,7 @@
-// Package localfile reads and writes files that the operator names, such as the arguments
-// of -f. Files of a managed host go through package host instead.
+// Package localfile reads and writes files that the operator names, such as the arguments of -f. The commands use
+// [ReadFile], [ReadInput] and [WriteFile] for them. Reads have a size limit and can be cancelled.
+//
+// Files of a managed host go through package host instead.
 package localfile
 
 import (
@@ -19,16 +21,15 @@ import (
 // MaxFile is the maximum size of a file that Keel reads: 16 MiB.
 const MaxFile = 16 << 20
 
-// ReadFile reads a file that an operator named: a regular file, or a pipe such as a
-// shell's <(command). It waits for a pipe until ctx is done. It refuses devices,
-// directories, files larger than MaxFile, and files without a size: reads of some
-// kernel files, such as /proc/kmsg, block. Errors do not include the path.
+// ReadFile reads a file that an operator named: a regular file, or a pipe such as a shell's <(command). It waits for a
+// pipe until ctx is done. It refuses devices, directories and files larger than MaxFile. It also refuses files in /proc
+// and /sys that report no size, because reading some of them, such as /proc/kmsg, blocks. Errors do not include the
+// path.
 func ReadFile(ctx context.Context, path string) ([]byte, error) {
 	return Await(ctx, func() ([]byte, error) { return readFile(path, true) })
 }
 
-// WriteFile writes a result to a file that an operator named. Only the owner can read it.
-// It has the whole old or the whole new content at any time.
+// WriteFile atomically writes content to a file that an operator named. Only the owner can read the file.
 func WriteFile(ctx context.Context, name string, content []byte) error {
 	name, err := filepath.Abs(name)
 	if err != nil {
@@ -45,7 +46,7 @@ func WriteFile(ctx context.Context, name string, content []byte) error {
 	return errors.Join(err, tree.Close())
 }
 
-// ReadEntry reads a file found in a directory. Unlike ReadFile it refuses pipes, which
+// ReadEntry reads a file that was found by listing a directory. Unlike ReadFile it refuses pipes, because such a pipe
 // may have no writer.
 func ReadEntry(ctx context.Context, path string) ([]byte, error) {
 	return Await(ctx, func() ([]byte, error) { return readFile(path, false) })
@@ -98,7 +99,8 @@ func checkKind(mode fs.FileMode, pipes bool) error {
 	return errors.New("is neither a regular file nor a pipe")
 }
 
-// ReadAll reads r to its end, but at most MaxFile bytes. size is the expected size.
+// ReadAll reads r to its end, and fails if r has more than MaxFile bytes. size is the expected size, and is only used
+// to allocate the buffer.
 func ReadAll(r io.Reader, size int64) ([]byte, error) {
 	expected := min(max(size, 0), MaxFile)
 
@@ -118,7 +120,8 @@ func ReadAll(r io.Reader, size int64) ([]byte, error) {
 
 func errTooLarge() error { return fmt.Errorf("larger than %d MiB", MaxFile>>20) }
 
-// Await runs f, which must only read. If ctx is done first, Await returns and abandons f.
+// Await runs f in a goroutine and returns its result. If ctx is done first, Await returns ctx.Err() and leaves f
+// running, so f must not change anything.
 func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error) {
 	type result struct {
 		found T
@@ -139,8 +142,8 @@ func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error)
 	}
 }
 
-// IsDocument reports whether a file in a directory is read as documents: *.yaml, *.yml
-// and *.json, except hidden files.
+// IsDocument reports whether a file that was found in a directory should be read as documents. That is true for *.yaml,
+// *.yml and *.json, except for hidden files.
 func IsDocument(name string) bool {
 	switch filepath.Ext(name) {
 	case ".yaml", ".yml", ".json":
@@ -174,7 +177,7 @@ func ReadInput(ctx context.Context, path string, stdin io.Reader) ([]byte, error
 	return Await(ctx, func() ([]byte, error) { return ReadAll(stdin, 0) })
 }
 
-// InputName returns how messages name an argument of ReadInput.
+// InputName returns the name to use in messages for an argument of ReadInput: "stdin" for "-", and otherwise the path.
 func InputName(path string) string {
 	if path == "-" {
 		return "stdin"

@@ -1,4 +1,7 @@
-// Package pki issues and verifies the certificates of a cluster. Each has one name and one role.
+// Package pki issues and verifies the certificates of a jail cluster. Each certificate has one name and one role.
+//
+// [Credentials] hold a key with its certificate, and provide the TLS configurations. A [Peer] is the verified identity
+// of a client. The control plane issues the certificates, and agents and the CLI authenticate with them.
 package pki
 
 import (
@@ -16,15 +19,15 @@ import (
 	"time"
 )
 
-// Credentials are an Ed25519 key, its certificate and the issuer's certificate, both in DER.
-// For a certificate authority the two certificates are the same.
+// Credentials hold an Ed25519 key, its certificate and the issuer's certificate. The certificates are in DER. For a
+// certificate authority the two certificates are the same.
 type Credentials struct {
 	CA          []byte             `json:"ca"`
 	Certificate []byte             `json:"certificate"`
 	Key         ed25519.PrivateKey `json:"key"`
 }
 
-// Lifetime is the validity of an issued certificate. It is due for renewal after a third.
+// Lifetime is how long an issued certificate is valid. A certificate is due for renewal after a third of that time.
 const Lifetime = 90 * 24 * time.Hour
 
 const clockSkew = 24 * time.Hour
@@ -72,14 +75,15 @@ func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Tim
 	return x509.CreateCertificate(rand.Reader, template, ca, key, c.Key)
 }
 
-// Issue is like Sign with a new key.
+// Issue generates a new key, signs a certificate for it as Sign does, and returns both.
 func (c Credentials) Issue(role, name string, now time.Time) (issued Credentials, err error) {
 	issued = Credentials{CA: c.CA, Key: NewKey()}
 	issued.Certificate, err = c.Sign(issued.PublicKey(), role, name, now)
 	return issued, err
 }
 
-// hostname lets TLS verify a server's identity regardless of its address.
+// hostname returns the DNS name in the certificate for a role and a name. Clients verify this name, so that they can
+// check a server's identity regardless of its address.
 func hostname(role, name string) string { return name + "." + role + ".keel" }
 
 // PublicKey returns the public half of the key.
@@ -105,7 +109,8 @@ func pool(der []byte) *x509.CertPool {
 	return roots
 }
 
-// ClientTLS returns a configuration that accepts only the given server.
+// ClientTLS returns a client configuration that accepts only a server with the given role and name. The client presents
+// the certificate of c, if c has one.
 func (c Credentials) ClientTLS(role, name string) *tls.Config {
 	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: pool(c.CA), ServerName: hostname(role, name)}
 	if c.Certificate != nil {
@@ -115,15 +120,16 @@ func (c Credentials) ClientTLS(role, name string) *tls.Config {
 	return config
 }
 
-// chain includes the CA for [FetchCA].
+// chain returns the certificate chain for a server. It includes the CA's certificate, so that [FetchCA] can download
+// it.
 func (c Credentials) chain() []tls.Certificate {
 	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.CA}, PrivateKey: c.Key}}
 }
 
-// ServerTLS returns a configuration that follows renewals. It admits clients without a
-// certificate, so handlers must call [PeerOf].
+// ServerTLS returns a server configuration that calls current for each connection, so that a renewed certificate takes
+// effect at once. It admits clients without a certificate, so handlers must call [PeerOf].
 func ServerTLS(current func() Credentials) *tls.Config {
-	var cached atomic.Pointer[tls.Config] // every connection keeps its configuration
+	var cached atomic.Pointer[tls.Config] // shared, because every connection keeps its configuration in memory
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		c := current()
 		config := cached.Load()
@@ -174,7 +180,7 @@ type Peer struct {
 	Key  ed25519.PublicKey
 }
 
-// PeerOf returns the client of a connection. It is the zero value if the client has no verified
+// PeerOf returns the authenticated client of a connection. It returns the zero Peer if the client has no verified
 // certificate, or if the certificate has expired since the handshake.
 func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
 	if state == nil || len(state.VerifiedChains) == 0 {

@@ -1,7 +1,8 @@
-// Package statefile loads and saves the records that Keel keeps from one run to the next.
+// Package statefile loads and saves the records that Keel keeps from one run to the next. Each package that stores a
+// record describes it with a [Format], and calls the methods of that Format.
 //
-// A record is a struct in which every field has an explicit JSON key. It is stored as one object,
-// together with the version of its format:
+// A record is a struct in which every field has an explicit JSON key. It is stored as one object, together with the
+// version of its format:
 //
 //	{"formatVersion":1,"name":"motd","claims":["file:/etc/motd"]}
 //
@@ -56,22 +57,22 @@ func IsNewer(err error) bool {
 
 // A Format describes how one type of record is stored.
 type Format struct {
-	// Version is written to every record, and is the highest that is read. It starts at 1. Raise
-	// it with every change that an older build would misread, or lose by saving the record again.
+	// Version is written to every record, and is the highest version that this build reads. It starts at 1. Raise it
+	// with every change that an older build would misread, or would lose by saving the record again.
 	Version int
 
 	// MaxSize limits the size of a file, in bytes. Zero means DefaultMaxSize.
 	MaxSize int64
 
-	// Strict makes a record with an unknown key corrupt. Otherwise the key is ignored.
+	// Strict makes loading fail with a *CorruptError if a record has an unknown key. Otherwise the key is ignored.
 	Strict bool
 
-	// Indent writes one key on a line, for files that people read.
+	// Indent writes each key on its own line, for files that people read.
 	Indent bool
 }
 
-// Encode returns record, which must be a struct, as JSON with its version. It is for
-// records that are kept elsewhere than in a file of their own, and does not limit their size.
+// Encode returns record, which must be a struct, as JSON with its version. Use it for a record that is not stored in a
+// file of its own. Encode does not apply MaxSize.
 func (f Format) Encode(record any) ([]byte, error) {
 	data, err := codec.Encode(f.Version, record)
 	if err != nil || !f.Indent {
@@ -102,15 +103,17 @@ func (f Format) Load(files Files, path string, into any) error {
 	return f.load(files, path, path, into)
 }
 
-// Save replaces the file at path atomically. Only its owner can read it, unless attr sets a mode.
+// Save atomically replaces the file at path with record. Only the owner can read the file, unless attr sets a mode.
 //
-// It replaces a corrupt file. It refuses to replace one that is newer or unreadable, and to write
-// one that Load would find too large. The caller must keep other writers away, as with the host lock.
+// Save replaces a corrupt file, but refuses to replace a file that is unreadable or that a later release wrote. It also
+// refuses to write a record that Load would find too large. The caller must exclude other writers, for example with the
+// host lock.
 func (f Format) Save(ctx context.Context, tree *host.Tree, path string, record any, attr host.Attr) error {
 	return f.save(ctx, tree, path, path, record, attr)
 }
 
-// Remove deletes the file at path, unless it is newer or unreadable. A missing file is no error.
+// Remove deletes the file at path. It fails if the file is unreadable, or if a later release wrote it. A missing file
+// is not an error.
 func (f Format) Remove(tree *host.Tree, path string) error {
 	if err := f.CheckReplaceable(tree, path); err != nil {
 		return err
@@ -121,13 +124,14 @@ func (f Format) Remove(tree *host.Tree, path string) error {
 	return err
 }
 
-// CheckReplaceable returns an error if the file at path is newer or unreadable. Call it before
+// CheckReplaceable returns an error if the file at path is unreadable, or if a later release wrote it. Call it before
 // you rename or delete a record by other means than Save and Remove.
 func (f Format) CheckReplaceable(files Files, path string) error {
 	return f.checkReplaceable(files, path, path)
 }
 
-// LoadFile is Load for a path of this process, such as one below a daemon's state directory.
+// LoadFile is like Load, but takes an ordinary path instead of a path below a host's root. Use it for a file such as
+// one in a daemon's state directory.
 func (f Format) LoadFile(path string, into any) error {
 	dir, err := host.OpenView(filepath.Dir(path))
 	if err != nil {
@@ -138,7 +142,7 @@ func (f Format) LoadFile(path string, into any) error {
 	return f.load(dir, filepath.Base(path), path, into)
 }
 
-// SaveFile is Save for a path of this process. The directory must exist.
+// SaveFile is like Save, but takes an ordinary path, as LoadFile does. The directory must exist.
 func (f Format) SaveFile(ctx context.Context, path string, record any) error {
 	dir, err := host.OpenTree(filepath.Dir(path))
 	if err != nil {
@@ -154,8 +158,8 @@ func (f Format) maxSize() int64 {
 	return cmp.Or(f.MaxSize, DefaultMaxSize)
 }
 
-// read returns one byte more than the limit if the file is too large. Its beginning still tells
-// whether a later release, with a higher limit, wrote it.
+// read returns the content of a file, truncated to one byte more than the size limit. A file that is too large is not
+// an error here, because its beginning shows whether a later release, with a higher limit, wrote it.
 func (f Format) read(files Files, path string) ([]byte, error) {
 	file, err := files.Open(path)
 	if err != nil {

@@ -32,7 +32,7 @@ func (jsonSyntax) parse(text []byte) (Table, error) {
 	return normalize(content).(Table), nil
 }
 
-// A jsonObject has the offsets of an object and its members in a text.
+// A jsonObject holds the byte offsets of an object and its members within a JSON text.
 type jsonObject struct {
 	open    int // of "{"
 	members []jsonMember
@@ -83,7 +83,8 @@ func (o jsonObject) index(name string) int {
 	return slices.IndexFunc(o.members, func(m jsonMember) bool { return m.name == name })
 }
 
-// descend returns the objects on the way to a key, as far as they exist. The first is the outermost.
+// descend returns the objects that enclose a key, starting with the outermost. It stops at the first parent that is
+// missing or is not an object.
 func descend(text []byte, key Key) (objects []jsonObject, err error) {
 	open := bytes.IndexByte(text, '{')
 

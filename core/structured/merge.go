@@ -5,9 +5,12 @@ import (
 	"fmt"
 )
 
-// CheckMerge returns an error if merging lines of the earlier text of a file into its current text has damaged it:
-// the result does not parse, or has a key that neither had, as when a key has lost the heading of its table.
-// It accepts any result if the name of the file has no Format, or if its current text is not valid in that.
+// CheckMerge returns an error if a line-based revert has damaged a structured file. merged is the result of merging
+// lines of the file's earlier text into its current text.
+//
+// The result is damaged if it does not parse, or has a key that neither text had. The latter happens when a table's
+// header is removed, and the keys below it become part of another table. CheckMerge accepts any result if the file's
+// name implies no Format, or if the current text is not valid in that format.
 func CheckMerge(file string, earlier, current, merged []byte) error {
 	format := FormatOf(file)
 	if format == "" {

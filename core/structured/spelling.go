@@ -10,17 +10,18 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// A spelled value is a scalar that some programs would read differently in its usual form, such as 0644,
-// 1.30 or no. It is compared by its value, and written as its text.
+// A spelled value is a scalar that must be written exactly as the user spelled it, such as 0644, 1.30 or no. Some
+// programs would read the normalized form (420, 1.3 or "no") differently. Comparisons use value, and edits write text.
 type spelled struct {
 	value any
 	text  string
 }
 
-// oldBoolean matches what is a boolean in YAML 1.1, and a string in 1.2.
+// oldBoolean matches the words that are booleans in YAML 1.1, but strings in YAML 1.2.
 var oldBoolean = regexp.MustCompile(`^(?i:y|n|yes|no|on|off)$`)
 
-// withSpelling returns the value of a node, in which such scalars keep their text.
+// withSpelling takes a YAML node and its decoded value, and replaces each scalar whose spelling matters with a spelled
+// value. It modifies lists and tables in place.
 func withSpelling(node *yaml.Node, value any) any {
 	switch v := value.(type) {
 	case int64, float64:
@@ -46,7 +47,7 @@ func withSpelling(node *yaml.Node, value any) any {
 	return value
 }
 
-// Spell returns a value from ParseValue as the format writes it, on one line.
+// Spell formats a value from ParseValue in the syntax of f, on one line.
 func (f Format) Spell(value any) string { return literal(value, f) }
 
 func (s spelled) in(f Format) string {
@@ -58,8 +59,8 @@ func (s spelled) in(f Format) string {
 	return s.text
 }
 
-// Check returns an error if the format cannot write a value from ParseValue as it was given. The error does
-// not quote the value.
+// Check returns an error if the format cannot write a value from ParseValue as the user spelled it, such as 0644 in
+// JSON. The error does not quote the value.
 func (f Format) Check(value any) error {
 	if f.Spell(value) == Literal(value) {
 		return nil
@@ -81,7 +82,7 @@ func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 		return string(text[start:end]), true
 	}
 
-	// It may be in an inline table.
+	// The key may be in an inline table, where span cannot locate it. Format the parsed value instead.
 	table, _ := f.Parse(text)
 
 	if f == YAML && len(table) > 0 {
@@ -94,8 +95,8 @@ func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 	return f.Spell(value), ok
 }
 
-// Comparable returns a value from ParseValue such that its Literal has all digits of a decimal fraction:
-// version 1.30 is not 1.3.
+// Comparable prepares a value from ParseValue for a comparison with Literal. It keeps all digits of a decimal fraction,
+// so that version 1.30 differs from 1.3.
 func Comparable(value any) any {
 	if s, ok := value.(spelled); ok && isFraction(s.value) {
 		return verbatim(s.text)
@@ -104,7 +105,8 @@ func Comparable(value any) any {
 	return value
 }
 
-// Comparable is like the function Comparable, for the value of a key in a text.
+// Comparable is like the function Comparable, for the value that Parse found under key in text. It reads the original
+// digits from text.
 func (f Format) Comparable(text []byte, key Key, value any) any {
 	if !isFraction(value) {
 		return value
@@ -125,8 +127,8 @@ func isFraction(value any) bool {
 	return is
 }
 
-// SetSource returns a text in which a key has a value from Source. It fails unless the result has the given
-// Literal there, and all other keys as they were.
+// SetSource sets a key to source, a value as Source returned it, and returns the new text. It fails unless the key's
+// value then has the given Literal, and all other keys are unchanged.
 func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte, error) {
 	text, err := f.Set(text, key, "placeholder")
 	if err != nil {
@@ -150,5 +152,5 @@ func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte,
 	})
 }
 
-// A verbatim value is its own Literal.
+// A verbatim value is text that Literal and Spell write unchanged, without quotes.
 type verbatim string

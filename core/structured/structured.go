@@ -1,5 +1,8 @@
-// Package structured reads and edits single keys of TOML, YAML and JSON files. An edit leaves all
-// comments and other keys as they are, byte for byte.
+// Package structured reads and edits single keys of TOML, YAML and JSON files. An edit leaves all comments and other
+// keys as they are, byte for byte.
+//
+// A [Format] parses a text into a [Table], and sets or removes the value at a [Key]. The file and shell handlers use
+// this package, and so does change/revert when it undoes their edits.
 package structured
 
 import (
@@ -21,7 +24,8 @@ const (
 	JSON Format = "json"
 )
 
-// FormatOf returns the format that a file's extension stands for, or "".
+// FormatOf returns the Format for the extension of a file name, or "" for any other extension than those of TOML, YAML
+// and JSON.
 func FormatOf(file string) Format {
 	switch path.Ext(file) {
 	case ".toml":
@@ -35,15 +39,16 @@ func FormatOf(file string) Format {
 	}
 }
 
-// A syntax reads and changes the text of one format. Its edits are checked, so it may get unusual
-// input wrong.
+// A syntax reads and changes the text of one format. Format.edit parses the result of every edit and rejects a wrong
+// one, so an implementation does not need to handle every unusual layout.
 type syntax interface {
 	parse(text []byte) (Table, error)
 	// set adds or replaces a key. Every parent of the key is a table, or missing.
 	set(text []byte, key Key, value any) ([]byte, error)
 	// remove deletes a key that exists, and may delete the parents that become empty.
 	remove(text []byte, key Key) ([]byte, error)
-	// span returns where the value of a key begins and ends, unless it is missing or in an inline table.
+	// span returns the offsets at which the value of a key begins and ends. ok is false if the key is missing or is in
+	// an inline table.
 	span(text []byte, key Key) (start, end int, ok bool)
 }
 
@@ -58,11 +63,11 @@ func (f Format) syntax() syntax {
 	}
 }
 
-// errSyntax replaces the message of a parser, which may quote a private file.
+// errSyntax replaces the error message of a parser, because that message may quote the content of a private file.
 var errSyntax = errors.New("invalid syntax")
 
-// Parse returns the content of a text, which must be one table. An empty text is an empty table.
-// An error quotes nothing of the text.
+// Parse returns the content of a text, whose top level must be a table. An empty text is an empty table. An error never
+// quotes the text.
 func (f Format) Parse(text []byte) (Table, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return Table{}, nil
@@ -80,7 +85,7 @@ func (f Format) Parse(text []byte) (Table, error) {
 	return table, nil
 }
 
-// maxItems limits YAML and TOML, whose parsers take quadratic time to find duplicate keys.
+// maxItems limits the size of YAML and TOML texts, because their parsers take quadratic time to find duplicate keys.
 const maxItems = 20_000
 
 // countItems returns an upper bound for the number of values in a text.
@@ -92,7 +97,7 @@ func countItems(text []byte) (n int) {
 	return n
 }
 
-// Set returns a text in which a key has a value from ParseValue. It adds missing parents.
+// Set returns text with key set to value, which must come from ParseValue. It adds missing parent tables.
 func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
 	table, err := f.Parse(text)
 	if err != nil {
@@ -111,7 +116,7 @@ func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
 	return f.edit(text, key, table, func(text []byte) ([]byte, error) { return f.syntax().set(text, key, value) })
 }
 
-// Remove returns a text without a key, and without the parents that held nothing else.
+// Remove returns text without key. Parent tables that become empty are removed too.
 func (f Format) Remove(text []byte, key Key) ([]byte, error) {
 	table, err := f.Parse(text)
 	if err != nil {
@@ -131,10 +136,11 @@ func (f Format) Remove(text []byte, key Key) ([]byte, error) {
 	return f.edit(text, key, table, func(text []byte) ([]byte, error) { return f.syntax().remove(text, key) })
 }
 
-// errLayout is the error of a syntax that does not understand how a key is written.
+// errLayout reports that a key is written in a way that Keel cannot edit safely.
 var errLayout = errors.New("the way in which it is written allows no edit that leaves all other keys as they are")
 
-// edit changes a text, and checks with the parser that the result has exactly the wanted content.
+// edit applies change to a text, keeping its line endings. It then parses the result, and returns errLayout unless the
+// content is exactly want.
 func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]byte, error)) ([]byte, error) {
 	// The syntaxes only deal with lines that end in a line feed.
 	usesCRLF := bytes.Contains(text, []byte("\r\n")) && bytes.Count(text, []byte("\r\n")) == bytes.Count(text, []byte("\n"))
@@ -174,15 +180,15 @@ func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]by
 	return edited, nil
 }
 
-// splice returns text with other bytes in the place of those from start to end.
+// splice returns a copy of text in which with replaces the bytes from start to end.
 func splice(text []byte, start, end int, with string) []byte {
 	return slices.Concat(text[:start], []byte(with), text[end:])
 }
 
-// lineStart returns where the line with the byte at offset begins.
+// lineStart returns the start of the line that contains offset.
 func lineStart(text []byte, offset int) int { return bytes.LastIndexByte(text[:offset], '\n') + 1 }
 
-// lineEnd returns where the line after the one with the byte at offset begins.
+// lineEnd returns the offset just past the line that contains offset, including its line feed.
 func lineEnd(text []byte, offset int) int {
 	if i := bytes.IndexByte(text[offset:], '\n'); i >= 0 {
 		return offset + i + 1
@@ -191,7 +197,7 @@ func lineEnd(text []byte, offset int) int {
 	return len(text)
 }
 
-// indentation returns the white space at the start of the line with the byte at offset.
+// indentation returns the leading white space of the line that contains offset.
 func indentation(text []byte, offset int) string {
 	line := text[lineStart(text, offset):]
 	return string(line[:len(line)-len(bytes.TrimLeft(line, " \t"))])

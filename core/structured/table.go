@@ -24,8 +24,8 @@ var (
 	keyName = regexp.MustCompile(`^\s*(?:([A-Za-z0-9_-]+)|"([^"\\\pC]+)"|'([^'\pC]+)')\s*(\.?)`)
 )
 
-// CutKey reads a key at the start of a text. Keys are written as in TOML for all formats, such as
-// plugins."io.containerd.grpc.v1.cri".sandbox_image.
+// CutKey parses the key at the start of a text, and returns it with the rest of the text. Keys are written as in TOML
+// for all formats, such as plugins."io.containerd.grpc.v1.cri".sandbox_image.
 func CutKey(text string) (key Key, rest string, ok bool) {
 	for utf8.ValidString(text) {
 		match := keyName.FindStringSubmatch(text)
@@ -44,7 +44,7 @@ func CutKey(text string) (key Key, rest string, ok bool) {
 	return nil, "", false
 }
 
-// ParseKey is like CutKey for a text that has nothing else.
+// ParseKey parses a text that consists of exactly one key. See CutKey for the syntax.
 func ParseKey(text string) (Key, error) {
 	key, rest, ok := CutKey(text)
 	if !ok || rest != "" {
@@ -80,8 +80,8 @@ func (k Key) hasPrefix(prefix Key) bool {
 	return len(prefix) <= len(k) && slices.Equal(k[:len(prefix)], prefix)
 }
 
-// A Table is a mapping of YAML, or an object of JSON. Its values are Tables, []any, strings, bools,
-// int64, float64, nil, or something that prints itself, such as a date.
+// A Table is a TOML table, a YAML mapping or a JSON object. Its values are Tables, []any, strings, bools, int64,
+// float64, nil, or a type that formats itself, such as a date.
 type Table map[string]any
 
 // Get returns the value of a key.
@@ -100,7 +100,8 @@ func (t Table) Get(key Key) (value any, exists bool) {
 	return value, true
 }
 
-// editable is like Get, and fails if a change of the key would destroy other keys or values.
+// editable is like Get, but returns an error if changing the key would destroy other data. That is the case if the key
+// is a table that is not empty, or if one of its parents is not a table.
 func (t Table) editable(key Key) (value any, exists bool, err error) {
 	for n := 1; n < len(key); n++ {
 		parent, _ := t.Get(key[:n])
@@ -145,7 +146,7 @@ func (t Table) dropEmptyParents(key Key) {
 	}
 }
 
-// nested returns a value below tables with the names of a key.
+// nested wraps value in one table for each name of key. For the key a.b, it returns {a: {b: value}}.
 func nested(key Key, value any) any {
 	for _, name := range slices.Backward(key) {
 		value = Table{name: value}
@@ -184,7 +185,7 @@ func ParseValue(text string) (any, error) {
 	return withSpelling(root, value), nil
 }
 
-// isPortable reports whether each format can hold a value.
+// isPortable reports whether all three formats can represent a value.
 func isPortable(value any) bool {
 	isNotPortable := func(item any) bool { return !isPortable(item) }
 
@@ -242,12 +243,13 @@ func normalize(value any) any {
 	return value
 }
 
-// Literal returns a value on one line, as in JSON. Only equal values have the same one.
+// Literal formats a value on one line, as in JSON. Two values have the same Literal only if they are equal, so it is
+// used to compare them.
 func Literal(value any) string {
 	return literal(value, "")
 }
 
-// literal writes a value in a format, or without one for comparing.
+// literal formats a value in the syntax of f. If f is "", it returns the canonical form for comparisons.
 func literal(value any, f Format) string {
 	var items []string
 
@@ -282,7 +284,7 @@ func literal(value any, f Format) string {
 	}
 }
 
-// formatFloat keeps a whole number from becoming an integer.
+// formatFloat formats n, and appends ".0" to a whole number so that it is not read back as an integer.
 func formatFloat(n float64) string {
 	text := strconv.FormatFloat(n, 'f', -1, 64)
 	if strings.ContainsAny(text, ".IN") { // Inf and NaN
@@ -292,7 +294,7 @@ func formatFloat(n float64) string {
 	return text + ".0"
 }
 
-// quote returns a string in the form that all three formats share.
+// quote returns text in double quotes, using only the escapes that all three formats understand.
 func quote(text string) string {
 	var quoted strings.Builder
 

@@ -30,12 +30,12 @@ func (tomlSyntax) parse(text []byte) (Table, error) {
 // A statement is a table's header, or a key with its value.
 type statement struct {
 	isHeader bool
-	table    Key // that the header opens, or that the statement is in
+	table    Key // the table that the header opens, or that contains the statement
 	key      Key // the whole key; for a header, the same as table
 
-	start  int // of the first name
-	keyEnd int // after the last name
-	limit  int // of the next statement's line
+	start  int // offset of the first name
+	keyEnd int // offset after the last name
+	limit  int // offset of the next statement's line
 }
 
 // readStatements lists the statements of a valid text.
@@ -78,8 +78,8 @@ func readStatements(text []byte) (list []statement, err error) {
 	return list, parser.Error()
 }
 
-// value returns where the value of a statement begins and ends. The parser does not tell for all types,
-// so it is the shortest text before a comment or the end of a line that is a value.
+// value returns the offsets at which the value of a statement begins and ends. The parser does not report them for all
+// types. So value tries each comment and line end in turn, and takes the shortest text that parses as a value.
 func (s statement) value(text []byte) (start, end int) {
 	afterSign := s.keyEnd + bytes.IndexByte(text[s.keyEnd:], '=') + 1
 	start = len(text) - len(bytes.TrimLeft(text[afterSign:], " \t"))
@@ -109,12 +109,13 @@ func (s statement) end(text []byte) int {
 	return lineEnd(text, end)
 }
 
-// holder returns the index of the statement whose value is the key's, or an inline table with it, or -1.
+// holder returns the index of the statement that assigns key, or that assigns an inline table which would contain key.
+// It returns -1 if there is none.
 func holder(list []statement, key Key) int {
 	return slices.IndexFunc(list, func(s statement) bool { return !s.isHeader && key.hasPrefix(s.key) })
 }
 
-// rewrite writes the value of a statement anew, from the changed content of the text.
+// rewrite parses text, applies change to the content, and replaces the statement's whole value with the result.
 func (s statement) rewrite(text []byte, change func(Table)) ([]byte, error) {
 	content, err := TOML.Parse(text)
 	if err != nil {
@@ -143,7 +144,7 @@ func (tomlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
 		return indent + key[len(table):].String() + " = " + TOML.Spell(value) + "\n"
 	}
 
-	// A table that has a header or dotted keys cannot be opened again, so the key joins its siblings.
+	// TOML cannot reopen a table that has a header or dotted keys, so insert the key after its last sibling.
 	for _, s := range slices.Backward(list) {
 		isParent := s.isHeader && slices.Equal(s.table, key.parent())
 		isSibling := !s.isHeader && key.parent().hasPrefix(s.table) && s.key.parent().hasPrefix(key.parent())
@@ -166,7 +167,8 @@ func (tomlSyntax) set(text []byte, key Key, value any) ([]byte, error) {
 	return append(slices.Clip(text), section...), nil
 }
 
-// endOfPreamble returns where the first key of a text goes: above the first header and its comments.
+// endOfPreamble returns the offset at which to insert the first top-level key: above the first header, and above the
+// comments that belong to that header.
 func endOfPreamble(text []byte, list []statement) int {
 	if len(list) == 0 {
 		return len(text)
@@ -198,7 +200,8 @@ func (tomlSyntax) remove(text []byte, key Key) ([]byte, error) {
 
 	start := lineStart(text, s.start)
 
-	// An empty table can mean something, such as a runtime without a type for containerd.
+	// If this was the only key of its table, remove the header too. An empty table can have a meaning: containerd would
+	// see a runtime without a type.
 	followsHeader := i > 0 && list[i-1].isHeader && list[i-1].end(text) == start
 	isLast := i == len(list)-1 || list[i+1].isHeader
 

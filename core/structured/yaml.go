@@ -13,7 +13,8 @@ import (
 
 type yamlSyntax struct{}
 
-// readRoot returns the mapping of a text with one document, or nil if it has only comments.
+// readRoot parses a text with one YAML document, and returns its top-level mapping. It returns nil if the text has only
+// comments.
 func readRoot(text []byte) (*yaml.Node, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 
@@ -61,7 +62,8 @@ func (yamlSyntax) parse(text []byte) (Table, error) {
 
 var yamlErrorLine = regexp.MustCompile(`^yaml: (?:unmarshal errors:\s+)?(line \d+): (mapping key ")?`)
 
-// redactYAMLError drops the parser's wording and keeps the line, which it has in no field.
+// redactYAMLError replaces an error of the parser, which may quote the file, with one that gives only the line number.
+// The parser's error has no field for that number, so it is extracted from the message.
 func redactYAMLError(err error) error {
 	match := yamlErrorLine.FindStringSubmatch(err.Error())
 
@@ -91,7 +93,8 @@ func entryAt(mapping *yaml.Node, i int) yamlEntry {
 	return yamlEntry{key: mapping.Content[i], value: mapping.Content[i+1], siblings: len(mapping.Content)/2 - 1}
 }
 
-// entriesTo returns the entries on the way to a key, as far as block mappings have them.
+// entriesTo returns the entries on the path to a key, starting with the outermost. It stops where a name is missing, or
+// a value is not a block mapping.
 func entriesTo(mapping *yaml.Node, key Key) []yamlEntry {
 	if len(key) == 0 || !isBlockMapping(mapping) {
 		return nil
@@ -106,8 +109,9 @@ func entriesTo(mapping *yaml.Node, key Key) []yamlEntry {
 	return nil
 }
 
-// lines returns where the entry's first line begins, and where the line after its last one does. The
-// parser does not tell the latter: it is the last line that is indented more, or is an item of a list.
+// lines returns the offsets of the whole lines that the entry occupies. The parser does not report where an entry ends.
+// So the entry extends to the last following line that is indented more than the key, or is a list item at the key's
+// indentation.
 func (e yamlEntry) lines(text []byte) (start, end int) {
 	for range e.key.Line - 1 {
 		start = lineEnd(text, start)
@@ -162,7 +166,8 @@ func (e yamlEntry) rewrite(text []byte, value string) ([]byte, error) {
 	return splice(text, start, end, strings.TrimRight(head, " \t")+firstLine+comment+"\n"+rest), nil
 }
 
-// yamlScalar writes a string without quotes if YAML 1.1 and 1.2 both read it as one.
+// yamlScalar formats a value for a block mapping. It omits the quotes if both YAML 1.1 and 1.2 read the plain text as a
+// string.
 func yamlScalar(value any) string {
 	if text, isString := value.(string); isString {
 		if encoded, _ := yaml.Marshal(text); string(encoded) == text+"\n" {
@@ -173,7 +178,8 @@ func yamlScalar(value any) string {
 	return YAML.Spell(value)
 }
 
-// blockValue returns what follows the colon of an entry with this indentation, for a key below it.
+// blockValue returns the text that follows the colon of an entry with the given indentation. If below is not empty,
+// value is nested in block mappings with those names.
 func blockValue(indent string, below Key, value any) string {
 	if len(below) == 0 {
 		return " " + yamlScalar(value)
@@ -186,7 +192,8 @@ func blockEntry(indent string, key Key, value any) string {
 	return indent + yamlScalar(key[0]) + ":" + blockValue(indent, key[1:], value)
 }
 
-// rewriteFlow writes the flow mapping of an entry anew, from the changed content of the text.
+// rewriteFlow parses text, applies change to the content, and replaces the entry's whole flow mapping, such as {a: 1},
+// with the result. key is the key of the entry.
 func (e yamlEntry) rewriteFlow(text []byte, key Key, change func(Table)) ([]byte, error) {
 	content, err := YAML.Parse(text)
 	if err != nil {
@@ -261,7 +268,8 @@ func (yamlSyntax) remove(text []byte, key Key) ([]byte, error) {
 	start, end := entries[depth-1].lines(text)
 	text = splice(text, start, end, "")
 
-	// A parent without entries would be null. Only its own line goes, so that comments stay.
+	// A parent without entries would become null, so remove it too. Remove only the parent's own line, to keep the
+	// comments below it.
 	for ; depth > 1 && entries[depth-1].siblings == 0; depth-- {
 		start, _ := entries[depth-2].lines(text)
 		text = splice(text, start, lineEnd(text, start), "")
@@ -270,7 +278,8 @@ func (yamlSyntax) remove(text []byte, key Key) ([]byte, error) {
 	return text, nil
 }
 
-// editAsJSON edits a document in braces if it is JSON, like the kubelet's configuration on some clouds.
+// editAsJSON handles a YAML document that is one mapping in braces, like the kubelet's configuration on some clouds. It
+// calls edit if the text is valid JSON, and otherwise returns errLayout.
 func editAsJSON(text []byte, edit func() ([]byte, error)) ([]byte, error) {
 	if _, err := JSON.Parse(text); err != nil {
 		return nil, errLayout

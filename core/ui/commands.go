@@ -16,7 +16,7 @@ type Backend struct {
 	Settings func() any
 	IsInUse  func() bool
 
-	// Open calls show with the fleet that the settings name.
+	// Open connects to the fleet that the settings name, and calls show with its Site.
 	Open func(ctx context.Context, env plugin.Env, settings any, show Show) error
 }
 
@@ -40,7 +40,7 @@ The URL contains a token that is valid until the command exits.` + backendHelp,
 	return []plugin.Command{b.complete(ui, Serve), b.complete(StatusCommand(), printStatus)}
 }
 
-// StatusCommand returns keel status without its settings and its Run.
+// StatusCommand returns the description of keel status. The caller must set its Settings and Run.
 func StatusCommand() plugin.Command {
 	return plugin.Command{
 		Name:           "status",

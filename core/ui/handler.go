@@ -22,7 +22,7 @@ var files embed.FS
 // data.
 type Site struct {
 	Title  string   // names the fleet
-	Kinds  []string // of the objects that have pages
+	Kinds  []string // the kinds of object that have pages
 	Source Source
 }
 

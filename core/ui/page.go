@@ -1,6 +1,7 @@
 // Package ui serves the read-only web pages of keel ui, and prints their problems for keel status.
-// A backend describes its fleet as problems
-// and tables, and this package sorts, filters, paginates and renders them.
+//
+// The Kubernetes and jail backends each implement a [Fleet], which describes every [Page] as a list of [Problem] values
+// and tables. This package sorts, filters, paginates and renders them.
 package ui
 
 import (
@@ -14,12 +15,12 @@ import (
 // A Fleet is a snapshot of the managed machines and their objects, from which pages are built. Its methods are called
 // concurrently, and their results are not modified.
 type Fleet interface {
-	// Overview returns the first screen.
+	// Overview returns the start page, which covers the whole fleet.
 	Overview() Page
-	// Page returns the page of an object, or false if there is no such object. It may ask the server
-	// for details until ctx is done, and shows an error in place of those that it does not get.
+	// Page returns the page of an object, or false if there is no such object. It may ask the server for details until
+	// ctx is done. If it cannot get a detail, the page shows an error in its place.
 	Page(ctx context.Context, object Ref) (Page, bool)
-	// Outage returns what to do if the server has stopped answering since this read.
+	// Outage returns the command to suggest if the server has stopped answering since this snapshot was read.
 	Outage() Remedy
 }
 
@@ -35,7 +36,7 @@ func (r Ref) Path() string { return strings.ToLower(r.Kind) + "/" + url.PathEsca
 // A Page is the content of one web page: the overview, or the details of one object such as a node. All its text is
 // escaped when it is rendered.
 type Page struct {
-	Status   Cell // of the object
+	Status   Cell // the status of the object
 	Problems []Problem
 	Facts    []Fact
 	Tables   []Table
@@ -60,7 +61,7 @@ type Problem struct {
 // A Remedy is a command that addresses a problem.
 type Remedy struct {
 	Purpose string `json:"purpose"` // such as "Read its log"
-	Command string `json:"command"` // from Shell
+	Command string `json:"command"` // built with Shell
 }
 
 // Problems collects problems in the order in which they are added.
@@ -76,11 +77,12 @@ type problemKey struct {
 	cause string
 }
 
-// Add adds a problem of some objects.
+// Add appends p to the list, without merging it with other problems.
 func (ps *Problems) Add(p Problem) { ps.List = append(ps.List, p) }
 
-// Merge adds an object to the problem with the same title, cause and first object as p. If there is
-// none yet, p becomes it, so the remedies are those for the first object that has the problem.
+// Merge adds object to the problem that has the same title, cause and first object as p, and raises that problem's
+// State to p's if it is worse. If there is no such problem yet, Merge adds p first. So the remedies shown are those of
+// the first object that had the problem.
 func (ps *Problems) Merge(p Problem, object Ref) {
 	key := problemKey{title: p.Title, cause: p.Cause}
 	if len(p.Objects) > 0 {
@@ -118,7 +120,7 @@ func problemTable(problems []Problem) Table {
 
 var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// Shell returns a command line for a POSIX shell, whatever the words contain.
+// Shell joins words into a command line for a POSIX shell, and quotes each word that needs it.
 func Shell(words ...string) string {
 	quoted := make([]string, len(words))
 

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// staleAfter covers a server that hangs, which yields no error until readTimeout.
+	// staleAfter is the age at which a reading is shown as outdated. A server that hangs causes no error until
+	// readTimeout, so the age is the only sign of that.
 	staleAfter  = 15 * time.Second
 	readTimeout = time.Minute
 
@@ -22,7 +23,7 @@ const (
 // It is never called concurrently.
 type Source func(ctx context.Context) (Fleet, error)
 
-// reading holds the last successful read, and the error of a later one.
+// A reading holds the result of the last successful read. If a later read has failed, it also holds that error.
 type reading struct {
 	fleet Fleet
 	Time  time.Time
@@ -38,7 +39,7 @@ type poller struct {
 	latest atomic.Pointer[reading]
 }
 
-// newPoller makes the first read.
+// newPoller returns a poller after reading the source once, together with the error of that read.
 func newPoller(ctx context.Context, source Source, now func() time.Time) (*poller, error) {
 	p := &poller{source: source, now: now, wanted: wait.NewSignal()}
 	p.latest.Store(&reading{})
@@ -60,7 +61,8 @@ func (p *poller) read(ctx context.Context) error {
 	return err
 }
 
-// get returns the latest reading and requests a new one.
+// get returns the latest reading without waiting, and asks run for a new one. stale is set if the last read failed, or
+// the reading is older than staleAfter.
 func (p *poller) get() (s *reading, stale bool) {
 	p.wanted.Notify()
 
@@ -83,7 +85,7 @@ func (p *poller) run(ctx context.Context) error {
 		start := p.now()
 		_ = p.read(ctx) // the page shows the error
 
-		// Pausing longer after a slow read spares a large cluster.
+		// Pause longer after a slow read, to reduce the load on a large cluster.
 		pause := min(max(minInterval, 4*p.now().Sub(start)), maxInterval)
 		_ = wait.Sleep(ctx, pause) // the loop checks ctx
 	}

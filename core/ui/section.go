@@ -21,14 +21,14 @@ type section struct {
 	Table
 	ID string
 
-	Total  int     // regardless of the filter, like Counts
-	Counts []count // of the rows that are not OK, the worst first
+	Total  int     // the number of rows before filtering
+	Counts []count // the unfiltered rows that are not OK, by state, the worst first
 
-	First   int // row number, from 1
+	First   int // the number of the first row shown, starting at 1
 	Last    int
 	Matched int
 
-	Previous string // relative URL, like Next
+	Previous string // relative URL of the previous page, or ""; Next is the same for the next page
 	Next     string
 }
 
@@ -45,7 +45,8 @@ func (c count) String() string {
 	return fmt.Sprintf("%d %s", c.Rows, c.State)
 }
 
-// newSection applies the query parameters q, problems, and the page number under the table's ID.
+// newSection filters, sorts and paginates a table for one request. It uses the query parameters q (words to search
+// for), problems (hide the rows that are OK) and page-ID (the page number of the table with that ID).
 func newSection(t Table, query url.Values) section {
 	s := section{Table: t, ID: strings.ReplaceAll(strings.ToLower(t.Title), " ", "-"), Total: len(t.Rows)}
 
@@ -69,7 +70,7 @@ func newSection(t Table, query url.Values) section {
 	}
 
 	for _, state := range []State{Failed, Warning, Pending} {
-		if counts[state] > 0 && !t.Ordered { // what a history shows may long be over
+		if counts[state] > 0 && !t.Ordered { // a failure in a history may have ended long ago
 			s.Counts = append(s.Counts, count{State: state, Rows: counts[state]})
 		}
 	}
@@ -83,7 +84,7 @@ func (s *section) paginate(rows []Row, query url.Values) {
 	size := cmp.Or(s.limit, rowsPerPage)
 	pages := (len(rows) + size - 1) / size
 
-	page, _ := strconv.Atoi(query.Get("page-" + s.ID)) // anything else is the first page
+	page, _ := strconv.Atoi(query.Get("page-" + s.ID)) // a missing or invalid number selects the first page
 	page = max(1, min(page, pages))
 
 	link := func(page int) string {

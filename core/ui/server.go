@@ -49,8 +49,8 @@ func (o Options) token(ctx context.Context) (string, error) {
 	return token, nil
 }
 
-// Serve prints the page's URL and serves it until ctx is cancelled.
-// An error of the first read is returned, so that wrong credentials show in the terminal.
+// Serve prints the URL of the site, and serves it until ctx is cancelled. If the first read of the fleet fails, Serve
+// returns that error, so that wrong credentials are reported in the terminal.
 func Serve(ctx context.Context, env plugin.Env, o Options, site Site) error {
 	token, err := o.token(ctx)
 	if err != nil {
@@ -78,8 +78,9 @@ func Serve(ctx context.Context, env plugin.Env, o Options, site Site) error {
 	return server.Run(ctx, p.run)
 }
 
-// protect keeps out other local users, and web sites that rebind their name to loopback. The
-// token is in the path because a browser would send a cookie to every port of 127.0.0.1.
+// protect wraps next with two checks. The token keeps out other local users, and the check of the Host header keeps out
+// web sites that rebind their DNS name to loopback. The token is in the path instead of a cookie, because a browser
+// would send a cookie to every port of 127.0.0.1.
 func protect(token string, next http.Handler) http.Handler {
 	next = http.StripPrefix("/"+token, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -88,7 +89,7 @@ func protect(token string, next http.Handler) http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 
-		hostname := (&url.URL{Host: r.Host}).Hostname() // with any port, for SSH tunnels
+		hostname := (&url.URL{Host: r.Host}).Hostname() // accept any port, for SSH tunnels
 		isLoopback := slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, hostname)
 		given, _, hasSlash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 

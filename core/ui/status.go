@@ -41,7 +41,8 @@ func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) erro
 	return PrintProblems(env, o, site.Title, fleet.Overview().Problems)
 }
 
-// PrintProblems prints the output of keel status for a fleet or a host, and returns an error with its exit code.
+// PrintProblems prints the output of keel status for a fleet or a host. If there are problems, it returns a
+// *report.ExitError with the command's exit code.
 func PrintProblems(env plugin.Env, o Options, title string, problems []Problem) (err error) {
 	s := newStatus(title, problems)
 
@@ -84,7 +85,7 @@ func newStatus(fleet string, problems []Problem) status {
 func (s status) String() string {
 	var text strings.Builder
 
-	// Causes quote workloads, which must not control the terminal.
+	// A cause may quote the output of a workload, which must not be able to control the terminal.
 	line := func(format string, args ...any) {
 		text.WriteString(document.Printable(fmt.Sprintf(format, args...)) + "\n")
 	}

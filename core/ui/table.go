@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// maxLinks is the number of links that a cell shows. The filter finds the others too.
+// maxLinks is the number of links that a cell shows. The filter also searches the links that are hidden.
 const maxLinks = 4
 
 // State is the health that a table cell or a problem shows, as a color and a symbol. Greater values are worse.
@@ -16,8 +16,8 @@ type State uint8
 // The states. The zero value marks a plain cell.
 const (
 	OK      State = iota + 1
-	Pending       // it waits, or is changing
-	Warning       // it may still work, or its state is unknown
+	Pending       // the object is waiting or changing
+	Warning       // the object may still work, or its state is unknown
 	Failed
 )
 
@@ -30,22 +30,22 @@ func (s State) String() string {
 type Table struct {
 	Title   string
 	Columns []string
-	// Grid has further columns, one for each object. They show only a symbol for their State, and
-	// their Text becomes a tooltip.
+	// Grid adds a narrow column for each listed object, after Columns. A cell in such a column shows only the symbol of
+	// its State, and its Text becomes a tooltip.
 	Grid []Ref
 	Rows []Row
 	// Ordered keeps the order of the rows, as for a history. Otherwise the worst come first.
 	Ordered bool
-	// Empty is shown in place of no rows. It defaults to "None."
+	// Empty is the text to show if the table has no rows. It defaults to "None."
 	Empty string
 
-	limit int // rows at a time, if not rowsPerPage
+	limit int // rows per page; 0: rowsPerPage
 }
 
 // Add appends a row.
 func (t *Table) Add(cells ...Cell) { t.Rows = append(t.Rows, Row{Cells: cells}) }
 
-// IsGrid reports whether a column shows symbols.
+// IsGrid reports whether the column with this index is one of the Grid columns.
 func (t Table) IsGrid(column int) bool { return column >= len(t.Columns) }
 
 // A Row has one cell for each column.
@@ -78,7 +78,7 @@ type Cell struct {
 // Text returns a plain cell.
 func Text(value any) Cell { return Cell{Text: fmt.Sprint(value)} }
 
-// Link returns a cell that leads to the pages of objects. It leaves out empty names.
+// Link returns a cell with links to the pages of the named objects. It skips empty names.
 func Link(kind string, names ...string) (c Cell) {
 	for _, name := range names {
 		if name != "" {
@@ -109,13 +109,14 @@ type Bar struct {
 	Max   int64
 }
 
-// A Span is a stretch of a timeline, in percent of its length.
+// A Span is a section of a timeline. Start and Width are percentages of the timeline's length.
 type Span struct {
 	Start int
 	Width int
 }
 
-// NewSpan places the time from start to end on a timeline from first to last. An instant stays visible.
+// NewSpan returns the Span for the period from start to end, on a timeline from first to last. The Span has a minimum
+// width, so that a very short period is still visible.
 func NewSpan(start, end, first, last time.Time) *Span {
 	const minWidth = 2
 
@@ -129,8 +130,8 @@ func NewSpan(start, end, first, last time.Time) *Span {
 	return &Span{Start: from, Width: max(percent(end)-from, minWidth)}
 }
 
-// matches reports whether the row contains all words, which must be in lower case. A symbol
-// stands for the name of its column.
+// matches reports whether the row contains all words, which must be in lower case. A grid cell that shows a symbol also
+// matches the name of its column.
 func (t Table) matches(r Row, words []string) bool {
 	if len(words) == 0 {
 		return true

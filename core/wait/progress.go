@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// announceAfter is how long an activity may take before a person wants to know about it.
+// announceAfter is how long an activity runs before it is shown to the user.
 const announceAfter = 2 * time.Second
 
 type progressKey struct{}
@@ -21,13 +21,15 @@ type progress struct {
 	shown   string
 }
 
-// WithProgress returns a context in which Announce calls show. That happens on another goroutine, one call at a time.
+// WithProgress returns a context in which Announce reports slow activities to show. show is called on another
+// goroutine, but never concurrently.
 func WithProgress(ctx context.Context, show func(activity string)) context.Context {
 	return context.WithValue(ctx, progressKey{}, &progress{show: show})
 }
 
-// Announce begins an activity, such as "restart nginx", whose text must hold no secret. Unless done is called within
-// two seconds, the innermost activity at that time is shown. It does nothing in a context without WithProgress.
+// Announce marks the start of an activity, such as "restart nginx", and done marks its end. If the activity takes
+// longer than two seconds, the innermost activity that is running at that time is shown to the user. The text must
+// contain no secret. Announce does nothing unless ctx comes from WithProgress.
 func Announce(ctx context.Context, activity string) (done func()) {
 	p, ok := ctx.Value(progressKey{}).(*progress)
 	if !ok {

@@ -1,4 +1,7 @@
 // Package wait sleeps, polls and wakes up loops. Every wait ends when its context is done.
+//
+// A [Poll] repeats a check until a condition is met, a [Signal] wakes a loop when there is work, and [Announce] tells
+// the user what a slow command is waiting for. Agents, drivers and commands throughout Keel use this package.
 package wait
 
 import (
@@ -71,10 +74,10 @@ type Poll struct {
 	Timeout time.Duration
 }
 
-// Until calls check at once, and again after each pause, until it reports done or fails.
+// Until calls check at once, and again after each pause, until check reports done or fails.
 //
-// It returns nil, the error of check, ctx.Err() or [ErrTimeout]. The condition is checked a last
-// time when the timeout expires, so a process that was suspended does not time out needlessly.
+// Until returns nil, the error of check, ctx.Err() or [ErrTimeout]. The condition is checked a last time when the
+// timeout expires, so a process that was suspended does not time out needlessly.
 func (p Poll) Until(ctx context.Context, check func() (done bool, err error)) error {
 	start := time.Now() //nolint:forbidigo // the pauses use this clock too, and tests replace it with synctest
 	interval := p.Interval

@@ -1,5 +1,8 @@
-// Package access decides who can log in to a host over SSH, and whether a change would lock the
-// administrators out.
+// Package access decides who can log in to a host over SSH, and whether a change would lock the administrators out.
+//
+// [Read] builds a [LoginPolicy] from the host's files, either as they are or as a planned change would leave them. The
+// policy gives each [Account] a [Level] of access, and compares two states of the host. The packages in core/change,
+// the file handler and the appliance backend use it for their lockout checks.
 package access
 
 import (
@@ -16,11 +19,11 @@ import (
 // A Level is the access that an account has over SSH: none, an ordinary login, or administrator.
 type Level int
 
-// The levels.
+// The levels of access, from the lowest to the highest.
 const (
 	None Level = iota
 	Login
-	Admin // root, or all commands through sudo; on FreeBSD also through su or doas
+	Admin // is root, or may run all commands through sudo; on FreeBSD also through su or doas
 )
 
 // An Account holds the properties of a user that decide whether it can log in, such as its shell, groups and SSH
@@ -31,9 +34,9 @@ type Account struct {
 	GID     int
 	Home    string
 	Shell   string
-	Primary string   // group
-	Groups  []string // supplementary ones
-	Keys    []string // lines of the files that sshd trusts
+	Primary string   // name of the primary group
+	Groups  []string // names of the supplementary groups
+	Keys    []string // the lines of the authorized_keys files that sshd trusts
 	accounts.Password
 }
 
@@ -43,15 +46,16 @@ func (a Account) AllGroups() []string { return append(slices.Clone(a.Groups), a.
 // A LoginPolicy is a snapshot of who can log in to a host and become root: the accounts, sshd's configuration and the
 // rules of sudo.
 type LoginPolicy struct {
-	Name     string // which rules of sudo can depend on
+	Name     string // the host name, on which rules of sudo can depend
 	Accounts map[string]Account
 
 	sshd      accounts.SSHDConfig
-	rootRules map[string]accounts.Sudoers // by their program
+	rootRules map[string]accounts.Sudoers // by the path of their program, such as sudo or doas
 	isFreeBSD bool
 	now       time.Time
-	// programs tells for sshd, sudo and the shells whether they can run. A copy of /etc has none of them, so only
-	// those count as missing that an earlier state had: lost.
+	// programs records whether sshd, sudo and each shell exist and are executable. A root that is only a copy of /etc
+	// has none of these programs, so an absent program does not by itself block a login. lost lists the programs that
+	// worked in an earlier state and no longer do; those do block it.
 	programs map[string]bool
 	lost     map[string]bool
 	// onlyRoot is set while nologin(5) keeps other users out.
@@ -79,7 +83,7 @@ func (p LoginPolicy) Level(a Account) Level {
 	return Login
 }
 
-// possibleLevel is like Level, but assumes the best where the files leave a doubt.
+// possibleLevel is like Level, but assumes that the account has access wherever the files leave a doubt.
 func (p LoginPolicy) possibleLevel(a Account) Level {
 	groups := a.AllGroups()
 	sshd := p.sshd.ForGroups(groups)
@@ -102,7 +106,8 @@ func (p LoginPolicy) possibleLevel(a Account) Level {
 	return Login
 }
 
-// isEnabled reports whether an account has a shell, and has neither expired nor been locked.
+// isEnabled reports whether an account could log in if it had credentials. That requires a working sshd and shell, no
+// nologin file or session limit that excludes the account, and that it is neither expired nor locked.
 func (p LoginPolicy) isEnabled(a Account) bool {
 	if p.lost[SSHDProgram] || p.lacks(a.Shell) || (p.onlyRoot && a.UID != 0) {
 		return false
@@ -121,7 +126,8 @@ func (p LoginPolicy) hasCredentials(a Account) bool {
 	return hasPassword || slices.ContainsFunc(a.Keys, p.opensShell)
 }
 
-// keyFiles returns where sshd looks for the keys of an account, or nil if nowhere or if that is unknown.
+// keyFiles returns the files in which sshd looks for the keys of an account. It returns nil if there are none, or if
+// they cannot be determined.
 func (p LoginPolicy) keyFiles(a Account) []string {
 	files, _ := p.sshd.ForGroups(a.AllGroups()).KeyFiles(a.Name, a.Home, a.UID)
 	return files
@@ -132,7 +138,8 @@ var (
 	onlyLoopback = regexp.MustCompile(`(?i)from="(?:(?:127\.[0-9./*]+|::1|localhost),?)+"`)
 )
 
-// opensShell reports whether a line of authorized_keys gives a shell to another machine.
+// opensShell reports whether a line of authorized_keys lets a client on another machine get a shell. A key does not if
+// it has a forced command, is restricted to loopback, or has expired.
 func (p LoginPolicy) opensShell(line string) bool {
 	key, ok := accounts.ParseKey(line)
 	if !ok || strings.Contains(strings.ToLower(key.Options), `command="`) || onlyLoopback.MatchString(key.Options) {
@@ -143,11 +150,12 @@ func (p LoginPolicy) opensShell(line string) bool {
 	return expiry == nil || expiry[1] > p.now.Format("20060102")
 }
 
-// CheckChange returns an error if changing an account would remove a level of access that no other account has.
+// CheckChange returns an error if changing an account to after would remove a level of access that no other account
+// has. For example, it refuses to remove the keys of the last administrator.
 func (p LoginPolicy) CheckChange(after Account) error {
 	before, exists := p.Accounts[after.Name]
 	if exists && !slices.Equal(p.keyFiles(before), p.keyFiles(after)) {
-		after.Keys = nil // for its new groups, sshd looks elsewhere
+		after.Keys = nil // with its new groups, sshd reads other files, whose keys are unknown
 	}
 
 	lost := None
@@ -175,14 +183,15 @@ func (p LoginPolicy) CheckChange(after Account) error {
 		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that: declare another one",
 			after.Name)
 	case p.sshd.HasKeysCommand(after.Name):
-		return nil // it may supply keys
+		return nil // the AuthorizedKeysCommand may supply other keys
 	}
 
 	return fmt.Errorf("%s is the last user who can log in over SSH, and would lose that: declare another one",
 		after.Name)
 }
 
-// with returns the host after an account is replaced.
+// with returns a copy of the policy in which after replaces the account of that name. Other accounts that share its
+// home directory and key files get its new keys too.
 func (p LoginPolicy) with(after Account) LoginPolicy {
 	keysChange := !slices.Equal(p.Accounts[after.Name].Keys, after.Keys)
 	files := p.keyFiles(after)
@@ -209,5 +218,6 @@ func (p LoginPolicy) best() (level Level) {
 	return level
 }
 
-// RejectsLocked reports whether sshd turns away a new account, whose password is locked.
+// RejectsLocked reports whether sshd refuses key logins for an account whose password is locked, as it is for a new
+// account.
 func (p LoginPolicy) RejectsLocked() bool { return p.sshd.RejectsLocked() }

@@ -13,7 +13,8 @@ type LockoutError struct{ Reason string }
 
 func (e *LockoutError) Error() string { return e.Reason }
 
-// adminLevel is the level that it takes to administer the host. With a password for root, the su of Linux will do.
+// adminLevel returns the level that an account needs to administer the host. That is usually Admin. On a Linux host
+// where no account has that level but root has a password, Login is enough, because any user can run su.
 func (p LoginPolicy) adminLevel() Level {
 	if !p.isFreeBSD && p.best() == Login && p.Accounts["root"].Usable {
 		return Login
@@ -22,7 +23,7 @@ func (p LoginPolicy) adminLevel() Level {
 	return Admin
 }
 
-// Administrators returns the accounts that can log in and become root, or may be able to, by name.
+// Administrators returns the accounts that certainly or possibly can log in and become root, sorted by name.
 func (p LoginPolicy) Administrators() (all []Account) {
 	needed := p.adminLevel()
 
@@ -35,8 +36,8 @@ func (p LoginPolicy) Administrators() (all []Account) {
 	return all
 }
 
-// CheckTransition returns a *LockoutError if an administrator loses access in a later state of the host, and no
-// other is certain to have it.
+// CheckTransition compares p with a later state of the host. It returns a *LockoutError if an administrator loses
+// access, and no other account is certain to have that access afterwards.
 func (p LoginPolicy) CheckTransition(after LoginPolicy) error {
 	after.lost = map[string]bool{}
 	for name, works := range after.programs {
@@ -77,8 +78,8 @@ func (p LoginPolicy) CheckFiles(files Files) error {
 	}
 }
 
-// CheckDraft returns an error if the changes in a draft would lock the administrators out. If the host's present
-// state is unreadable, the draft passes, because it may be the repair.
+// CheckDraft returns an error if the changes in a draft would lock the administrators out. If the host's present state
+// is unreadable, CheckDraft accepts the draft, because the draft may be what repairs the host.
 func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
 	if h, err := Read(Source{Files: host.NewDraft(view), OnlyLogins: true, Now: now}); err == nil {
 		return h.CheckFiles(draft)

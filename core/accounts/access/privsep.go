@@ -11,8 +11,9 @@ import (
 // privsepDir is where sshd confines its unprivileged processes on Debian. Only the start of ssh.service creates it.
 const privsepDir = "/run/sshd"
 
-// WithPrivsepDir returns a Runner for checks that may run sshd -t. With ssh.socket, that fails until the first
-// connection, because /run/sshd is missing. The Runner then creates the directory, and repeats the check.
+// WithPrivsepDir returns a Runner for checks that may run sshd -t. On a host that uses ssh.socket, sshd -t fails until
+// the first connection, because /run/sshd is missing. After that failure, the Runner creates the directory and repeats
+// the check.
 func WithPrivsepDir(run command.Runner) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		out, err := run.Run(ctx, c)
@@ -23,7 +24,7 @@ func WithPrivsepDir(run command.Runner) command.Runner {
 		}
 
 		if _, mkdirErr := run.Run(ctx, command.Cmd{Argv: []string{"mkdir", "-p", "-m", "755", privsepDir}}); mkdirErr != nil {
-			return out, err // as in a dry run
+			return out, err // for example in a dry run, which refuses mkdir
 		}
 
 		return run.Run(ctx, c)

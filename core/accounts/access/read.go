@@ -24,16 +24,16 @@ type Files interface {
 // A Source is the input of Read: the files of a host, either as they are now or as a planned change would leave them.
 type Source struct {
 	Files Files
-	// KeyFiles reads the content of authorized_keys files. If it is nil, Files does.
+	// KeyFiles reads the content of authorized_keys files. If it is nil, Files is used.
 	KeyFiles accounts.Files
-	// OnlyLogins leaves out the accounts without a shell, which are the most, except for root.
+	// OnlyLogins omits the accounts without a shell, which are the majority. Root is always included.
 	OnlyLogins bool
 	// Now decides which accounts and keys have expired.
 	Now time.Time
 }
 
-// Read returns the accounts and policies of a host. It fails if one of their files is unreadable, except
-// for a file with keys: those then count as no way in.
+// Read returns the LoginPolicy of a host. It fails if an account file, or the configuration of sshd or sudo, is
+// unreadable. An unreadable authorized_keys file is treated as having no keys.
 func Read(from Source) (h LoginPolicy, err error) {
 	if from.KeyFiles == nil {
 		from.KeyFiles = from.Files
@@ -88,7 +88,7 @@ func Read(from Source) (h LoginPolicy, err error) {
 		}
 
 		account.Keys = slices.DeleteFunc(account.Keys, func(line string) bool {
-			key, _ := accounts.ParseKey(line) // it is valid
+			key, _ := accounts.ParseKey(line) // validKeys has parsed the line already
 			return h.sshd.ForGroups(account.AllGroups()).RejectsKey(from.Files, account.Name, key)
 		})
 
@@ -108,7 +108,7 @@ func Read(from Source) (h LoginPolicy, err error) {
 	return h, nil
 }
 
-// SSHDProgram is what every login needs, besides its shell.
+// SSHDProgram is the path of the SSH server. Every login needs this program, besides the user's shell.
 const SSHDProgram = "/usr/sbin/sshd"
 
 func (p *LoginPolicy) readPrograms(files Files) {
@@ -135,11 +135,11 @@ func (p *LoginPolicy) readPrograms(files Files) {
 	}
 }
 
-// sudoFiles hides the files that sudo ignores, because someone other than root can write to them.
+// sudoFiles makes a file appear empty if someone other than root can write to it, because sudo ignores such files.
 type sudoFiles struct{ Files }
 
 func (s sudoFiles) Read(name string, limit int64) ([]byte, error) {
-	passwd, _ := s.Stat("/etc/passwd") // its owner stands for root in a copied tree
+	passwd, _ := s.Stat("/etc/passwd") // in a tree copied without ownership, this file's owner stands for root
 
 	info, err := s.Stat(name)
 	if err == nil && (info.Mode()&0o002 != 0 || (info.UID != 0 && info.UID != passwd.UID)) {
@@ -149,7 +149,8 @@ func (s sudoFiles) Read(name string, limit int64) ([]byte, error) {
 	return s.Files.Read(name, limit)
 }
 
-// hostname returns the static name of a host. If it is unknown, no rule of sudo for a named host applies.
+// hostname returns the name in /etc/hostname, or "" if it is unknown. In that case, no sudo rule for a named host
+// applies.
 func hostname(files Files) string {
 	const maxSize = 1 << 20
 

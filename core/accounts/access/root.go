@@ -17,7 +17,8 @@ const (
 	localDoasProgram = "/usr/local/bin/doas"
 )
 
-// ProgramOf returns the program of a package that administrators may depend on, or "".
+// ProgramOf returns the path of the program that administrators may need from the package pkg, such as /usr/bin/sudo
+// for sudo. It returns "" for any other package.
 func ProgramOf(files accounts.Files, pkg string) string {
 	switch {
 	case pkg == "":
@@ -54,14 +55,16 @@ func (p LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, er
 	return map[string]accounts.Sudoers{localSudoProgram: sudo, localDoasProgram: doas}, cmp.Or(sudoErr, doasErr)
 }
 
-// lacks reports whether a program cannot run. FreeBSD comes without sudo and bash, so there it must be seen.
+// lacks reports whether a program that a login needs cannot run. Usually only a program that the change removes is
+// treated as missing (see programs). FreeBSD ships without sudo and bash, so on a FreeBSD root that has sshd, the
+// program must really be installed.
 func (p LoginPolicy) lacks(program string) bool {
 	works, isKnown := p.programs[program]
 
 	return p.lost[program] || (p.isFreeBSD && p.programs[SSHDProgram] && isKnown && !works)
 }
 
-// becomesRoot reports whether an account that has logged in may be able to act as root, and whether it certainly is.
+// becomesRoot reports whether an account that has logged in can possibly act as root, and whether it certainly can.
 func (p LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 	if a.UID == 0 || p.maySu(a) {
 		return true, true
@@ -81,7 +84,8 @@ func (p LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 	return possibly, certainly
 }
 
-// maySu follows FreeBSD's /etc/pam.d/su, which takes a member of wheel, and root's password if there is one.
+// maySu reports whether an account can become root with su on FreeBSD. It follows the default /etc/pam.d/su, which
+// requires membership of wheel, and root's password unless that is empty.
 func (p LoginPolicy) maySu(a Account) bool {
 	root := p.Accounts["root"]
 
@@ -91,7 +95,8 @@ func (p LoginPolicy) maySu(a Account) bool {
 	return p.isFreeBSD && isOpen && !p.lacks(suProgram) && slices.Contains(a.AllGroups(), "wheel")
 }
 
-// NeedsSudo reports whether an administrator depends on sudo, and returns its path.
+// NeedsSudo reports whether an administrator has no other way to become root than sudo. It also returns the path of
+// sudo on this host.
 func (p LoginPolicy) NeedsSudo(a Account) (program string, needed bool) {
 	if !p.isFreeBSD {
 		return SudoProgram, a.UID != 0

@@ -19,7 +19,7 @@ type FileTrust struct {
 	owners bool
 }
 
-// NewFileTrust returns the rules of a host.
+// NewFileTrust returns the rules that sshd applies to key files on a host with this configuration.
 func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
 	passwd, err := files.Stat("/etc/passwd")
 
@@ -35,12 +35,13 @@ func NewFileTrust(files Files, sshd accounts.SSHDConfig) FileTrust {
 // world-writable ~/.ssh.
 type UntrustedPath struct {
 	Path string
-	Info host.Info // has the wrong mode or owner
-	Err  error     // is set instead if those are unknown
+	Info host.Info // shows the wrong mode or owner
+	Err  error     // is set instead of Info if the path cannot be examined
 }
 
-// Distrusts returns why sshd ignores a key file, or nil. It reads the file as the user, and with
-// StrictModes nobody else may write to it or to its directories up to the home directory.
+// Distrusts returns the file or directory that makes sshd ignore a key file of the account, or nil if sshd accepts the
+// file. sshd reads the file with the user's permissions. With StrictModes, it also requires that only the user and root
+// can write to the file, and to its directories up to the home directory.
 func (t FileTrust) Distrusts(a Account, file string) *UntrustedPath {
 	for name := file; name != "/"; name = path.Dir(name) {
 		info, err := t.files.Stat(name)
@@ -62,7 +63,7 @@ func (t FileTrust) Distrusts(a Account, file string) *UntrustedPath {
 	return nil
 }
 
-// unreachable returns the directory above the home that the user certainly cannot pass, or nil.
+// unreachable returns a directory above the home directory that the user certainly cannot enter, or nil.
 func (t FileTrust) unreachable(a Account) *UntrustedPath {
 	for name := path.Dir(a.Home); name != "/"; name = path.Dir(name) {
 		info, err := t.files.Stat(name)

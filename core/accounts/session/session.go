@@ -1,5 +1,8 @@
-// Package session finds out through which login a process was started, from its ancestors in /proc. keel confirm uses
-// it to accept only a console, or an SSH login that is newer than the change.
+// Package session finds out through which login a process was started, from its ancestors in /proc.
+//
+// A [Session] is that chain of processes, and a [Moment] is the time at which a process started. Package
+// change/transaction uses them so that keel confirm accepts only a console, or an SSH login that is newer than the
+// change.
 package session
 
 import (
@@ -20,8 +23,8 @@ var errOldConnection = errors.New("this connection was opened before the change,
 // A Moment is a number of clock ticks since the boot, as in the starttime of proc_pid_stat(5).
 type Moment uint64
 
-// Now returns the current Moment. It starts a process, because /proc/uptime counts from another
-// time in some containers.
+// Now returns the current Moment. It starts a process and reads the start time of that process, because in some
+// containers /proc/uptime counts from a different point in time.
 func Now(ctx context.Context, run command.Runner) (Moment, error) {
 	out, err := run.Run(ctx, command.Cmd{Argv: []string{"cat", "/proc/self/stat"}, Query: true})
 	if err != nil {
@@ -75,7 +78,7 @@ func (p process) isSSHServer() bool {
 
 // isConsole reports whether p is login(1), or has a virtual console or a serial line as its terminal.
 func (p process) isConsole() bool {
-	consoles := []int{4, 5, 204, 229} // majors of tty and ttyS, console, ttyAMA, hvc
+	consoles := []int{4, 5, 204, 229} // major device numbers of tty and ttyS, console, ttyAMA, hvc
 	return p.name == "login" || slices.Contains(consoles, p.terminal>>8&0xfff)
 }
 
@@ -104,7 +107,7 @@ func Of(files accounts.Files, pid int) (s Session, err error) {
 	return s, nil
 }
 
-// processFile returns a file of a process with spaces between its words, or "" if it is unreadable.
+// processFile reads a file in /proc/PID, with NUL bytes replaced by spaces. It returns "" if the file is unreadable.
 func processFile(files accounts.Files, pid int, name string) string {
 	text, _ := files.Read("/proc/"+strconv.Itoa(pid)+"/"+name, 16<<20)
 	return strings.ReplaceAll(string(text), "\x00", " ")
@@ -115,8 +118,8 @@ func (s Session) OverSSH() bool {
 	return slices.ContainsFunc(s, func(p process) bool { return p.isSSHServer() || p.connection != nil })
 }
 
-// IsTyped reports whether the process was started from a command line at a terminal, wherever its output goes. That is
-// not so for the child of a script, or of a program such as Ansible.
+// IsTyped reports whether a person typed the command at a terminal, even if its output is redirected. It returns false
+// for the child of a script, or of a program such as Ansible.
 func (s Session) IsTyped() bool {
 	if len(s) == 0 || s[0].terminal == 0 {
 		return false
@@ -142,15 +145,16 @@ func (s Session) IsTyped() bool {
 	return false
 }
 
-// CheckProvesAccess returns an error unless the session shows that an administrator can get in
-// after the given moment: it is a console, or an SSH connection from another machine that is newer.
+// CheckProvesAccess returns an error unless the session proves that an administrator can still log in after the given
+// moment. A console proves that, and so does an SSH connection from another machine that was opened after that moment.
 func (s Session) CheckProvesAccess(after Moment) error {
 	server := slices.IndexFunc(s, process.isSSHServer)
 	if server >= 0 {
 		return s.checkConnection(server, after)
 	}
 
-	// A getty becomes login(1), so a parent other than systemd is a server such as tailscaled or telnetd.
+	// On a console, getty replaces itself with login(1), whose parent is then PID 1. Any other parent is a server such
+	// as tailscaled or telnetd.
 	login := slices.IndexFunc(s, func(p process) bool { return p.name == "login" })
 	isRemote := login >= 0 && login+1 < len(s) && s[login+1].pid != 1
 
@@ -168,7 +172,8 @@ func (s Session) CheckProvesAccess(after Moment) error {
 	return nil
 }
 
-// checkConnection checks the SSH connection that the process at index server belongs to.
+// checkConnection returns an error if the SSH connection of the process at index server comes from this host, or was
+// opened before the given moment.
 func (s Session) checkConnection(server int, after Moment) error {
 	for _, p := range s[:server] {
 		if p.connection == nil {
@@ -183,7 +188,7 @@ func (s Session) checkConnection(server int, after Moment) error {
 
 	accepted := s[server].started
 	if monitor := server + 1; monitor < len(s) && strings.Contains(s[monitor].title, "[priv]") {
-		accepted = s[monitor].started // the other process begins after the authentication
+		accepted = s[monitor].started // the monitor starts with the connection, its child only after authentication
 	}
 
 	if accepted < after {

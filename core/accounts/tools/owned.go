@@ -15,13 +15,14 @@ import (
 // searchTimeout bounds the search for the files of an account. On a busy host, even a minimal system takes a minute.
 const searchTimeout = 3 * time.Minute
 
-// FindOwned returns why the ID of the account must not be reused, or "" if no file has it.
+// FindOwned searches the host for files that belong to the account's ID. It returns the reason why the ID must not be
+// reused, such as the first file found, or "" if no file has that ID.
 func (r *Reversal) FindOwned(ctx context.Context, run command.Runner) string {
 	const withoutVolatile = "find . ( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run ) -prune -o"
 
 	defer wait.Announce(ctx, "look for files of "+r.String())()
 
-	argv := append(strings.Fields(withoutVolatile), "-"+r.Kind, r.Now[r.idKey()], "-print", "-quit") // it runs in the host's root
+	argv := append(strings.Fields(withoutVolatile), "-"+r.Kind, r.Now[r.idKey()], "-print", "-quit") // "." is the root
 	out, err := run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: searchTimeout})
 
 	switch {

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Native returns a runner that does with pw(8) what useradd and its relatives would, if the machine is FreeBSD.
-// Other commands pass unchanged.
+// Native returns a runner that translates useradd, usermod, userdel, groupadd and groupdel to pw(8) if the machine is
+// FreeBSD. All other commands, and all commands on Linux, run unchanged.
 func Native(run command.Runner, files *host.View) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		account, isTool := accountOf(c.Argv)
@@ -39,7 +39,7 @@ func pw(verb, name string, options ...string) command.Cmd {
 	return command.Cmd{Argv: append([]string{"pw", verb, "-n", name}, options...), Finish: true}
 }
 
-// A translation finds the commands of pw for one of the shadow suite.
+// A translation converts one command of the shadow suite, such as useradd, to the equivalent pw commands.
 type translation struct {
 	Account
 
@@ -86,7 +86,8 @@ func translate(files *host.View, account Account, argv []string) ([]command.Cmd,
 
 func (t translation) has(option string) bool { return slices.Contains(t.options, option) }
 
-// shared returns those of some options with a value that are given. pw reads them as the shadow suite does.
+// shared returns those of the named options that the command has, each with its value. Use it for options that mean the
+// same to pw as to the shadow suite.
 func (t translation) shared(names ...string) (options []string) {
 	for _, name := range names {
 		if at := slices.Index(t.options, name); at >= 0 {
@@ -103,10 +104,10 @@ func (t translation) useradd() ([]command.Cmd, error) {
 		return nil, err
 	}
 
-	// The default comment of pw is not empty.
+	// Always pass -c, because pw would otherwise set a default comment.
 	options := slices.Concat(id, t.shared("-g", "-G", "-s", "-d"), []string{"-c", t.after["comment"]})
 
-	// Unlike useradd, pw gives an existing directory a new owner and mode.
+	// Pass -m only if the home is missing. Unlike useradd, pw changes the owner and mode of an existing directory.
 	switch _, err := t.files.Lstat(t.after[homeKey]); {
 	case !t.has("-m"):
 	case host.IsMissing(err):
@@ -117,7 +118,8 @@ func (t translation) useradd() ([]command.Cmd, error) {
 
 	all := []command.Cmd{pw("useradd", t.Name, options...)}
 
-	// pw creates an empty mailbox, and the owner of a file is neither pruned nor undone.
+	// Delete the empty mailbox that pw creates. Keel does not remove a user who owns a file, so the mailbox would
+	// prevent pruning or undoing the account.
 	if _, err := t.files.Lstat(mailboxes); err == nil {
 		all = append(all, command.Cmd{Argv: []string{"find", path.Join(mailboxes, t.Name), "-type", "f", "-empty", "-delete"}})
 	}
@@ -127,7 +129,8 @@ func (t translation) useradd() ([]command.Cmd, error) {
 
 const mailboxes = "/var/mail"
 
-// usermod changes the memberships one by one. pw usermod -G would first take the user out of all groups, even wheel.
+// usermod translates usermod. It changes the memberships one by one, because pw usermod -G would first remove the user
+// from all groups, even from wheel.
 func (t translation) usermod() (all []command.Cmd) {
 	for _, group := range t.after.members() {
 		if t.before[memberPrefix+group] == "" {
@@ -151,7 +154,7 @@ func (t translation) usermod() (all []command.Cmd) {
 	return all
 }
 
-// withPassword makes pw usermod set a hash.
+// withPassword extends a pw usermod command so that it sets a password hash. The hash is passed on standard input.
 func withPassword(c command.Cmd, hash string) command.Cmd {
 	if hash == "" {
 		c.Argv = append(c.Argv, "-w", "none")
@@ -173,7 +176,7 @@ func (t translation) userdel() ([]command.Cmd, error) {
 			t.Name, other)
 	}
 
-	// With -V, pw leaves the mailbox and the crontab, as userdel does.
+	// With -V, pw keeps the mailbox and the crontab, as userdel does.
 	return []command.Cmd{{Argv: []string{"pw", "-V", "/etc", "userdel", "-n", t.Name}, Finish: true}}, nil
 }
 
@@ -195,7 +198,7 @@ func (t translation) groupdel() ([]command.Cmd, error) {
 	return []command.Cmd{pw("groupdel", t.Name)}, nil
 }
 
-// otherUserOfGroup returns a user besides the account whose primary group has its GID, or "".
+// otherUserOfGroup returns the name of another user whose primary group has the account's GID, or "" if there is none.
 func (t translation) otherUserOfGroup() string {
 	for _, user := range t.users {
 		if user[3] == t.before[gidKey] && t.Account != (Account{Kind: User, Name: user[0]}) {
@@ -206,8 +209,8 @@ func (t translation) otherUserOfGroup() string {
 	return ""
 }
 
-// idOption gives a new system account the highest free number below those of people, as useradd does. The lower ones
-// are reserved for packages.
+// idOption returns the option that sets the ID of a new account, if one is needed. A system account without an explicit
+// ID gets the highest free number below firstPerson, as with useradd. The low numbers are reserved for packages.
 func (t translation) idOption(option string) ([]string, error) {
 	const lowest = 100
 

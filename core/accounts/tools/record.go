@@ -14,10 +14,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// unknownID stands in a prediction for a number that the tool chooses.
+// unknownID is the placeholder in a prediction for a UID or GID that the tool will choose.
 const unknownID = "59999"
 
-// usermodKeys returns the options of useradd and usermod that set one field.
+// usermodKeys maps each option of useradd and usermod that sets one field to the key of that field in a State.
 func usermodKeys() map[string]string {
 	return map[string]string{"-u": uidKey, "-g": gidKey, "-c": "comment", "-d": homeKey, "-s": "shell"}
 }
@@ -38,7 +38,8 @@ func accountOf(argv []string) (a Account, ok bool) {
 	return a, false
 }
 
-// Predict returns what a command would do to an account, or nil if it is not one of the tools.
+// Predict returns the change that a command such as useradd would make to an account. It returns nil for any command
+// other than useradd, usermod, userdel, groupadd and groupdel.
 func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
 	a, ok := accountOf(argv)
 	if !ok {
@@ -73,7 +74,8 @@ func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
 	return &host.AccountState{Kind: a.Kind, Name: a.Name, Before: before, After: after, Predicted: true}, err
 }
 
-// lockOf returns the prefix that disables a password. That of pw lock would also disable the user's keys.
+// lockOf returns the prefix that disables a password hash on this machine. On FreeBSD, this is not the prefix that pw
+// lock uses, because that would also disable the user's keys.
 func lockOf(files accounts.Files) string {
 	if accounts.UsesPW(files) {
 		return "*"
@@ -97,7 +99,7 @@ func (s State) applyOptions(files accounts.Files, options []string) error {
 			s[passwordKey] = cmp.Or(accounts.WithoutLock(s[passwordKey]), "*")
 		case option == "-U":
 			s.set(passwordKey, strings.TrimPrefix(s[passwordKey], "!"))
-		case i == len(options)-1: // the others have a value
+		case i == len(options)-1: // all remaining options need a value
 		case option == "-G":
 			if !slices.Contains(options, "-a") {
 				maps.DeleteFunc(s, func(key, _ string) bool { return strings.HasPrefix(key, memberPrefix) })
@@ -119,8 +121,8 @@ func (s State) applyOptions(files accounts.Files, options []string) error {
 	return err
 }
 
-// Recording returns a runner that tells a recorder what each of the tools is about to change, and what it
-// has changed.
+// Recording returns a runner that records each change that useradd and the related tools make, as Record does. It also
+// records the home directory that useradd creates. Other commands run without a record.
 func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) (out []byte, err error) {
 		change, err := Predict(tree, c.Argv)
@@ -146,7 +148,8 @@ func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Ru
 	})
 }
 
-// Record tells a recorder about an intended change, makes it, and then records its result, also after an error.
+// Record records the intended change to an account, calls change to make it, and then records the actual result. The
+// result is recorded even if change fails.
 func Record(
 	ctx context.Context,
 	files accounts.Files,
@@ -170,7 +173,8 @@ func Record(
 	return errors.Join(changeErr, err)
 }
 
-// newHome returns the home that useradd is about to create, and then the files that it copies there. It may be nil.
+// newHome returns the path of the home directory that useradd is about to create, followed by the paths of the files
+// that useradd copies there. It returns nil if the command creates no home directory.
 func newHome(tree *host.View, argv []string, change *host.AccountState) []string {
 	if argv[0] != "useradd" || !slices.Contains(argv, "-m") {
 		return nil
@@ -178,7 +182,7 @@ func newHome(tree *host.View, argv []string, change *host.AccountState) []string
 
 	home := change.After[homeKey]
 	if !slices.Contains(argv, "-d") {
-		home, _ = accounts.Home(tree, change.Name) // after an error, it is the usual one
+		home, _ = accounts.Home(tree, change.Name) // after an error, Home returns the usual directory
 	}
 
 	if _, err := tree.Lstat(home); !host.IsMissing(err) {
@@ -193,7 +197,7 @@ func newHome(tree *host.View, argv []string, change *host.AccountState) []string
 	return copiesOf(tree, skeleton, home)
 }
 
-// pwSkeleton has files such as dot.profile, which pw copies to .profile.
+// pwSkeleton is FreeBSD's template for home directories. It has files such as dot.profile, which pw copies to .profile.
 const pwSkeleton = "/usr/share/skel"
 
 // copiesOf returns the paths that copying a template to name creates.
@@ -201,7 +205,7 @@ func copiesOf(tree *host.View, template, name string) []string {
 	all := []string{name}
 
 	if info, err := tree.Lstat(template); err == nil && info.IsDir() {
-		entries, _ := tree.List(template) // an undo then names the directory as not empty
+		entries, _ := tree.List(template) // after an error, an undo reports the directory as not empty
 		for _, entry := range entries {
 			copied := entry
 			if strings.HasPrefix(template, pwSkeleton) && strings.HasPrefix(entry, "dot.") {

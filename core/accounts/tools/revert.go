@@ -18,15 +18,15 @@ type Reversal struct {
 	Account
 	Now  State
 	Want State
-	// Overwrites names the fields whose later changes would be lost.
+	// Overwrites names the fields that someone has changed since, and whose new values the reversal would overwrite.
 	Overwrites []string
 
 	usesPW bool
 	lock   string // see lockOf
 }
 
-// Reverse plans how to undo a change to an account. Fields that the change left alone stay as they are. It fails if
-// the account has been removed since, or if its name or number belongs to another one now.
+// Reverse plans how to undo a change to an account. Fields that the change did not touch keep their current values.
+// Reverse fails if the account has been removed since, or if its name or number now belongs to another account.
 func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err error) {
 	r.Account = AccountOf(change)
 	r.usesPW = accounts.UsesPW(files)
@@ -90,7 +90,8 @@ func (r *Reversal) planCreation(before State) {
 		return
 	}
 
-	// An interrupted reversal has created the account, but has not set its password or its ages.
+	// An interrupted reversal may have created the account without setting its password or its password ages. Those
+	// fields are not someone else's changes, unless the account has a different password by now.
 	hasOtherPassword := r.Now[passwordKey] != r.lock && r.Now[passwordKey] != before[passwordKey]
 
 	for _, key := range r.Now.differences(before) {
@@ -111,7 +112,8 @@ func (r *Reversal) planFields(before, after State) {
 	}
 }
 
-// fitToOthers drops the memberships of accounts that are gone, and fails if another one has taken the number.
+// fitToOthers adjusts r.Want to the other accounts that exist now. It drops memberships whose user or group no longer
+// exists, and fails if another account has taken the UID or GID to restore.
 func (r *Reversal) fitToOthers(files accounts.Files) error {
 	peers, err := readTable(files, r.files(files)[0])
 	if err != nil {
@@ -146,7 +148,8 @@ func (r *Reversal) fitToOthers(files accounts.Files) error {
 	return err
 }
 
-// Keep leaves some fields as they are. The account is then not removed.
+// Keep excludes fields from the reversal, so that they keep their current values. If the reversal would remove the
+// account, keeping any field keeps the whole account.
 func (r *Reversal) Keep(fields ...string) {
 	if !r.Want.Exists() && len(fields) > 0 {
 		r.Want = r.Now
@@ -158,7 +161,8 @@ func (r *Reversal) Keep(fields ...string) {
 	}
 }
 
-// Lock makes the account stay, without its memberships and with a locked password.
+// Lock changes the plan so that the account is disabled instead of removed. The account loses its memberships, and a
+// user's password is locked.
 func (r *Reversal) Lock() {
 	r.Want = maps.Clone(r.Now)
 	maps.DeleteFunc(r.Want, func(key, _ string) bool { return strings.HasPrefix(key, memberPrefix) })
@@ -168,7 +172,8 @@ func (r *Reversal) Lock() {
 	}
 }
 
-// Grants returns the fields by which a user would gain a primary group of others, a password or a login shell.
+// Grants returns the fields whose reversal would give a user more access: a primary group other than the user's own, a
+// password that is not locked, or a login shell.
 func (r *Reversal) Grants() []string {
 	grants := map[string]bool{
 		gidKey:      r.Want[gidKey] != r.Now[ownGroupKey],
@@ -180,7 +185,7 @@ func (r *Reversal) Grants() []string {
 }
 
 // Commands returns the commands, such as usermod, that change the account from Now to Want. Run them with a Native
-// runner. The hash of a password is never an argument.
+// runner. A password hash never appears in their arguments.
 func (r *Reversal) Commands() []command.Cmd {
 	switch {
 	case maps.Equal(r.Now, r.Want):
@@ -198,7 +203,7 @@ func (r *Reversal) Commands() []command.Cmd {
 	}
 }
 
-// onlyLocksPassword reports whether that is the only change to the files that have the hashes.
+// onlyLocksPassword reports whether locking the password is the only change to shadow or master.passwd.
 func (r *Reversal) onlyLocksPassword() bool {
 	differs := func(key string) bool { return key != passwordKey && r.Now[key] != r.Want[key] }
 
@@ -228,7 +233,8 @@ func (r *Reversal) groupCommands() (all []command.Cmd) {
 	}
 }
 
-// removeUser takes the groups away first, because userdel fails while the user has a process.
+// removeUser returns the commands that delete the user. They remove the memberships first, so that the user loses them
+// even if userdel fails, as it does while the user has a process.
 func (r *Reversal) removeUser() (all []command.Cmd) {
 	if len(r.Now.members()) > 0 {
 		all = append(all, tool(r.Name, "usermod", "-G", ""))
@@ -237,7 +243,8 @@ func (r *Reversal) removeUser() (all []command.Cmd) {
 	return slices.Concat(all, []command.Cmd{tool(r.Name, "userdel")}, r.ownGroup())
 }
 
-// ownGroup creates the group with the name of the user, if it must exist and does not.
+// ownGroup returns the command that creates the group named after the user, if Want has such a group. The command does
+// nothing if the group exists.
 func (r *Reversal) ownGroup() []command.Cmd {
 	if r.Want[ownGroupKey] == "" {
 		return nil
@@ -254,7 +261,8 @@ func (r *Reversal) useradd() []string {
 	return []string{"useradd", "-M"}
 }
 
-// userCommand completes useradd or usermod with the fields that differ.
+// userCommand completes a useradd or usermod command with an option for each field that differs. It returns nil for a
+// usermod with nothing to change.
 func (r *Reversal) userCommand(argv ...string) []command.Cmd {
 	keys := usermodKeys()
 
@@ -300,8 +308,8 @@ func (r *Reversal) shadowCommands() (all []command.Cmd) {
 	return append(all, tool(r.Name, chage...))
 }
 
-// Combine returns one change with the effect of several to the same account, oldest first. What someone else
-// did between them is not part of it.
+// Combine merges several changes to the same account, given oldest first, into one change with the same effect. The
+// result does not include what someone else changed between them.
 func Combine(changes []*host.AccountState) (sum *host.AccountState) {
 	for i, next := range changes {
 		hasResult := next.Predicted && i+1 < len(changes) && !changes[i+1].Predicted

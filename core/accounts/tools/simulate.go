@@ -9,8 +9,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Simulate makes in a draft the changes that a command would make on the host: those of Predict, the numbers that the
-// tool chooses, a user's own group, and a new home. It does nothing unless the command is one of the tools.
+// Simulate stages in a draft the changes that a command such as useradd would make on the host. Beyond the result of
+// Predict, it stages the IDs that the tool would choose, the user's own group, and a new home directory. It does
+// nothing for a command that Predict does not know.
 func Simulate(draft *host.Draft, argv []string) error {
 	change, err := Predict(draft, argv)
 	if change == nil || err != nil {
@@ -49,7 +50,7 @@ const (
 	primaryColumn = 3
 )
 
-// chooseIDs replaces each unknownID of a new account.
+// chooseIDs replaces each unknownID of a new account with the number that useradd or groupadd would choose.
 func chooseIDs(change *host.AccountState, users, groups table, isSystem bool) {
 	after := State(change.After)
 
@@ -96,7 +97,8 @@ func (t table) freeID(isSystem bool) string {
 	return strconv.Itoa(next)
 }
 
-// isAloneInOwnGroup reports whether userdel removes the group with the name of a user.
+// isAloneInOwnGroup reports whether the user's primary group is named after the user, and has no other users. userdel
+// then removes that group too.
 func isAloneInOwnGroup(user *host.AccountState, users, groups table) bool {
 	group := groups.row(user.Name)
 	if group == nil || group[idColumn] != user.Before[gidKey] {
@@ -116,7 +118,7 @@ func stageHome(draft *host.Draft, argv []string, user *host.AccountState) {
 	}
 
 	uid, _ := strconv.Atoi(user.After[uidKey])
-	gid, _ := strconv.Atoi(user.After[gidKey]) // it is a name if the group is missing
+	gid, _ := strconv.Atoi(user.After[gidKey]) // the value is a name, not a number, if the group is missing
 
 	draft.Stage(paths[0], host.Fingerprint{Mode: fs.ModeDir | 0o755, UID: uid, GID: gid}, nil)
 

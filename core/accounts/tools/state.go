@@ -1,5 +1,8 @@
-// Package tools predicts, records and reverts what useradd, usermod, userdel, groupadd and groupdel do to one
-// account. It reads the account files, but only the tools of the shadow suite change them, or pw(8) on FreeBSD.
+// Package tools predicts, records and reverts what useradd, usermod, userdel, groupadd and groupdel do to one account.
+// It reads the account files, but only the tools of the shadow suite change them, or pw(8) on FreeBSD.
+//
+// An [Account] names a user or a group, a [State] holds its fields, and a [Reversal] is the plan to restore an earlier
+// State. The user handler and the packages in core/change call this package.
 package tools
 
 import (
@@ -24,7 +27,7 @@ const (
 	shadowFile = "/etc/shadow"
 	groupFile  = "/etc/group"
 
-	// maxFile limits each of them, in bytes.
+	// maxFile limits the size of each account file, in bytes.
 	maxFile = 16 << 20
 
 	// firstPerson and lastPerson are the default UID_MIN and UID_MAX of login.defs(5).
@@ -35,7 +38,7 @@ const (
 // IsPerson reports whether a UID is in the range from which useradd chooses for people.
 func IsPerson(uid int) bool { return uid >= firstPerson && uid <= lastPerson }
 
-// IsAccountFile reports whether a path is one that State describes.
+// IsAccountFile reports whether path is passwd, shadow, group or master.passwd, from which a State is read.
 func IsAccountFile(path string) bool {
 	return path == passwdFile || path == shadowFile || path == groupFile || path == accounts.MasterPasswd
 }
@@ -65,19 +68,21 @@ const (
 	passwordKey = "password"
 	changedKey  = "password date"
 
-	// Of master.passwd(5). The times are in Unix seconds.
+	// Fields of master.passwd(5). The times are in Unix seconds.
 	classKey    = "login class"
 	deadlineKey = "password deadline"
 	endKey      = "expiry time"
 
-	// memberPrefix is followed by a group of the user, or a user in the group.
+	// memberPrefix begins the key of a membership. The rest of the key is a group name in the State of a user, and a
+	// user name in the State of a group.
 	memberPrefix = "member "
-	// ownGroupKey has the GID of the group with the name of a user, which useradd and userdel also change.
-	// It is set even if the user does not exist.
+	// ownGroupKey holds the GID of the group that is named after a user, which useradd and userdel also change. It is
+	// set even if the user does not exist.
 	ownGroupKey = "own group"
 )
 
-// columns returns the key for each field of a file after the name, or "" for one that a State omits.
+// columns returns the State key for each field of an account file, starting after the name. A field that a State omits
+// has the key "".
 func columns(file string) []string {
 	switch file {
 	case passwdFile:
@@ -91,13 +96,13 @@ func columns(file string) []string {
 	}
 }
 
-// shadowKeys returns the keys of the files that have the hashes.
+// shadowKeys returns the keys of the fields in shadow and master.passwd.
 func shadowKeys() []string { return slices.Concat(columns(shadowFile), columns(accounts.MasterPasswd)) }
 
-// Exists reports whether there is such an account.
+// Exists reports whether the account exists.
 func (s State) Exists() bool { return s[gidKey] != "" }
 
-// UID returns the number of a user.
+// UID returns the UID of a user, or "" for a group or a missing user.
 func (s State) UID() string { return s[uidKey] }
 
 // IsLocked reports whether a user cannot log in with a password.
@@ -141,7 +146,7 @@ func (s State) differences(other State) []string {
 	return slices.DeleteFunc(slices.Compact(keys), func(key string) bool { return s[key] == other[key] })
 }
 
-// A table is an account file, as fields by line.
+// A table is a parsed account file, with the fields of each line.
 type table [][]string
 
 func readTable(files accounts.Files, file string) (t table, err error) {
@@ -159,7 +164,7 @@ func readTable(files accounts.Files, file string) (t table, err error) {
 	return t, nil
 }
 
-// row returns the first line of a name, or nil.
+// row returns the fields of the first line for an account name, or nil.
 func (t table) row(name string) []string {
 	for _, row := range t {
 		if row[0] == name {
@@ -182,7 +187,7 @@ func (a Account) files(machine accounts.Files) []string {
 	}
 }
 
-// Read returns the present state. It fails if a file is unreadable.
+// Read returns the current State of the account. It fails if an account file is unreadable.
 func (a Account) Read(files accounts.Files) (State, error) {
 	s := State{}
 
@@ -216,7 +221,7 @@ func (a Account) Read(files accounts.Files) (State, error) {
 	return s, err
 }
 
-// noteGroup adds what a line of group(5) says about the account.
+// noteGroup adds to s what one line of group(5) says about the account: its memberships, and a user's own group.
 func (a Account) noteGroup(s State, group []string) {
 	members := accounts.Members(group)
 
@@ -248,7 +253,7 @@ func (a Account) Stage(draft *host.Draft, s State) error {
 
 			return append(t, a.row(file, s))
 		})
-		if err != nil && !errors.Is(err, fs.ErrPermission) { // only root reads the hashes
+		if err != nil && !errors.Is(err, fs.ErrPermission) { // only root can read the file with the hashes
 			return err
 		}
 	}
@@ -276,7 +281,8 @@ func (a Account) row(file string, s State) []string {
 	return row
 }
 
-// withMemberships returns the groups with a user in exactly those of s.
+// withMemberships edits the group table so that the user is a member of exactly the groups in s. It also adds the
+// user's own group if that is missing.
 func (a Account) withMemberships(groups table, s State) table {
 	for _, group := range groups {
 		members := slices.DeleteFunc(accounts.Members(group), func(name string) bool { return name == a.Name })
@@ -311,7 +317,7 @@ func stageTable(draft *host.Draft, file string, edit func(table) table) error {
 	return nil
 }
 
-// Describe lists the differences between two states for a person. It shows no password.
+// Describe lists the differences between two states as lines for people to read. It never shows a password hash.
 func Describe(before, after State) (lines []string) {
 	bothExist := before.Exists() && after.Exists()
 

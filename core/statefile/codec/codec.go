@@ -1,8 +1,8 @@
-// Package codec is the encoding of Keel's stored records: a JSON object whose first key is the
-// version of its format.
+// Package codec encodes and decodes Keel's stored records. A record is a JSON object whose first key is the version of
+// its format.
 //
-// Use package statefile instead. This package is separate only because core/host, on which
-// statefile stands, stores the undo log.
+// Use package statefile instead. This package is separate only to avoid an import cycle: statefile imports core/host,
+// and core/host needs this encoding for the undo log.
 package codec
 
 import (
@@ -22,7 +22,7 @@ const versionPrefix = `{"` + VersionKey + `":`
 // A NewerError reports a record that a later release of Keel wrote.
 type NewerError struct {
 	Name      string // the path or key of the record
-	Version   int    // of the record
+	Version   int    // the format version of the record
 	Supported int    // the highest version that this build reads
 }
 
@@ -86,7 +86,7 @@ func CheckVersion(name string, data []byte, supported int) error {
 	}
 }
 
-// findVersion returns 0 if data has no version.
+// findVersion returns the format version of a record, or 0 if data has none.
 func findVersion(data []byte) int {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	if token, err := decoder.Token(); err != nil || token != json.Delim('{') {
@@ -150,7 +150,8 @@ func unmarshalStrict(data []byte, into any) error {
 
 // withoutVersion removes the version from a record.
 func withoutVersion(data []byte) ([]byte, error) {
-	// Encode puts it first. That spares a store with many records two passes over each.
+	// Fast path: Encode puts the version first, so it can be cut off without decoding and encoding the record again.
+	// That matters for a store with many records.
 	if rest, found := bytes.CutPrefix(data, []byte(versionPrefix)); found && json.Valid(data) {
 		if members, found := bytes.CutPrefix(bytes.TrimLeft(rest, "0123456789"), []byte(",")); found {
 			return append([]byte("{"), members...), nil
