@@ -109,6 +109,10 @@ func (r *reading) run(ctx context.Context) (loaded, error) {
 		return loaded{warnings: logged.warnings}, err
 	}
 
+	if r.Purpose == ToConvert {
+		logged.warnings = append(logged.warnings, r.writableReferences(project)...)
+	}
+
 	return loaded{project: project, warnings: logged.warnings}, nil
 }
 

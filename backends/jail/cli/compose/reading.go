@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,6 +28,11 @@ type reading struct {
 
 	streams  map[string][]byte // see readStreams
 	boundary boundary          // set once the project's directory is known
+
+	// referenced lists the files behind include and extends, with the env files of the includes. Their content can
+	// reach any service. outside lists those of them that lie outside the boundary.
+	referenced []string
+	outside    []string
 
 	// These are for checkSettled.
 	began time.Time
@@ -120,6 +126,13 @@ func (r *reading) readVariables(
 	}
 
 	if err := dotenv.ParseWithFormat(bytes.NewReader(content), file.Path, into, lookup, file.Format); err != nil {
+		// In A=${B:?${PASSWORD}}, the file's author chooses the rest of the message.
+		const missing = "is missing a value"
+
+		if before, _, isMissing := strings.Cut(err.Error(), missing); isMissing {
+			err = errors.New(before + missing)
+		}
+
 		return withoutValue(err)
 	}
 
@@ -191,7 +204,8 @@ func (r *reading) readServiceFiles(ctx context.Context, project *types.Project) 
 // admitFilesOf records in a label which files outside the project a service gets.
 func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceConfig) error {
 	var errs []error
-	var outside []string
+
+	outside := slices.Clone(r.outside)
 
 	admit := func(key, file string) {
 		if file == "" {

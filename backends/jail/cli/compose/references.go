@@ -17,6 +17,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
 const extendsKey = "extends.file"
@@ -121,10 +123,13 @@ func (r *references) visit(ctx context.Context, to reference, variables types.Ma
 
 	r.visited[this] = true
 
-	if _, err := r.admit(to.key, to.file); err != nil {
+	isOutside, err := r.admit(to.key, to.file)
+	if err != nil {
 		r.errs = append(r.errs, err)
 		return
 	}
+
+	r.record(to.file, isOutside)
 
 	content, err := r.readYAML(ctx, to.key, to.file)
 	r.errs = append(r.errs, err)
@@ -133,14 +138,50 @@ func (r *references) visit(ctx context.Context, to reference, variables types.Ma
 }
 
 func (r *references) visitEnvFile(ctx context.Context, key, file string) {
-	_, err := r.admit(key, file)
+	isOutside, err := r.admit(key, file)
 	if err == nil {
 		_, err = r.read(ctx, key, file)
+	}
+
+	if err == nil {
+		r.record(file, isOutside)
 	}
 
 	if !errors.Is(err, fs.ErrNotExist) { // the library knows whether the file is required
 		r.errs = append(r.errs, err)
 	}
+}
+
+func (r *references) record(file string, isOutside bool) {
+	if slices.Contains(r.referenced, file) {
+		return
+	}
+
+	r.referenced = append(r.referenced, file)
+
+	if isOutside {
+		r.outside = append(r.outside, file)
+	}
+}
+
+// writableReferences returns a warning for each service that can change an included or extended file. Such a service
+// decides what the next deployment runs, and with which privileges.
+func (r *reading) writableReferences(project *types.Project) (warnings []Finding) {
+	for _, name := range sortedKeys(project.Services) {
+		for _, mount := range project.Services[name].Volumes {
+			isInMount := func(file string) bool { return rootfs.Within(realPath(file), realPath(mount.Source)) }
+
+			index := slices.IndexFunc(r.referenced, isInMount)
+			if mount.Type == types.VolumeTypeBind && !mount.ReadOnly && index >= 0 {
+				warnings = append(warnings, Finding{
+					Key:  "services." + name + ".volumes",
+					Text: "lets the service change " + r.referenced[index] + ", and so what the next up deploys: move that file, or mount it with :ro",
+				})
+			}
+		}
+	}
+
+	return warnings
 }
 
 // locate returns the absolute path of a file that a Compose file names.
