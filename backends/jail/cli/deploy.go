@@ -72,7 +72,12 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 		d.recreate = objects.IDs()
 	}
 
+	// The flag is accepted for a Secret only because it may be meant for a Jail of the same command.
+	hasStrayNode := d.server.Node != "" && len(objects.OfKind(apijail.Kind)) == 0
+
 	switch {
+	case hasStrayNode:
+		d.refuse(d.allRefused(usage("--node only applies to a Jail, because a cluster stores a Secret for all nodes: leave it out")))
 	case !isComplete && !results.DryRun:
 		d.refuse(nil)
 	case len(objects) > 1, len(d.server.login) > 0: // the agent could not pull with it later

@@ -75,8 +75,8 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 		return err
 	}
 
-	// Without setuid and file capabilities, because the copy belongs to this user.
-	mode := fs.FileMode(h.Mode).Perm()
+	// The copy belongs to this user, so the jail may not make it setuid, give it capabilities, or let others write to it.
+	mode := fs.FileMode(h.Mode).Perm() &^ 0o022
 
 	switch {
 	case h.Typeflag == tar.TypeDir:

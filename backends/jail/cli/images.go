@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -163,16 +162,12 @@ func importImage(ctx context.Context, env plugin.Env, s any) error {
 	}
 
 	ref := env.Args[0]
-	archive := env.In
-	if env.Args[1] != "-" {
-		file, err := os.Open(env.Args[1])
-		if err != nil {
-			return &report.ExitError{Code: report.ExitUnreadable, Err: err}
-		}
-		defer file.Close() //nolint:errcheck // read-only
 
-		archive = file
+	archive, err := s.(*Client).openArchive(ctx, env.Args[1], env.In)
+	if err != nil {
+		return err
 	}
+	defer archive.Close() //nolint:errcheck // read-only
 
 	res, err := s.(*Client).send(ctx, jailapi.ImportImage, ref, "", archive)
 	if err != nil {

@@ -3,16 +3,20 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A localPath is a path on this machine, without symlinks, to or from which data of a jail is copied.
@@ -21,6 +25,8 @@ import (
 type localPath struct {
 	base string
 	rest string // relative; "." for base itself
+
+	isInMount bool // a jail can write to base, or once could
 }
 
 // findLocalPath resolves a local path. It refuses one that passes through a symlink in a directory where a jail can
@@ -49,7 +55,8 @@ func resolveLocalPath(name string, jails []*apijail.Jail) (localPath, error) {
 			return localPath{}, err
 		}
 
-		name = rootfs.Follow(dir).Target + "/" + name
+		// The shell's working directory may lie behind a planted symlink too.
+		name = dir + "/" + name
 	}
 
 	lookup := rootfs.Follow(name)
@@ -62,13 +69,77 @@ func resolveLocalPath(name string, jails []*apijail.Jail) (localPath, error) {
 	}
 
 	base := permission.WritableAbove(lookup.Target, jails)
-	if base == "" {
+	isInMount := base != ""
+
+	if !isInMount {
 		base = path.Dir(lookup.Target)
 	}
 
 	rest, err := filepath.Rel(base, lookup.Target)
 
-	return localPath{base: base, rest: rest}, err
+	return localPath{base: base, rest: rest, isInMount: isInMount}, err
+}
+
+// openArchive opens a local file whose content will become visible to a jail. The name "-" stands for stdin.
+func (c *Client) openArchive(ctx context.Context, name string, stdin io.Reader) (io.ReadCloser, error) {
+	if name == "-" {
+		return io.NopCloser(stdin), nil
+	}
+
+	local, err := c.findLocalPath(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+
+	var file *os.File
+
+	if local.isInMount {
+		file, err = local.open()
+	} else {
+		file, err = os.Open(name) // it may be a pipe, as from the shell's <(command)
+	}
+
+	if err != nil {
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+
+	return file, nil
+}
+
+// open opens the regular file at the path.
+func (p localPath) open() (file *os.File, err error) {
+	err = p.inParent(p.rest, func(dir *os.Root, base string) error {
+		listed, err := dir.Lstat(base)
+		if err != nil {
+			return err
+		}
+
+		if !listed.Mode().IsRegular() {
+			return fmt.Errorf("%s is not a regular file: check it with ls -l", document.Quote(path.Join(p.base, p.rest)))
+		}
+
+		file, err = openListed(dir, base, listed)
+
+		return err
+	})
+
+	return file, err
+}
+
+// openListed opens the regular file that listed describes, and fails if a jail has replaced the file since.
+func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error) {
+	file, err := dir.OpenFile(base, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be a FIFO by now
+	if err != nil {
+		return nil, err
+	}
+
+	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, listed) {
+		_ = file.Close() // read-only
+
+		return nil, fmt.Errorf("%s was replaced while it was copied: try again", document.Quote(path.Join(dir.Name(), base)))
+	}
+
+	return file, nil
 }
 
 // inParent opens the directory that contains name, which is relative to the base. It passes that directory to use,

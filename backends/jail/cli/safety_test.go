@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +18,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // runOn runs a command of two words with its arguments. Flags are named like their fields, as in --Yes.
@@ -150,6 +153,55 @@ func TestVolumeExport_followsNoPlantedSymlink(t *testing.T) {
 
 	if err := runOn(t, contextFile, "volume export data "+mounted+"/a.tar"); err != nil {
 		t.Errorf("beside the symlink: %v", err)
+	}
+}
+
+func TestImports_followNoPlantedSymlink(t *testing.T) {
+	mounted := t.TempDir()
+	private := t.TempDir()
+
+	must.NoError(t, os.WriteFile(private+"/other.tar", nil, 0o600))
+	must.NoError(t, os.WriteFile(mounted+"/own.tar", nil, 0o600))
+	must.NoError(t, os.Symlink(private+"/other.tar", mounted+"/link.tar"))
+	must.NoError(t, os.Symlink(private, mounted+"/backups"))
+	must.NoError(t, syscall.Mkfifo(mounted+"/fifo.tar", 0o600))
+
+	spec := &apijail.Jail{Spec: apijail.Spec{Volumes: []apijail.Volume{{HostPath: mounted}}}}
+	agent := agentWith(jailapi.JailStatus{Record: jailapi.Record{Spec: spec}})
+	socket := listen(t, agent)
+
+	t.Chdir(mounted + "/backups")
+
+	for file, want := range map[string]string{
+		mounted + "/own.tar":           "<nil>",
+		private + "/other.tar":         "<nil>",
+		"/dev/null":                    "<nil>",
+		mounted + "/link.tar":          "planted",
+		mounted + "/backups/other.tar": "planted",
+		"other.tar":                    "planted",
+		mounted + "/fifo.tar":          "not a regular file",
+	} {
+		for _, command := range []string{"volume import data ", "image import base/x "} {
+			if _, err := runLine(t.Context(), command+file+" --socket="+socket); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s%s: got %v, want %s", command, file, err, want)
+			}
+		}
+	}
+}
+
+func TestApply_refusesANodeForSecretsAlone(t *testing.T) {
+	contextFile, take := recordRequests(t)
+	kind := cli.Kinds()[0]
+
+	s := kind.Settings().(*cli.Client)
+	s.Context = contextFile
+	s.Node = "node-1"
+
+	doc := read(t, "db.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {a: b}}")
+
+	result := contract.ApplyOne(t.Context(), kind, plugin.Env{Settings: s, Err: io.Discard}, doc, false)
+	if request := take(); request != "" || !strings.Contains(fmt.Sprint(result.Err), "--node only applies") {
+		t.Errorf("got %v after the request %q", result.Err, request)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -300,16 +299,11 @@ func importVolume(ctx context.Context, env plugin.Env, settings any) error {
 		return usage("specify a volume and a file: keel volume import NAME FILE")
 	}
 
-	archive := env.In
-	if env.Args[1] != "-" {
-		file, err := os.Open(env.Args[1])
-		if err != nil {
-			return &report.ExitError{Code: report.ExitUnreadable, Err: err}
-		}
-		defer file.Close() //nolint:errcheck // read-only
-
-		archive = file
+	archive, err := s.openArchive(ctx, env.Args[1], env.In)
+	if err != nil {
+		return err
 	}
+	defer archive.Close() //nolint:errcheck // read-only
 
 	query := url.Values{"replace": {strconv.FormatBool(s.Replace)}}
 

@@ -2,17 +2,12 @@ package cli
 
 import (
 	"archive/tar"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
-	"syscall"
 
 	"github.com/moby/go-archive"
-
-	"github.com/tlspu/keel/api/document"
 )
 
 // findSource resolves the local path of an upload. As with cp, a symlink at the end of the path is copied itself, and
@@ -120,15 +115,11 @@ func packDirectory(out *tar.Writer, parent *os.Root, base, name string) error {
 
 // packContent copies the regular file that listed describes.
 func packContent(out io.Writer, dir *os.Root, base string, listed fs.FileInfo) error {
-	file, err := dir.OpenFile(base, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be a FIFO by now
+	file, err := openListed(dir, base, listed)
 	if err != nil {
 		return err
 	}
 	defer file.Close() //nolint:errcheck // read-only
-
-	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, listed) {
-		return fmt.Errorf("%s was replaced while it was copied: try again", document.Quote(path.Join(dir.Name(), base)))
-	}
 
 	_, err = io.CopyN(out, file, listed.Size())
 
