@@ -36,7 +36,14 @@ func FstabPaths(line string) (paths []string) {
 	// (LABEL=x) and a ZFS dataset may contain a slash too, but are not paths.
 	isRelativeFile := strings.Contains(source, "/") && !strings.ContainsAny(source, ":=") && fields[2] != "zfs"
 
+	isUnion := path.IsAbs(source) && strings.Contains(source, ":/") && !slices.ContainsFunc(options, needsFile)
+
 	switch {
+	case isUnion: // the branches of a union, as in /disk1=RW:/disk2
+		for branch := range strings.SplitSeq(source, ":") {
+			dir, _, _ := strings.Cut(branch, "=")
+			paths = append(paths, dir)
+		}
 	case path.IsAbs(source), slices.ContainsFunc(options, needsFile):
 		paths = append(paths, source)
 	case isRelativeFile:

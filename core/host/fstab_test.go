@@ -22,6 +22,9 @@ func TestFstabPaths(t *testing.T) {
 		"home/u/image /b ext4 rw":                "/b|/home/u/image",
 		"bindfs#/srv/a /b fuse rw":               "/b|/srv/a",
 		"/dev/sda /b xfs logdev=/srv/log":        "/b|/dev/sda|/srv/log",
+		"/c=RW:/d /b fuse.mergerfs rw":           "/b|/c|/d",
+		"/c:/d /b none bind":                     "/b|/c:/d",
+		"/dev/pci-0:1 /b ext4 rw":                "/b|/dev/pci-0:1",
 		"tank/data /b zfs rw":                    "/b",
 		"server:/export /b nfs rw":               "/b",
 	} {
