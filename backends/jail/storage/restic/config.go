@@ -116,7 +116,13 @@ func (c Config) LocalPath() string {
 // Fingerprint returns a short hash of the repository's location. Credentials in a URL do not affect the hash.
 func (c Config) Fingerprint() string {
 	location := c.variables[apijail.RepositoryKey]
-	sum := sha256.Sum256(location[bytes.LastIndexByte(location, '@')+1:])
+
+	// In a directory such as /mnt/disk1/@backups, the @ ends no credentials.
+	if c.LocalPath() == "" {
+		location = location[bytes.LastIndexByte(location, '@')+1:]
+	}
+
+	sum := sha256.Sum256(location)
 
 	return fmt.Sprintf("%x", sum[:8])
 }

@@ -142,6 +142,10 @@ func TestConfig_describesTheLocation(t *testing.T) {
 		t.Error("the fingerprint could confirm the guess of a password")
 	}
 
+	if at("/mnt/one/@backups").Fingerprint() == at("/mnt/two/@backups").Fingerprint() {
+		t.Error("two directories with an @ have the same fingerprint")
+	}
+
 	if remote.Fingerprint() == at("rest:http://user:one@host/b").Fingerprint() {
 		t.Error("two repositories have one fingerprint")
 	}
