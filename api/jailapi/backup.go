@@ -22,6 +22,8 @@ type Backup struct {
 	Volume  string    `json:"volume" yaml:"volume"`
 	Created time.Time `json:"created" yaml:"created"`
 	Host    string    `json:"host" yaml:"host"`
+	// Machine identifies the host, whose name may change, for example when it joins a cluster.
+	Machine string `json:"machine" yaml:"machine"`
 	// Series and Epoch are the VolumeIdentity of the copy that it is from.
 	Series string `json:"series" yaml:"series"`
 	Epoch  uint64 `json:"epoch" yaml:"epoch"`

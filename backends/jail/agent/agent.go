@@ -31,6 +31,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/backends/jail/manager/dnsconfig"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/volume"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
@@ -240,6 +241,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		Store:       manager.NewStore(state),
 		Pool:        s.Pool,
 		Node:        node,
+		Machine:     identifyMachine(s),
 		Now:         a.env.Now,
 		Done:        a.report,
 		Images:      a.images,
@@ -481,6 +483,22 @@ func hostID(root string) (string, error) {
 	}
 
 	return os.Hostname()
+}
+
+// identifyMachine returns how backups name this host. Without node-id, people know the host by its host name.
+func identifyMachine(s settings) volume.Machine {
+	machine := volume.Machine{Name: s.NodeID}
+
+	if machine.Name == "" {
+		machine.Name, _ = os.Hostname() // the backups then name the host by its UUID
+	}
+
+	// Several simulated hosts share one real machine.
+	if s.Driver != "memory" {
+		machine.ID, _ = hostID("/") // openHost has required node-id then, which serves as the ID
+	}
+
+	return machine
 }
 
 // run manages the jails and serves requests until ctx is done.

@@ -387,3 +387,13 @@ func TestRemoveStaleSocket_leavesWhatMayBeInUse(t *testing.T) {
 		}
 	}
 }
+
+func TestIdentifyMachine_keepsItsIDWhenItJoinsACluster(t *testing.T) {
+	alone := identifyMachine(settings{})
+	joined := identifyMachine(settings{NodeID: "node-1"})
+
+	hostname, _ := os.Hostname()
+	if alone.Name != hostname || joined.Name != "node-1" || alone.ID == "" || alone.ID != joined.ID {
+		t.Errorf("got %+v alone, and %+v in a cluster", alone, joined)
+	}
+}

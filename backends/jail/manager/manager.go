@@ -29,6 +29,9 @@ type Options struct {
 	Pool   string // parent dataset of Keel's, such as "zroot"
 	Node   string // its name distinguishes this host from all others on its networks
 
+	// Machine identifies this host in its backups.
+	Machine volume.Machine
+
 	// Subnet provides the addresses of jails that declare none.
 	Subnet netip.Prefix
 
@@ -161,6 +164,7 @@ func (m *Manager) volumeOptions() volume.Options {
 		Driver:         o.Driver,
 		Pool:           o.Pool,
 		Node:           o.Node,
+		Machine:        o.Machine,
 		Files:          o.Store.files,
 		Jails:          volumeUsers{options: o, registry: m.registry, admission: m.admission, workers: m.workers},
 		Copies:         jailCopies{options: o, registry: m.registry, host: m.host, prober: m.workers.prober},

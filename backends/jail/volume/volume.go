@@ -31,13 +31,24 @@ const interval = 5 * time.Second
 // Dataset returns the name of a volume's dataset. pool is the dataset below which Keel keeps its own, such as "zroot".
 func Dataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
 
+// A Machine identifies a host in the backups that it makes. An empty field stands for Options.Node.
+type Machine struct {
+	// ID tells two copies of a volume apart, such as a cloned disk and its original. It must not change when the host is
+	// renamed or joins a cluster, because one copy would then look like two.
+	ID string
+
+	// Name is what listings and messages call the host.
+	Name string
+}
+
 // Options configure a [Manager].
 type Options struct {
 	Driver driver.Driver
 	Pool   string     // the dataset below which Keel keeps its own, such as "zroot"
-	Node   string     // the name of this host in its backups
+	Node   string     // the name of this host in its cluster
 	Files  *host.Tree // stores NAME.volume.json, NAME.version.json and NAME.fence.json
 
+	Machine Machine
 	Jails   Jails
 	Copies  Copies
 	Secrets secret.Lookup // looks up the host's own Secrets

@@ -418,7 +418,7 @@ func (d *dataModel) available() map[string][]jailapi.Backup {
 
 	for _, b := range d.repository() {
 		listed = append(listed, jailapi.Backup{
-			ID: b.ID, Volume: dbVolume, Series: b.Series, Origin: b.Origin, Epoch: b.Epoch, Host: b.Host, Created: b.Created, Ready: b.Ready,
+			ID: b.ID, Volume: dbVolume, Series: b.Series, Origin: b.Origin, Epoch: b.Epoch, Host: b.Host, Machine: b.Host, Created: b.Created, Ready: b.Ready,
 		})
 	}
 

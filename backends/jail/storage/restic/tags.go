@@ -30,6 +30,7 @@ type Backup struct {
 	Series  string
 	Origin  string
 	Epoch   uint64
+	Machine string // the UUID of the host, which stays the same when Host changes
 	Writer  string
 	Trusted string // short IDs, separated by spaces
 
@@ -64,6 +65,7 @@ func (b *Backup) textTags() map[string]*string {
 		volumeTag:           &b.Volume,
 		"keel-series=":      &b.Series,
 		"keel-origin=":      &b.Origin,
+		"keel-machine=":     &b.Machine,
 		"keel-writer=":      &b.Writer,
 		"keel-trusted=":     &b.Trusted,
 		"keel-application=": &b.Application,

@@ -54,7 +54,7 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	isConfirmed := v.Identity.ID != "" && latest.Epoch == v.Identity.Epoch
 
 	for _, b := range line {
-		isClone := b.Epoch == latest.Epoch && b.Host != latest.Host
+		isClone := b.Epoch == latest.Epoch && b.Machine != latest.Machine
 		hasRunOn := b.Created.After(latest.Created) && !isConfirmed
 
 		switch {
@@ -98,7 +98,7 @@ func describeLatest(backups []jailapi.Backup) string {
 	seen := map[[2]string]bool{}
 
 	for _, b := range slices.Backward(backups) {
-		writer := [2]string{b.Series, b.Host}
+		writer := [2]string{b.Series, b.Machine}
 		if seen[writer] || len(seen) == maxWriters {
 			continue
 		}
@@ -223,7 +223,7 @@ func (c backupChoice) complete(source Volume) error {
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {
-			isSameWriter := backup.Host == instant.Host && (backup.Origin == "") == (instant.Origin == "")
+			isSameWriter := backup.Machine == instant.Machine && (backup.Origin == "") == (instant.Origin == "")
 
 			return !isSameWriter || !backup.Created.After(instant.Created)
 		})
@@ -268,6 +268,6 @@ func (c backupChoice) allHaveInstantOf(volumes []string, backup jailapi.Backup) 
 
 func (c backupChoice) indexOfInstant(volume string, other jailapi.Backup) int {
 	return slices.IndexFunc(c.available[volume], func(backup jailapi.Backup) bool {
-		return backup.Created.Equal(other.Created) && backup.Host == other.Host
+		return backup.Created.Equal(other.Created) && backup.Machine == other.Machine
 	})
 }

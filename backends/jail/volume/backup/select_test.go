@@ -16,6 +16,7 @@ func parseBackups(volume, list string) (backups []jailapi.Backup) {
 			ID:      volume + "-" + word,
 			Volume:  volume,
 			Host:    word[:1],
+			Machine: word[:1],
 			Series:  volume + word[:1],
 			Created: time.Unix(int64(word[1])*3600, 0),
 		})
@@ -123,6 +124,26 @@ func TestLineage_passesOverACopyOnlyIfTheOriginalWentOn(t *testing.T) {
 
 		if got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+// A host gets another name when it joins a cluster, whereas a clone may have the name of its original.
+func TestLineage_tellsCopiesApartByTheirMachine(t *testing.T) {
+	for _, tt := range []struct {
+		host        string
+		machine     string
+		isAmbiguous bool
+	}{
+		{host: "node-1", machine: "a"},
+		{host: "a", machine: "b", isAmbiguous: true},
+	} {
+		backups := parseBackups("data", "a1 a2")
+		backups[1].Host = tt.host
+		backups[1].Machine = tt.machine
+
+		if _, err := Lineage(Volume{Name: "data"}, backups); (err != nil) != tt.isAmbiguous {
+			t.Errorf("%+v: got %v", tt, err)
 		}
 	}
 }
