@@ -40,7 +40,8 @@ func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
 		Long: `List the objects of a kind, or show one by name. The kind defaults to the first
-one in the usage line. Use -o yaml or -o json for the full objects.`,
+one in the usage line. If that kind has no object with the name, Keel looks among
+the other kinds of documents. Use -o yaml or -o json for the full objects.`,
 		Args:                  cobra.MaximumNArgs(2),
 		DisableFlagsInUseLine: true,
 	}
@@ -64,6 +65,17 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
 			found, err := kind.Get(ctx, env, name)
+
+			// The user has named no kind, so the name may be that of another document, such as a Service.
+			isBareName := len(args) == 1 && name != ""
+			exit, _ := errors.AsType[*report.ExitError](err)
+
+			if isBareName && exit != nil && exit.Code == report.ExitNotFound {
+				if other, exists := kinds[1:].find(ctx, env, kindSettings, name); exists {
+					return a.printListing(other, s.Output)
+				}
+			}
+
 			if err != nil {
 				return err
 			}
@@ -73,6 +85,26 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 	}
 
 	return a.withSettings(cmd, "get", run, append([]any{s}, structs...)...)
+}
+
+// find returns the object with a name from the first kind of document that has one. It skips a kind that cannot be
+// asked, as Services cannot on a single host.
+func (o objectKinds) find(
+	ctx context.Context, env plugin.Env, kindSettings map[string]any, name string,
+) (found plugin.Listing, exists bool) {
+	for _, kind := range o {
+		if kind.Validate == nil {
+			continue
+		}
+
+		env.Settings = kindSettings[kind.Name]
+
+		if found, err := kind.Get(ctx, env, name); err == nil {
+			return found, true
+		}
+	}
+
+	return plugin.Listing{}, false
 }
 
 // printListing prints objects.

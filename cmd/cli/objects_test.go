@@ -185,3 +185,28 @@ func TestDelete_guessesNoKind(t *testing.T) {
 		}
 	}
 }
+
+func TestFind_looksAmongTheKindsOfDocuments(t *testing.T) {
+	having := func(kind, object string) plugin.Kind {
+		get := func(_ context.Context, _ plugin.Env, name string) (plugin.Listing, error) {
+			if name != object {
+				return plugin.Listing{}, fmt.Errorf("cannot get %s", name)
+			}
+
+			return plugin.Listing{Object: kind}, nil
+		}
+
+		return plugin.Kind{Name: kind, Get: get, Validate: func(context.Context, plugin.Env, []plugin.Doc) []error { return nil }}
+	}
+
+	events := having("Event", "db")
+	events.Validate = nil
+
+	kinds := objectKinds{events, having("Ingress", "web"), having("Service", "db"), having("Secret", "db")}
+
+	for name, want := range map[string]any{"db": "Service", "web": "Ingress", "typo": nil} {
+		if found, exists := kinds.find(t.Context(), plugin.Env{}, nil, name); found.Object != want || exists != (want != nil) {
+			t.Errorf("%s: got %v, want %v", name, found.Object, want)
+		}
+	}
+}

@@ -23,14 +23,18 @@ func composeStatusCommands() []plugin.Command {
 			Name:    "ps",
 			Args:    "[SERVICE...]",
 			Summary: "list the jails of the application",
-			Example: "  keel compose ps --all",
-		}, psSettings{ProjectSettings: projectSettings(), ListSettings: ListSettings{Format: "table"}}, (*psSettings).run),
+			Long: `List the jails of the application.
+
+As in Docker, --format also takes a Go template. Its fields are Name, Service,
+Project, Image, State, Status, Health, ExitCode and Ports.`,
+			Example: "  keel compose ps --all\n  keel compose ps --format '{{.Name}} {{.Health}}'",
+		}, psSettings{ProjectSettings: projectSettings(), Format: "table"}, (*psSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "ls",
 			Summary: "list the applications",
 			Example: "  keel compose ls",
-		}, lsSettings{Client: defaultClient(), ListSettings: ListSettings{Format: "table"}}, (*lsSettings).run),
+		}, lsSettings{Client: defaultClient(), Format: "table"}, (*lsSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "logs",
@@ -43,16 +47,15 @@ func composeStatusCommands() []plugin.Command {
 
 // ListSettings are the flags that keel compose ps and keel compose ls share.
 type ListSettings struct {
-	All    bool   `flag:"all" short:"a" usage:"include what is stopped"`
-	Quiet  bool   `flag:"quiet" short:"q" usage:"print only the names"`
-	Format string `flag:"format" enum:"table|json" usage:"output format"`
+	All   bool `flag:"all" short:"a" usage:"include what is stopped"`
+	Quiet bool `flag:"quiet" short:"q" usage:"print only the names"`
 }
 
-func (s ListSettings) print(out io.Writer, listing plugin.Listing) error {
+func (s ListSettings) print(out io.Writer, format string, listing plugin.Listing) error {
 	switch {
 	case s.Quiet:
 		return printLines(out, listing.Names())
-	case s.Format == "json":
+	case format == "json":
 		return report.WriteJSON(out, listing.Object)
 	default:
 		return report.WriteTable(out, listing.Rows)
@@ -66,7 +69,8 @@ func printLines(out io.Writer, lines []string) error {
 type psSettings struct {
 	ProjectSettings
 	ListSettings
-	Services bool `flag:"services" usage:"print only the names of the services"`
+	Format   string `flag:"format" usage:"output format: table, json, or a Go template"`
+	Services bool   `flag:"services" usage:"print only the names of the services"`
 }
 
 func (s *psSettings) run(ctx context.Context, env plugin.Env) error {
@@ -113,14 +117,19 @@ func (s *psSettings) run(ctx context.Context, env plugin.Env) error {
 		return printLines(env.Out, slices.Compact(services))
 	}
 
+	if !s.Quiet && s.Format != "table" && s.Format != "json" {
+		return printContainers(env.Out, s.Format, jails)
+	}
+
 	s.addNodeColumn(listing, func(i int) string { return jails[i].Node })
 
-	return s.print(env.Out, listing)
+	return s.print(env.Out, s.Format, listing)
 }
 
 type lsSettings struct {
 	Client
 	ListSettings
+	Format string `flag:"format" enum:"table|json" usage:"output format"`
 }
 
 func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
@@ -131,7 +140,7 @@ func (s *lsSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	return s.print(env.Out, listing)
+	return s.print(env.Out, s.Format, listing)
 }
 
 func getApplications(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
