@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/test/support/machine"
 )
 
@@ -263,6 +264,7 @@ func TestCompose_editsInACluster(t *testing.T) {
 		"trial":    testComposeTrial,
 		"checked":  testChecksInACluster,
 		"owners":   testOperatorAgainstTheHost,
+		"alike":    testClusterBehavesLikeAHost,
 		"verbs":    func(p project) { testVerbsInACluster(p, images) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -348,6 +350,57 @@ func testOperatorAgainstTheHost(p project) {
 
 	p.compose("up --wait", "")
 	p.shows("db", "volume=3")
+}
+
+// testClusterBehavesLikeAHost moves an application from the host into the cluster, and then releases it.
+func testClusterBehavesLikeAHost(p project) {
+	const (
+		queue = "queue: {SITE, volumes: [data:/data%s]}"
+		app   = "app: {SITE, tmpfs: [/cache], environment: {MODE: %s}, deploy: {update_config: {monitor: 1s}}}"
+		seed  = "seed: {image: '" + siteImage + ":latest', tmpfs: [/cache], volumes: [data:/data], command: [sh, -c, 'echo ran >>/data/seeds']}"
+	)
+
+	local := p.newProject("alike", "")
+	local.edit(fmt.Sprintf(queue, ""))
+	local.compose("up --wait", "")
+	local.compose("exec queue hostname", "^alike-queue$")
+
+	// The image has the VOLUME /cache.
+	cache := apijail.ImageVolumeName("alike-queue", "/cache")
+	local.refuses("down --hand-over", "without its data in /cache: mount "+cache+":/cache")
+	local.shows("queue", "cache=1")
+
+	edit := func(services ...string) {
+		p.edit(append(services, fmt.Sprintf(queue, ", "+cache+":/cache"))...)
+		p.sh(p.prelude + "sed -i 's/{data: {}}/{data: {}, " + cache + ": {name: " + cache + "}}/' compose.yaml")
+	}
+
+	edit()
+	local.compose("down --hand-over", "changed +volume/"+cache)
+
+	edit(seed, fmt.Sprintf(app, "first"))
+	p.compose("up -d", "")
+	p.shows("queue", "volume=2 cache=2")
+	p.compose("exec queue hostname", "^alike-queue$")
+
+	// Like nginx, this client looks the name up only once.
+	address := p.sh(p.prelude + "keel compose exec app hostname -i")
+
+	edit(seed, fmt.Sprintf(app, "second"))
+	p.compose("up -d app", "")
+	p.compose("exec queue wget -q -O - http://"+strings.TrimSpace(address)+"/cgi-bin/do", "config=second")
+
+	p.compose("exec queue cat /data/seeds", "^ran$")
+	p.prints(p.prelude+"keel get alike-app", "alike-app +alike +1/1")
+
+	// A bad release shows its output without its password, and names the service that has stayed on the new version.
+	const bad = "bad: {SITE, tmpfs: [/cache], environment: {PASSWORD: hunter2-secret}, deploy: {update_config: {monitor: 1s}}%s}"
+
+	edit(fmt.Sprintf(app, "second"), fmt.Sprintf(bad, ""))
+	p.compose("up -d --remove-orphans", "")
+
+	edit(fmt.Sprintf(app, "third"), fmt.Sprintf(bad, ", command: [sh, -c, 'echo $$PASSWORD is wrong; exit 1']"))
+	p.refuses("up -d", `(?s)alike-bad \| \(withheld\) is wrong.*keel rollout undo service/alike-app`)
 }
 
 func testChecksInACluster(p project) {

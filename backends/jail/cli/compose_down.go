@@ -54,8 +54,8 @@ type downSettings struct {
 
 func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 	find := s.find
-	if s.Volumes {
-		find = s.open // only the file says which are external
+	if s.Volumes || s.HandOver {
+		find = s.open // only the file says which volumes are external, and which ones a cluster would mount
 	}
 
 	p, err := find(ctx, env, env.Args)
@@ -90,6 +90,12 @@ func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 	p.results.Deleting = true
 
 	leaving := s.leaving(p, members)
+
+	if s.HandOver {
+		if err := p.checkAnonymousVolumes(leaving); err != nil {
+			return err
+		}
+	}
 
 	if !s.Volumes {
 		leaving, err = p.withoutBackupSecrets(ctx, leaving)
@@ -126,6 +132,24 @@ func (s *downSettings) checkHandOver(p *project) error {
 	default:
 		return p.checkMayHandOver()
 	}
+}
+
+// checkAnonymousVolumes refuses a hand-over after which the cluster would not find some of the members' data. The
+// application must still be running when its user learns that.
+func (p *project) checkAnonymousVolumes(members application.Objects) error {
+	var problems []error
+
+	for _, jail := range members.Jails() {
+		if jail.Record.Spec == nil {
+			continue
+		}
+
+		for _, v := range jail.Record.Spec.Spec.Volumes {
+			problems = append(problems, compose.CheckHandOver(p.file, jail.Labels()[apijail.ComponentLabel], v))
+		}
+	}
+
+	return report.Invalid(errors.Join(problems...))
 }
 
 // handOverVolumes gives the cluster the volumes that the deleted members had mounted.

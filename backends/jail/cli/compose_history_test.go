@@ -171,3 +171,22 @@ func TestComposeDown_takesAnInactiveProfileForNoOrphan(t *testing.T) {
 		t.Errorf("got %v, %v", agent.changes, err)
 	}
 }
+
+func TestComposeDown_refusesAHandOverThatLeavesDataBehind(t *testing.T) {
+	ofImage := apijail.ImageVolumeName("shop-db", "/data")
+	declared := "volumes: {" + ofImage + ": {name: " + ofImage + "}}"
+
+	for file, isRefused := range map[string]bool{
+		"services: {db: {image: app, restart: always}}":                                                true,
+		"services: {db: {image: app, restart: always, volumes: [/data]}}":                              true,
+		"services: {db: {image: app, restart: 'no'}}":                                                  false,
+		"services: {db: {image: app, restart: always, volumes: [" + ofImage + ":/data]}}, " + declared: false,
+	} {
+		agent := agentWith(shopJail("db", apijail.Spec{Volumes: []apijail.Volume{{Name: ofImage, MountPath: "/data"}}}))
+
+		_, err := runCompose(t, agent, "{name: shop, "+file+"}", "down HandOver")
+		if strings.Contains(fmt.Sprint(err), "without its data in /data") != isRefused || (len(agent.changes) == 0) != isRefused {
+			t.Errorf("%s: got %v after %v", file, err, agent.changes)
+		}
+	}
+}

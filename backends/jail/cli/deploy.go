@@ -311,6 +311,7 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 	}
 
 	backups.report(ctx)
+	d.nameServicesToUndo(stored)
 
 	return true
 }
@@ -407,7 +408,7 @@ func (d *deployment) storeService(ctx context.Context, o application.Object) sto
 	s := d.server.withQuery(d.queryOf(o))
 	s.Wait = s.Wait || d.isCompose // until then, the update may be rolled back
 
-	return services().store(ctx, d.env, s, o)
+	return d.explainingFailure(ctx, o, services().store(ctx, d.env, s, o))
 }
 
 // putJail sends nothing for an unchanged service that runs, unless the command waits for proof. The agent would only

@@ -268,7 +268,7 @@ func TestConvert_passwordsAreOnlyInSecrets(t *testing.T) {
 func TestConvert_forACluster(t *testing.T) {
 	const text = `
 services:
-  a: {image: x, volumes: [up:/v, "./app.conf:/c:ro"], depends_on: {job: {condition: service_completed_successfully}}}
+  a: {image: x, restart: always, volumes: [up:/v, "./app.conf:/c:ro"], depends_on: {job: {condition: service_completed_successfully}}}
   job: {image: x, volumes: [up:/v], depends_on: {z: {condition: service_healthy}}}
   z: {image: x, volumes: [db:/w]}
 volumes: {up: {}, db: {}}`

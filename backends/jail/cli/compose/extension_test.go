@@ -90,7 +90,7 @@ func TestExtension_coversABindInEveryService(t *testing.T) {
 func TestOwnsVolume(t *testing.T) {
 	project := loadText(t, `volumes: {data: {}, logs: {}, theirs: {external: true}}
 services:
-  a: {image: app, volumes: [data:/a, theirs:/b, /c]}
+  a: {image: app, restart: always, volumes: [data:/a, theirs:/b, /c]}
   b: {image: app, volumes: [logs:/a, /c]}`)
 
 	for volume, want := range map[string]bool{

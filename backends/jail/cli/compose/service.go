@@ -126,6 +126,12 @@ func (s *service) addService() {
 	s.spec.Ports = s.publish(name)
 	s.spec.Network.Aliases = s.withContainerNames(1)
 
+	// Some programs, such as RabbitMQ, store their data under their host name. On a host that is the name of the jail,
+	// which lacks the number of a replica.
+	if s.spec.Hostname == "" && s.spec.IsStateful() && s.config.GetScale() <= 1 {
+		s.spec.Hostname = name
+	}
+
 	doc := &apijail.Service{
 		APIVersion: apijail.APIVersion,
 		Kind:       apijail.ServiceKind,
@@ -271,8 +277,13 @@ func restartOf(config types.ServiceConfig) string {
 
 // mustComplete reports whether another service waits for this one to exit.
 func (c *converter) mustComplete(name string) bool {
+	return c.isAwaited(name, types.ServiceConditionCompletedSuccessfully)
+}
+
+// isAwaited reports whether another service depends on this one with a condition, such as service_healthy.
+func (c *converter) isAwaited(name, condition string) bool {
 	for _, other := range c.project.Services {
-		if other.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
+		if other.DependsOn[name].Condition == condition {
 			return true
 		}
 	}
@@ -280,10 +291,26 @@ func (c *converter) mustComplete(name string) bool {
 	return false
 }
 
-// isService reports whether a service becomes a Service. That always restarts its replicas, so one that
-// is meant to exit becomes a Jail in a cluster too. So does one in the host's network, which has no address.
+// isServer reports whether the file shows that a service is meant to keep running, even without a restart policy.
+func (c *converter) isServer(config types.ServiceConfig) bool {
+	isReplicated := config.Scale != nil || (config.Deploy != nil && (config.Deploy.Replicas != nil || config.Deploy.UpdateConfig != nil))
+	isChecked := (config.HealthCheck != nil && !config.HealthCheck.Disable) || c.isAwaited(config.Name, types.ServiceConditionHealthy)
+	listens := len(config.Ports)+len(config.Expose) > 0
+
+	return isReplicated || isChecked || listens || c.isBackend(config.Name)
+}
+
+// isBackend reports whether an Ingress sends requests to a service.
+func (c *converter) isBackend(name string) bool {
+	return slices.ContainsFunc(c.routes(), func(route apijail.Route) bool { return route.Backend.Service == name })
+}
+
+// isService reports whether a Compose service becomes a Service. A Service always restarts its replicas, so a command
+// that may be meant to exit, such as a seed script, becomes a Jail in a cluster too. So does a service in the host's
+// network, which has no address of its own.
 func (c *converter) isService(config types.ServiceConfig) bool {
-	mayExit := slices.Contains([]string{"no", "none", "on-failure"}, restartOf(config))
+	policy := restartOf(config)
+	mayExit := slices.Contains([]string{"no", "none", "on-failure"}, policy) || (policy == "" && !c.isServer(config))
 
 	return c.cluster && !mayExit && !c.mustComplete(config.Name) && config.NetworkMode != hostMode
 }
@@ -292,7 +319,7 @@ func (s *service) convertRestart() {
 	policy := restartOf(s.config)
 	switch {
 	case policy == "" && s.isService(s.config):
-		s.warn(s.key("restart"), `is not set, but a Service always restarts: for a command that exits, set it to "no"`)
+		// A server in a cluster is always restarted.
 	case policy == "", policy == "no", policy == "none":
 		s.spec.RestartPolicy = apijail.Never
 	case policy == "on-failure":

@@ -74,6 +74,12 @@ func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	spec.UpdateOrder = orders[config.Order]
 	spec.ProgressDeadlineSeconds = s.deadlineSeconds()
 
+	// A Service without ports has no virtual IP, and clients such as nginx look its name up only once. A replica keeps
+	// its address only if it is replaced in place, as on a host.
+	if config.Order == "" && len(spec.Ports) == 0 {
+		spec.UpdateOrder = apijail.StopFirst
+	}
+
 	if config.Monitor != 0 {
 		spec.MinReadySeconds = new(seconds(&config.Monitor, 0))
 	}

@@ -86,7 +86,9 @@ func ExternalVolumes(project *types.Project, services []string) (names []string)
 // OwnsVolume reports whether keel compose down --volumes deletes a volume: one of the services has it for
 // itself, or mounts it and the file does not call it external.
 func OwnsVolume(project *types.Project, services []string, cluster bool, volume string) bool {
-	c := &converter{project: project, cluster: cluster}
+	c := newConverter(project, Host)
+	c.cluster = cluster
+	c.readExtensions() // an Ingress makes its backend a Service
 
 	for key, declared := range project.Volumes {
 		if bool(declared.External) && c.volumeName(key) == volume {

@@ -76,3 +76,22 @@ func TestWithImageVolumes(t *testing.T) {
 		t.Errorf("declared: %v; extended:\n%s", declared.Spec.Volumes, diff)
 	}
 }
+
+func TestNewPlan_keepsTheImageVolumesOfAServiceThatBecomesAJail(t *testing.T) {
+	successor := jail("db", "image: app")
+
+	service := &apijail.Service{Metadata: successor.Metadata, Spec: apijail.ServiceSpec{Template: *successor.Spec}}
+	old := Of(service)
+	old.DeclareImageVolumes([]string{"/data"})
+
+	for spec, isRefused := range map[string]bool{
+		"image: app": true,
+		"image: app, volumes: [{mountPath: /data, name: " + service.Replica(0).Spec.Volumes[0].Name + "}]": false,
+	} {
+		request := Request{Objects: Objects{jail("db", spec)}, Application: old.Application(), Declared: []string{"db"}, Selected: []string{"db"}}
+
+		if _, err := NewPlan(request, Objects{old}); (err != nil) != isRefused {
+			t.Errorf("%s: got %v", spec, err)
+		}
+	}
+}

@@ -67,7 +67,7 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 			return !p.Remove.Has(o) && (p.passesDataOn(o) || p.passesPortOn(o))
 		})
 
-		if err := errors.Join(p.checkOwners(), p.checkOrphans(), p.checkBystanders(request.Active)); err != nil {
+		if err := errors.Join(p.checkOwners(), p.checkOrphans(), p.checkChangedKinds(), p.checkBystanders(request.Active)); err != nil {
 			return nil, jailapi.Conflict.Errorf("%w", err)
 		}
 
@@ -158,6 +158,25 @@ func (p *Plan) checkOrphans() (err error) {
 			for _, orphan := range p.Orphans.Where(func(other Object) bool { return writes(other, volume) }) {
 				err = errors.Join(err, fmt.Errorf("services.%s.volumes: the orphan %s writes %s too: "+
 					"remove it with --remove-orphans, which keeps the data", o.Component(), orphan.ID(), describe(volume)))
+			}
+		}
+	}
+
+	return err
+}
+
+// checkChangedKinds refuses to replace a Service with a Jail that would lack the data in a VOLUME of its image. A small
+// edit can cause that, such as the removal of the last port of a service that has no restart policy.
+func (p *Plan) checkChangedKinds() (err error) {
+	for _, old := range p.Remove.OfKind(apijail.ServiceKind) {
+		successors := p.Store.OfComponents(old.Component()).OfKind(apijail.Kind)
+
+		for _, v := range volumesOf(old) {
+			isInherited := slices.ContainsFunc(successors, func(o Object) bool { return writes(o, v) })
+
+			if len(successors) > 0 && IsImageVolume(old.Name+"-0", v.Name) && !isInherited {
+				err = errors.Join(err, fmt.Errorf("services.%s: the service would become a Jail, without its data in %s: "+
+					"set restart: always, or mount a volume with name: %s there", old.Component(), v.MountPath, v.Name))
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func TestSelect(t *testing.T) {
 
 func TestLineage_ofSeveralCopies(t *testing.T) {
 	backup := func(host string, epoch uint64, hour int64) jailapi.Backup {
-		return jailapi.Backup{Series: "id", Host: host, Epoch: epoch, Created: time.Unix(3600*hour, 0)}
+		return jailapi.Backup{Series: "id", Host: host, Machine: host, Epoch: epoch, Created: time.Unix(3600*hour, 0)}
 	}
 
 	for name, tt := range map[string]struct {

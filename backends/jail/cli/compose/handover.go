@@ -1,0 +1,39 @@
+package compose
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// CheckHandOver returns an error if a service would start in a cluster without the data that it has in a volume on a
+// host. That happens with an anonymous volume, such as a VOLUME of the image: on a host it is named after the jail,
+// whereas each replica of a Service gets a new one. The error shows how to mount the volume by its name.
+func CheckHandOver(project *types.Project, service string, volume apijail.Volume) error {
+	c := newConverter(project, Cluster)
+	c.readExtensions()
+
+	config, isDeclared := project.AllServices()[service]
+	isAnonymousVolume := volume.Name == c.metadata(c.nameOf(service), service).ImageVolumeName(volume.MountPath)
+
+	if !isDeclared || !isAnonymousVolume || !c.isService(config) {
+		return nil
+	}
+
+	mountsItByName := func(mount types.ServiceVolumeConfig) bool {
+		return mount.Type == types.VolumeTypeVolume && !isAnonymous(mount) && c.volumeName(mount.Source) == volume.Name
+	}
+
+	if slices.ContainsFunc(config.Volumes, mountsItByName) {
+		return nil
+	}
+
+	return Finding{
+		Key: "services." + service + ".volumes",
+		Text: fmt.Sprintf("in a cluster, the service would start without its data in %[1]s: "+
+			"mount %[2]s:%[1]s, and declare that volume at the top level as %[2]s: {name: %[2]s}", volume.MountPath, volume.Name),
+	}
+}

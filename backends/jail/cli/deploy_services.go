@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// failedOutputLines is how many of a failed replica's last lines are printed.
+const failedOutputLines = "20"
+
+// explainingFailure makes the wait for a changed Service print the last lines of the replica that has failed. The
+// control plane deletes that replica and its log within seconds, perhaps while the deployment still waits for another
+// service. So the Service is watched from the moment at which it is stored.
+func (d *deployment) explainingFailure(ctx context.Context, o application.Object, stored storedObject) storedObject {
+	// The agents leave the output out of their reports if it may contain a Secret. Here the values are known.
+	withholding, isComplete := d.secretsOf(o)
+	if !stored.Changed || !isComplete || !o.Spec.Sensitive() {
+		return stored
+	}
+
+	watching, stop := context.WithCancel(ctx)
+	outputs := make(chan string, 1)
+
+	go func() { outputs <- d.server.withoutNode().awaitFailedOutput(watching, o.Name) }()
+
+	await := stored.await
+	stored.await = func(ctx context.Context) error {
+		defer stop()
+
+		err := await(ctx)
+		if err == nil {
+			return nil
+		}
+
+		// The wait may have ended for a reason that the watch does not see, such as another user's apply.
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+
+		select {
+		case output := <-outputs:
+			for line := range strings.Lines(withholding.Replace(output)) {
+				_, _ = fmt.Fprintln(d.env.Err, composePrefix(o.Name)+document.Printable(strings.TrimSpace(line)))
+			}
+		case <-ctx.Done():
+		}
+
+		return err
+	}
+
+	return stored
+}
+
+// awaitFailedOutput waits until the update of a Service has ended. It returns the last lines of the replica that made
+// the update fail, or "" if there is no such replica or its log is unavailable.
+func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
+	var service clusterapi.Service
+
+	err := wait.Poll{Interval: pollInterval}.Until(ctx, func() (hasEnded bool, err error) {
+		service, err = fetch[clusterapi.Service](ctx, c, jailapi.GetService, name, nil)
+
+		return service.Converged || service.Failure != "", err
+	})
+
+	replica := regexp.MustCompile(`\b(` + regexp.QuoteMeta(name) + `-\d+): `).FindStringSubmatch(service.Failure)
+	if err != nil || replica == nil {
+		return ""
+	}
+
+	output, _ := c.withQuery(url.Values{"tail": {failedOutputLines}}).call(ctx, jailapi.GetLogs, replica[1], nil) // only a help
+
+	return string(output.body)
+}
+
+// nameServicesToUndo tells the user which Services run the new release although another part of it has failed. A
+// control plane rolls back each Service on its own.
+func (d *deployment) nameServicesToUndo(stored []storedObject) {
+	if !d.isCompose || len(d.failed) == 0 {
+		return
+	}
+
+	for i, o := range d.plan.Store {
+		_, existed := d.plan.Existing(o)
+
+		isUpdated := o.Kind == apijail.ServiceKind && o.IsDeclared() && existed && stored[i].Changed && !d.failed.Has(o)
+		if isUpdated && !o.Spec.IsStateful() {
+			_, _ = fmt.Fprintf(d.env.Err, "Note: %s keeps its new version; to return to the previous one, run: keel rollout undo %[1]s\n", o.ID())
+		}
+	}
+}
