@@ -68,9 +68,8 @@ spec:
             properties:
               nodeSelector:
                 description: |-
-                  NodeSelector selects nodes by their labels. An empty selector
-                  is rejected, because it would restart the service on every node. For every node write
-                  matchLabels: {kubernetes.io/os: linux}.
+                  NodeSelector selects nodes by their labels. An empty selector is rejected, because it would restart the service
+                  on every node. To select every node on purpose, write matchLabels: {kubernetes.io/os: linux}.
                 properties:
                   matchExpressions:
                     description: matchExpressions is a list of label selector requirements.
@@ -140,11 +139,13 @@ spec:
                 type: string
               rollout:
                 description: |-
-                  Rollout makes new content reach the nodes in waves, and makes a node roll back content
-                  that leaves it unhealthy. Without it, all nodes restart their service at once.
+                  Rollout delivers new content to the nodes in waves. A node that becomes unhealthy with the new content rolls it
+                  back. Without this field, all nodes restart their service at the same time.
                 properties:
                   disruption:
-                    description: Disruption is None (the default), Drain or Reboot.
+                    description: |-
+                      Disruption is None (the default) to leave pods running, Drain to cordon and drain each node before its update, or
+                      Reboot to also reboot the node if the update changes anything or requests a reboot.
                     enum:
                     - None
                     - Drain
@@ -152,8 +153,8 @@ spec:
                     type: string
                   healthChecks:
                     description: |-
-                      HealthChecks are shell commands that must exit with 0 on the host, within 10 seconds.
-                      A check that already fails before the update is reported and skipped.
+                      HealthChecks are shell commands that run on the host during an update, in addition to the built-in checks. Each
+                      command must exit with 0 within 10 seconds. A check that already fails before the update is reported and skipped.
                     items:
                       maxLength: 4096
                       minLength: 1
@@ -163,46 +164,50 @@ spec:
                     x-kubernetes-list-type: atomic
                   maxFailed:
                     description: MaxFailed is how many nodes may fail without halting
-                      the rollout.
+                      the rollout. Defaults to 0.
                     format: int64
                     maximum: 500
                     minimum: 0
                     type: integer
                   minReadySeconds:
-                    description: MinReadySeconds is how long all checks must pass
-                      before a node commits. Defaults to 30.
+                    description: |-
+                      MinReadySeconds is how long all health checks must pass without a break before a node commits the update.
+                      Defaults to 30.
                     format: int64
                     maximum: 86400
                     minimum: 0
                     type: integer
                   onFailure:
-                    description: OnFailure is Halt (the default), or Rollback to also
-                      revert the updated nodes.
+                    description: |-
+                      OnFailure selects what happens to the nodes that are already updated when the rollout halts. Halt (the default)
+                      keeps them on the new revision, and Rollback reverts them.
                     enum:
                     - Halt
                     - Rollback
                     type: string
                   paused:
                     description: |-
-                      Paused stops further nodes from updating. They keep enforcing their current
-                      revision, and report what the new one would change.
+                      Paused stops further nodes from starting their update. The waiting nodes keep enforcing their current revision,
+                      and report what the new revision would change.
                     type: boolean
                   progressDeadlineSeconds:
-                    description: ProgressDeadlineSeconds limits the drain of one node,
-                      and then its update. Defaults to 900.
+                    description: |-
+                      ProgressDeadlineSeconds is how long the drain of one node may take. The same limit then applies again to the
+                      node's update. Defaults to 900.
                     format: int64
                     maximum: 86400
                     minimum: 5
                     type: integer
                   retry:
-                    description: Retry is part of the revision. Increase it to try
-                      failed content again.
+                    description: Retry is a counter that is part of the revision.
+                      Increase it to roll out unchanged content again after a failure.
                     format: int64
                     minimum: 0
                     type: integer
                   skipChecks:
-                    description: SkipChecks names built-in health checks that the
-                      change is meant to fail, such as "image pull".
+                    description: |-
+                      SkipChecks disables built-in health checks, such as "image pull". List the checks that the change is expected to
+                      break.
                     items:
                       enum:
                       - Node status
@@ -225,8 +230,8 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   unhealthySeconds:
-                    description: UnhealthySeconds is how long checks may fail before
-                      a node rolls back. Defaults to 45.
+                    description: UnhealthySeconds is how long health checks may fail
+                      before a node rolls the update back. Defaults to 45.
                     format: int64
                     maximum: 86400
                     minimum: 5
@@ -342,10 +347,11 @@ spec:
                   describes.
                 type: string
               counts:
-                description: Counts are the selected nodes by their state.
+                description: Counts says how many of the selected nodes are ready,
+                  failed and pending.
                 properties:
                   failed:
-                    description: Failed nodes report an error.
+                    description: Failed is the number of nodes that report an error.
                     format: int32
                     minimum: 0
                     type: integer
@@ -355,13 +361,14 @@ spec:
                     minimum: 0
                     type: integer
                   pending:
-                    description: Pending nodes are neither ready nor failed.
+                    description: Pending is the number of nodes that are neither ready
+                      nor failed.
                     format: int32
                     minimum: 0
                     type: integer
                   ready:
-                    description: Ready nodes have applied the current spec and data
-                      since they booted, and their Node is Ready.
+                    description: Ready is the number of Ready nodes that have applied
+                      the current spec and data since they last booted.
                     format: int32
                     minimum: 0
                     type: integer

@@ -79,8 +79,8 @@ spec:
             properties:
               allowLockout:
                 description: |-
-                  AllowLockout lets a change go ahead although no administrator could log in over SSH afterwards.
-                  Without it, such a change is refused or rolled back.
+                  AllowLockout allows a change after which no administrator could log in over SSH. Without this field, such a
+                  change is refused or rolled back.
                 type: boolean
               configMaps:
                 description: ConfigMaps are available in templates as .ConfigMaps.<as>.<key>.
@@ -88,8 +88,8 @@ spec:
                   description: A DataRef references a ConfigMap or a Secret.
                   properties:
                     as:
-                      description: 'As is the name in templates: letters, digits and
-                        "_".'
+                      description: As is the name under which templates refer to the
+                        object. It consists of letters, digits and "_".
                       maxLength: 63
                       pattern: ^[A-Za-z_][A-Za-z0-9_]*$
                       type: string
@@ -196,9 +196,9 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               prune:
                 description: |-
-                  Prune removes what the NodeConfig has created and restores what it has replaced, once a resource
-                  leaves the list, a node leaves the selector or the NodeConfig is deleted. Without it, that is
-                  only reported as orphaned.
+                  Prune removes what the NodeConfig has created, and restores what it has replaced, when a resource is removed from
+                  the list, a node no longer matches the selector, or the NodeConfig is deleted. Without this field, those objects
+                  remain on the nodes and are reported as orphaned.
                 type: boolean
               reload:
                 description: |-
@@ -214,15 +214,16 @@ spec:
                 x-kubernetes-list-type: set
               resources:
                 description: |-
-                  Resources are applied in order, up to the first failure. Services are restarted once,
-                  after all resources have succeeded.
+                  Resources are the files, packages, services and other things to manage. The agent applies them in order, and
+                  stops at the first failure. Services are restarted once, after all resources have succeeded.
                 items:
                   description: A Resource is one entry of spec.resources, such as
                     a file, a package or a service.
                   properties:
                     items:
-                      description: Items repeat the resource once for each entry,
-                        which its templates get as .Item.
+                      description: |-
+                        Items repeats the resource once for each entry of this list. The templates of the resource can use the current
+                        entry as .Item.
                       items:
                         maxLength: 256
                         minLength: 1
@@ -246,7 +247,8 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     type:
-                      description: Type names the handler; `keel handlers` lists them.
+                      description: Type names the handler that manages the resource,
+                        such as file. `keel handlers` lists the handlers.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
@@ -265,11 +267,13 @@ spec:
                 x-kubernetes-list-type: atomic
               rollout:
                 description: |-
-                  Rollout makes changes reach the nodes in waves, and makes a node roll back a change
-                  that leaves it unhealthy. Without it, all nodes apply a change within a minute.
+                  Rollout applies changes to the nodes in waves. A node that becomes unhealthy after a change rolls it back.
+                  Without this field, all nodes apply a change within a minute.
                 properties:
                   disruption:
-                    description: Disruption is None (the default), Drain or Reboot.
+                    description: |-
+                      Disruption is None (the default) to leave pods running, Drain to cordon and drain each node before its update, or
+                      Reboot to also reboot the node if the update changes anything or requests a reboot.
                     enum:
                     - None
                     - Drain
@@ -277,8 +281,8 @@ spec:
                     type: string
                   healthChecks:
                     description: |-
-                      HealthChecks are shell commands that must exit with 0 on the host, within 10 seconds.
-                      A check that already fails before the update is reported and skipped.
+                      HealthChecks are shell commands that run on the host during an update, in addition to the built-in checks. Each
+                      command must exit with 0 within 10 seconds. A check that already fails before the update is reported and skipped.
                     items:
                       maxLength: 4096
                       minLength: 1
@@ -288,46 +292,50 @@ spec:
                     x-kubernetes-list-type: atomic
                   maxFailed:
                     description: MaxFailed is how many nodes may fail without halting
-                      the rollout.
+                      the rollout. Defaults to 0.
                     format: int64
                     maximum: 500
                     minimum: 0
                     type: integer
                   minReadySeconds:
-                    description: MinReadySeconds is how long all checks must pass
-                      before a node commits. Defaults to 30.
+                    description: |-
+                      MinReadySeconds is how long all health checks must pass without a break before a node commits the update.
+                      Defaults to 30.
                     format: int64
                     maximum: 86400
                     minimum: 0
                     type: integer
                   onFailure:
-                    description: OnFailure is Halt (the default), or Rollback to also
-                      revert the updated nodes.
+                    description: |-
+                      OnFailure selects what happens to the nodes that are already updated when the rollout halts. Halt (the default)
+                      keeps them on the new revision, and Rollback reverts them.
                     enum:
                     - Halt
                     - Rollback
                     type: string
                   paused:
                     description: |-
-                      Paused stops further nodes from updating. They keep enforcing their current
-                      revision, and report what the new one would change.
+                      Paused stops further nodes from starting their update. The waiting nodes keep enforcing their current revision,
+                      and report what the new revision would change.
                     type: boolean
                   progressDeadlineSeconds:
-                    description: ProgressDeadlineSeconds limits the drain of one node,
-                      and then its update. Defaults to 900.
+                    description: |-
+                      ProgressDeadlineSeconds is how long the drain of one node may take. The same limit then applies again to the
+                      node's update. Defaults to 900.
                     format: int64
                     maximum: 86400
                     minimum: 5
                     type: integer
                   retry:
-                    description: Retry is part of the revision. Increase it to try
-                      failed content again.
+                    description: Retry is a counter that is part of the revision.
+                      Increase it to roll out unchanged content again after a failure.
                     format: int64
                     minimum: 0
                     type: integer
                   skipChecks:
-                    description: SkipChecks names built-in health checks that the
-                      change is meant to fail, such as "image pull".
+                    description: |-
+                      SkipChecks disables built-in health checks, such as "image pull". List the checks that the change is expected to
+                      break.
                     items:
                       enum:
                       - Node status
@@ -350,8 +358,8 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   unhealthySeconds:
-                    description: UnhealthySeconds is how long checks may fail before
-                      a node rolls back. Defaults to 45.
+                    description: UnhealthySeconds is how long health checks may fail
+                      before a node rolls the update back. Defaults to 45.
                     format: int64
                     maximum: 86400
                     minimum: 5
@@ -368,8 +376,8 @@ spec:
                   description: A DataRef references a ConfigMap or a Secret.
                   properties:
                     as:
-                      description: 'As is the name in templates: letters, digits and
-                        "_".'
+                      description: As is the name under which templates refer to the
+                        object. It consists of letters, digits and "_".
                       maxLength: 63
                       pattern: ^[A-Za-z_][A-Za-z0-9_]*$
                       type: string
@@ -413,8 +421,8 @@ spec:
                 type: boolean
               type:
                 description: |-
-                  Type and Params are the short form for a single resource. Type names its handler;
-                  `keel handlers` lists them.
+                  Type names the handler of a single resource, such as file. Type and Params are a short form for a list of
+                  resources with one entry. `keel handlers` lists the handlers.
                 maxLength: 63
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -443,8 +451,9 @@ spec:
               controller.
             properties:
               conditions:
-                description: Conditions are Ready, Reconciling and Stalled, following
-                  the kstatus conventions.
+                description: |-
+                  Conditions are Ready, Reconciling and Stalled, following the kstatus conventions. Orphaned is also present while
+                  nodes have objects that the NodeConfig no longer declares.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -509,7 +518,7 @@ spec:
                   the controller.
                 properties:
                   failed:
-                    description: Failed nodes report an error.
+                    description: Failed is the number of nodes that report an error.
                     format: int32
                     minimum: 0
                     type: integer
@@ -519,13 +528,14 @@ spec:
                     minimum: 0
                     type: integer
                   pending:
-                    description: Pending nodes are neither ready nor failed.
+                    description: Pending is the number of nodes that are neither ready
+                      nor failed.
                     format: int32
                     minimum: 0
                     type: integer
                   ready:
-                    description: Ready nodes have applied the current spec and data
-                      since they booted, and their Node is Ready.
+                    description: Ready is the number of Ready nodes that have applied
+                      the current spec and data since they last booted.
                     format: int32
                     minimum: 0
                     type: integer
@@ -562,7 +572,9 @@ spec:
                       - error
                       type: string
                     lastRunTime:
-                      description: LastRunTime is the time of the run with this result.
+                      description: |-
+                        LastRunTime is the time of the run that produced this result. Later runs that change nothing and have the same
+                        result do not update it.
                       format: date-time
                       type: string
                     message:
@@ -611,8 +623,8 @@ spec:
                 type: integer
               types:
                 description: |-
-                  Types lists the first few handlers of the spec for display, as in "package,file". It is
-                  written by the controller.
+                  Types lists the first few resource types of the spec for display, as in "package,file". It is written by the
+                  controller.
                 maxLength: 1024
                 type: string
             type: object

@@ -23,9 +23,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          NodeState is the object through which one node's agent and the controller communicate during rollouts. In large
-          clusters it also holds the node's results, instead of status.nodes of each NodeConfig. It is named after its Node
-          and garbage-collected with it.
+          NodeState is the object through which one node's agent and the controller communicate during rollouts. If the agents
+          run with --status=node, as in large clusters, it also holds the node's results, which are otherwise in status.nodes
+          of each NodeConfig. A NodeState has the name of its Node, and is garbage-collected with the Node.
         properties:
           apiVersion:
             description: |-
@@ -54,28 +54,33 @@ spec:
                     back.
                   properties:
                     disruption:
-                      description: Disruption is what the controller has prepared
-                        the node for.
+                      description: |-
+                        Disruption is the disruption that the node may undergo in this slot: None, Drain or Reboot. For Drain and Reboot,
+                        the controller has drained the node.
                       enum:
                       - None
                       - Drain
                       - Reboot
                       type: string
                     id:
-                      description: ID increases with every slot in the cluster.
+                      description: ID identifies the slot. Each new slot in the cluster
+                        has a higher ID than all earlier slots.
                       format: int64
                       type: integer
                     nodeConfig:
                       description: NodeConfig is the name of the NodeConfig.
                       type: string
                     purpose:
-                      description: Purpose is Canary, Join or Repair.
+                      description: |-
+                        Purpose is why the node gets the slot: Canary (to test a new revision), Join (to apply verified revisions to a
+                        new node) or Repair (to undo or correct a bad revision).
                       type: string
                     revision:
                       description: Revision is the revision to apply or to roll back.
                       type: string
                     revoked:
-                      description: Revoked slots can no longer be accepted.
+                      description: Revoked is true if the controller has withdrawn
+                        the slot. The agent can then no longer accept it.
                       type: boolean
                     rollback:
                       description: Rollback makes the node return to its previous
@@ -83,12 +88,14 @@ spec:
                       type: boolean
                     starting:
                       description: |-
-                        Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-                        success widens no wave.
+                        Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
+                        node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
                       type: boolean
                     with:
-                      description: With lists the revisions that follow it. All share
-                        one reboot, one run of the checks and one outcome.
+                      description: |-
+                        With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
+                        revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
+                        back together.
                       items:
                         description: SlotRevision names a NodeConfig and the revision
                           of it that a node may apply in an update slot.
@@ -111,17 +118,18 @@ spec:
                   - revision
                   type: object
                 description: |-
-                  Accepted keeps, for each NodeConfig, the last slot that the agent accepted before Slot
-                  replaced it. A report affects other nodes only if it belongs to one of these slots.
+                  Accepted maps the name of each NodeConfig to the last slot that the agent accepted for it, before a newer slot
+                  replaced that slot in spec.slot. The controller lets a node's report affect other nodes only if the report
+                  belongs to an accepted slot.
                 maxProperties: 1000
                 type: object
               checkPod:
-                description: CheckPod answers status.checkPodRequest.
+                description: CheckPod is the controller's answer to status.checkPodRequest.
                 properties:
                   connections:
                     description: |-
-                      Connections says for each port of the request whether another node could connect to it. It is empty
-                      if none could be asked.
+                      Connections says, for each port of the request and in the same order, whether another node could connect to that
+                      port of the Pod. The list is empty if no other node was available to try.
                     items:
                       description: |-
                         Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
@@ -131,8 +139,9 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   exec:
-                    description: Exec says whether the controller could run a command
-                      in the Pod. It is empty if the cluster does not allow that.
+                    description: |-
+                      Exec says whether the controller could run a command in the Pod: Passed or Failed. It is empty if the cluster
+                      does not allow the controller to try.
                     maxLength: 16
                     type: string
                   ip:
@@ -142,15 +151,17 @@ spec:
                     description: Message says why Start is not Passed.
                     type: string
                   policies:
-                    description: 'Policies identifies what the cluster has imposed
-                      on the Pod: its NetworkPolicies, and injected containers.'
+                    description: |-
+                      Policies identifies the NetworkPolicies that select the Pod, and the containers that were injected into it. If
+                      the value changes during an update, the update is not blamed for a failure of the Pod.
                     type: string
                   report:
-                    description: Report is what the Pod has found.
+                    description: Report holds the results of the tests that ran inside
+                      the Pod.
                     properties:
                       dns:
-                        description: DNS is what the kubelet has written into its
-                          resolv.conf.
+                        description: DNS holds the settings that the kubelet has written
+                          into the Pod's resolv.conf.
                         properties:
                           domain:
                             description: Domain is the cluster's domain, such as cluster.local.
@@ -163,45 +174,50 @@ spec:
                             type: string
                         type: object
                       dnsError:
-                        description: DNSError is why it could not resolve the name
-                          of that Service.
+                        description: DNSError is why the Pod could not resolve the
+                          name of the kubernetes Service. It is empty on success.
                         type: string
                       serviceError:
-                        description: ServiceError is why the Pod could not reach the
-                          kubernetes Service.
+                        description: ServiceError is why the Pod could not connect
+                          to the Service named kubernetes. It is empty on success.
                         type: string
                     type: object
                   requestID:
-                    description: RequestID is the request that it answers.
+                    description: RequestID is the ID of the request that this result
+                      answers.
                     format: int64
                     type: integer
                   start:
                     description: |-
-                      Start says whether the node ran the Pod. It is empty if the node was not tested, for example because a quota
-                      has refused the Pod.
+                      Start is Passed if the node ran the Pod, and Failed if the node could not. It is empty if the node was not
+                      tested, for example because a quota has refused the Pod.
                     maxLength: 16
                     type: string
                 required:
                 - requestID
                 type: object
               confirmedReboot:
-                description: ConfirmedReboot is the last rebootRequest for which the
-                  controller found the node empty.
+                description: |-
+                  ConfirmedReboot allows the agent to reboot the node. The controller copies the agent's rebootRequest to this
+                  field once it has found the node drained.
                 format: int64
                 type: integer
               connectionRequest:
-                description: ConnectionRequest asks the agent to connect to a control-plane
-                  node during the update of one.
+                description: |-
+                  ConnectionRequest asks the agent to test TCP connections to another node, for example to a control-plane node
+                  that is being updated. The agent answers in status.connectionResult.
                 properties:
                   addresses:
-                    description: Addresses are IP addresses with TCP ports.
+                    description: Addresses are the addresses to connect to, each as
+                      IP:PORT.
                     items:
                       type: string
                     maxItems: 32
                     type: array
                     x-kubernetes-list-type: atomic
                   id:
-                    description: ID differs from that of all earlier requests.
+                    description: ID identifies the request, and differs from the IDs
+                      of all earlier requests.
                     format: int64
                     type: integer
                 required:
@@ -209,7 +225,7 @@ spec:
                 - id
                 type: object
               observation:
-                description: Observation answers status.observationRequest.
+                description: Observation is the controller's answer to status.observationRequest.
                 properties:
                   controlPlane:
                     additionalProperties:
@@ -219,41 +235,45 @@ spec:
                       maxLength: 16
                       type: string
                     description: |-
-                      ControlPlane has, for a control-plane node, an outcome for each thing that others need from it. A key describes
-                      that thing, as in "a new connection to port 6443 from a worker".
+                      ControlPlane is set for a control-plane node, and has the outcome of each test of what the cluster needs from
+                      that node. The key describes the test, as in "a new connection to port 6443 from a worker".
                     type: object
                   dnsPods:
                     description: DNSPods says whether any pod of cluster DNS is Ready.
                     maxLength: 16
                     type: string
                   dnsQuery:
-                    description: DNSQuery says whether cluster DNS answered the controller.
-                      It is empty if that depends on this node.
+                    description: |-
+                      DNSQuery says whether cluster DNS answered a query from the controller. It is empty if the query could not be
+                      made independently of this node, for example because all DNS pods run there.
                     maxLength: 16
                     type: string
                   kubelet:
                     description: |-
-                      Kubelet says whether the controller could connect to the kubelet's default port. The API server gets logs
-                      over a connection that it keeps open, so they still arrive when new connections are blocked.
+                      Kubelet says whether the controller could open a new connection to the kubelet's default port. Logs does not test
+                      this, because the API server keeps its connection to the kubelet open, and so still gets logs when new
+                      connections are blocked.
                     maxLength: 16
                     type: string
                   logs:
-                    description: Logs says whether the API server got the log of a
-                      pod from the kubelet.
+                    description: Logs says whether the API server could fetch the
+                      log of a pod from the node's kubelet.
                     maxLength: 16
                     type: string
                   networkPolicies:
                     additionalProperties:
                       type: string
-                    description: NetworkPolicies has, by the UID of a pod, a hash
-                      of the versions of those that select it.
+                    description: |-
+                      NetworkPolicies maps the UID of a pod to a hash of the versions of the NetworkPolicies that select the pod. The
+                      agent compares the hashes to notice policies that change during an update.
                     type: object
                   pods:
                     description: Pods are the pods on the node that are meant to keep
                       running.
                     items:
-                      description: ObservedPod is the state of one pod in an Observation.
-                        It omits the pod's name, because all agents can read it.
+                      description: |-
+                        ObservedPod is the state of one pod in an Observation. It omits the pod's name, because every agent can read the
+                        NodeStates of all nodes.
                       properties:
                         connection:
                           description: Connection says whether the controller could
@@ -261,33 +281,35 @@ spec:
                           maxLength: 16
                           type: string
                         failsElsewhere:
-                          description: FailsElsewhere is true if it is not Ready,
-                            and its replicas on other nodes have failed with it.
+                          description: |-
+                            FailsElsewhere is true if the pod is not Ready, and its replicas on other nodes have failed at about the same
+                            time or later.
                           type: boolean
                         probeAddress:
                           description: ProbeAddress is the IP address and port that
                             the kubelet probes, if any.
                           type: string
                         probeSeconds:
-                          description: ProbeSeconds is how long its readiness probes
-                            take to report a failure.
+                          description: ProbeSeconds is how long the pod's readiness
+                            probes take to report a failure.
                           format: int32
                           type: integer
                         ready:
-                          description: Ready is its condition of that name.
+                          description: Ready is true if the pod's Ready condition
+                            is true.
                           type: boolean
                         settled:
-                          description: Settled is true if it has been Ready for five
-                            minutes.
+                          description: Settled is true if the pod has been Ready for
+                            at least five minutes.
                           type: boolean
                         uid:
-                          description: UID of the Pod. A static pod has NAMESPACE/NAME
-                            instead, because each edit of its manifest changes its
-                            UID.
+                          description: |-
+                            UID is the UID of the Pod. For a static pod it is NAMESPACE/NAME instead, because each edit of the manifest gives
+                            that pod a new UID.
                           type: string
                         unsteady:
-                          description: Unsteady is true if it has lately restarted,
-                            or lost and regained its readiness.
+                          description: Unsteady is true if the pod has recently restarted,
+                            or has recently lost and regained its readiness.
                           type: boolean
                       required:
                       - uid
@@ -295,7 +317,8 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   requestID:
-                    description: RequestID is the request that it answers.
+                    description: RequestID is the ID of the request that this observation
+                      answers.
                     format: int64
                     type: integer
                 required:
@@ -303,44 +326,52 @@ spec:
                 type: object
               slot:
                 description: |-
-                  Slot is the latest update slot that the controller has assigned to the node. It stays after it was used or
-                  revoked, so that an outdated controller cannot deliver it again.
+                  Slot is the latest update slot that the controller has assigned to the node. A slot is the permission to apply or
+                  roll back a revision. The field remains set after the slot was used or revoked, so that a controller with
+                  outdated data cannot deliver the same slot again.
                 properties:
                   disruption:
-                    description: Disruption is what the controller has prepared the
-                      node for.
+                    description: |-
+                      Disruption is the disruption that the node may undergo in this slot: None, Drain or Reboot. For Drain and Reboot,
+                      the controller has drained the node.
                     enum:
                     - None
                     - Drain
                     - Reboot
                     type: string
                   id:
-                    description: ID increases with every slot in the cluster.
+                    description: ID identifies the slot. Each new slot in the cluster
+                      has a higher ID than all earlier slots.
                     format: int64
                     type: integer
                   nodeConfig:
                     description: NodeConfig is the name of the NodeConfig.
                     type: string
                   purpose:
-                    description: Purpose is Canary, Join or Repair.
+                    description: |-
+                      Purpose is why the node gets the slot: Canary (to test a new revision), Join (to apply verified revisions to a
+                      new node) or Repair (to undo or correct a bad revision).
                     type: string
                   revision:
                     description: Revision is the revision to apply or to roll back.
                     type: string
                   revoked:
-                    description: Revoked slots can no longer be accepted.
+                    description: Revoked is true if the controller has withdrawn the
+                      slot. The agent can then no longer accept it.
                     type: boolean
                   rollback:
                     description: Rollback makes the node return to its previous revision.
                     type: boolean
                   starting:
                     description: |-
-                      Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-                      success widens no wave.
+                      Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
+                      node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
                     type: boolean
                   with:
-                    description: With lists the revisions that follow it. All share
-                      one reboot, one run of the checks and one outcome.
+                    description: |-
+                      With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
+                      revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
+                      back together.
                     items:
                       description: SlotRevision names a NodeConfig and the revision
                         of it that a node may apply in an update slot.
@@ -367,21 +398,23 @@ spec:
             description: Status is written by the agent.
             properties:
               acceptedSlotID:
-                description: AcceptedSlotID is the latest slot that the agent has
-                  acted on.
+                description: AcceptedSlotID is the ID of the latest slot that the
+                  agent has accepted.
                 format: int64
                 type: integer
               checkPodRequest:
-                description: CheckPodRequest asks the controller to start a Pod on
-                  the node during an update.
+                description: |-
+                  CheckPodRequest asks the controller to start a test Pod on the node, for the health checks of an update. The
+                  controller answers in spec.checkPod.
                 properties:
                   exec:
-                    description: Exec asks the controller to run a command in the
-                      Pod.
+                    description: Exec asks the controller to test whether it can run
+                      a command in the Pod, as kubectl exec does.
                     type: boolean
                   id:
-                    description: ID differs from that of all earlier requests. 0 asks
-                      for no Pod, and removes the last one.
+                    description: |-
+                      ID identifies the request, and differs from the IDs of all earlier requests. The ID 0 requests no Pod, and lets
+                      the controller delete the previous Pod.
                     format: int64
                     type: integer
                   ports:
@@ -394,7 +427,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   sensitive:
-                    description: Sensitive keeps the errors of the kubelet out of
+                    description: Sensitive omits the kubelet's error messages from
                       the result, because they may quote a Secret.
                     type: boolean
                 required:
@@ -421,7 +454,9 @@ spec:
                       - error
                       type: string
                     lastRunTime:
-                      description: LastRunTime is the time of the run with this result.
+                      description: |-
+                        LastRunTime is the time of the run that produced this result. Later runs that change nothing and have the same
+                        result do not update it.
                       format: date-time
                       type: string
                     message:
@@ -463,11 +498,11 @@ spec:
                 maxProperties: 1000
                 type: object
               connectionResult:
-                description: ConnectionResult answers spec.connectionRequest.
+                description: ConnectionResult is the agent's answer to spec.connectionRequest.
                 properties:
                   connections:
-                    description: Connections says for each address whether the agent
-                      could connect to it.
+                    description: Connections says, for each address of the request
+                      and in the same order, whether the agent could connect.
                     items:
                       description: |-
                         Outcome is the result of a probe: Passed or Failed. It is empty if the probe did not run, or if
@@ -478,7 +513,8 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   requestID:
-                    description: RequestID is the request that it answers.
+                    description: RequestID is the ID of the request that this result
+                      answers.
                     format: int64
                     type: integer
                 required:
@@ -486,11 +522,14 @@ spec:
                 - requestID
                 type: object
               observationRequest:
-                description: ObservationRequest asks the controller to look at the
-                  node during an update.
+                description: |-
+                  ObservationRequest asks the controller to probe the node and its pods, for the health checks of an update. The
+                  controller answers in spec.observation.
                 properties:
                   dns:
-                    description: DNS is the node's cluster DNS, if it has one.
+                    description: |-
+                      DNS holds the cluster DNS settings of the node's pods, if they are known. The controller uses them to test
+                      cluster DNS independently of the node.
                     properties:
                       domain:
                         description: Domain is the cluster's domain, such as cluster.local.
@@ -502,7 +541,8 @@ spec:
                         type: string
                     type: object
                   id:
-                    description: ID differs from that of all earlier requests.
+                    description: ID identifies the request, and differs from the IDs
+                      of all earlier requests.
                     format: int64
                     type: integer
                 required:
@@ -515,8 +555,8 @@ spec:
                   maxLength: 256
                   type: string
                 description: |-
-                  Orphaned says, by the name of a NodeConfig, what is still on the node although that no longer
-                  declares it, or no longer exists.
+                  Orphaned maps the name of a NodeConfig to its orphaned objects. These are files, users and other objects that are
+                  still on the node, although the NodeConfig no longer declares them or was deleted.
                 maxProperties: 1000
                 type: object
               rollouts:
@@ -530,8 +570,9 @@ spec:
                       maxLength: 64
                       type: string
                     error:
-                      description: Error is what has gone wrong with CurrentRevision
-                        since the node committed it.
+                      description: |-
+                        Error describes a failure that has occurred since the node committed CurrentRevision, such as a unit that crashed
+                        later.
                       maxLength: 512
                       type: string
                     failedBefore:
@@ -540,8 +581,8 @@ spec:
                       type: boolean
                     firstRevision:
                       description: |-
-                        FirstRevision is set if the node saw the same rendered content under this earlier
-                        revision, as it does when a Secret gets a new annotation.
+                        FirstRevision is the earlier revision under which the node first saw the rendered content of UpdateRevision, if
+                        there is one. For example, a new annotation on a Secret produces a new revision with the same content.
                       maxLength: 64
                       type: string
                     history:
@@ -552,8 +593,8 @@ spec:
                           history: a revision and its outcome, such as RolledBack.'
                         properties:
                           generation:
-                            description: Generation is the object's metadata.generation
-                              at the time.
+                            description: Generation is the metadata.generation that
+                              the NodeConfig had when the node tried the revision.
                             format: int64
                             type: integer
                           phase:
@@ -561,12 +602,12 @@ spec:
                             maxLength: 32
                             type: string
                           revision:
-                            description: Revision is its ID.
+                            description: Revision is the ID of the revision.
                             maxLength: 64
                             type: string
                           time:
                             description: Time is when the node first reached an outcome
-                              for it.
+                              for this revision.
                             format: date-time
                             type: string
                         required:
@@ -579,26 +620,28 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     irreversible:
-                      description: Irreversible names the changes of CurrentRevision
-                        that an undo leaves in place.
+                      description: Irreversible lists the changes of CurrentRevision
+                        that an undo cannot revert.
                       maxLength: 512
                       type: string
                     joinError:
-                      description: JoinError is why the node's last attempt to join
-                        with UpdateRevision failed. It waits for another.
+                      description: |-
+                        JoinError is why a new node failed in its last attempt to apply UpdateRevision. The node waits for another slot,
+                        and then tries again.
                       maxLength: 512
                       type: string
                     leaving:
-                      description: Leaving is true if UpdateRevision prunes the NodeConfig,
-                        which is deleted or no longer selects the node.
+                      description: |-
+                        Leaving is true if UpdateRevision prunes the NodeConfig from the node, because the NodeConfig was deleted or no
+                        longer selects the node.
                       type: boolean
                     message:
                       description: Message is the cause of a failure, or a warning.
                       maxLength: 512
                       type: string
                     observedGeneration:
-                      description: ObservedGeneration is the generation that UpdateRevision
-                        was computed from.
+                      description: ObservedGeneration is the generation of the NodeConfig
+                        from which the agent computed UpdateRevision.
                       format: int64
                       type: integer
                     phase:
@@ -607,7 +650,8 @@ spec:
                       maxLength: 32
                       type: string
                     plan:
-                      description: Plan lists what a waiting node would change.
+                      description: Plan lists the changes that a waiting node would
+                        make if it got a slot.
                       items:
                         maxLength: 256
                         type: string
@@ -616,19 +660,20 @@ spec:
                       x-kubernetes-list-type: atomic
                     previousRevision:
                       description: |-
-                        PreviousRevision is what an undo of CurrentRevision returns to. It is empty if the node had
-                        committed none, or cannot undo.
+                        PreviousRevision is the revision that the node returns to if CurrentRevision is undone. It is empty if the node
+                        had committed no earlier revision, or cannot undo the update.
                       maxLength: 64
                       type: string
                     rebootRequest:
-                      description: RebootRequest is not 0 while the agent waits for
-                        the same value in spec.confirmedReboot.
+                      description: |-
+                        RebootRequest, if it is not 0, asks the controller to drain the node once more before a reboot. The agent reboots
+                        when spec.confirmedReboot has the same value.
                       format: int64
                       type: integer
                     slotID:
                       description: |-
-                        SlotID is the slot under which CurrentRevision changed the host. It is 0 if the
-                        host already matched.
+                        SlotID is the ID of the slot in which the node applied CurrentRevision. It is 0 if the host already matched that
+                        revision, and so needed no slot.
                       format: int64
                       type: integer
                     uid:
@@ -641,8 +686,8 @@ spec:
                       type: boolean
                     unverified:
                       description: |-
-                        Unverified is true if the node was unhealthy before it committed CurrentRevision, or could run no check Pod. Its
-                        update then says nothing about the revision.
+                        Unverified is true if the update to CurrentRevision is no evidence that the revision works, for example because
+                        the node was already unhealthy, or could not run a check Pod.
                       type: boolean
                     updateRevision:
                       description: UpdateRevision is the revision that Phase refers
@@ -660,8 +705,8 @@ spec:
                   - updateRevision
                   type: object
                 description: |-
-                  Rollouts has an entry for each NodeConfig with spec.rollout, by name, and one for a
-                  KataConfig, as kataconfig:NAME.
+                  Rollouts maps the name of each NodeConfig with spec.rollout to the node's progress in that rollout. The key of a
+                  KataConfig is kataconfig:NAME.
                 maxProperties: 1000
                 type: object
             type: object

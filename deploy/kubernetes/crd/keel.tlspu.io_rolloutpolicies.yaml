@@ -21,8 +21,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          RolloutPolicy limits how many nodes all rollouts together may disrupt. Its status is the
-          controller's record of the rollouts in progress. The controller creates it when needed.
+          RolloutPolicy limits how many nodes all rollouts together may disrupt, and when. Its status is the controller's
+          record of the rollouts in progress. A cluster has one RolloutPolicy, named default, which the controller creates if
+          it is missing.
         properties:
           apiVersion:
             description: |-
@@ -42,12 +43,12 @@ spec:
           metadata:
             type: object
           spec:
-            description: Spec holds the limits.
+            description: Spec holds the limits that all rollouts share.
             properties:
               budgets:
                 description: |-
-                  Budgets limit unavailable nodes. Every budget that selects a node applies to it. The
-                  default is 10% of all nodes, and one control-plane node.
+                  Budgets limit how many nodes may be unavailable before rollouts wait. Every budget that selects a node applies to
+                  that node. By default, 10% of all nodes and one control-plane node may be unavailable.
                 items:
                   description: Budget limits how many of the selected nodes may be
                     NotReady, under pressure, cordoned or updating.
@@ -56,8 +57,9 @@ spec:
                       anyOf:
                       - type: integer
                       - type: string
-                      description: MaxUnavailable is a number or a percentage, which
-                        is rounded down to at least 1.
+                      description: |-
+                        MaxUnavailable is how many of the selected nodes may be unavailable, as a number or a percentage. A percentage is
+                        rounded down, but never to less than one node.
                       maxLength: 16
                       x-kubernetes-int-or-string: true
                       x-kubernetes-validations:
@@ -65,7 +67,8 @@ spec:
                           from 1% to 100%
                         rule: 'type(self) == int ? self >= 1 && self <= 100000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                     nodeSelector:
-                      description: NodeSelector defaults to all nodes.
+                      description: NodeSelector selects the nodes that the budget
+                        applies to. Defaults to all nodes.
                       properties:
                         matchExpressions:
                           description: matchExpressions is a list of label selector
@@ -120,7 +123,8 @@ spec:
                 description: MaintenanceWindows are the times at which a drain may
                   start. Defaults to any time.
                 items:
-                  description: MaintenanceWindow is a recurring period of time.
+                  description: MaintenanceWindow is a recurring period of time in
+                    which drains may start.
                   properties:
                     days:
                       description: Days on which the window opens. Defaults to every
@@ -138,17 +142,19 @@ spec:
                       type: array
                       x-kubernetes-list-type: set
                     end:
-                      description: End is the time of day, as HH:MM. If it is not
-                        after Start, it is on the next day.
+                      description: |-
+                        End is the time of day at which the window closes, as HH:MM. If End is not after Start, the window closes on the
+                        next day.
                       pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                       type: string
                     start:
-                      description: Start is the time of day, as HH:MM.
+                      description: Start is the time of day at which the window opens,
+                        as HH:MM.
                       pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                       type: string
                     timeZone:
-                      description: TimeZone is an IANA name such as Europe/Berlin.
-                        Defaults to UTC.
+                      description: TimeZone is the time zone of the window, as an
+                        IANA name such as Europe/Berlin. Defaults to UTC.
                       maxLength: 64
                       type: string
                   required:
@@ -160,8 +166,8 @@ spec:
                 x-kubernetes-list-type: atomic
               maxNotReady:
                 description: |-
-                  MaxNotReady is how many NotReady nodes a NodeConfig need not wait for before it is Ready. They
-                  get it when they return, and still count against the budgets.
+                  MaxNotReady is how many NotReady nodes a NodeConfig may leave out and still become Ready. Those nodes apply the
+                  NodeConfig when they return, and still count against the budgets. Defaults to 0.
                 format: int32
                 minimum: 0
                 type: integer
@@ -174,27 +180,29 @@ spec:
                 format: int64
                 type: integer
               prunable:
-                description: Prunable lists the NodeConfigs that are pruned when they
-                  are deleted. Each stays listed until it is pruned.
+                description: |-
+                  Prunable lists the NodeConfigs that must be pruned from the nodes when they are deleted. A deleted NodeConfig
+                  remains in the list until the pruning is complete.
                 items:
                   description: |-
-                    Prunable is the controller's record of a NodeConfig with spec.prune, from which it prunes the nodes after the
-                    NodeConfig is deleted.
+                    Prunable is the controller's record of a NodeConfig with spec.prune. After the NodeConfig is deleted, the controller
+                    uses this record to roll the pruning out to the nodes.
                   properties:
                     creationTime:
                       description: CreationTime is when the NodeConfig was created.
                       format: date-time
                       type: string
                     deletionTime:
-                      description: DeletionTime is when the controller confirmed that
-                        the NodeConfig was deleted, and its CRD was not.
+                      description: |-
+                        DeletionTime is when the controller confirmed the deletion of the NodeConfig. A NodeConfig that disappears
+                        because its CRD was deleted does not count as deleted.
                       format: date-time
                       type: string
                     name:
                       description: Name of the NodeConfig.
                       type: string
                     rollout:
-                      description: Rollout is its spec.rollout.
+                      description: Rollout is a copy of the NodeConfig's spec.rollout.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     uid:
@@ -208,43 +216,45 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               rollouts:
-                description: Rollouts are the revisions that nodes are waiting for,
-                  or that have failed.
+                description: Rollouts has an entry for each revision that nodes are
+                  waiting for, or that has failed.
                 items:
                   description: RolloutProgress is the state of the rollout of one
                     revision of a NodeConfig.
                   properties:
                     alreadyNotReady:
-                      description: AlreadyNotReady lists the nodes that have been
-                        NotReady since before their update.
+                      description: |-
+                        AlreadyNotReady lists the nodes that have been NotReady since before their update. The revision is not blamed for
+                        their state.
                       items:
                         type: string
                       type: array
                       x-kubernetes-list-type: atomic
                     failures:
-                      description: Failures lists the first maxFailed+1 failed nodes,
-                        even after they are deleted.
+                      description: Failures lists the first maxFailed+1 nodes that
+                        have failed. An entry remains even if its Node is deleted.
                       items:
                         description: NodeIssue is a problem of one node in a rollout.
                         properties:
                           failedDrains:
-                            description: FailedDrains counts the drains of a postponed
-                              node that have timed out.
+                            description: FailedDrains is how many drains of a postponed
+                              node have timed out.
                             format: int32
                             type: integer
                           failedJoins:
-                            description: FailedJoins counts the attempts of a new
-                              node that have failed.
+                            description: FailedJoins is how many times a new node
+                              has failed to apply the revision.
                             format: int32
                             type: integer
                           message:
-                            description: Message is the cause.
+                            description: Message describes the problem.
                             type: string
                           node:
                             description: Node is the name of the Node.
                             type: string
                           time:
-                            description: Time is when the controller recorded it.
+                            description: Time is when the controller recorded the
+                              problem.
                             format: date-time
                             type: string
                         required:
@@ -255,8 +265,9 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     firstSlotID:
-                      description: FirstSlotID separates the updates of this rollout
-                        from earlier ones.
+                      description: |-
+                        FirstSlotID is the lowest slot ID that belongs to this rollout. Updates in slots with lower IDs belong to earlier
+                        rollouts.
                       format: int64
                       type: integer
                     lastProgressTime:
@@ -266,7 +277,7 @@ spec:
                       type: string
                     leaving:
                       description: Leaving is true if the revision prunes the NodeConfig
-                        from nodes that it no longer selects.
+                        from nodes that the NodeConfig no longer selects.
                       type: boolean
                     message:
                       description: Message explains State.
@@ -291,23 +302,24 @@ spec:
                         description: NodeIssue is a problem of one node in a rollout.
                         properties:
                           failedDrains:
-                            description: FailedDrains counts the drains of a postponed
-                              node that have timed out.
+                            description: FailedDrains is how many drains of a postponed
+                              node have timed out.
                             format: int32
                             type: integer
                           failedJoins:
-                            description: FailedJoins counts the attempts of a new
-                              node that have failed.
+                            description: FailedJoins is how many times a new node
+                              has failed to apply the revision.
                             format: int32
                             type: integer
                           message:
-                            description: Message is the cause.
+                            description: Message describes the problem.
                             type: string
                           node:
                             description: Node is the name of the Node.
                             type: string
                           time:
-                            description: Time is when the controller recorded it.
+                            description: Time is when the controller recorded the
+                              problem.
                             format: date-time
                             type: string
                         required:
@@ -318,8 +330,9 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     repeatedAs:
-                      description: RepeatedAs is the latest other revision that agents
-                        have reported with the same content.
+                      description: |-
+                        RepeatedAs is the latest other revision ID under which agents have reported the same content, for example after a
+                        Secret got a new annotation.
                       type: string
                     revision:
                       description: Revision is the revision that the agents have reported.
@@ -336,17 +349,18 @@ spec:
                       description: UID of the NodeConfig.
                       type: string
                     undo:
-                      description: Undo is set by keel rollout undo. It is not part
-                        of a spec, so GitOps tools leave it alone.
+                      description: |-
+                        Undo is a request to roll the revision back, which keel rollout undo sets. It is in the status rather than in a
+                        spec, so that GitOps tools do not revert it.
                       properties:
                         releaseNewNodes:
                           description: ReleaseNewNodes also removes the startup taint
-                            from nodes that have no revision at all.
+                            from new nodes that have applied no revision of the NodeConfig.
                           type: boolean
                         revision:
                           description: |-
-                            Revision is the last good revision, if nodes have a record of one. New nodes that have it
-                            lose their startup taint.
+                            Revision is the last good revision, if the nodes have a record of one. The controller removes the startup taint
+                            from new nodes that run this revision.
                           type: string
                       type: object
                   required:
@@ -362,21 +376,23 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               slots:
-                description: Slots are the nodes that are being drained or updated.
+                description: Slots are the update slots in use, one for each node
+                  that is being drained or updated.
                 items:
                   description: Slot is the controller's record of an update slot that
                     is in use, while its node is being drained or updated.
                   properties:
                     draining:
-                      description: Draining is true until the node's pods are gone.
+                      description: Draining is true while the controller is still
+                        evicting the node's pods.
                       type: boolean
                     node:
                       description: Node is the name of the Node.
                       type: string
                     nodeDeletedTime:
                       description: |-
-                        NodeDeletedTime is when the controller found the Node deleted. The slot stays for a few
-                        more seconds, until it is known whether the update had begun.
+                        NodeDeletedTime is when the controller noticed that the Node was deleted. The controller keeps the slot for a few
+                        more seconds, until it knows whether the node had begun the update.
                       format: date-time
                       type: string
                     nodeUID:
@@ -384,38 +400,44 @@ spec:
                         with the same name.
                       type: string
                     since:
-                      description: Since is when the drain, and afterwards the update,
-                        began.
+                      description: 'Since is when the current stage began: first the
+                        drain, and then the update.'
                       format: date-time
                       type: string
                     spec:
-                      description: Spec is copied to spec.slot of the node's NodeState
-                        once the node is drained.
+                      description: |-
+                        Spec describes the slot. The controller copies it to spec.slot of the node's NodeState, after draining the node
+                        if that is required.
                       properties:
                         disruption:
-                          description: Disruption is what the controller has prepared
-                            the node for.
+                          description: |-
+                            Disruption is the disruption that the node may undergo in this slot: None, Drain or Reboot. For Drain and Reboot,
+                            the controller has drained the node.
                           enum:
                           - None
                           - Drain
                           - Reboot
                           type: string
                         id:
-                          description: ID increases with every slot in the cluster.
+                          description: ID identifies the slot. Each new slot in the
+                            cluster has a higher ID than all earlier slots.
                           format: int64
                           type: integer
                         nodeConfig:
                           description: NodeConfig is the name of the NodeConfig.
                           type: string
                         purpose:
-                          description: Purpose is Canary, Join or Repair.
+                          description: |-
+                            Purpose is why the node gets the slot: Canary (to test a new revision), Join (to apply verified revisions to a
+                            new node) or Repair (to undo or correct a bad revision).
                           type: string
                         revision:
                           description: Revision is the revision to apply or to roll
                             back.
                           type: string
                         revoked:
-                          description: Revoked slots can no longer be accepted.
+                          description: Revoked is true if the controller has withdrawn
+                            the slot. The agent can then no longer accept it.
                           type: boolean
                         rollback:
                           description: Rollback makes the node return to its previous
@@ -423,12 +445,14 @@ spec:
                           type: boolean
                         starting:
                           description: |-
-                            Starting is true if the node had its startup taint. Its loss then counts against no revision, and its
-                            success widens no wave.
+                            Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
+                            node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
                           type: boolean
                         with:
-                          description: With lists the revisions that follow it. All
-                            share one reboot, one run of the checks and one outcome.
+                          description: |-
+                            With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
+                            revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
+                            back together.
                           items:
                             description: SlotRevision names a NodeConfig and the revision
                               of it that a node may apply in an update slot.
@@ -464,17 +488,19 @@ spec:
                 items:
                   description: |-
                     VerifiedRevision records that a revision has passed the health checks, so that new nodes can apply it without a
-                    canary. The record stays when the nodes that ran the checks are deleted.
+                    canary. The record remains even if the nodes that ran the checks are deleted.
                   properties:
                     nodeSelector:
-                      description: NodeSelector is the selector that the NodeConfig
-                        had. It says nothing about other nodes.
+                      description: |-
+                        NodeSelector is the selector that the NodeConfig had during the rollout. The revision is verified only for that
+                        selector, so a different selector needs a canary again.
                       type: string
                     revision:
-                      description: Revision is its ID.
+                      description: Revision is the ID of the verified revision.
                       type: string
                     time:
-                      description: Time is when its rollout first completed.
+                      description: Time is when the rollout of the revision first
+                        completed.
                       format: date-time
                       type: string
                     uid:
