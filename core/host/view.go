@@ -65,6 +65,10 @@ type View struct {
 	successors       *sync.Map // see noteSuccessor
 }
 
+// ReadWithoutBlocking holds the flags for [os.OpenFile] with which to read a file that another user could have replaced
+// with a FIFO. A plain open would wait for a writer forever.
+const ReadWithoutBlocking = os.O_RDONLY | unix.O_NONBLOCK
+
 // OpenView opens the machine at root. It follows symlinks in root itself.
 func OpenView(root string) (*View, error) {
 	fd, err := openat(unix.AT_FDCWD, root, openTop, 0)

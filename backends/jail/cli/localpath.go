@@ -9,13 +9,13 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -128,7 +128,7 @@ func (p localPath) open() (file *os.File, err error) {
 
 // openListed opens the regular file that listed describes, and fails if a jail has replaced the file since.
 func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error) {
-	file, err := dir.OpenFile(base, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be a FIFO by now
+	file, err := dir.OpenFile(base, host.ReadWithoutBlocking, 0)
 	if err != nil {
 		return nil, err
 	}
