@@ -189,20 +189,6 @@ func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 	return jobs
 }
 
-// retryRetention repeats a failed retention. It does nothing if a backup has been attempted since the job was planned.
-func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
-	if !errors.Is(b.attempts.failureOf(plan.Volume).err, errRetention) {
-		return
-	}
-
-	limited, cancel := context.WithTimeout(ctx, CopyTimeout)
-	defer cancel()
-
-	if err := b.applyRetention(limited, plan); ctx.Err() == nil {
-		b.note(plan, err)
-	}
-}
-
 // run starts the jobs that are due, until ctx is done.
 func (b *backupScheduler) run(ctx context.Context) {
 	for wait.Sleep(ctx, interval) == nil {

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,6 +25,20 @@ func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) e
 	}
 
 	return nil
+}
+
+// retryRetention repeats a failed retention. It does nothing if a backup has been attempted since the job was planned.
+func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
+	if !errors.Is(b.attempts.failureOf(plan.Volume).err, errRetention) {
+		return
+	}
+
+	limited, cancel := context.WithTimeout(ctx, CopyTimeout)
+	defer cancel()
+
+	if err := b.applyRetention(limited, plan); ctx.Err() == nil {
+		b.note(plan, err)
+	}
 }
 
 func (b *backupScheduler) removeExpired(ctx context.Context, plan backupPlan) error {
@@ -98,4 +113,31 @@ func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []res
 	})
 
 	return err
+}
+
+// expired returns the snapshots that the retention removes. For each volume and each cause, the newest keep snapshots
+// are kept. A snapshot of several volumes is kept as long as one of the volumes needs it. Permanent snapshots never
+// expire, and temporary snapshots always do.
+func (l snapshotList) expired(keep int) snapshotList {
+	type series struct {
+		volume string
+		cause  string
+	}
+
+	var expired snapshotList
+	newer := map[series]int{}
+
+	for _, s := range slices.Backward(l) {
+		needed := isPermanent(s)
+		for _, volume := range s.Volumes {
+			needed = needed || newer[series{volume, s.Cause}] < keep
+			newer[series{volume, s.Cause}]++
+		}
+
+		if !needed || s.Cause == causeTransfer {
+			expired = append(expired, s)
+		}
+	}
+
+	return expired
 }

@@ -89,30 +89,3 @@ func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
 // isPermanent reports whether only an operator may delete a snapshot. That applies to manual snapshots, and to the
 // snapshot before a restore, which is the only copy of the replaced content.
 func isPermanent(s jailapi.Snapshot) bool { return s.Cause == causeManual || s.Cause == causeRestore }
-
-// expired returns the snapshots that the retention removes. For each volume and each cause, the newest keep snapshots
-// are kept. A snapshot of several volumes is kept as long as one of the volumes needs it. Permanent snapshots never
-// expire, and temporary snapshots always do.
-func (l snapshotList) expired(keep int) snapshotList {
-	type series struct {
-		volume string
-		cause  string
-	}
-
-	var expired snapshotList
-	newer := map[series]int{}
-
-	for _, s := range slices.Backward(l) {
-		needed := isPermanent(s)
-		for _, volume := range s.Volumes {
-			needed = needed || newer[series{volume, s.Cause}] < keep
-			newer[series{volume, s.Cause}]++
-		}
-
-		if !needed || s.Cause == causeTransfer {
-			expired = append(expired, s)
-		}
-	}
-
-	return expired
-}

@@ -8,8 +8,6 @@ import (
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts"
-	"github.com/tlspu/keel/core/accounts/tools"
-	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -18,91 +16,6 @@ const (
 	maxText   = 4 << 20
 	MaxShared = 64 << 20
 )
-
-const changedSince = "it has changed since"
-
-// A Change is what Keel has done to one path or account. The history has one for each write, and the inventory one for all
-// writes together.
-type Change struct {
-	// Record has the states in which Keel found and left it. Older are its earlier records, oldest first.
-	Record *host.UndoRecord
-	Older  []*host.UndoRecord
-	// Editor is the handler of the parts that Record names, or nil if this build lacks it.
-	Editor handler.Editor
-	// Obsolete, unless it is empty, says why the content that Keel found must not return.
-	Obsolete string
-
-	// Edit is set instead of all other fields if only the texts or the parts of a shared file are known.
-	Edit *Edit
-}
-
-// A Decision says how an object goes back.
-type Decision struct {
-	Verb Verb
-	// Reason explains the verb, if that is needed.
-	Reason string
-	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
-	Overwrites bool
-	Partial    bool
-	// Only names what Reason is about, if that is not the whole object.
-	Only []string
-
-	// Condition and File are set for a path.
-	Condition Condition
-	File      *FileReversal
-	// Account is set for a user or a group. See also SearchFiles.
-	Account *tools.Reversal
-
-	mustOwnNothing bool
-	isSwapped      bool // see host.ErrSwapped
-}
-
-// Acts reports whether the decision changes the host.
-func (d *Decision) Acts() bool { return d.Verb == Restore || d.Verb == Remove || d.Verb == Run }
-
-func (d *Decision) decline(verb Verb, reason string) {
-	d.Verb = verb
-	d.Reason = reason
-}
-
-// Decide says how a file, a symlink, a directory, a part of a file or an account goes back, for an undo, a rollback
-// and pruning. It changes nothing.
-func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
-	d := decider{Change: c, mode: mode, files: files}
-
-	if c.Record != nil && c.Record.Account != nil {
-		err := d.decideAccount()
-		return d.Decision, err
-	}
-
-	d.File = new(FileReversal)
-
-	decide := d.decidePath
-	if c.Edit != nil {
-		decide = d.decideShared
-	}
-
-	if err := decide(); err != nil {
-		return d.Decision, err
-	}
-
-	if mode == Prune && d.Acts() && d.grantsAccess() {
-		d.decline(Keep, handler.WouldGrant)
-	}
-
-	if err := d.checkOrigin(); err != nil {
-		d.decline(Keep, err.Error())
-		d.Overwrites = false
-		d.isSwapped = true
-	}
-
-	if err := d.checkFstab(); err != nil {
-		d.decline(Keep, err.Error())
-		d.Overwrites = false
-	}
-
-	return d.Decision, nil
-}
 
 // checkOrigin returns an error if the decision would act on another file than Keel changed. The write checks that again
 // on the open file. Checking here too lets a dry run show the refusal, and lets pruning go on with other objects.
@@ -154,15 +67,6 @@ func (c Change) Compare(now host.Fingerprint) Condition {
 	default:
 		return Modified
 	}
-}
-
-// A decider is one call of Decide.
-type decider struct {
-	Change
-	Decision
-
-	mode  Mode
-	files *host.Draft
 }
 
 func (d *decider) decidePath() error {

@@ -5,13 +5,11 @@ package backup
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
@@ -111,58 +109,6 @@ func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup
 	}
 
 	return other, other.ID != ""
-}
-
-// Expired returns the backups of this copy that the retention rules in keep do not select. Manual backups are neither
-// counted nor returned. The trusted backups and the last backup of a ready jail never expire. Without any rules,
-// nothing expires.
-func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retention) []restic.Backup {
-	if keep == (apijail.Retention{}) {
-		return nil
-	}
-
-	counted := slices.DeleteFunc(h.Own(id, listed), func(b restic.Backup) bool { return b.Manual })
-	slices.Reverse(counted)
-
-	kept := map[string]bool{}
-
-	if ready := slices.IndexFunc(counted, func(b restic.Backup) bool { return b.Ready }); ready >= 0 {
-		kept[counted[ready].ID] = true
-	}
-
-	for rule, count := range keep.Rules {
-		periods := map[string]bool{}
-
-		for _, b := range counted {
-			if period := periodOf(rule, b); len(periods) < count && !periods[period] {
-				periods[period] = true
-				kept[b.ID] = true
-			}
-		}
-	}
-
-	return slices.DeleteFunc(counted, func(b restic.Backup) bool {
-		return kept[b.ID] || slices.Contains(h.Trusted, b.ShortID())
-	})
-}
-
-// periodOf returns the hour, day, week or month of a backup, depending on the rule. The periods are those of restic
-// forget's --keep options, in UTC. For any other rule, each backup is a period of its own.
-func periodOf(rule string, b restic.Backup) string {
-	created := b.Created.UTC()
-
-	switch rule {
-	case "hourly":
-		return created.Format("2006-01-02 15")
-	case "daily":
-		return created.Format(time.DateOnly)
-	case "weekly":
-		return fmt.Sprint(created.ISOWeek())
-	case "monthly":
-		return created.Format("2006-01")
-	default:
-		return b.ID
-	}
 }
 
 // Trim limits the size of the history. Once there are more than 500 writers, it forgets the writers that have no backup
