@@ -32,15 +32,15 @@ type Claimant struct {
 
 // older reports whether c wins a conflict with d: by creation time, then by name.
 // Documents without a creation time lose to those with one.
-func (c *Claimant) older(d *Claimant) bool {
+func (c *Claimant) older(other *Claimant) bool {
 	switch {
-	case c.Created.IsZero() != d.Created.IsZero():
-		return d.Created.IsZero()
-	case !c.Created.Equal(d.Created):
-		return c.Created.Before(d.Created)
+	case c.Created.IsZero() != other.Created.IsZero():
+		return other.Created.IsZero()
+	case !c.Created.Equal(other.Created):
+		return c.Created.Before(other.Created)
 	}
 
-	return c.Name < d.Name
+	return c.Name < other.Name
 }
 
 // equivalent reports whether replacing before with c has no effect on other NodeConfigs.

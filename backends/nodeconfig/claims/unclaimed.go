@@ -110,13 +110,13 @@ func (r *Registry) isSymlink(file string) bool {
 }
 
 // used returns the symlinks on the paths that NodeConfigs claim.
-func (r *Registry) used(t resolver) map[resource]bool {
+func (r *Registry) used(paths resolver) map[resource]bool {
 	used := map[resource]bool{}
 	for _, m := range r.members {
 		for _, claim := range m.config.Claims {
 			if claim.IsFile() {
-				for _, link := range r.view.Symlinks(t.location(claim)) {
-					used[t.path(link)] = true
+				for _, link := range r.view.Symlinks(paths.location(claim)) {
+					used[paths.path(link)] = true
 				}
 			}
 		}

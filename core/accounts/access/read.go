@@ -34,42 +34,43 @@ type Source struct {
 
 // Read returns the LoginPolicy of a host. It fails if an account file, or the configuration of sshd or sudo, is
 // unreadable. An unreadable authorized_keys file is treated as having no keys.
-func Read(from Source) (h LoginPolicy, err error) {
+func Read(from Source) (policy LoginPolicy, err error) {
 	if from.KeyFiles == nil {
 		from.KeyFiles = from.Files
 	}
 
-	h = LoginPolicy{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now, isFreeBSD: accounts.UsesPW(from.Files)}
+	policy = LoginPolicy{Name: hostname(from.Files), Accounts: map[string]Account{}, now: from.Now}
+	policy.isFreeBSD = accounts.UsesPW(from.Files)
 
-	h.sshd, err = accounts.LoadSSHDConfig(from.Files)
+	policy.sshd, err = accounts.LoadSSHDConfig(from.Files)
 	if err != nil {
-		return h, err
+		return policy, err
 	}
 
-	h.rootRules, err = h.readRootRules(from.Files)
+	policy.rootRules, err = policy.readRootRules(from.Files)
 	if err != nil {
-		return h, err
+		return policy, err
 	}
 
 	passwords, err := accounts.LoadPasswords(from.Files)
 	if err != nil {
-		return h, err
+		return policy, err
 	}
 
 	users, err := accounts.Users().Load(from.Files)
 	if err != nil {
-		return h, err
+		return policy, err
 	}
 
 	groups, err := accounts.Groups().Load(from.Files)
 	if err != nil {
-		return h, err
+		return policy, err
 	}
 
-	trust := NewFileTrust(from.Files, h.sshd)
+	trust := NewFileTrust(from.Files, policy.sshd)
 
 	for entry := range users.Entries() {
-		if _, seen := h.Accounts[entry[0]]; seen || len(entry) < 7 {
+		if _, seen := policy.Accounts[entry[0]]; seen || len(entry) < 7 {
 			continue
 		}
 
@@ -80,7 +81,7 @@ func Read(from Source) (h LoginPolicy, err error) {
 		account := newAccount(entry, groups)
 		account.Password = passwords[account.Name]
 
-		for _, file := range h.keyFiles(account) {
+		for _, file := range policy.keyFiles(account) {
 			text, err := from.KeyFiles.Read(file, maxKeyFile)
 			if err == nil && trust.Distrusts(account, file) == nil {
 				account.Keys = append(account.Keys, validKeys(string(text))...)
@@ -89,23 +90,23 @@ func Read(from Source) (h LoginPolicy, err error) {
 
 		account.Keys = slices.DeleteFunc(account.Keys, func(line string) bool {
 			key, _ := accounts.ParseKey(line) // validKeys has parsed the line already
-			return h.sshd.ForGroups(account.AllGroups()).RejectsKey(from.Files, account.Name, key)
+			return policy.sshd.ForGroups(account.AllGroups()).RejectsKey(from.Files, account.Name, key)
 		})
 
-		h.Accounts[account.Name] = account
+		policy.Accounts[account.Name] = account
 	}
 
-	h.readPrograms(from.Files)
+	policy.readPrograms(from.Files)
 
 	nologin := "/etc/nologin"
-	if h.isFreeBSD {
+	if policy.isFreeBSD {
 		nologin = "/var/run/nologin"
 	}
 
 	_, err = from.Files.Stat(nologin)
-	h.onlyRoot = err == nil
+	policy.onlyRoot = err == nil
 
-	return h, nil
+	return policy, nil
 }
 
 // SSHDProgram is the path of the SSH server. Every login needs this program, besides the user's shell.

@@ -83,13 +83,13 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 
 // Await blocks until all units have stayed active for the window. It returns a *UnitError
 // as soon as one fails, exits or is restarted automatically.
-func (v Verifier) Await(ctx context.Context, c Manager, units ...*Invocation) error {
+func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocation) error {
 	timeout := time.After(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
 	for {
 		var waiting []string
 		for _, i := range units {
-			if err := v.poll(ctx, c, i); err != nil {
+			if err := v.poll(ctx, manager, i); err != nil {
 				return err
 			}
 
@@ -111,18 +111,18 @@ func (v Verifier) Await(ctx context.Context, c Manager, units ...*Invocation) er
 	}
 }
 
-func (v Verifier) poll(ctx context.Context, c Manager, i *Invocation) error {
+func (v Verifier) poll(ctx context.Context, manager Manager, i *Invocation) error {
 	elapsed := fired(i.elapsed) // before the query, so that the state covers the whole window
-	s, err := c.State(ctx, i.Unit)
+	s, err := manager.State(ctx, i.Unit)
 	switch {
 	case err != nil:
 		return err
 	case s.Succeeded():
 		i.stable = true
 	case s.AutoRestarting(), s.Restarts > i.state.Restarts:
-		return v.Diagnose(ctx, c, i.Unit, s)
+		return v.Diagnose(ctx, manager, i.Unit, s)
 	case !s.HasJob && (s.ActiveState == "failed" || s.ActiveState == "inactive"):
-		return v.Diagnose(ctx, c, i.Unit, s)
+		return v.Diagnose(ctx, manager, i.Unit, s)
 	case !s.Active() || i.elapsed == nil || s.InvocationID != i.state.InvocationID:
 		// Still starting, or restarted on request, for example along with a unit that it
 		// requires. The window starts over.
@@ -157,16 +157,16 @@ func (v Verifier) Pause(ctx context.Context) error {
 }
 
 // Do is Client.Do, but Interrupt can abort the wait for the job. The job itself continues.
-func (v Verifier) Do(ctx context.Context, c Manager, verb, unit string) error {
+func (v Verifier) Do(ctx context.Context, manager Manager, verb, unit string) error {
 	if v.Interrupt == nil {
-		return c.Do(ctx, verb, unit)
+		return manager.Do(ctx, verb, unit)
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	done := make(chan error, 1)
-	go func() { done <- c.Do(ctx, verb, unit) }()
+	go func() { done <- manager.Do(ctx, verb, unit) }()
 
 	for {
 		select {
@@ -184,16 +184,16 @@ func (v Verifier) Do(ctx context.Context, c Manager, verb, unit string) error {
 }
 
 // Start starts a unit and returns its state for Track. A failed start is a *UnitError.
-func (v Verifier) Start(ctx context.Context, c Manager, unit string) (State, error) {
-	failed := v.Do(ctx, c, "start", unit)
+func (v Verifier) Start(ctx context.Context, manager Manager, unit string) (State, error) {
+	failed := v.Do(ctx, manager, "start", unit)
 	if failed != nil && !errors.As(failed, new(exitError)) {
 		return State{}, failed
 	}
 
-	s, err := c.State(ctx, unit)
+	s, err := manager.State(ctx, unit)
 	crashed := s.ActiveState == "failed" || v.CrashLooping(s)
 	if err == nil && failed != nil && crashed {
-		return s, v.Diagnose(ctx, c, unit, s)
+		return s, v.Diagnose(ctx, manager, unit, s)
 	}
 
 	return s, cmp.Or(failed, err)
